@@ -1,7 +1,6 @@
 //! Checks that this build restores a backup from every release.
 //!
-//! Each release wrote two files in `backups/`: the backup, and the output of `quorate snapshot inspect` for
-//! it. These files never change.
+//! Each release wrote two files in `backups/` that never change: a backup, and its `snapshot inspect` output.
 
 use std::fs;
 use std::path::Path;
@@ -15,20 +14,20 @@ use quorate_api::etcdserverpb::{
 use quorate_client::v1;
 use serde_json::Value;
 
-use crate::disaster::{json, kill_all, path_text, replica_list, restore};
+use crate::disaster::{kill_all, path_text, replica_list, restore, run_for_json};
 use crate::support::{LONG_TIMEOUT, TestCluster, channel, create_collection};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_from_each_release_restores_completely() {
-    for release in ["0.1.0", "0.2.0"] {
-        check_release(release).await;
+    for version in ["0.1.0", "0.2.0"] {
+        check_backup_of_version(version).await;
     }
 }
 
-async fn check_release(release: &str) {
-    let backup = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("cluster/backups/{release}.snap"));
+async fn check_backup_of_version(version: &str) {
+    let backup = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("cluster/backups/{version}.snap"));
     let recorded: Value = serde_json::from_slice(&fs::read(backup.with_extension("json")).unwrap()).unwrap();
-    let inspected = json(&["snapshot", "inspect", path_text(&backup)]);
+    let inspected = run_for_json(&["snapshot", "inspect", path_text(&backup)]);
     for (key, value) in recorded
         .as_object()
         .unwrap()

@@ -6,7 +6,7 @@ use crate::support::{LONG_TIMEOUT, TestCluster, create_collection, wait_for_exit
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn catalog_cache_misses_no_change_when_leaders_are_killed() {
-    let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
+    let cluster = TestCluster::start_with(3, |config| config.profile("lan")).await;
     let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
     let (root, catalog) = (client.root(), client.catalog());
     catalog.refresh().await.unwrap();

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use quorate_client::{SessionState, v1};
-use quorate_local::State;
+use quorate_local::ProcessState;
 
 use crate::support::{
-    LONG_TIMEOUT, STALL, STALL_LAN, TestCluster, kill, run_with_stable_leader, wait_for_exit,
+    LAN_STALL_LIMIT, LONG_TIMEOUT, STALL_LIMIT, TestCluster, kill, run_with_stable_leader, wait_for_exit,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.load("killed").await;
+    let load = cluster.start_load("killed").await;
     load.progress(200, LONG_TIMEOUT).await.unwrap();
     for _ in 0..3 {
         let leader = cluster.leader().await;
@@ -27,18 +27,18 @@ async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
 
 #[test]
 fn kill_9_of_a_follower_fails_no_call_and_keeps_the_leader() {
-    run_with_stable_leader(STALL, async |stable| {
+    run_with_stable_leader(STALL_LIMIT, async |leader_check| {
         let cluster = TestCluster::start(3).await;
-        let load = cluster.load("follower").await;
+        let load = cluster.start_load("follower").await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
-        let before = cluster.leader_term().await;
+        let before = cluster.leader_and_term().await;
         for follower in cluster.followers().await {
             kill(follower).await;
             load.progress(100, LONG_TIMEOUT).await.unwrap();
             cluster.restart(follower).await;
         }
-        let after = cluster.leader_term().await;
-        stable.unchanged(before, after, "after a follower failed");
+        let after = cluster.leader_and_term().await;
+        leader_check.unchanged(before, after, "after a follower failed");
         cluster.check_load_without_failures(load).await;
     });
 }
@@ -47,7 +47,7 @@ fn kill_9_of_a_follower_fails_no_call_and_keeps_the_leader() {
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn five_replicas_survive_the_loss_of_the_leader_and_a_follower() {
     let cluster = TestCluster::start(5).await;
-    let load = cluster.load("five").await;
+    let load = cluster.start_load("five").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let leader = cluster.leader().await;
     let other = cluster.followers().await[0];
@@ -66,7 +66,7 @@ async fn five_replicas_survive_the_loss_of_the_leader_and_a_follower() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_replica_keeps_acknowledged_writes_across_crashes() {
     let cluster = TestCluster::start(1).await;
-    let load = cluster.load("single").await;
+    let load = cluster.start_load("single").await;
     for _ in 0..3 {
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let only = &cluster.processes()[0];
@@ -79,8 +79,8 @@ async fn single_replica_keeps_acknowledged_writes_across_crashes() {
 /// Calls that hang at the paused leader must be retried elsewhere, and its resumption must do no harm.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_leader_is_replaced_and_resumes_harmlessly() {
-    let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
-    let load = cluster.load("paused").await;
+    let cluster = TestCluster::start_with(3, |config| config.profile("lan")).await;
+    let load = cluster.start_load("paused").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     for _ in 0..3 {
         let leader = cluster.leader().await;
@@ -97,19 +97,19 @@ async fn paused_leader_is_replaced_and_resumes_harmlessly() {
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn a_follower_that_hangs_fails_no_call_and_keeps_the_leader() {
-    run_with_stable_leader(STALL_LAN, async |stable| {
-        let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
-        let load = cluster.load("hanging").await;
+    run_with_stable_leader(LAN_STALL_LIMIT, async |leader_check| {
+        let cluster = TestCluster::start_with(3, |config| config.profile("lan")).await;
+        let load = cluster.start_load("hanging").await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
-        let before = cluster.leader_term().await;
+        let before = cluster.leader_and_term().await;
         let follower = cluster.followers().await[0];
         follower.pause().unwrap();
         load.progress(400, LONG_TIMEOUT).await.unwrap();
-        assert_eq!(follower.state(), State::Paused);
+        assert_eq!(follower.state(), ProcessState::Paused);
         follower.resume().unwrap();
-        let after = cluster.leader_term().await;
+        let after = cluster.leader_and_term().await;
         load.progress(50, LONG_TIMEOUT).await.unwrap();
-        stable.unchanged(before, after, "after a follower failed");
+        leader_check.unchanged(before, after, "after a follower failed");
         cluster.check_load_without_failures(load).await;
     });
 }
@@ -117,7 +117,7 @@ fn a_follower_that_hangs_fails_no_call_and_keeps_the_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_replicas_crash_at_once_and_recover() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.load("all").await;
+    let load = cluster.start_load("all").await;
     for _ in 0..2 {
         load.progress(150, LONG_TIMEOUT).await.unwrap();
         for process in cluster.processes() {

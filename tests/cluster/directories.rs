@@ -21,15 +21,16 @@ use quorate_api::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseGrantRequest, MemberAddRequest, PutRequest, RangeRequest,
 };
 use quorate_client::{Client, v1};
-use quorate_local::Plan;
+use quorate_local::ClusterConfig;
 
 use crate::support::{
-    PROGRAM, TestCluster, channel, content_digest, create_collection, create_index, terminate, test_dir,
+    QUORATE_BIN, TestCluster, channel, content_digest, create_collection, create_index, terminate, test_dir,
 };
 
 const RECORD_ENV: &str = "RECORD_DIRECTORIES";
 const DIGEST_FILE: &str = "content";
-const KEYS: usize = 30;
+const KEY_COUNT: usize = 30;
+const LEASE_ID: i64 = 7;
 
 fn archives() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/directories")
@@ -43,14 +44,13 @@ fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
 }
 
 /// Takes frequent snapshots and keeps a short log, so that an archive has a snapshot and a log.
-fn frequent_snapshots(plan: Plan) -> Plan {
+fn frequent_snapshots(config: ClusterConfig) -> ClusterConfig {
     ["--snapshot-every", "20", "--snapshot-keep", "5"]
         .into_iter()
-        .fold(plan, Plan::argument)
+        .fold(config, ClusterConfig::argument)
 }
 
-/// Creates some of each kind of persistent state.
-async fn fill(cluster: &TestCluster, client: &Client) {
+async fn create_sample_state(cluster: &TestCluster, client: &Client) {
     create_collection(client, "books", 2).await;
     let alias = v1::CreateAliasRequest {
         collection: "books".to_owned(),
@@ -64,7 +64,7 @@ async fn fill(cluster: &TestCluster, client: &Client) {
         ..Default::default()
     };
     client.query().load_collection(load).await.unwrap();
-    // Campaign for a role to advance its fencing token. Then resign, as an expiry would change the digest.
+    // Win an elected role to advance its fencing token. Then resign, as an expiry would change the digest.
     let candidate = client.roles().campaign("db", "a").start().await.unwrap();
     let mut states = candidate.state();
     states.wait_for(|state| state.grant().is_some()).await.unwrap();
@@ -72,18 +72,18 @@ async fn fill(cluster: &TestCluster, client: &Client) {
     let mut leases = LeaseClient::new(channel(&cluster.seeds()[0]));
     let long_lease = LeaseGrantRequest {
         ttl: 3_000_000_000,
-        id: 7,
+        id: LEASE_ID,
     };
     leases.lease_grant(long_lease).await.unwrap();
-    let mut keys = KvClient::new(channel(&cluster.seeds()[0]));
-    for number in 0..KEYS {
+    let mut kv = KvClient::new(channel(&cluster.seeds()[0]));
+    for number in 0..KEY_COUNT {
         let put = PutRequest {
             key: format!("k{number}").into(),
             value: "v".into(),
-            lease: if number % 2 == 0 { 7 } else { 0 },
+            lease: if number % 2 == 0 { LEASE_ID } else { 0 },
             ..Default::default()
         };
-        keys.put(put).await.unwrap();
+        kv.put(put).await.unwrap();
     }
     let unstarted = MemberAddRequest {
         peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
@@ -104,13 +104,14 @@ async fn fill(cluster: &TestCluster, client: &Client) {
         .unwrap();
 }
 
-async fn record(name: &str) {
+async fn record_archive(name: &str) {
     let directory = test_dir();
     let path = directory.path().to_owned();
-    let program = env::var_os("QUORATE_RELEASED_BINARY").unwrap_or(PROGRAM.into());
-    let cluster = TestCluster::within(directory, 3, |_| frequent_snapshots(Plan::new(&program, &path))).await;
+    let program = env::var_os("QUORATE_RELEASED_BINARY").unwrap_or(QUORATE_BIN.into());
+    let config = frequent_snapshots(ClusterConfig::new(&program, &path));
+    let cluster = TestCluster::start_in_dir(directory, 3, |_| config).await;
     let client = cluster.client().unwrap();
-    fill(&cluster, &client).await;
+    create_sample_state(&cluster, &client).await;
     cluster.assert_converged().await;
     let digest = content_digest(&client, &cluster.processes()[0]).await;
     client.close().await;
@@ -135,7 +136,7 @@ async fn record(name: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_earlier_builds_open_with_all_their_data() {
     if let Some(name) = env::var(RECORD_ENV).ok().filter(|name| !name.is_empty()) {
-        record(&name).await;
+        record_archive(&name).await;
     }
     let mut count = 0;
     for archive in fs::read_dir(archives()).unwrap() {
@@ -145,7 +146,7 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
         tar(&["-xzf"], &archive, directory.path());
         let want = fs::read_to_string(directory.path().join(DIGEST_FILE)).unwrap();
 
-        let cluster = TestCluster::within(directory, 3, frequent_snapshots).await;
+        let cluster = TestCluster::start_in_dir(directory, 3, frequent_snapshots).await;
         let client = cluster.client().unwrap();
         client.ready().await.unwrap();
         cluster.assert_converged().await;
@@ -167,7 +168,7 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
             .range(all)
             .await
             .unwrap();
-        assert_eq!(found.into_inner().count, KEYS as i64);
+        assert_eq!(found.into_inner().count, KEY_COUNT as i64);
         create_collection(&client, "written_by_a_later_build", 1).await;
         cluster.assert_converged().await;
         client.close().await;

@@ -11,11 +11,15 @@ use quorate_local::Process;
 use serde_json::Value;
 
 use crate::support::{
-    LONG_TIMEOUT, PROGRAM, TestCluster, content_digest, kill, terminate, until, wait_for_exit,
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, content_digest, kill, terminate, wait_for_exit, wait_until,
 };
 
-fn quorate(arguments: &[&str]) -> Output {
-    let mut command = Command::new(PROGRAM);
+const EXIT_FAILED: i32 = 1;
+const EXIT_USAGE: i32 = 2;
+const EXIT_UNAVAILABLE: i32 = 3;
+
+fn run_quorate(arguments: &[&str]) -> Output {
+    let mut command = Command::new(QUORATE_BIN);
     command
         .args(arguments)
         .env_remove("QUORATE_SEEDS")
@@ -23,9 +27,8 @@ fn quorate(arguments: &[&str]) -> Output {
     command.output().unwrap()
 }
 
-/// Runs a command that must succeed, and returns its JSON output.
-pub(crate) fn json(arguments: &[&str]) -> Value {
-    let output = quorate(&[arguments, &["--output", "json"]].concat());
+pub(crate) fn run_for_json(arguments: &[&str]) -> Value {
+    let output = run_quorate(&[arguments, &["--output", "json"]].concat());
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{arguments:?}: {stderr}");
     serde_json::from_slice(&output.stdout).unwrap()
@@ -33,7 +36,7 @@ pub(crate) fn json(arguments: &[&str]) -> Value {
 
 /// Runs a command that must exit with `code`, and returns its error output.
 pub(crate) fn expect_failure(code: i32, arguments: &[&str]) -> String {
-    let output = quorate(arguments);
+    let output = run_quorate(arguments);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {stderr}");
     assert_eq!(output.stdout, b"", "{arguments:?}");
@@ -42,7 +45,7 @@ pub(crate) fn expect_failure(code: i32, arguments: &[&str]) -> String {
 
 fn assert_no_leader(address: &str) {
     let show = ["leader", "show", "--seeds", address, "--deadline-ms", "2000"];
-    let stderr = expect_failure(3, &show);
+    let stderr = expect_failure(EXIT_UNAVAILABLE, &show);
     assert!(stderr.contains("no leader"), "{stderr}");
 }
 
@@ -72,7 +75,7 @@ pub(crate) fn restore(backup: &Path, process: &Process, replicas: &str) -> Value
     fs::remove_dir_all(&data_dir).unwrap();
     let command = ["snapshot", "restore", path_text(backup)];
     let identity = ["--name", process.name(), "--replicas", replicas];
-    json(&[&command[..], &["--data-dir", path_text(&data_dir)], &identity].concat())
+    run_for_json(&[&command[..], &["--data-dir", path_text(&data_dir)], &identity].concat())
 }
 
 pub(crate) async fn create_database(client: &Client, name: &str) {
@@ -104,20 +107,20 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup.snap");
     let cluster = TestCluster::start(3).await;
-    let load = cluster.load("backup").await;
+    let load = cluster.start_load("backup").await;
     load.progress(150, LONG_TIMEOUT).await.unwrap();
     let client = cluster.client().unwrap();
     create_database(&client, "acknowledged_before").await;
     // Any replica can serve a backup.
     let follower = cluster.followers().await[0].client_address();
-    let saved = json(&["snapshot", "save", path_text(&file), "--seeds", &follower]);
+    let saved = run_for_json(&["snapshot", "save", path_text(&file), "--seeds", &follower]);
     create_database(&client, "acknowledged_after").await;
     load.progress(50, LONG_TIMEOUT).await.unwrap();
     client.close().await;
     cluster.check_load(load).await;
     drop(cluster);
 
-    let found = json(&["snapshot", "inspect", path_text(&file)]);
+    let found = run_for_json(&["snapshot", "inspect", path_text(&file)]);
     assert_eq!(found, saved);
     assert!(found["index"].as_u64().unwrap() > 150, "{found}");
     assert_eq!(found["members"].as_array().unwrap().len(), 3);
@@ -126,14 +129,14 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
     let other = TestCluster::start(3).await;
     kill_all(&other).await;
     let list = replica_list(other.processes());
-    let mut clusters = Vec::new();
+    let mut new_ids = Vec::new();
     for process in other.processes() {
         let restored = restore(&file, process, &list);
         assert_eq!(restored["content_digest"], found["content_digest"]);
-        clusters.push(restored["cluster_id"].clone());
+        new_ids.push(restored["cluster_id"].clone());
     }
-    assert!(clusters.iter().all(|id| *id == clusters[0]), "{clusters:?}");
-    assert_ne!(clusters[0], found["cluster_id"]);
+    assert!(new_ids.iter().all(|id| *id == new_ids[0]), "{new_ids:?}");
+    assert_ne!(new_ids[0], found["cluster_id"]);
     for process in other.processes() {
         process.start().unwrap();
     }
@@ -149,13 +152,13 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
         );
     }
     let seeds = other.seeds().join(",");
-    let status = json(&["status", "--seeds", &seeds]);
-    assert_eq!(status["cluster_id"], clusters[0]);
+    let status = run_for_json(&["status", "--seeds", &seeds]);
+    assert_eq!(status["cluster_id"], new_ids[0]);
     assert!(has_database(&client, "acknowledged_before").await);
     assert!(!has_database(&client, "acknowledged_after").await);
     client.close().await;
     // The restored cluster is fully functional: it serves load, and survives a leader crash and restart.
-    let load = other.load("restored").await;
+    let load = other.start_load("restored").await;
     load.progress(50, LONG_TIMEOUT).await.unwrap();
     let leader = other.leader().await;
     kill(leader).await;
@@ -170,7 +173,7 @@ struct SingleReplica(Child);
 impl SingleReplica {
     fn start(process: &Process, log: &Path) -> Self {
         let parent = std::process::id().to_string();
-        let child = Command::new(PROGRAM)
+        let child = Command::new(QUORATE_BIN)
             .args([
                 "serve",
                 "--name",
@@ -197,7 +200,7 @@ impl Drop for SingleReplica {
 }
 
 /// The arguments of `quorate recover`, without `--yes`.
-pub(crate) fn recover<'a>(data_dir: &'a Path, name: &'a str) -> [&'a str; 6] {
+pub(crate) fn recover_arguments<'a>(data_dir: &'a Path, name: &'a str) -> [&'a str; 6] {
     let data = path_text(data_dir);
     [
         "recover",
@@ -220,9 +223,9 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
         let copy = directory.join(format!("copy-{number}"));
         let copied = Command::new("cp").arg("-a").args([data, &copy]).status().unwrap();
         assert!(copied.success());
-        let recover = recover(&copy, name);
+        let recover = recover_arguments(&copy, name);
         let began = Instant::now();
-        let mut child = Command::new(PROGRAM)
+        let mut child = Command::new(QUORATE_BIN)
             .args(recover)
             .arg("--yes")
             .stdin(Stdio::null())
@@ -237,7 +240,7 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
         child.wait().unwrap();
         duration = duration.max(began.elapsed());
         // Without `--yes`, the command only prints its plan, which includes the end of the log.
-        let stderr = expect_failure(2, &recover);
+        let stderr = expect_failure(EXIT_USAGE, &recover);
         let end = stderr.split_once("ends at index ").unwrap().1;
         let end: u64 = end.split_once(' ').unwrap().0.parse().unwrap();
         log_ends.insert(end);
@@ -256,12 +259,13 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
 async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     let directory = tempfile::tempdir().unwrap();
     // Take snapshots, so that the survivor has both a snapshot and a log.
-    let cluster = TestCluster::with(3, |plan| {
-        plan.argument("--snapshot-every=100")
+    let cluster = TestCluster::start_with(3, |config| {
+        config
+            .argument("--snapshot-every=100")
             .argument("--snapshot-keep=10")
     })
     .await;
-    let load = cluster.load("recover").await;
+    let load = cluster.start_load("recover").await;
     load.progress(150, LONG_TIMEOUT).await.unwrap();
     cluster.check_load(load).await;
     let followers = cluster.followers().await;
@@ -270,8 +274,8 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     let before = content_digest(&client, survivor).await;
     client.close().await;
     let data = survivor.data_dir();
-    let recover = recover(&data, survivor.name());
-    let stderr = expect_failure(1, &recover);
+    let recover = recover_arguments(&data, survivor.name());
+    let stderr = expect_failure(EXIT_FAILED, &recover);
     assert!(stderr.contains("is in use by process"), "{stderr}");
 
     kill_all(&cluster).await;
@@ -291,7 +295,7 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     terminate(survivor).await;
 
     let identity = fs::read(data.join("IDENTITY")).unwrap();
-    let stderr = expect_failure(2, &recover);
+    let stderr = expect_failure(EXIT_USAGE, &recover);
     for fragment in [
         "can never take part",
         "kept: everything",
@@ -306,7 +310,7 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
         "nothing was changed"
     );
     assert_recovery_is_atomic(&data, survivor.name(), directory.path());
-    let recovered = json(&[&recover[..], &["--yes"]].concat());
+    let recovered = run_for_json(&[&recover[..], &["--yes"]].concat());
     assert_eq!(recovered["client_address"], Value::from(address.clone()));
     let kept = recovered["kept"].as_str().unwrap();
     assert_eq!(fs::read(Path::new(kept).join("IDENTITY")).unwrap(), identity);
@@ -329,9 +333,9 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     // A member of the old cluster returns, and the survivor rejects it as belonging to another cluster.
     fs::rename(&old, old_member.data_dir()).unwrap();
     old_member.start().unwrap();
-    until(async || fs::read_to_string(&log).unwrap().contains("another cluster")).await;
+    wait_until(async || fs::read_to_string(&log).unwrap().contains("another cluster")).await;
     assert_no_leader(&old_member.client_address());
-    let status = json(&["status", "--seeds", &address]);
+    let status = run_for_json(&["status", "--seeds", &address]);
     assert_eq!(status["cluster_id"], recovered["cluster_id"]);
     assert_eq!(status["replicas"].as_array().unwrap().len(), 1, "{status}");
     create_database(&client, "not_disturbed").await;

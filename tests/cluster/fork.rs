@@ -8,12 +8,12 @@ use quorate_client::Client;
 use quorate_local::Process;
 
 use crate::disaster::{
-    create_database, expect_failure, has_database, json, kill_all, path_text, replica_list,
+    create_database, expect_failure, has_database, kill_all, path_text, replica_list, run_for_json,
 };
-use crate::support::{LONG_TIMEOUT, TestCluster, test_dir, until};
+use crate::support::{LONG_TIMEOUT, TestCluster, test_dir, wait_until};
 
 /// The arguments of `quorate fork`, without `--yes`.
-fn fork<'a>(source: &'a str, name: &'a str, replicas: &'a str, data_dir: &'a Path) -> [&'a str; 9] {
+fn fork_args<'a>(source: &'a str, name: &'a str, replicas: &'a str, data_dir: &'a Path) -> [&'a str; 9] {
     [
         "fork",
         "--from",
@@ -43,7 +43,7 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
     create_database(&client, "copied").await;
     client.close().await;
     original.assert_converged().await;
-    let original_id = json(&["status", "--seeds", &original.seeds().join(",")])["cluster_id"].clone();
+    let original_id = run_for_json(&["status", "--seeds", &original.seeds().join(",")])["cluster_id"].clone();
     kill_all(&original).await;
     let original_list = replica_list(original.processes());
     let original_ports: Vec<_> = original.processes().iter().flat_map(bind_peer_ports).collect();
@@ -58,7 +58,7 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
         fs::remove_dir_all(process.data_dir()).unwrap();
         fs::rename(volumes.path().join(process.name()), process.data_dir()).unwrap();
         process.start().unwrap();
-        until(async || {
+        wait_until(async || {
             process
                 .log_tail()
                 .contains("not at its address in the membership")
@@ -66,8 +66,8 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
         .await;
     }
     let (source, replicas) = (forks.processes()[1].name(), replica_list(forks.processes()));
-    let running = forks.processes()[0].data_dir();
-    let stderr = expect_failure(1, &fork(source, forks.processes()[0].name(), &replicas, &running));
+    let (name, dir_in_use) = (forks.processes()[0].name(), forks.processes()[0].data_dir());
+    let stderr = expect_failure(1, &fork_args(source, name, &replicas, &dir_in_use));
     assert!(stderr.contains("is in use by process"), "{stderr}");
     kill_all(&forks).await;
     // Discard the connections with which each copy checked its original address.
@@ -81,7 +81,7 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
         let rejected = |source, replicas, want: &str| {
             let stderr = expect_failure(
                 2,
-                &[&fork(source, name, replicas, &data_dir)[..], &["--yes"]].concat(),
+                &[&fork_args(source, name, replicas, &data_dir)[..], &["--yes"]].concat(),
             );
             assert!(stderr.contains(want), "{stderr}");
         };
@@ -96,13 +96,13 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
             replicas.rsplit_once(',').unwrap().0,
             "2 replicas are listed",
         );
-        let arguments = fork(source, name, &replicas, &data_dir);
+        let arguments = fork_args(source, name, &replicas, &data_dir);
         assert!(expect_failure(2, &arguments).contains("add --yes"));
 
-        let forked = json(&[&arguments[..], &["--yes"]].concat());
+        let forked = run_for_json(&[&arguments[..], &["--yes"]].concat());
         assert_eq!(forked["cluster_id"].is_string(), name == source, "{forked}");
-        let kept = Path::new(forked["kept"].as_str().unwrap());
-        assert_eq!(fs::read(kept.join("IDENTITY")).unwrap(), identity);
+        let saved_original = Path::new(forked["kept"].as_str().unwrap());
+        assert_eq!(fs::read(saved_original.join("IDENTITY")).unwrap(), identity);
     }
     for process in forks.processes() {
         process.start().unwrap();
@@ -112,9 +112,9 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
         .connect()
         .unwrap();
     client.ready().await.unwrap();
-    until(async || client.members().iter().filter(|member| member.voter).count() == 3).await;
+    wait_until(async || client.members().iter().filter(|member| member.voter).count() == 3).await;
     forks.assert_converged().await;
-    let status = json(&["status", "--seeds", &forks.seeds().join(",")]);
+    let status = run_for_json(&["status", "--seeds", &forks.seeds().join(",")]);
     assert_ne!(status["cluster_id"], original_id);
     assert!(has_database(&client, "copied").await);
     create_database(&client, "after_fork").await;
@@ -126,7 +126,7 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
     kill_all(&forks).await;
     for process in forks.processes() {
         let data_dir = process.data_dir();
-        let again = fork(source, process.name(), &replicas, &data_dir);
+        let again = fork_args(source, process.name(), &replicas, &data_dir);
         assert!(expect_failure(2, &[&again[..], &["--yes"]].concat()).contains("has been forked already"));
     }
 }

@@ -1,16 +1,17 @@
-//! Invalid input to `quorate serve` gives one clear line on standard error and an exit code, and changes
-//! nothing.
+//! On invalid input, `quorate serve` prints one clear error line, exits with a code, and changes nothing.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, assert_exit_code, kill, terminate, wait_for_exit};
+use crate::support::{
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, assert_exit_code, kill, terminate, wait_for_exit,
+};
 
-const LIST: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
+const REPLICAS: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
 
 fn quorate(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    let mut child = Command::new(PROGRAM)
+    let mut child = Command::new(QUORATE_BIN)
         .args(arguments)
         // Turn off the log, whose lines (about this machine's limits, for example) are not under test.
         .env("QUORATE_LOG", "off")
@@ -21,9 +22,9 @@ fn quorate(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let since = Instant::now();
+    let started = Instant::now();
     while child.try_wait().unwrap().is_none() {
-        if since.elapsed() > LONG_TIMEOUT {
+        if started.elapsed() > LONG_TIMEOUT {
             child.kill().unwrap();
             panic!("{arguments:?} does not exit");
         }
@@ -32,8 +33,7 @@ fn quorate(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -
     child.wait_with_output().unwrap()
 }
 
-/// Checks that standard error is a single line, and returns it.
-fn one_line(case: &str, output: &Output) -> String {
+fn single_stderr_line(case: &str, output: &Output) -> String {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let lines: Vec<&str> = stderr.lines().collect();
     assert_eq!(lines.len(), 1, "{case}: {stderr}");
@@ -58,11 +58,11 @@ fn invalid_flags_and_settings_are_reported_in_one_line() {
     std::fs::create_dir(directory.path().join("directory.toml")).unwrap();
     let long = "x".repeat(100_000);
     let long_name = format!("{long}=127.0.0.1");
-    let replicas = ["--replicas", LIST, "--name", "a"];
+    let replicas = ["--replicas", REPLICAS, "--name", "a"];
     // Each case is an input, and a part of the error that it must cause.
     let flags: &[(&[&str], &str)] = &[
         (&["--name", "a"], "no replicas are listed"),
-        (&["--replica", LIST], "--replica"),
+        (&["--replica", REPLICAS], "--replica"),
         (&["--name"], "--name"),
         (&["a"], "a"),
         (&["--drain-ms", "soon"], "soon"),
@@ -78,11 +78,11 @@ fn invalid_flags_and_settings_are_reported_in_one_line() {
         (&["--replicas", "a=x,a=y,b=z", "--name", "a"], "listed twice"),
         (&["--replicas", "a=x,b=x,c=z", "--name", "a"], "listed twice"),
         (&["--replicas", "a=x:1,b=y,c=z", "--name", "a"], "three ports"),
-        (&["--replicas", LIST, "--name", "z"], "not in the list"),
-        (&["--replicas", LIST, "--name", ""], "name is empty"),
-        (&["--replicas", LIST, "--name", &long], "100000 bytes"),
+        (&["--replicas", REPLICAS, "--name", "z"], "not in the list"),
+        (&["--replicas", REPLICAS, "--name", ""], "name is empty"),
+        (&["--replicas", REPLICAS, "--name", &long], "100000 bytes"),
         (&["--replicas", &long_name, "--name", "a"], "100000 bytes"),
-        (&["--replicas", LIST, "--name", "a b"], "' '"),
+        (&["--replicas", REPLICAS, "--name", "a b"], "' '"),
         (&["--profile", "fast"], "lan, zone or region"),
         (&["--profile", ""], "lan, zone or region"),
         (&["--log-format", "xml"], "choose text or json"),
@@ -118,20 +118,20 @@ fn invalid_flags_and_settings_are_reported_in_one_line() {
         let more: &[&str] = if about_the_list { &[] } else { &replicas };
         let all = [&["serve"], arguments, more].concat();
         let output = quorate(directory.path(), &all, environment);
-        let line = one_line(case, &output);
+        let line = single_stderr_line(case, &output);
         assert!(line.contains(want), "{case}: {line}");
         assert_eq!(output.status.code(), Some(2), "{case}: {line}");
     }
     assert!(!directory.path().join("quorate-data").exists());
     let output = quorate(directory.path(), &["serv"], &[]);
-    assert!(one_line("an unknown command", &output).contains("serv"));
+    assert!(single_stderr_line("an unknown command", &output).contains("serv"));
     assert_eq!(output.status.code(), Some(2));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unavailable_directories_and_ports_are_reported() {
     let cluster = TestCluster::start(3).await;
-    let taken = &cluster.processes()[0];
+    let running = &cluster.processes()[0];
     let directory = tempfile::tempdir().unwrap();
     let a_file = directory.path().join("file");
     std::fs::write(&a_file, "x").unwrap();
@@ -139,13 +139,13 @@ async fn unavailable_directories_and_ports_are_reported() {
     let ports = quorate_local::free_ports(3).unwrap();
     let (peers, liveness) = (ports[1], ports[2]);
     let list = |client: &str| format!("a={client}/{peers}/{liveness},b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9");
-    let port_taken = list(&taken.client_address());
+    let port_taken = list(&running.client_address());
     let free = list(&format!("127.0.0.1:{}", ports[0]));
     let (file, data) = (
         a_file.display().to_string(),
-        taken.data_dir().display().to_string(),
+        running.data_dir().display().to_string(),
     );
-    let below = a_file.join("data").display().to_string();
+    let below_file = a_file.join("data").display().to_string();
     let cases = [
         ("a port in use", port_taken.as_str(), "fresh", "in use", 1),
         (
@@ -155,7 +155,7 @@ async fn unavailable_directories_and_ports_are_reported() {
             "is not a directory",
             1,
         ),
-        ("a directory below a file", &free, &below, "director", 1),
+        ("a directory below a file", &free, &below_file, "director", 1),
         (
             "a directory that cannot be written",
             &free,
@@ -171,7 +171,7 @@ async fn unavailable_directories_and_ports_are_reported() {
         let local = ["--http", "off", "--log", "off", "--bind", "127.0.0.1"];
         let arguments = [&serve[..], &local].concat();
         let output = quorate(directory.path(), &arguments, &[]);
-        let line = one_line(case, &output);
+        let line = single_stderr_line(case, &output);
         assert!(line.contains(want), "{case}: {line}");
         assert_eq!(output.status.code(), Some(code), "{case}: {line}");
     }
@@ -190,12 +190,12 @@ async fn data_directory_of_another_replica_is_rejected() {
     drop(others);
 
     let cluster = TestCluster::start(3).await;
-    let load = cluster.load("foreign").await;
+    let load = cluster.start_load("foreign").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let victim = cluster.followers().await[0];
     kill(victim).await;
-    let own = foreign.path().join("own");
-    std::fs::rename(victim.data_dir(), &own).unwrap();
+    let own_data = foreign.path().join("own");
+    std::fs::rename(victim.data_dir(), &own_data).unwrap();
     let other = ["a", "b", "c"]
         .into_iter()
         .find(|name| *name != victim.name())
@@ -221,7 +221,7 @@ async fn data_directory_of_another_replica_is_rejected() {
     std::fs::remove_dir_all(victim.data_dir()).unwrap();
 
     load.progress(100, LONG_TIMEOUT).await.unwrap();
-    std::fs::rename(&own, victim.data_dir()).unwrap();
+    std::fs::rename(&own_data, victim.data_dir()).unwrap();
     cluster.restart(victim).await;
     cluster.check_load_without_failures(load).await;
 }
@@ -230,7 +230,7 @@ async fn data_directory_of_another_replica_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.load("damage").await;
+    let load = cluster.start_load("damage").await;
     load.progress(300, LONG_TIMEOUT).await.unwrap();
     let victim = cluster.followers().await[0];
     terminate(victim).await;

@@ -4,15 +4,15 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::request_op::Request as Op;
 use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use quorate_local::{Process, State};
+use quorate_local::{Process, ProcessState};
 use tonic::transport::Channel;
 
-use crate::support::{LONG_TIMEOUT, TestCluster, channel, until};
+use crate::support::{LONG_TIMEOUT, TestCluster, channel, wait_until};
 
 const KEYS: usize = 12;
 const VALUE_BYTES: usize = 1_500_000;
 
-fn keys_at(process: &Process) -> KvClient<Channel> {
+fn kv_client(process: &Process) -> KvClient<Channel> {
     KvClient::new(channel(&process.client_address())).max_decoding_message_size(usize::MAX)
 }
 
@@ -37,11 +37,11 @@ fn txn(ops: impl IntoIterator<Item = Op>) -> TxnRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_replica() {
-    let cluster = TestCluster::with(3, |plan| plan.argument("--snapshot-every=200")).await;
+    let cluster = TestCluster::start_with(3, |config| config.argument("--snapshot-every=200")).await;
     let followers = cluster.followers().await;
-    let (mut keys, mut others) = (keys_at(followers[0]), keys_at(followers[1]));
+    let (mut forwarder, mut other_kv) = (kv_client(followers[0]), kv_client(followers[1]));
     for number in 0..KEYS {
-        others
+        other_kv
             .put(put(format!("old/{number}"), VALUE_BYTES))
             .await
             .unwrap();
@@ -61,7 +61,7 @@ async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_repli
         (vec![range.clone()], &[KEYS][..]),
         (vec![range.clone(), delete, range], &[KEYS, KEYS, 0]),
     ] {
-        let responses = keys.txn(txn(ops)).await.unwrap().into_inner().responses;
+        let responses = forwarder.txn(txn(ops)).await.unwrap().into_inner().responses;
         let full_value_counts = responses.into_iter().map(|op| {
             let kvs = match op.response.unwrap() {
                 Response::ResponseRange(range) => range.kvs,
@@ -79,9 +79,9 @@ async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_repli
     let status = async |process: &Process| client.cluster().status(process.node()).await.unwrap();
     let deleted_at = status(followers[0]).await.applied_index;
     for process in cluster.processes() {
-        until(async || {
-            others.put(put("tick".to_owned(), 1)).await.unwrap();
-            assert_eq!(process.state(), State::Running, "{}", process.log_tail());
+        wait_until(async || {
+            other_kv.put(put("tick".to_owned(), 1)).await.unwrap();
+            assert_eq!(process.state(), ProcessState::Running, "{}", process.log_tail());
             status(process).await.snapshot_index >= deleted_at
         })
         .await;

@@ -12,7 +12,7 @@ use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest,
 };
-use quorate_local::Plan;
+use quorate_local::ClusterConfig;
 use socket2::{SockFilter, SockRef};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -35,11 +35,12 @@ const SILENT_AFTER: Duration = Duration::from_secs(3);
 const GRACE: Duration = Duration::from_secs(1);
 
 async fn cluster() -> TestCluster {
-    let policy = |plan: Plan| {
-        plan.argument("--lease-orphan-grace=1s")
+    let policy = |config: ClusterConfig| {
+        config
+            .argument("--lease-orphan-grace=1s")
             .argument("--lease-silent-after=3s")
     };
-    TestCluster::with(3, policy).await
+    TestCluster::start_with(3, policy).await
 }
 
 fn grant(id: i64) -> LeaseGrantRequest {
@@ -84,22 +85,22 @@ async fn lease_exists(address: &str, lease: i64) -> bool {
 /// Waits until the lease's key is gone, which must happen well before the TTL has passed.
 async fn wait_until_revoked(address: &str, lease: i64) {
     let begun = Instant::now();
-    let gone = async {
+    let polling = async {
         while lease_exists(address, lease).await {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(TTL / 2, gone).await.expect("the lease is revoked early");
+    timeout(TTL / 2, polling).await.expect("an early revocation");
     println!("lease {lease} was revoked after {:?}", begun.elapsed());
 }
 
 /// Renews leases on its own connection. Dropping it closes the connection.
-struct Holder {
+struct LeaseHolder {
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     responses: Streaming<LeaseKeepAliveResponse>,
 }
 
-impl Holder {
+impl LeaseHolder {
     async fn open(address: &str) -> Self {
         let (requests, receiver) = mpsc::channel(16);
         let opened = lease_client(address)
@@ -131,21 +132,20 @@ impl Holder {
     }
 }
 
-/// Disconnects a new holder and waits until its lease is revoked.
 async fn wait_for_control_revocation(address: &str, lease: i64) {
-    drop(Holder::bind(address, &[lease]).await);
+    drop(LeaseHolder::bind(address, &[lease]).await);
     wait_until_revoked(address, lease).await;
 }
 
 /// The environment variable that passes `LEASE@ADDRESS` to the holder process.
-const HOLDER_ENV: &str = "QUORATE_TEST_KEEPS";
+const HOLDER_VAR: &str = "QUORATE_TEST_KEEPS";
 
 #[tokio::test]
 #[ignore = "other tests start it as a process"]
 async fn keeps_a_lease_until_it_is_killed() {
-    let setting = std::env::var(HOLDER_ENV).expect("the variable is set");
+    let setting = std::env::var(HOLDER_VAR).expect("the variable is set");
     let (lease, address) = setting.split_once('@').expect("the value is LEASE@ADDRESS");
-    let mut holder = Holder::open(address).await;
+    let mut holder = LeaseHolder::open(address).await;
     loop {
         holder.renew(lease.parse().unwrap()).await;
         println!("renewed");
@@ -153,8 +153,7 @@ async fn keeps_a_lease_until_it_is_killed() {
     }
 }
 
-/// Starts the holder process, and waits until its lease is bound.
-async fn holder_process(address: &str, lease: i64) -> Child {
+async fn start_holder_process(address: &str, lease: i64) -> Child {
     grant_with_key(address, lease).await;
     let mut process = Command::new(std::env::current_exe().unwrap())
         .args([
@@ -163,7 +162,7 @@ async fn holder_process(address: &str, lease: i64) -> Child {
             "--ignored",
             "--nocapture",
         ])
-        .env(HOLDER_ENV, format!("{lease}@{address}"))
+        .env(HOLDER_VAR, format!("{lease}@{address}"))
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -183,7 +182,7 @@ async fn lease_of_a_killed_holder_is_revoked_long_before_its_ttl() {
     let cluster = cluster().await;
     for (lease, process) in (10..).zip(cluster.processes()) {
         let address = process.client_address();
-        let mut holder = holder_process(&address, lease).await;
+        let mut holder = start_holder_process(&address, lease).await;
         assert!(lease_exists(&address, lease).await);
         holder.kill().unwrap();
         holder.wait().unwrap();
@@ -196,7 +195,7 @@ async fn lease_of_a_killed_holder_is_revoked_long_before_its_ttl() {
 async fn lease_of_a_frozen_holder_is_revoked_only_after_the_silence_timeout() {
     let cluster = cluster().await;
     let address = cluster.processes()[0].client_address();
-    let mut holder = holder_process(&address, 10).await;
+    let mut holder = start_holder_process(&address, 10).await;
     let stopped = Instant::now();
     let pid = rustix::process::Pid::from_child(&holder);
     rustix::process::kill_process(pid, rustix::process::Signal::STOP).unwrap();
@@ -224,7 +223,7 @@ async fn lease_of_a_dead_host_is_revoked_after_the_silence_timeout() {
     };
     let keeping = async {
         grant_with_key(&address, 10).await;
-        let mut holder = Holder::open(&relay).await;
+        let mut holder = LeaseHolder::open(&relay).await;
         holder.renew(10).await;
         sleep(BIND_TIME).await;
         holder
@@ -247,12 +246,12 @@ async fn a_replica_that_was_frozen_does_not_orphan_the_lease_of_a_client_that_mo
     let cluster = cluster().await;
     let followers = cluster.followers().await;
     let (frozen, other) = (followers[0], followers[1].client_address());
-    let mut holder = holder_process(&frozen.client_address(), 10).await;
+    let mut holder = start_holder_process(&frozen.client_address(), 10).await;
     frozen.pause().unwrap();
     // The client gives up on the connection and opens a stream elsewhere. Its next renewal is not due yet.
     holder.kill().unwrap();
     holder.wait().unwrap();
-    let _moved = Holder::open(&other).await;
+    let _moved = LeaseHolder::open(&other).await;
     sleep(Duration::from_secs(4)).await;
     frozen.resume().unwrap();
     wait_for_control_revocation(&other, 19).await;
@@ -266,14 +265,14 @@ async fn holder_that_renews_once_or_reconnects_in_time_keeps_its_lease() {
     let addresses: Vec<_> = cluster.seeds();
     // A single renewal, after which the stream and the connection close at once.
     grant_with_key(&addresses[0], 10).await;
-    Holder::open(&addresses[0]).await.renew(10).await;
+    LeaseHolder::open(&addresses[0]).await.renew(10).await;
     // A holder that reconnects to another replica and renews one of its two leases.
-    drop(Holder::bind(&addresses[1], &[11, 12]).await);
-    let mut moved = Holder::open(&addresses[2]).await;
+    drop(LeaseHolder::bind(&addresses[1], &[11, 12]).await);
+    let mut moved = LeaseHolder::open(&addresses[2]).await;
     moved.renew(11).await;
     // A holder that reconnects without renewing, as etcd's Go client does when no renewal is due.
-    drop(Holder::bind(&addresses[1], &[13]).await);
-    let silent = Holder::open(&addresses[2]).await;
+    drop(LeaseHolder::bind(&addresses[1], &[13]).await);
+    let silent = LeaseHolder::open(&addresses[2]).await;
     // A new stream counts as a reconnect of its host's holders. Wait, so that it cannot rescue lease 19.
     sleep(BIND_TIME).await;
     wait_for_control_revocation(&addresses[0], 19).await;
@@ -291,7 +290,7 @@ async fn stopping_or_killing_a_replica_orphans_no_lease() {
         let leases = 10 * i64::try_from(round + 1).unwrap();
         let followers = cluster.followers().await;
         let (victim, other) = (followers[0], followers[1].client_address());
-        let holders = Holder::bind(&victim.client_address(), &[leases, leases + 1]).await;
+        let holders = LeaseHolder::bind(&victim.client_address(), &[leases, leases + 1]).await;
         if is_graceful {
             victim.terminate().unwrap()
         } else {
@@ -315,7 +314,7 @@ async fn many_simultaneous_disconnects_count_as_a_network_fault_and_revoke_no_le
     let leases = 10..15;
     let keep = |lease| {
         let address = &addresses[0];
-        async move { Holder::bind(address, &[lease]).await }
+        async move { LeaseHolder::bind(address, &[lease]).await }
     };
     let holders = futures_util::future::join_all(leases.clone().map(keep)).await;
     drop(holders);
@@ -332,18 +331,18 @@ async fn new_leader_learns_of_disconnects_and_reconnects_during_the_grace_period
     let leader = cluster.leader().await;
     let followers = cluster.followers().await;
     let addresses = [followers[0].client_address(), followers[1].client_address()];
-    let (gone, back) = (
-        Holder::bind(&addresses[0], &[10]).await,
-        Holder::bind(&addresses[0], &[11, 12]).await,
+    let (disconnected, returning) = (
+        LeaseHolder::bind(&addresses[0], &[10]).await,
+        LeaseHolder::bind(&addresses[0], &[11, 12]).await,
     );
-    drop((gone, back));
-    let mut back = Holder::open(&addresses[1]).await;
-    back.renew(11).await;
+    drop((disconnected, returning));
+    let mut returning = LeaseHolder::open(&addresses[1]).await;
+    returning.renew(11).await;
     kill(leader).await;
     wait_until_revoked(&addresses[1], 10).await;
     wait_for_control_revocation(&addresses[1], 19).await;
     for lease in [11, 12] {
         assert!(lease_exists(&addresses[1], lease).await, "{lease}");
     }
-    drop(back);
+    drop(returning);
 }

@@ -7,13 +7,14 @@ use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_client::v1;
 use quorate_local::Process;
 
-use crate::disaster::recover;
+use crate::disaster::recover_arguments;
 use crate::support::{
-    LONG_TIMEOUT, PROGRAM, TestCluster, assert_exit_code, kill, log, terminate, until, wait_for_exit,
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, assert_exit_code, kill, read_log, terminate, wait_for_exit,
+    wait_until,
 };
 
 async fn quorate(cluster: &TestCluster, arguments: &[&str]) -> Output {
-    let mut command = tokio::process::Command::new(PROGRAM);
+    let mut command = tokio::process::Command::new(QUORATE_BIN);
     command
         .args(arguments)
         .args(["--seeds", &cluster.seeds().join(",")]);
@@ -29,7 +30,6 @@ async fn expect_success(cluster: &TestCluster, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Runs a command that must fail with a one-line error that contains `want`.
 async fn expect_failure(cluster: &TestCluster, arguments: &[&str], want: &str) {
     let output = quorate(cluster, arguments).await;
     let stderr = String::from_utf8(output.stderr).unwrap();
@@ -78,7 +78,7 @@ async fn assert_removed(process: &Process) {
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn cluster_grows_to_five_and_shrinks_to_three() {
     let mut cluster = TestCluster::start(3).await;
-    let load = cluster.load("grow").await;
+    let load = cluster.start_load("grow").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     cluster.add().unwrap();
     cluster.add().unwrap();
@@ -109,11 +109,11 @@ async fn cluster_grows_to_five_and_shrinks_to_three() {
     let (voters, _) = members(&cluster).await;
     assert_eq!(voters.len(), 3, "{voters:?}");
     for name in [leader.as_str(), other] {
-        assert_removed(cluster.named(name)).await;
+        assert_removed(cluster.process_by_name(name)).await;
     }
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     // The removal is persistent: a replica that restarts with the same directory exits again.
-    let process = cluster.named(other);
+    let process = cluster.process_by_name(other);
     process.start().unwrap();
     assert_removed(process).await;
     cluster.check_load_without_failures(load).await;
@@ -123,7 +123,7 @@ async fn cluster_grows_to_five_and_shrinks_to_three() {
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn member_update_changes_the_address_of_every_replica() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.load("move").await;
+    let load = cluster.start_load("move").await;
     let endpoint = format!("http://{}", cluster.followers().await[0].client_address());
     let mut etcd = ClusterClient::connect(endpoint).await.unwrap();
     // Change the host and change it back, because the final check uses the original addresses.
@@ -146,7 +146,7 @@ async fn member_update_changes_the_address_of_every_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_wiped_replica_rejoins_under_a_new_id() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.load("wipe").await;
+    let load = cluster.start_load("wipe").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let (before, _) = members(&cluster).await;
     for process in cluster.processes() {
@@ -180,7 +180,7 @@ async fn each_wiped_replica_rejoins_under_a_new_id() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_replace_works_and_removal_never_risks_the_quorum() {
     let mut cluster = TestCluster::start(3).await;
-    let load = cluster.load("replace").await;
+    let load = cluster.start_load("replace").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     cluster.add().unwrap();
     let old = cluster.followers().await[0].name().to_owned();
@@ -190,7 +190,7 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
         names(&voters).ends_with(" d") && voters.len() == 3 && learners.is_empty(),
         "{voters:?}"
     );
-    let process = cluster.named(&old);
+    let process = cluster.process_by_name(&old);
     assert_removed(process).await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
 
@@ -201,7 +201,7 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
         .map(|(name, _)| name.as_str())
         .filter(|name| *name != leader)
         .collect();
-    let down = cluster.named(others[0]);
+    let down = cluster.process_by_name(others[0]);
     kill(down).await;
     let want = "only 1 of the 2 future voters can be reached";
     expect_failure(&cluster, &["member", "remove", others[1], "--force"], want).await;
@@ -215,7 +215,7 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn cluster_without_quorum_is_recovered_and_grows_again() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.load("before").await;
+    let load = cluster.start_load("before").await;
     load.progress(300, LONG_TIMEOUT).await.unwrap();
     cluster.check_load_without_failures(load).await;
     let databases = expect_success(&cluster, &["catalog", "database", "list"]).await;
@@ -233,12 +233,12 @@ async fn cluster_without_quorum_is_recovered_and_grows_again() {
     for process in cluster.processes() {
         process.start().unwrap();
     }
-    until(async || log(lost).contains("it has no leader, and")).await;
+    wait_until(async || read_log(lost).contains("it has no leader, and")).await;
     expect_failure(&cluster, &["leader", "show", "--deadline-ms", "1000"], "").await;
 
     terminate(survivor).await;
-    let output = tokio::process::Command::new(PROGRAM)
-        .args(recover(&survivor.data_dir(), survivor.name()))
+    let output = tokio::process::Command::new(QUORATE_BIN)
+        .args(recover_arguments(&survivor.data_dir(), survivor.name()))
         .arg("--yes")
         .output()
         .await
@@ -253,7 +253,7 @@ async fn cluster_without_quorum_is_recovered_and_grows_again() {
         databases
     );
     cluster.ready(LONG_TIMEOUT).await.unwrap();
-    let load = cluster.load("after").await;
+    let load = cluster.start_load("after").await;
     load.progress(300, LONG_TIMEOUT).await.unwrap();
     cluster.check_load_without_failures(load).await;
 }

@@ -4,12 +4,12 @@ use std::process::Command;
 
 use quorate_api::etcdserverpb::PutRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
-use quorate_local::{Plan, State};
+use quorate_local::{ClusterConfig, ProcessState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
-use crate::support::{PROGRAM, TestCluster, test_dir, until};
+use crate::support::{QUORATE_BIN, TestCluster, test_dir, wait_until};
 
 const OPEN_FILES: usize = 256;
 const HTTP2_PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -31,11 +31,12 @@ async fn clients_beyond_the_open_file_limit_are_refused_and_writes_go_on() {
         .args(["-c", r#"printf %s "$1" > "$0" && chmod +x "$0""#])
         .arg(&program)
         .arg(format!(
-            "#!/bin/sh\nulimit -n {OPEN_FILES} && exec '{PROGRAM}' \"$@\"\n"
+            "#!/bin/sh\nulimit -n {OPEN_FILES} && exec '{QUORATE_BIN}' \"$@\"\n"
         ))
         .status();
     assert!(written.unwrap().success());
-    let cluster = TestCluster::within(directory, 1, |_| Plan::new(program, data).replicas(1)).await;
+    let cluster =
+        TestCluster::start_in_dir(directory, 1, |_| ClusterConfig::new(program, data).replicas(1)).await;
     let replica = cluster.leader().await;
     let address = replica.client_address();
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
@@ -55,8 +56,8 @@ async fn clients_beyond_the_open_file_limit_are_refused_and_writes_go_on() {
         };
         keys.put(put).await.unwrap();
     }
-    assert!(matches!(replica.state(), State::Running));
+    assert!(matches!(replica.state(), ProcessState::Running));
 
     drop(idle);
-    until(async || connect(&address).await.is_some()).await;
+    wait_until(async || connect(&address).await.is_some()).await;
 }

@@ -33,8 +33,8 @@ async fn quota_status(channel: &Channel) -> (usize, i64, i64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_over_the_quota_are_rejected_until_a_compaction() {
-    let cluster = TestCluster::with(3, |plan| {
-        plan.argument(format!("--quota-backend-bytes={QUOTA_BYTES}"))
+    let cluster = TestCluster::start_with(3, |config| {
+        config.argument(format!("--quota-backend-bytes={QUOTA_BYTES}"))
     })
     .await;
     let follower = channel(&cluster.followers().await[0].client_address());

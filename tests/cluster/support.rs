@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use quorate_api::v1;
 use quorate_client::Client;
-use quorate_local::{Cluster, Plan, Process, State};
+use quorate_local::{Cluster, ClusterConfig, Process, ProcessState};
 use quorate_testkit::convergence::wait_until_converged;
 use quorate_testkit::load::{Load, LoadOptions, Recorded, schema};
 use quorate_testkit::stable_leader::{LeaderCheck, with_stable_leader};
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::{Channel, Endpoint};
 
-pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
+pub(crate) const QUORATE_BIN: &str = env!("CARGO_BIN_EXE_quorate-under-test");
 /// A timeout that expires only if a test hangs.
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -52,7 +52,7 @@ pub(crate) async fn create_index(client: &Client, collection: &str, name: &str) 
 }
 
 /// Allocates `rows` rows in every shard and flushes them, as a proxy does. Returns the total number of rows.
-pub(crate) async fn insert(
+pub(crate) async fn insert_and_flush(
     client: &Client,
     (collection, partition): (u64, u64),
     shards: u32,
@@ -80,7 +80,7 @@ pub(crate) async fn insert(
 }
 
 /// Returns a collection's segments with their binlogs. Works for up to 256 segments.
-pub(crate) async fn segments(client: &Client, collection_id: u64) -> Vec<v1::Segment> {
+pub(crate) async fn list_segments(client: &Client, collection_id: u64) -> Vec<v1::Segment> {
     let list = v1::ListSegmentsRequest {
         collection_id,
         ..Default::default()
@@ -93,7 +93,7 @@ pub(crate) async fn segments(client: &Client, collection_id: u64) -> Vec<v1::Seg
     client.data().get_segment_info(request).await.unwrap().segments
 }
 
-pub(crate) fn binlogs(segments: &[v1::Segment]) -> Vec<(u64, u64)> {
+pub(crate) fn binlog_row_counts(segments: &[v1::Segment]) -> Vec<(u64, u64)> {
     let binlogs = segments.iter().flat_map(|segment| &segment.binlogs);
     binlogs.map(|binlog| (binlog.id, binlog.rows)).collect()
 }
@@ -101,27 +101,27 @@ pub(crate) fn binlogs(segments: &[v1::Segment]) -> Vec<(u64, u64)> {
 /// Allows one cluster at a time. Several on a small machine would slow each other enough to cause elections.
 static CLUSTER_PERMIT: Semaphore = Semaphore::const_new(1);
 
-/// A stall of the test machine this long may cause an election: the default profile's election timeout is at
-/// least 250 ms.
-pub(crate) const STALL: Duration = Duration::from_millis(200);
-/// Like [`STALL`], for the `lan` profile, whose election timeout is at least 80 ms.
-pub(crate) const STALL_LAN: Duration = Duration::from_millis(60);
+/// A machine stall this long may cause an election, whose timeout is at least 250 ms by default.
+pub(crate) const STALL_LIMIT: Duration = Duration::from_millis(200);
+/// Like [`STALL_LIMIT`], for the `lan` profile, whose election timeout is at least 80 ms.
+pub(crate) const LAN_STALL_LIMIT: Duration = Duration::from_millis(60);
 
 /// Runs a test that expects a stable leader; see [`with_stable_leader`].
-pub(crate) fn run_with_stable_leader(pause: Duration, test: impl AsyncFn(&LeaderCheck)) {
-    with_stable_leader(pause, |stable| {
+pub(crate) fn run_with_stable_leader(stall_limit: Duration, test: impl AsyncFn(&LeaderCheck)) {
+    with_stable_leader(stall_limit, |leader_check| {
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()
             .unwrap()
-            .block_on(test(stable));
+            .block_on(test(leader_check));
     });
 }
 
 /// Makes the replicas close a connection that ignores pings after seconds instead of hours.
-pub(crate) fn short_keepalive(plan: Plan) -> Plan {
-    plan.argument("--grpc-keepalive-interval=2s")
+pub(crate) fn short_keepalive(config: ClusterConfig) -> ClusterConfig {
+    config
+        .argument("--grpc-keepalive-interval=2s")
         .argument("--grpc-keepalive-timeout=2s")
 }
 
@@ -167,25 +167,26 @@ impl std::ops::DerefMut for TestCluster {
 }
 
 impl TestCluster {
-    /// Starts a cluster and waits until it is ready.
     pub(crate) async fn start(replicas: usize) -> Self {
-        Self::with(replicas, |plan| plan).await
+        Self::start_with(replicas, |config| config).await
     }
 
-    /// Like [`Self::start`], but `adjust` can change the launch settings.
-    pub(crate) async fn with(replicas: usize, adjust: impl FnOnce(Plan) -> Plan) -> Self {
-        Self::within(test_dir(), replicas, adjust).await
+    pub(crate) async fn start_with(
+        replicas: usize,
+        adjust: impl FnOnce(ClusterConfig) -> ClusterConfig,
+    ) -> Self {
+        Self::start_in_dir(test_dir(), replicas, adjust).await
     }
 
-    /// Like [`Self::with`], in a directory that may hold an earlier cluster's data.
-    pub(crate) async fn within(
+    /// Like [`Self::start_with`], in a directory that may hold an earlier cluster's data.
+    pub(crate) async fn start_in_dir(
         directory: TempDir,
         replicas: usize,
-        adjust: impl FnOnce(Plan) -> Plan,
+        adjust: impl FnOnce(ClusterConfig) -> ClusterConfig,
     ) -> Self {
         let permit = CLUSTER_PERMIT.acquire().await.unwrap();
-        let plan = adjust(Plan::new(PROGRAM, directory.path()).replicas(replicas));
-        let cluster = Cluster::start(plan).await.unwrap();
+        let config = adjust(ClusterConfig::new(QUORATE_BIN, directory.path()).replicas(replicas));
+        let cluster = Cluster::start(config).await.unwrap();
         let running = Self {
             cluster: Some(cluster),
             directory: Some(directory),
@@ -198,11 +199,11 @@ impl TestCluster {
     /// Returns the leader, once all replicas know it.
     pub(crate) async fn leader(&self) -> &Process {
         let leader = self.ready(LONG_TIMEOUT).await.unwrap();
-        self.process_at(&leader.address).unwrap()
+        self.process_by_address(&leader.address).unwrap()
     }
 
-    /// Returns the leader's node id and its term, once all replicas know them.
-    pub(crate) async fn leader_term(&self) -> (NodeId, Term) {
+    /// Returns the leader and its term, once all replicas know them.
+    pub(crate) async fn leader_and_term(&self) -> (NodeId, Term) {
         let leader = self.ready(LONG_TIMEOUT).await.unwrap();
         (leader.node, leader.term)
     }
@@ -213,15 +214,15 @@ impl TestCluster {
         self.ready(LONG_TIMEOUT).await.unwrap();
     }
 
-    pub(crate) fn named(&self, name: &str) -> &Process {
+    pub(crate) fn process_by_name(&self, name: &str) -> &Process {
         let mut processes = self.processes().iter();
         processes.find(|process| process.name() == name).unwrap()
     }
 
     pub(crate) fn assert_no_crash(&self) {
         for process in self.processes() {
-            assert_eq!(process.state(), State::Running, "{}", process.log_tail());
-            assert!(!log(process).contains("panicked"), "{}", process.log_tail());
+            assert_eq!(process.state(), ProcessState::Running, "{}", process.log_tail());
+            assert!(!read_log(process).contains("panicked"), "{}", process.log_tail());
         }
     }
 
@@ -233,7 +234,7 @@ impl TestCluster {
             .collect()
     }
 
-    pub(crate) async fn load(&self, prefix: &str) -> Load {
+    pub(crate) async fn start_load(&self, prefix: &str) -> Load {
         let options = LoadOptions {
             prefix: prefix.to_owned(),
             // A call may have to wait for a restart of the whole cluster on a busy machine.
@@ -243,8 +244,7 @@ impl TestCluster {
         Load::start(&self.seeds(), options).await.unwrap()
     }
 
-    /// Stops the workload, and checks that nothing was lost, duplicated or stale, and that all replicas
-    /// agree.
+    /// Stops the workload. Checks that nothing was lost, duplicated or stale, and that all replicas agree.
     pub(crate) async fn check_load(&self, load: Load) -> Recorded {
         let recorded = load.finish(LONG_TIMEOUT).await.unwrap();
         let violations = recorded.violations();
@@ -290,7 +290,7 @@ impl Drop for TestCluster {
     }
 }
 
-pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
+pub(crate) async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
     let polling = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -312,17 +312,16 @@ pub(crate) async fn kill(process: &Process) {
     wait_for_exit(process).await;
 }
 
-/// Sends SIGTERM, and waits until the process has ended.
 pub(crate) async fn terminate(process: &Process) {
     process.terminate().unwrap();
     wait_for_exit(process).await;
 }
 
 pub(crate) fn assert_exit_code(process: &Process, code: i32) {
-    let exited = State::Exited(format!("exit status: {code}"));
+    let exited = ProcessState::Exited(format!("exit status: {code}"));
     assert_eq!(process.state(), exited, "{}", process.log_tail());
 }
 
-pub(crate) fn log(process: &Process) -> String {
+pub(crate) fn read_log(process: &Process) -> String {
     std::fs::read_to_string(process.log_path()).unwrap()
 }

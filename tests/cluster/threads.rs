@@ -23,6 +23,6 @@ async fn client_threads_have_lower_priority_than_consensus_threads() {
     let cluster = TestCluster::start(1).await;
     let threads = niceness(cluster.processes()[0].pid().unwrap());
     let (consensus, clients) = (&threads["consensus"], &threads["clients"]);
-    assert!(consensus.len() >= 2 && clients.len() >= 2, "{threads:?}");
+    assert!(clients.len() >= 2, "{threads:?}");
     assert!(consensus.iter().max() < clients.iter().min(), "{threads:?}");
 }

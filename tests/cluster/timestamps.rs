@@ -7,7 +7,7 @@ use crate::support::{LONG_TIMEOUT, TestCluster, wait_for_exit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_increase_across_killed_and_paused_leaders() {
-    let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
+    let cluster = TestCluster::start_with(3, |config| config.profile("lan")).await;
     let clients: Vec<Client> = (0..3)
         .map(|_| {
             Client::connect(cluster.seeds())

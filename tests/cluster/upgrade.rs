@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use quorate_client::{Client, v1};
-use quorate_local::{Plan, Process, State};
+use quorate_local::{ClusterConfig, Process, ProcessState};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
 use quorate_testkit::load::Load;
@@ -16,7 +16,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, assert_exit_code, terminate, test_dir, until};
+use crate::support::{
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, assert_exit_code, terminate, test_dir, wait_until,
+};
 
 /// Each release, with its feature level (which gates new features, like etcd's cluster version).
 const RELEASES: [(&str, u32); 2] = [("0.1.0", 7), ("0.2.0", 10)];
@@ -26,28 +28,28 @@ const LEVEL_RAISE_WAIT: Duration = Duration::from_secs(3);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary; run tests/full upgrade"]
 async fn an_old_leader_leads_new_followers() {
-    rolling_upgrade(Leadership::Old).await;
+    rolling_upgrade(LeaderVersion::Old).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary; run tests/full upgrade"]
 async fn a_new_leader_leads_old_followers() {
-    rolling_upgrade(Leadership::New).await;
+    rolling_upgrade(LeaderVersion::New).await;
 }
 
-/// Which release leads while the cluster runs both.
+/// Which version leads while the cluster runs both.
 #[derive(Clone, Copy, PartialEq)]
-enum Leadership {
+enum LeaderVersion {
     Old,
     New,
 }
 
-async fn rolling_upgrade(leadership: Leadership) {
+async fn rolling_upgrade(leader_version: LeaderVersion) {
     let directory = test_dir();
     let program = directory.path().join("quorate");
     install(&path_from_env("QUORATE_RELEASED_BINARY"), &program);
-    let plan = Plan::new(&program, directory.path());
-    let cluster = TestCluster::within(directory, 3, |_| plan).await;
+    let config = ClusterConfig::new(&program, directory.path());
+    let cluster = TestCluster::start_in_dir(directory, 3, |_| config).await;
     let client = cluster.client().unwrap();
     let version = status(&client, &cluster.processes()[0]).await.version;
     let release = RELEASES.into_iter().find(|(released, _)| *released == version);
@@ -56,13 +58,13 @@ async fn rolling_upgrade(leadership: Leadership) {
     let traffic = Traffic::start(&cluster).await;
     traffic.progress().await;
 
-    let mut order = cluster.followers().await;
-    order.push(cluster.leader().await);
-    if leadership == Leadership::New {
-        order.reverse();
+    let mut upgrade_order = cluster.followers().await;
+    upgrade_order.push(cluster.leader().await);
+    if leader_version == LeaderVersion::New {
+        upgrade_order.reverse();
     }
-    install(Path::new(PROGRAM), &program);
-    for (index, process) in order.iter().enumerate() {
+    install(Path::new(QUORATE_BIN), &program);
+    for (index, process) in upgrade_order.iter().enumerate() {
         assert_eq!(status(&client, process).await.version, version);
         terminate(process).await;
         assert_exit_code(process, 0);
@@ -73,10 +75,10 @@ async fn rolling_upgrade(leadership: Leadership) {
         cluster.restart(process).await;
         assert_eq!(status(&client, process).await.version, env!("CARGO_PKG_VERSION"));
         traffic.progress().await;
-        if index < order.len() - 1 {
-            let leader = match leadership {
-                Leadership::Old => order[order.len() - 1].node(),
-                Leadership::New => process.node(),
+        if index < upgrade_order.len() - 1 {
+            let leader = match leader_version {
+                LeaderVersion::Old => upgrade_order[upgrade_order.len() - 1].node(),
+                LeaderVersion::New => process.node(),
             };
             let elected = client.cluster().transfer_leadership(Some(leader)).await.unwrap();
             assert_eq!(elected.node, leader);
@@ -95,8 +97,7 @@ fn path_from_env(variable: &str) -> PathBuf {
     fs::canonicalize(path).unwrap()
 }
 
-/// Replaces the binary that replicas start from, as a package manager does. Running replicas keep the old
-/// one.
+/// Replaces the binary that replicas start from, as a package manager does. Running ones are not affected.
 fn install(binary: &Path, program: &Path) {
     let staged = program.with_extension("new");
     std::os::unix::fs::symlink(binary, &staged).unwrap();
@@ -109,23 +110,22 @@ async fn status(client: &Client, process: &Process) -> v1::StatusResponse {
 
 async fn wait_for_level(client: &Client, cluster: &TestCluster, level: u32) {
     for process in cluster.processes() {
-        until(async || status(client, process).await.feature_level == level).await;
+        wait_until(async || status(client, process).await.feature_level == level).await;
     }
 }
 
 async fn assert_level_stays(client: &Client, cluster: &TestCluster, released_level: u32) {
     sleep(LEVEL_RAISE_WAIT).await;
     for process in cluster.processes() {
-        if process.state() == State::Running {
+        if process.state() == ProcessState::Running {
             let level = status(client, process).await.feature_level;
             assert_eq!(level, released_level, "replica {}", process.name());
         }
     }
 }
 
-/// Workloads on the coordinator API (`native`) and on the etcd API.
 struct Traffic {
-    native: Load,
+    coordinator: Load,
     /// This workload checks consistency. Each of its clients has one plain gRPC connection without retries,
     /// so a restart fails the call that finds the connection closed.
     etcd: EtcdLoad,
@@ -146,7 +146,7 @@ impl Traffic {
         };
         let (stop, stopped) = watch::channel(false);
         Self {
-            native: cluster.load("upgrade").await,
+            coordinator: cluster.start_load("upgrade").await,
             etcd: EtcdLoad::start(&cluster.seeds(), options, LONG_TIMEOUT)
                 .await
                 .unwrap(),
@@ -156,7 +156,7 @@ impl Traffic {
     }
 
     async fn progress(&self) {
-        self.native.progress(100, LONG_TIMEOUT).await.unwrap();
+        self.coordinator.progress(100, LONG_TIMEOUT).await.unwrap();
         self.etcd.progress(50, LONG_TIMEOUT).await.unwrap();
     }
 
@@ -164,7 +164,7 @@ impl Traffic {
         self.stop.send_replace(true);
         let outputs = self.etcdctl.await.unwrap();
         let etcd = self.etcd.finish(LONG_TIMEOUT).await.unwrap();
-        cluster.check_load_without_failures(self.native).await;
+        cluster.check_load_without_failures(self.coordinator).await;
 
         println!(
             "{} puts by etcdctl, {} other etcd calls",

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use quorate_testkit::invariant::holders::{Fence, HolderStatus, Holders};
 use quorate_testkit::invariant::rows::ReportedRows;
 
-use crate::worker_process::{Event, Work, WorkerLog};
+use crate::worker_process::{WorkItem, WorkerEvent, WorkerLog};
 
 pub(crate) fn overlapping_holders(worker_logs: &[WorkerLog]) -> Vec<String> {
     let (mut timeline, mut fenced) = (Vec::new(), BTreeSet::new());
@@ -33,7 +33,7 @@ pub(crate) fn overlapping_holders(worker_logs: &[WorkerLog]) -> Vec<String> {
     let mut holders = Holders::default();
     for (_, holder, entry) in timeline {
         let Some(entry) = entry else {
-            holders.gone(holder);
+            holders.release_all(holder);
             continue;
         };
         let is_exclusive = |kind: &str| ["data_channel", "index_task"].contains(&kind);
@@ -42,7 +42,7 @@ pub(crate) fn overlapping_holders(worker_logs: &[WorkerLog]) -> Vec<String> {
         };
         match entry.event.as_str() {
             "took" => holders.take(work, holder),
-            "built" | "left" | "failed" => holders.leave(work, holder),
+            "built" | "left" | "failed" => holders.release(work, holder),
             _ => {}
         }
     }
@@ -55,13 +55,13 @@ pub(crate) fn overlapping_holders(worker_logs: &[WorkerLog]) -> Vec<String> {
     })
 }
 
-/// Collects the binlogs that the data nodes reported. The cluster accepted each, so each must be `counted`.
-pub(crate) fn reported(worker_logs: &[WorkerLog]) -> ReportedRows {
+/// Collects the binlogs that the data nodes reported. The cluster accepted each, so it must count each.
+pub(crate) fn reported_rows(worker_logs: &[WorkerLog]) -> ReportedRows {
     let mut rows = ReportedRows::default();
     let events = worker_logs.iter().flat_map(|worker_log| &worker_log.events);
     for binlog in events.filter_map(|entry| entry.binlog) {
         rows.reported(binlog.id, binlog.rows);
-        rows.counted(binlog.id);
+        rows.accepted(binlog.id);
     }
     rows
 }
@@ -72,10 +72,10 @@ fn overlapping_holders_are_detected() {
         let entry = |entry: &str| {
             let (at_ns, event) = entry.split_once(' ').unwrap();
             let kind = "data_channel".to_owned();
-            Event {
+            WorkerEvent {
                 monotonic_ns: at_ns.parse().unwrap(),
                 event: event.to_owned(),
-                work: Some(Work {
+                work: Some(WorkItem {
                     kind,
                     ..Default::default()
                 }),

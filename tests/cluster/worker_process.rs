@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster};
+use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster};
 
 /// Reads the monotonic clock that all processes share. Workers stamp their events with it.
 pub(crate) fn now_ns() -> u64 {
@@ -22,18 +22,17 @@ pub(crate) fn now_ns() -> u64 {
 }
 
 /// Returns the time from `from_ns` to `to_ns`, or zero if `to_ns` is earlier.
-pub(crate) fn between(from_ns: u64, to_ns: u64) -> Duration {
+pub(crate) fn time_between(from_ns: u64, to_ns: u64) -> Duration {
     Duration::from_nanos(to_ns.saturating_sub(from_ns))
 }
 
-/// One line of a worker's JSON output.
 #[derive(Debug, Clone, Default, Deserialize)]
-pub(crate) struct Event {
+pub(crate) struct WorkerEvent {
     pub(crate) monotonic_ns: u64,
     pub(crate) event: String,
     /// The session's epoch, in events about the session.
     pub(crate) epoch: Option<u64>,
-    pub(crate) work: Option<Work>,
+    pub(crate) work: Option<WorkItem>,
     pub(crate) generation: Option<u32>,
     /// A binlog that the worker has written and the cluster has accepted.
     pub(crate) binlog: Option<Binlog>,
@@ -41,7 +40,7 @@ pub(crate) struct Event {
 
 /// Identifies an assignment: a channel, a segment to serve, or an index to build.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-pub(crate) struct Work {
+pub(crate) struct WorkItem {
     pub(crate) kind: String,
     pub(crate) collection_id: u64,
     pub(crate) replica_id: u64,
@@ -58,23 +57,23 @@ pub(crate) struct Binlog {
 
 #[derive(Debug)]
 pub(crate) struct WorkerLog {
-    pub(crate) events: Vec<Event>,
+    pub(crate) events: Vec<WorkerEvent>,
     pub(crate) killed_ns: u64,
 }
 
 /// A worker process. Dropping it kills the process.
 pub(crate) struct Worker {
     process: Child,
-    lines: mpsc::UnboundedReceiver<Event>,
-    pub(crate) received: Vec<Event>,
+    lines: mpsc::UnboundedReceiver<WorkerEvent>,
+    pub(crate) received: Vec<WorkerEvent>,
     /// The assignments that the worker holds according to the received events, each with its generation,
     /// which increases when the same work is assigned again.
-    pub(crate) held: BTreeMap<Work, u32>,
+    pub(crate) held: BTreeMap<WorkItem, u32>,
 }
 
 impl Worker {
     pub(crate) fn start(cluster: &TestCluster, arguments: &[&str]) -> Self {
-        let mut process = Command::new(PROGRAM)
+        let mut process = Command::new(QUORATE_BIN)
             .args(["worker", "--output", "json"])
             .args(["--seeds", &cluster.seeds().join(",")])
             .args(arguments)
@@ -82,7 +81,7 @@ impl Worker {
             .spawn()
             .unwrap();
         let output = BufReader::new(process.stdout.take().unwrap());
-        let (sender, lines) = mpsc::unbounded_channel::<Event>();
+        let (sender, lines) = mpsc::unbounded_channel::<WorkerEvent>();
         std::thread::spawn(move || {
             for line in output.lines() {
                 let event = serde_json::from_str(&line.unwrap()).unwrap();
@@ -104,7 +103,7 @@ impl Worker {
     }
 
     /// Returns the next event, or `None` if the process has exited.
-    pub(crate) async fn next(&mut self) -> Option<&Event> {
+    pub(crate) async fn next(&mut self) -> Option<&WorkerEvent> {
         let entry = timeout(LONG_TIMEOUT, self.lines.recv())
             .await
             .expect("the worker prints an event in time")?;
@@ -144,7 +143,6 @@ impl Worker {
         at_ns
     }
 
-    /// Waits until the worker exits by itself, and returns its exit code.
     pub(crate) async fn exit_code(&mut self) -> Option<i32> {
         while self.next().await.is_some() {}
         self.process.wait().unwrap().code()

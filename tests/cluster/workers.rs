@@ -8,10 +8,10 @@ use quorate_client::{Client, Error, v1};
 use rustix::process::Signal;
 
 use crate::support::{
-    LONG_TIMEOUT, TestCluster, binlogs, create_collection, insert, kill, log, segments, short_keepalive,
-    until,
+    LONG_TIMEOUT, TestCluster, binlog_row_counts, create_collection, insert_and_flush, kill, list_segments,
+    read_log, short_keepalive, wait_until,
 };
-use crate::worker_process::{Worker, between, now_ns};
+use crate::worker_process::{Worker, now_ns, time_between};
 
 /// A session TTL that outlasts every wait here, so that only a broken stream can end a session.
 const LONG_TTL: [&str; 2] = ["--ttl-ms", "600000"];
@@ -40,7 +40,7 @@ async fn measure_takeover(cluster: &TestCluster) -> Duration {
     let killed_ns = now_ns();
     one.signal(Signal::KILL);
     // The balancer may have moved some channels before the kill.
-    let took = between(killed_ns, two.wait_until_holding(8).await);
+    let took = time_between(killed_ns, two.wait_until_holding(8).await);
     println!("kill -9 of a data node: its channels moved after {took:?}");
     two.signal(Signal::TERM);
     two.wait_for("ended").await;
@@ -49,10 +49,12 @@ async fn measure_takeover(cluster: &TestCluster) -> Duration {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_workers_channels_move_sooner_without_a_grace_period() {
-    let cluster = TestCluster::with(3, |plan| plan.argument("--session-grace-ms").argument("3000")).await;
+    let cluster =
+        TestCluster::start_with(3, |config| config.argument("--session-grace-ms").argument("3000")).await;
     let with_grace = measure_takeover(&cluster).await;
     drop(cluster);
-    let cluster = TestCluster::with(3, |plan| plan.argument("--session-grace-ms").argument("0")).await;
+    let cluster =
+        TestCluster::start_with(3, |config| config.argument("--session-grace-ms").argument("0")).await;
     let without_grace = measure_takeover(&cluster).await;
     assert!(
         without_grace < with_grace,
@@ -60,10 +62,9 @@ async fn a_killed_workers_channels_move_sooner_without_a_grace_period() {
     );
 }
 
-/// Waits until a worker consumes each channel, and returns the channels.
-async fn wait_until_watched(client: &Client) -> Vec<v1::Channel> {
+async fn wait_until_consumed(client: &Client) -> Vec<v1::Channel> {
     let mut channels: Vec<v1::Channel> = Vec::new();
-    until(async || {
+    wait_until(async || {
         channels = client.data().list_channels_all(0).try_collect().await.unwrap();
         let is_watched = |channel: &v1::Channel| channel.state() == v1::ChannelState::Watched;
         channels.iter().all(is_watched)
@@ -75,7 +76,10 @@ async fn wait_until_watched(client: &Client) -> Vec<v1::Channel> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker_that_restarts_within_the_grace_period_keeps_its_assignments() {
     // With this grace period, the worker returns in time even on a slow machine.
-    let cluster = TestCluster::with(3, |plan| plan.argument("--session-grace-ms").argument("60000")).await;
+    let cluster = TestCluster::start_with(3, |config| {
+        config.argument("--session-grace-ms").argument("60000")
+    })
+    .await;
     let long_ttl = ["--ttl-ms", "60000"];
     let mut one = data_node(&cluster, "one", &long_ttl);
     let mut two = data_node(&cluster, "two", &long_ttl);
@@ -85,23 +89,22 @@ async fn worker_that_restarts_within_the_grace_period_keeps_its_assignments() {
     one.wait_until_holding(4).await;
     two.wait_until_holding(4).await;
     let client = cluster.client().unwrap();
-    let before = wait_until_watched(&client).await;
+    let before = wait_until_consumed(&client).await;
 
     let killed_ns = one.kill().await.killed_ns;
     let mut one = data_node(&cluster, "one", &long_ttl);
     one.wait_until_holding(4).await;
-    assert_eq!(wait_until_watched(&client).await, before, "no channel has moved");
+    assert_eq!(wait_until_consumed(&client).await, before, "no channel has moved");
     let events = two.kill().await.events;
-    let mut later = events.iter().filter(|entry| entry.monotonic_ns > killed_ns);
+    let mut events_after_kill = events.iter().filter(|entry| entry.monotonic_ns > killed_ns);
     assert!(
-        later.all(|entry| entry.work.is_none()),
+        events_after_kill.all(|entry| entry.work.is_none()),
         "the other worker's assignments changed: {events:?}"
     );
     client.close().await;
 }
 
-/// Reports binlogs and channel checkpoints on behalf of `session`, and checks that they are rejected as
-/// fenced.
+/// Reports binlogs and channel checkpoints on behalf of `session`. All must be rejected as fenced.
 async fn assert_reports_are_fenced(client: &Client, session: &v1::Session, segments: &[v1::Segment]) {
     let is_fenced = |error: Error| {
         let fenced = v1::Reason::SessionFenced;
@@ -167,7 +170,7 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     let sessions: Vec<v1::Session> = client.sessions().list_all(None).try_collect().await.unwrap();
     stale.signal(Signal::STOP);
     // These rows go to the paused worker's channels, so the other worker must take over to write them.
-    let rows = insert(&client, ids, 2, 1_000).await;
+    let rows = insert_and_flush(&client, ids, 2, 1_000).await;
     let mut other = data_node(&cluster, "other", &[]);
     while other
         .received
@@ -182,7 +185,7 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     // When the worker resumes, it first learns that its session has ended. But a report that it sent earlier
     // can be delayed for any time, so send such reports on its behalf, both while it is paused and after it
     // has exited.
-    let existing = segments(&client, ids.0).await;
+    let existing = list_segments(&client, ids.0).await;
     assert_eq!(existing.len(), 2);
     assert_reports_are_fenced(&client, &sessions[0], &existing).await;
     stale.signal(Signal::CONT);
@@ -194,9 +197,9 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     let written = other.received.iter().filter_map(|entry| entry.binlog);
     let written: BTreeMap<u64, u64> = written.map(|binlog| (binlog.id, binlog.rows)).collect();
     assert_eq!(written.values().sum::<u64>(), rows);
-    let listed = binlogs(&segments(&client, ids.0).await);
+    let listed = binlog_row_counts(&list_segments(&client, ids.0).await);
     assert_eq!(listed.into_iter().collect::<BTreeMap<_, _>>(), written);
-    for channel in wait_until_watched(&client).await {
+    for channel in wait_until_consumed(&client).await {
         assert_eq!(
             (channel.worker_name.as_str(), channel.checkpoint),
             ("other-1", None)
@@ -209,13 +212,13 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
 /// session ends, applies only if the worker closed the connection, so this session must survive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn briefly_paused_worker_keeps_its_assignments() {
-    let cluster = TestCluster::with(3, short_keepalive).await;
+    let cluster = TestCluster::start_with(3, short_keepalive).await;
     create_collections(&cluster, 2).await;
     let mut slow = data_node(&cluster, "slow", &["--ttl-ms", "60000"]);
     slow.wait_until_holding(4).await;
     let leader = cluster.leader().await;
     slow.signal(Signal::STOP);
-    until(async || log(leader).contains("a worker is not responding")).await;
+    wait_until(async || read_log(leader).contains("a worker is not responding")).await;
     slow.signal(Signal::CONT);
     let client = cluster.client().unwrap();
     create_collection(&client, "later", 2).await;

@@ -114,7 +114,7 @@ def old_peers(browser, stack, quorate, released, screenshots):
         expect(page.locator("#leader .value")).to_have_text("b")
         expect(page.locator("#health")).to_contain_text("3 of 3 voters up")
         expect(member(page, "c")).to_contain_text(re.compile(r"Follower.*0\.1\.0"))
-        expect(page.locator("#warnings")).to_contain_text("The replicas run different releases")
+        expect(page.locator("#warnings")).to_contain_text("The replicas run different versions")
         photograph(page, screenshots / "old-peers")
 
 

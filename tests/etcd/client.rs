@@ -6,7 +6,7 @@ use std::path::Path;
 
 use quorate_testkit::etcd_client::{Scenario, run_scenario};
 
-use crate::response::{Line, Response, difference};
+use crate::response::{Line, Response, diff};
 use crate::servers::Servers;
 
 pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
@@ -20,10 +20,10 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
 /// The `Debug`-formatted fields that identify the responding member and its term.
 const RESPONDER_FIELDS: &[&str] = &["cluster_id: ", "member_id: ", "raft_term: "];
 
-/// Runs a scenario against both servers and compares the transcripts. `programs` is etcd's directory.
-pub(crate) async fn run(scenario: Scenario, programs: &Path) -> Result<(), String> {
-    let servers = Servers::start(programs).await?;
-    let (etcd, other) = (servers.etcd(), servers.other());
+/// Runs a scenario against both servers and compares the transcripts.
+pub(crate) async fn run(scenario: Scenario, etcd_dir: &Path) -> Result<(), String> {
+    let servers = Servers::start(etcd_dir).await?;
+    let (etcd, other) = (servers.etcd_endpoints(), servers.quorate_endpoints());
     let (etcd, other) = tokio::join!(run_scenario(scenario, &etcd), run_scenario(scenario, &other));
     let (etcd, other) = (etcd?, other?);
     println!("{} calls", etcd.len());
@@ -33,7 +33,7 @@ pub(crate) async fn run(scenario: Scenario, programs: &Path) -> Result<(), Strin
             .map(|(call, response)| Line::new(call, masked(response)));
         Response::new(lines.collect())
     };
-    match difference(&flatten(&etcd), &flatten(&other)) {
+    match diff(&flatten(&etcd), &flatten(&other)) {
         None => Ok(()),
         Some(printed) => Err(printed.join("\n")),
     }

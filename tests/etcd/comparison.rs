@@ -8,10 +8,10 @@ use std::path::Path;
 use std::time::Instant;
 
 use crate::known_differences::KnownDifferences;
-use crate::response::{Response, difference};
+use crate::response::{Response, diff};
+use crate::runner::ScriptRunner;
 use crate::script::{self, Step};
 use crate::servers::{Route, Servers, compares_etcd_with_itself};
-use crate::system::System;
 
 /// The number of differences that are printed. Later ones are often consequences of the first.
 const PRINTED_MAX: usize = 8;
@@ -21,11 +21,10 @@ const REVISIONS_MAX: usize = 400;
 /// If this variable is `1`, every operation is printed with etcd's response.
 const PRINT_STEPS_VAR: &str = "QUORATE_ETCD_SHOW";
 
-/// Both servers, and the differences found so far.
 pub(crate) struct Comparison {
     servers: Servers,
-    etcd: System,
-    quorate: System,
+    etcd: ScriptRunner,
+    quorate: ScriptRunner,
     known_differences: KnownDifferences,
     steps: usize,
     differences: Vec<String>,
@@ -37,21 +36,19 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// Starts the servers. `area` names the script. `programs` is the directory of etcd, and `etcdctl` that
-    /// of etcdctl.
     pub(crate) async fn start(
         area: &str,
-        programs: &Path,
-        etcdctl: &Path,
+        etcd_dir: &Path,
+        etcdctl_dir: &Path,
         route: Route,
     ) -> Result<Self, String> {
-        let mut servers = Servers::start(programs).await?;
+        let mut servers = Servers::start(etcd_dir).await?;
         if route == Route::Proxy {
             servers.add_proxy().await;
         }
         Ok(Self {
-            etcd: System::new(&servers.etcd(), etcdctl),
-            quorate: System::new(&servers.other(), etcdctl),
+            etcd: ScriptRunner::new(&servers.etcd_endpoints(), etcdctl_dir),
+            quorate: ScriptRunner::new(&servers.quorate_endpoints(), etcdctl_dir),
             known_differences: KnownDifferences::for_area(area)?,
             servers,
             steps: 0,
@@ -71,14 +68,13 @@ impl Comparison {
         &self.last_etcd_response
     }
 
-    pub(crate) fn differs(&self) -> bool {
+    pub(crate) fn has_differences(&self) -> bool {
         !self.differences.is_empty()
     }
 
-    /// Runs a step on both servers and compares the responses.
-    pub(crate) async fn perform(&mut self, step: &Step) {
+    pub(crate) async fn run_step(&mut self, step: &Step) {
         self.steps += 1;
-        let (mut etcd, quorate) = tokio::join!(self.etcd.perform(step), self.quorate.perform(step));
+        let (mut etcd, quorate) = tokio::join!(self.etcd.run_step(step), self.quorate.run_step(step));
         let etcd = etcd.swap_remove(0);
         let revision = etcd
             .get("header.revision")
@@ -95,12 +91,12 @@ impl Comparison {
         }
         let first = quorate[0].clone().mask_responder();
         for (number, other) in (2..).zip(&quorate[1..]) {
-            if let Some(printed) = difference(&first, &other.clone().mask_responder()) {
+            if let Some(printed) = diff(&first, &other.clone().mask_responder()) {
                 let what = format!("replica 1 (-) and replica {number} (+) differ");
                 self.record_difference(step, &what, &printed);
             }
         }
-        if let Some(printed) = difference(&etcd.clone().masked(), &first.masked())
+        if let Some(printed) = diff(&etcd.clone().masked(), &first.masked())
             && !self.known_differences.is_known(&step.text, &printed)
         {
             self.record_difference(step, "etcd (-) and Quorate (+) differ", &printed);
@@ -121,14 +117,14 @@ impl Comparison {
     }
 
     /// Compares all keys at the current and past revisions. The step prefix `every` calls every replica.
-    async fn compare_all(&mut self) -> Result<(), String> {
+    async fn compare_all_keys(&mut self) -> Result<(), String> {
         let all = r#"every Range key: "\0" range_end: "\0""#;
-        self.perform(&script::parse_step(all)?).await;
+        self.run_step(&script::parse_step(all)?).await;
         for revision in (1..=self.revision).rev().take(REVISIONS_MAX) {
             let step = script::parse_step(&format!(
                 r#"Range key: "\0" range_end: "\0" revision: {revision}"#
             ))?;
-            self.perform(&step).await;
+            self.run_step(&step).await;
             if self.last_etcd_response.get("code").is_some() {
                 // This revision is compacted, and so are all earlier ones.
                 break;
@@ -139,7 +135,7 @@ impl Comparison {
 
     /// Compares all stored data, and returns a report of the differences, if there are any.
     pub(crate) async fn finish(mut self, what: &str) -> Result<(), String> {
-        self.compare_all().await?;
+        self.compare_all_keys().await?;
         let unseen = if compares_etcd_with_itself() {
             Vec::new()
         } else {

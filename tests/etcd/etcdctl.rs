@@ -11,12 +11,11 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::response::{Line, Response, json};
+use crate::response::{Line, Response, flatten_json};
 
 /// A timeout that expires only if a call hangs.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Runs etcdctl against one server.
 #[derive(Debug, Clone)]
 pub(crate) struct Etcdctl {
     program: PathBuf,
@@ -24,9 +23,9 @@ pub(crate) struct Etcdctl {
 }
 
 impl Etcdctl {
-    pub(crate) fn new(programs: &Path, address: &str) -> Self {
+    pub(crate) fn new(etcd_dir: &Path, address: &str) -> Self {
         Self {
-            program: programs.join("etcdctl"),
+            program: etcd_dir.join("etcdctl"),
             address: address.to_owned(),
         }
     }
@@ -77,11 +76,11 @@ impl Etcdctl {
         let stderr = String::from_utf8_lossy(&output.stderr);
         let stderr = stderr.lines().filter(|line| !line.starts_with('{'));
         lines.extend(stderr.map(|line| Line::new("stderr", line)));
-        self.without_address(lines)
+        self.mask_address(lines)
     }
 
     /// Runs etcdctl until it has printed `count` lines.
-    pub(crate) async fn follow(&self, count: usize, arguments: &[String]) -> Response {
+    pub(crate) async fn read_lines(&self, count: usize, arguments: &[String]) -> Response {
         let mut lines = Vec::new();
         let mut child = match self.command(arguments).spawn() {
             Ok(child) => child,
@@ -102,10 +101,10 @@ impl Etcdctl {
         }
         // The process may have exited already.
         let _ = child.kill().await;
-        self.without_address(lines)
+        self.mask_address(lines)
     }
 
-    fn without_address(&self, lines: Vec<Line>) -> Response {
+    fn mask_address(&self, lines: Vec<Line>) -> Response {
         let mut response = Response::new(lines);
         response.replace(&self.address, "ADDRESS");
         response
@@ -118,7 +117,7 @@ fn flatten_output(text: &str, lines: &mut Vec<Line>) {
     match values {
         Ok(values) if text.starts_with(['{', '[']) => {
             for value in values {
-                json("stdout", &value, lines);
+                flatten_json("stdout", &value, lines);
             }
         }
         _ => lines.extend(text.lines().map(parse_line)),

@@ -1,6 +1,6 @@
 //! A raw gRPC client that sends exactly the given message and reports every field of the response.
 //!
-//! It never retries. A stream's responses are split into `Item`s (single events), in order for each watch,
+//! It never retries. A stream's responses are split into single events, in order for each watch,
 //! however the server grouped them. The module `etcdctl` covers etcd's own client.
 
 use std::collections::VecDeque;
@@ -89,7 +89,7 @@ impl GrpcClient {
             method: method.clone(),
             requests,
             responses: responses.into_inner(),
-            received: VecDeque::new(),
+            pending: VecDeque::new(),
             last_event: None,
         })
     }
@@ -112,7 +112,7 @@ fn timed_out() -> Status {
 
 pub(crate) fn flatten_result(response: &Result<DynamicMessage, Status>) -> Response {
     match response {
-        Ok(message) => Response::new(message::lines("", message)),
+        Ok(message) => Response::new(message::to_lines("", message)),
         Err(status) => Response::new(status_lines("", status)),
     }
 }
@@ -129,15 +129,15 @@ pub(crate) struct Stream {
     /// `None` if the method takes a single request message.
     requests: Option<mpsc::Sender<DynamicMessage>>,
     responses: Streaming<DynamicMessage>,
-    /// Items that have arrived but have not been taken.
-    received: VecDeque<Item>,
+    /// Items that have arrived but have not been returned yet.
+    pending: VecDeque<StreamItem>,
     /// The watch id and revision of the latest event; `None` after a fragment. Detects a revision whose
     /// events were split across responses, which only fragments may do.
     last_event: Option<(i128, i128)>,
 }
 
 /// An event, a response without events, or the end of the stream.
-struct Item {
+struct StreamItem {
     watch: i128,
     lines: Vec<Line>,
 }
@@ -157,8 +157,8 @@ impl Stream {
 
     /// Waits for `items` items and returns them sorted by watch, because servers may interleave watches in
     /// any order.
-    pub(crate) async fn take(&mut self, items: usize) -> Response {
-        while self.received.len() < items {
+    pub(crate) async fn receive(&mut self, items: usize) -> Response {
+        while self.pending.len() < items {
             match timeout(STREAM_TIMEOUT, self.responses.message()).await {
                 Ok(Ok(Some(message))) => self.unpack(&message),
                 Ok(ended) => {
@@ -166,7 +166,7 @@ impl Stream {
                         Err(status) => status_lines("end.", &status),
                         _ => vec![Line::new("end", "without an error")],
                     };
-                    self.received.push_back(Item {
+                    self.pending.push_back(StreamItem {
                         watch: i128::MAX,
                         lines,
                     });
@@ -175,8 +175,8 @@ impl Stream {
                 Err(_) => break,
             }
         }
-        let missing = items.saturating_sub(self.received.len());
-        let mut taken: Vec<Item> = self.received.drain(..items - missing).collect();
+        let missing = items.saturating_sub(self.pending.len());
+        let mut taken: Vec<StreamItem> = self.pending.drain(..items - missing).collect();
         taken.sort_by_key(|item| item.watch);
         let mut response = Response::default();
         for (number, item) in taken.into_iter().enumerate() {
@@ -189,32 +189,32 @@ impl Stream {
         response
     }
 
-    /// Closes the stream, and returns the items that have arrived but were not taken.
+    /// Closes the stream, and returns the items that have arrived but were not returned.
     pub(crate) async fn close(mut self) -> Response {
         while let Ok(Ok(Some(message))) = timeout(Duration::ZERO, self.responses.message()).await {
             self.unpack(&message);
         }
-        let received = self.received.len();
-        self.take(received).await
+        let pending = self.pending.len();
+        self.receive(pending).await
     }
 
     /// Splits a response into items. For events, the header revision is omitted, because it depends on how
     /// the server grouped them. It is only checked to be at least each event's revision.
     fn unpack(&mut self, message: &DynamicMessage) {
-        let watch = message::number(message, &["watch_id"]).unwrap_or_default();
+        let watch = message::integer_field(message, &["watch_id"]).unwrap_or_default();
         let events = message.get_field_by_name("events");
         let events = events
             .as_ref()
             .and_then(|events| events.as_list())
             .unwrap_or_default();
         if events.is_empty() {
-            let lines = message::lines("", message);
-            return self.received.push_back(Item { watch, lines });
+            let lines = message::to_lines("", message);
+            return self.pending.push_back(StreamItem { watch, lines });
         }
-        let header_revision = message::number(message, &["header", "revision"]).unwrap_or_default();
+        let header_revision = message::integer_field(message, &["header", "revision"]).unwrap_or_default();
         for (index, event) in events.iter().filter_map(|event| event.as_message()).enumerate() {
-            let revision = message::number(event, &["kv", "mod_revision"]).unwrap_or_default();
-            let mut lines = message::lines("event", event);
+            let revision = message::integer_field(event, &["kv", "mod_revision"]).unwrap_or_default();
+            let mut lines = message::to_lines("event", event);
             lines.insert(0, Line::new("watch_id", watch.to_string()));
             if header_revision < revision {
                 lines.push(Line::new("stale_header", header_revision.to_string()));
@@ -226,7 +226,7 @@ impl Stream {
                 ));
             }
             self.last_event = Some((watch, revision));
-            self.received.push_back(Item { watch, lines });
+            self.pending.push_back(StreamItem { watch, lines });
         }
         let fragment = message
             .get_field_by_name("fragment")

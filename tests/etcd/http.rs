@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::response::{Line, Response, json};
+use crate::response::{Line, Response, flatten_json};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -52,7 +52,7 @@ async fn exchange(address: &str, request: &Request, token: Option<&str>) -> io::
             break;
         };
         match serde_json::from_str(&line) {
-            Ok(value) => json("body", &without_redundant_error_fields(value), &mut lines),
+            Ok(value) => flatten_json("body", &without_redundant_error_fields(value), &mut lines),
             Err(_) => lines.push(Line::new("body", line)),
         }
     }

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeSet;
 
-/// Each entry is a block of lines: the area in brackets and the operation, the reason, and the differing
-/// lines.
+/// Each entry has a line with `[area] operation`, a line with the reason, and the differing lines.
 const FILE: &str = include_str!("differences");
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,8 +34,8 @@ impl KnownDifference {
     }
 }
 
-pub(crate) fn all() -> Result<Vec<KnownDifference>, String> {
-    let mut all: Vec<KnownDifference> = Vec::new();
+pub(crate) fn load_all() -> Result<Vec<KnownDifference>, String> {
+    let mut entries: Vec<KnownDifference> = Vec::new();
     let mut reasons = 0;
     for (number, line) in (1..).zip(FILE.lines()) {
         let invalid = |what: &str| format!("differences, line {number}: {what}");
@@ -44,16 +43,16 @@ pub(crate) fn all() -> Result<Vec<KnownDifference>, String> {
             let (area, operation) = head
                 .split_once("] ")
                 .ok_or_else(|| invalid("no area and operation"))?;
-            if reasons != all.len() {
+            if reasons != entries.len() {
                 return Err(invalid("the previous entry has no reason"));
             }
-            all.push(KnownDifference {
+            entries.push(KnownDifference {
                 area: area.to_owned(),
                 operation: operation.to_owned(),
                 lines: Vec::new(),
             });
         } else if line.starts_with(['-', '+']) {
-            let last = all
+            let last = entries
                 .last_mut()
                 .ok_or_else(|| invalid("differing lines without an entry"))?;
             last.lines.push(line.to_owned());
@@ -63,13 +62,13 @@ pub(crate) fn all() -> Result<Vec<KnownDifference>, String> {
             return Err(invalid("neither an entry, a reason nor a difference"));
         }
     }
-    match all.iter().find(|entry| entry.lines.is_empty()) {
+    match entries.iter().find(|entry| entry.lines.is_empty()) {
         Some(entry) => Err(format!(
             "differences: {:?} has no differing lines",
             entry.operation
         )),
-        None if reasons != all.len() => Err("differences: an entry has no reason".to_owned()),
-        None => Ok(all),
+        None if reasons != entries.len() => Err("differences: an entry has no reason".to_owned()),
+        None => Ok(entries),
     }
 }
 
@@ -82,7 +81,10 @@ pub(crate) struct KnownDifferences {
 
 impl KnownDifferences {
     pub(crate) fn for_area(area: &str) -> Result<Self, String> {
-        let entries = all()?.into_iter().filter(|entry| entry.area == area).collect();
+        let entries = load_all()?
+            .into_iter()
+            .filter(|entry| entry.area == area)
+            .collect();
         Ok(Self {
             entries,
             seen: BTreeSet::new(),
@@ -92,9 +94,9 @@ impl KnownDifferences {
     /// Returns whether this difference is intentional, and if so records that it occurred.
     pub(crate) fn is_known(&mut self, operation: &str, printed: &[String]) -> bool {
         let mut entries = self.entries.iter();
-        let at = entries.position(|entry| entry.operation == operation && entry.matches(printed));
-        self.seen.extend(at);
-        at.is_some()
+        let index = entries.position(|entry| entry.operation == operation && entry.matches(printed));
+        self.seen.extend(index);
+        index.is_some()
     }
 
     pub(crate) fn unseen(&self) -> Vec<&KnownDifference> {
@@ -102,7 +104,7 @@ impl KnownDifferences {
             .entries
             .iter()
             .enumerate()
-            .filter(|(at, _)| !self.seen.contains(at));
+            .filter(|(index, _)| !self.seen.contains(index));
         unseen.map(|(_, entry)| entry).collect()
     }
 }

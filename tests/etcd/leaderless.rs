@@ -12,20 +12,20 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::servers::{LONG_TIMEOUT, plan, start_quorate};
+use crate::servers::{LONG_TIMEOUT, cluster_config, start_quorate};
 
 /// Longer than a replica takes to report that it has lost the leader.
 const OUTAGE: Duration = Duration::from_secs(5);
 
 struct GoClient<'a> {
-    programs: &'a Path,
+    etcd_dir: &'a Path,
     endpoints: String,
     user: Option<&'a str>,
 }
 
 impl GoClient<'_> {
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(self.programs.join("etcdctl"));
+        let mut command = Command::new(self.etcd_dir.join("etcdctl"));
         command
             .args([
                 "--endpoints",
@@ -60,19 +60,19 @@ impl GoClient<'_> {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    fn start(&self, line: &str) -> Running {
+    fn start(&self, line: &str) -> RunningEtcdctl {
         let mut process = self.command(line).stderr(Stdio::null()).spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        Running { process, lines }
+        RunningEtcdctl { process, lines }
     }
 }
 
-struct Running {
+struct RunningEtcdctl {
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Running {
+impl RunningEtcdctl {
     async fn wait_for_line(&mut self, text: &str) {
         let reading = async { while !self.lines.next_line().await.unwrap().expect(text).contains(text) {} };
         timeout(LONG_TIMEOUT, reading).await.expect(text);
@@ -81,16 +81,16 @@ impl Running {
 
 async fn cluster(replicas: usize) -> Result<(Cluster, TempDir), String> {
     let directory = tempfile::tempdir().unwrap();
-    let plan = plan(directory.path())
+    let config = cluster_config(directory.path())
         .replicas(replicas)
         .argument("--lease-orphan-grace=1500ms");
-    let cluster = start_quorate(plan).await?;
+    let cluster = start_quorate(config).await?;
     Ok((cluster, directory))
 }
 
 /// Starts a TCP proxy and returns its address. As with a Kubernetes Service, new connections go to the
 /// current backend, and open ones stay with theirs.
-async fn service(backend: watch::Receiver<String>) -> String {
+async fn start_tcp_proxy(backend: watch::Receiver<String>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -105,18 +105,18 @@ async fn service(backend: watch::Receiver<String>) -> String {
 }
 
 /// A replica without peers simulates a partitioned one, and a second cluster simulates the majority.
-pub(crate) async fn calls_move_to_a_healthy_replica(programs: &Path) -> Result<(), String> {
+pub(crate) async fn calls_move_to_a_healthy_replica(etcd_dir: &Path) -> Result<(), String> {
     let ((minority, _directory), (majority, _other_directory)) = tokio::try_join!(cluster(3), cluster(1))?;
     let (cut_off, healthy) = (minority.seeds().remove(0), majority.seeds().remove(0));
-    let at = |endpoints: &str| GoClient {
-        programs,
+    let client_of = |endpoints: &str| GoClient {
+        etcd_dir,
         endpoints: endpoints.to_owned(),
         user: None,
     };
     let (backend, backends) = watch::channel(cut_off.clone());
-    let mut watcher = at(&service(backends).await).start("watch key --rev=2");
+    let mut watcher = client_of(&start_tcp_proxy(backends).await).start("watch key --rev=2");
     for replica in [&cut_off, &healthy] {
-        at(replica).run("put key before").await;
+        client_of(replica).run("put key before").await;
     }
     watcher.wait_for_line("before").await;
 
@@ -124,11 +124,11 @@ pub(crate) async fn calls_move_to_a_healthy_replica(programs: &Path) -> Result<(
     for peer in &minority.processes()[1..] {
         peer.pause().unwrap();
     }
-    at(&healthy).run("put key moved").await;
+    client_of(&healthy).run("put key moved").await;
     watcher.wait_for_line("moved").await;
 
     // Each etcdctl process picks its first endpoint at random.
-    let both = at(&format!("{cut_off},{healthy}"));
+    let both = client_of(&format!("{cut_off},{healthy}"));
     for _ in 0..8 {
         both.run("put counter v").await;
         both.run_with_input("txn", "\nput counter v\n\n\n").await;
@@ -138,26 +138,26 @@ pub(crate) async fn calls_move_to_a_healthy_replica(programs: &Path) -> Result<(
                 .contains("moved")
         );
     }
-    let counter = at(&healthy).run("get counter --write-out=fields").await;
+    let counter = client_of(&healthy).run("get counter --write-out=fields").await;
     assert!(counter.contains("\"Version\" : 16\n"), "{counter}");
 
     // Requests that need no leader are still served.
     assert!(
-        at(&cut_off)
+        client_of(&cut_off)
             .run("get key --consistency=s")
             .await
             .contains("before")
     );
-    at(&cut_off).run("endpoint status").await;
+    client_of(&cut_off).run("endpoint status").await;
     Ok(())
 }
 
 /// Streams must stay open during the outage. Reopening one would fail, because the client must log in again
 /// for each new stream, and its idle watch would resume from a compacted revision.
-pub(crate) async fn streams_survive_a_loss_of_quorum(programs: &Path) -> Result<(), String> {
+pub(crate) async fn streams_survive_a_loss_of_quorum(etcd_dir: &Path) -> Result<(), String> {
     let (cluster, _directory) = cluster(3).await?;
     let mut etcdctl = GoClient {
-        programs,
+        etcd_dir,
         endpoints: cluster.seeds().remove(0),
         user: None,
     };
@@ -172,14 +172,14 @@ pub(crate) async fn streams_survive_a_loss_of_quorum(programs: &Path) -> Result<
     // `etcdctl watch` requires a leader and ends when there is none, as with etcd. So test with
     // `make-mirror`, whose watch does not require one.
     let (copy, _other_directory) = self::cluster(1).await?;
-    let at_copy = GoClient {
-        programs,
+    let target = GoClient {
+        etcd_dir,
         endpoints: copy.seeds().remove(0),
         user: None,
     };
-    let mut copied = at_copy.start("watch --prefix mirrored --rev=2");
+    let mut copied = target.start("watch --prefix mirrored --rev=2");
     etcdctl.run("put mirrored first").await;
-    let mut mirror = etcdctl.start(&format!("make-mirror --prefix=mirrored {}", at_copy.endpoints));
+    let mut mirror = etcdctl.start(&format!("make-mirror --prefix=mirrored {}", target.endpoints));
     copied.wait_for_line("first").await;
     etcdctl.run("put mirrored second").await;
     copied.wait_for_line("second").await;
@@ -190,11 +190,11 @@ pub(crate) async fn streams_survive_a_loss_of_quorum(programs: &Path) -> Result<
     let peers = &cluster.processes()[1..];
     peers.iter().for_each(|peer| peer.pause().unwrap());
     sleep(OUTAGE).await;
-    let mut waiting = etcdctl.start(&format!("put mirrored third --lease={lease}"));
+    let mut pending_put = etcdctl.start(&format!("put mirrored third --lease={lease}"));
     sleep(Duration::from_secs(1)).await;
     peers.iter().for_each(|peer| peer.resume().unwrap());
 
-    waiting.wait_for_line("OK").await;
+    pending_put.wait_for_line("OK").await;
     copied.wait_for_line("third").await;
     keepalive.wait_for_line("keepalived").await;
     for running in [&mut keepalive, &mut mirror] {

@@ -32,9 +32,9 @@ mod random;
 mod redials;
 mod resets;
 mod response;
+mod runner;
 mod script;
 mod servers;
-mod system;
 mod tls;
 mod tools;
 
@@ -47,7 +47,7 @@ use rand::RngExt;
 use client::SCENARIOS;
 use comparison::Comparison;
 use quorate_testkit::etcd_client::IS_BUILT;
-use resets::Language;
+use resets::ClientLibrary;
 use script::AREAS;
 use servers::Route;
 
@@ -72,25 +72,27 @@ fn main() -> ExitCode {
     let mut trials = vec![Trial::test("scripts_can_be_read", || Ok(check_scripts()?))];
     for &area in AREAS {
         for (prefix, route) in [("", Route::Direct), ("proxy_", Route::Proxy)] {
-            let test = async move |programs: &Path| run_script(area, programs, programs, route).await;
+            let test = async move |etcd_dir: &Path| run_script(area, etcd_dir, etcd_dir, route).await;
             trials.push(trial(&format!("{prefix}{area}"), None, test));
         }
     }
     for &area in AREAS.iter().filter(|area| area.starts_with("etcdctl")) {
-        let missing = programs().and_then(|programs| etcdctl_3_4_dir(&programs)).err();
-        trials.push(trial(&format!("{area}_3_4"), missing, async move |programs| {
-            run_script(area, programs, &etcdctl_3_4_dir(programs)?, Route::Direct).await
+        let missing = find_etcd_dir()
+            .and_then(|etcd_dir| etcdctl_3_4_dir(&etcd_dir))
+            .err();
+        trials.push(trial(&format!("{area}_3_4"), missing, async move |etcd_dir| {
+            run_script(area, etcd_dir, &etcdctl_3_4_dir(etcd_dir)?, Route::Direct).await
         }));
     }
     let missing_client = || (!IS_BUILT).then(|| NO_ETCD_CLIENT.to_owned());
     for &(name, scenario) in SCENARIOS {
-        let test = async move |programs: &Path| Box::pin(client::run(scenario, programs)).await;
+        let test = async move |etcd_dir: &Path| Box::pin(client::run(scenario, etcd_dir)).await;
         trials.push(trial(name, missing_client(), test));
     }
-    let resets = |language| async move |programs: &Path| resets::run(language, programs).await;
+    let resets = |library| async move |etcd_dir: &Path| resets::run(library, etcd_dir).await;
     trials.extend([
-        trial("resets_go", None, resets(Language::Go)),
-        trial("resets_rust", missing_client(), resets(Language::Rust)),
+        trial("resets_go", None, resets(ClientLibrary::Go)),
+        trial("resets_rust", missing_client(), resets(ClientLibrary::Rust)),
         trial("redials", None, redials::run),
         trial(
             "leaderless_calls_move",
@@ -106,7 +108,7 @@ fn main() -> ExitCode {
         trial("tools", None, tools::run),
     ]);
     for seed in seeds {
-        let test = async move |programs: &Path| random::run(seed, programs).await;
+        let test = async move |etcd_dir: &Path| random::run(seed, etcd_dir).await;
         trials.push(trial(&format!("random_{seed}"), None, test));
     }
     libtest_mimic::run(&arguments, trials).exit_code()
@@ -119,7 +121,7 @@ fn trial(
     missing: Option<String>,
     test: impl AsyncFnOnce(&Path) -> Result<(), String> + Send + 'static,
 ) -> Trial {
-    let missing = programs().err().or(missing);
+    let missing = find_etcd_dir().err().or(missing);
     if let Some(why) = &missing {
         if std::env::var_os(REQUIRE_ETCD_VAR).is_some_and(|value| value == "1") {
             let failed = Failed::from(format!("required, but it cannot run here: {why}"));
@@ -130,21 +132,21 @@ fn trial(
     let run = || {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(2).enable_all().build()?;
-        Ok(runtime.block_on(Box::pin(test(&programs()?)))?)
+        Ok(runtime.block_on(Box::pin(test(&find_etcd_dir()?)))?)
     };
     // With --include-ignored, an ignored test runs until it needs the missing prerequisite.
     Trial::test(name, run).with_ignored_flag(missing.is_some())
 }
 
-async fn run_script(area: &str, programs: &Path, etcdctl: &Path, route: Route) -> Result<(), String> {
-    let mut comparison = Comparison::start(area, programs, etcdctl, route).await?;
+async fn run_script(area: &str, etcd_dir: &Path, etcdctl_dir: &Path, route: Route) -> Result<(), String> {
+    let mut comparison = Comparison::start(area, etcd_dir, etcdctl_dir, route).await?;
     for step in script::load(area)? {
-        comparison.perform(&step).await;
+        comparison.run_step(&step).await;
     }
     comparison.finish(area).await
 }
 
-fn programs() -> Result<PathBuf, String> {
+fn find_etcd_dir() -> Result<PathBuf, String> {
     let Some(directory) = std::env::var_os(ETCD_DIR_VAR).filter(|directory| !directory.is_empty()) else {
         return Err(format!(
             "{ETCD_DIR_VAR} is not set to a directory with etcd and etcdctl"
@@ -161,8 +163,8 @@ fn programs() -> Result<PathBuf, String> {
     }
 }
 
-fn etcdctl_3_4_dir(programs: &Path) -> Result<PathBuf, String> {
-    let directory = programs.join("3.4");
+fn etcdctl_3_4_dir(etcd_dir: &Path) -> Result<PathBuf, String> {
+    let directory = etcd_dir.join("3.4");
     if directory.join("etcdctl").is_file() {
         Ok(directory)
     } else {
@@ -184,10 +186,9 @@ fn seeds() -> Result<Vec<u64>, String> {
     }
 }
 
-/// Checks that every script parses, and that every intentional difference refers to an operation in its
-/// script.
+/// Checks that every script parses, and that each intentional difference names an operation in its script.
 fn check_scripts() -> Result<(), String> {
-    let known = known_differences::all()?;
+    let known = known_differences::load_all()?;
     let mut operations = 0;
     for &area in AREAS {
         let steps = script::load(area)?;

@@ -32,24 +32,23 @@ pub(crate) fn parse(kind: MessageDescriptor, text: &str) -> Result<DynamicMessag
     DynamicMessage::parse_text_format(kind, text).map_err(|error| error.to_string())
 }
 
-/// Returns the integer at a path of field names.
-pub(crate) fn number(message: &DynamicMessage, path: &[&str]) -> Option<i128> {
+pub(crate) fn integer_field(message: &DynamicMessage, path: &[&str]) -> Option<i128> {
     let (first, rest) = path.split_first()?;
     let value = message.get_field_by_name(first)?;
     match value.as_message() {
-        Some(inner) => number(inner, rest),
+        Some(inner) => integer_field(inner, rest),
         None => value.as_i64().map(i128::from).or(value.as_u64().map(i128::from)),
     }
 }
 
 /// Returns a string field, unless it is empty.
-pub(crate) fn text(message: &DynamicMessage, field: &str) -> Option<String> {
+pub(crate) fn string_field(message: &DynamicMessage, field: &str) -> Option<String> {
     let value = message.get_field_by_name(field)?;
     value.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
 /// Returns one line for each field that is set, with `path` as the prefix of the names.
-pub(crate) fn lines(path: &str, message: &DynamicMessage) -> Vec<Line> {
+pub(crate) fn to_lines(path: &str, message: &DynamicMessage) -> Vec<Line> {
     let mut lines = Vec::new();
     flatten(path, message, &mut lines);
     lines

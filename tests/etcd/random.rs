@@ -1,5 +1,4 @@
-//! Random calls on a few keys: ranges with every option, puts, deletions, nested transactions and
-//! compactions.
+//! Random calls on a few keys: ranges with every option, puts, deletes, nested transactions and compactions.
 //!
 //! The seed and the responses determine the requests. Each call is generated as text, so one that reveals a
 //! difference can be pasted into a script. Transactions never use negative revisions, which Quorate
@@ -20,8 +19,8 @@ const CALLS: usize = 600;
 const KEYS: &[&str] = &["a", "a\\000", "ab", "b", "\\377", "\\377\\377"];
 const DEPTH_MAX: usize = 3;
 
-pub(crate) async fn run(seed: u64, programs: &Path) -> Result<(), String> {
-    let mut comparison = Comparison::start("random", programs, programs, Route::Direct).await?;
+pub(crate) async fn run(seed: u64, etcd_dir: &Path) -> Result<(), String> {
+    let mut comparison = Comparison::start("random", etcd_dir, etcd_dir, Route::Direct).await?;
     let mut generator = Generator {
         rng: StdRng::seed_from_u64(seed),
         error_class: ErrorClass::All,
@@ -31,8 +30,8 @@ pub(crate) async fn run(seed: u64, programs: &Path) -> Result<(), String> {
     };
     for _ in 0..CALLS {
         let text = generator.call();
-        comparison.perform(&parse_step(&text)?).await;
-        if comparison.differs() {
+        comparison.run_step(&parse_step(&text)?).await;
+        if comparison.has_differences() {
             // Later calls would differ as a consequence.
             break;
         }

@@ -13,8 +13,8 @@ use quorate_api::etcdserverpb::LeaseGrantRequest;
 use quorate_testkit::proxy::Proxy;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::resets::{Language, LeaseHolder, leases, remaining_ttl};
-use crate::servers::{LONG_TIMEOUT, plan, start_quorate};
+use crate::resets::{ClientLibrary, LeaseHolder, lease_client, remaining_ttl};
+use crate::servers::{LONG_TIMEOUT, cluster_config, start_quorate};
 
 const GRACE: Duration = Duration::from_millis(1_500);
 const TTL_S: u8 = 18;
@@ -24,7 +24,7 @@ const BIND_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An etcdctl process that keeps a lease alive, through a TCP proxy with its own source IP address.
-struct Holder {
+struct ProxiedHolder {
     server: String,
     lease: i64,
     proxy: Proxy,
@@ -33,18 +33,18 @@ struct Holder {
     started: Instant,
 }
 
-impl Holder {
-    async fn start(programs: &Path, server: &str, number: u8) -> Self {
+impl ProxiedHolder {
+    async fn start(etcd_dir: &Path, server: &str, number: u8) -> Self {
         let host = Ipv4Addr::new(127, 0, 1, number);
         let proxy = Proxy::start_from(host, server.parse().unwrap()).await.unwrap();
         let (lease, ttl) = (i64::from(number), i64::from(TTL_S));
         let grant = LeaseGrantRequest { id: lease, ttl };
-        leases(server).lease_grant(grant).await.unwrap();
+        lease_client(server).lease_grant(grant).await.unwrap();
         let started = Instant::now();
-        let process = Language::Go
-            .start_holder(programs, proxy.address(), lease)
+        let process = ClientLibrary::Go
+            .start_holder(etcd_dir, proxy.address(), lease)
             .unwrap();
-        until("etcdctl connects", async || proxy.dials() == 1).await;
+        wait_until("etcdctl connects", async || proxy.dials() == 1).await;
         sleep(BIND_TIME).await;
         Self {
             server: server.to_owned(),
@@ -64,19 +64,19 @@ impl Holder {
         let broke = Instant::now();
         self.proxy.refuse(usize::MAX);
         self.proxy.reset();
-        until("the lease is revoked", async || !self.has_lease().await).await;
+        wait_until("the lease is revoked", async || !self.has_lease().await).await;
         assert!(broke.elapsed() >= GRACE, "revoked after {:?}", broke.elapsed());
         assert!(self.process.is_running(), "etcdctl exited too early");
     }
 
     /// Waits until etcdctl finds that its lease has ended. Returns the time since the first renewal.
     async fn time_until_exit(&mut self) -> Duration {
-        until("etcdctl exits", async || !self.process.is_running()).await;
+        wait_until("etcdctl exits", async || !self.process.is_running()).await;
         self.started.elapsed()
     }
 }
 
-async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
+async fn wait_until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     let polling = async {
         while !is_done().await {
             sleep(POLL_INTERVAL).await;
@@ -85,7 +85,7 @@ async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     timeout(LONG_TIMEOUT, polling).await.expect(what);
 }
 
-async fn survives_one_failed_redial(mut holder: Holder) {
+async fn survives_one_failed_redial(mut holder: ProxiedHolder) {
     holder.proxy.refuse(1);
     holder.proxy.reset();
     sleep_until(holder.started + TTL).await;
@@ -93,27 +93,28 @@ async fn survives_one_failed_redial(mut holder: Holder) {
     assert!(holder.has_lease().await && holder.process.is_running());
 }
 
-async fn notices_at_its_next_renewal(mut holder: Holder) {
+async fn notices_at_its_next_renewal(mut holder: ProxiedHolder) {
     holder.lose_lease().await;
     holder.proxy.refuse(0);
-    let after = holder.time_until_exit().await;
-    println!("a holder that reconnected noticed {after:?} after its last renewal");
-    assert!((TTL / 3..TTL * 2 / 3).contains(&after), "{after:?}");
+    let elapsed = holder.time_until_exit().await;
+    println!("a holder that reconnected noticed {elapsed:?} after its last renewal");
+    assert!((TTL / 3..TTL * 2 / 3).contains(&elapsed), "{elapsed:?}");
 }
 
-async fn notices_after_a_ttl(mut holder: Holder) {
+async fn notices_after_a_ttl(mut holder: ProxiedHolder) {
     holder.lose_lease().await;
-    let after = holder.time_until_exit().await;
-    println!("a holder that could not reconnect noticed {after:?} after its last renewal");
-    assert!((TTL..TTL * 4 / 3).contains(&after), "{after:?}");
+    let elapsed = holder.time_until_exit().await;
+    println!("a holder that could not reconnect noticed {elapsed:?} after its last renewal");
+    assert!((TTL..TTL * 4 / 3).contains(&elapsed), "{elapsed:?}");
 }
 
-pub(crate) async fn run(programs: &Path) -> Result<(), String> {
+pub(crate) async fn run(etcd_dir: &Path) -> Result<(), String> {
     let directory = tempfile::tempdir().unwrap();
-    let plan = plan(directory.path()).argument(format!("--lease-orphan-grace={}ms", GRACE.as_millis()));
-    let cluster = start_quorate(plan).await?;
+    let config =
+        cluster_config(directory.path()).argument(format!("--lease-orphan-grace={}ms", GRACE.as_millis()));
+    let cluster = start_quorate(config).await?;
     let seeds = cluster.seeds();
-    let holder = |number: u8| Holder::start(programs, &seeds[usize::from(number) - 1], number);
+    let holder = |number: u8| ProxiedHolder::start(etcd_dir, &seeds[usize::from(number) - 1], number);
     tokio::join!(
         async { survives_one_failed_redial(holder(1).await).await },
         async { notices_at_its_next_renewal(holder(2).await).await },

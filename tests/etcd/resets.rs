@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::servers::{LONG_TIMEOUT, plan, start_quorate};
+use crate::servers::{LONG_TIMEOUT, cluster_config, start_quorate};
 
 const HOLDERS: u8 = 10;
 const ROUNDS: usize = 10;
@@ -33,7 +33,7 @@ const REQUESTED_TTL_S: i64 = 60;
 const TTL_S: u64 = 10;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Language {
+pub(crate) enum ClientLibrary {
     /// etcd's Go client, through etcdctl.
     Go,
     /// The `etcd-client` crate.
@@ -46,10 +46,10 @@ pub(crate) enum LeaseHolder {
     Task(JoinHandle<String>),
 }
 
-impl Language {
+impl ClientLibrary {
     pub(crate) fn start_holder(
         self,
-        programs: &Path,
+        etcd_dir: &Path,
         endpoint: &str,
         lease: i64,
     ) -> Result<LeaseHolder, String> {
@@ -57,7 +57,7 @@ impl Language {
             Self::Go => {
                 let process = Command::new("setpriv")
                     .args(["--pdeathsig", "KILL", "--"])
-                    .arg(programs.join("etcdctl"))
+                    .arg(etcd_dir.join("etcdctl"))
                     .args([
                         "--endpoints",
                         endpoint,
@@ -107,7 +107,7 @@ impl Drop for LeaseHolder {
     }
 }
 
-pub(crate) fn leases(address: &str) -> LeaseClient<Channel> {
+pub(crate) fn lease_client(address: &str) -> LeaseClient<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
     LeaseClient::new(endpoint.connect_lazy())
 }
@@ -115,16 +115,16 @@ pub(crate) fn leases(address: &str) -> LeaseClient<Channel> {
 /// Returns a lease's remaining TTL in seconds, or -1 if it does not exist.
 pub(crate) async fn remaining_ttl(address: &str, id: i64) -> Result<i64, String> {
     let request = LeaseTimeToLiveRequest { id, keys: false };
-    let response = leases(address).lease_time_to_live(request).await;
+    let response = lease_client(address).lease_time_to_live(request).await;
     Ok(response.map_err(|status| status.to_string())?.into_inner().ttl)
 }
 
-pub(crate) async fn run(language: Language, programs: &Path) -> Result<(), String> {
+pub(crate) async fn run(library: ClientLibrary, etcd_dir: &Path) -> Result<(), String> {
     let directory = tempfile::tempdir().unwrap();
-    let plan = plan(directory.path())
+    let config = cluster_config(directory.path())
         .argument("--lease-orphan-grace=1s")
         .argument(format!("--lease-ttl-max-s={TTL_S}"));
-    let cluster = start_quorate(plan).await?;
+    let cluster = start_quorate(config).await?;
     let seeds = cluster.seeds();
     let mut holders = Vec::new();
     for number in 0..HOLDERS {
@@ -137,12 +137,12 @@ pub(crate) async fn run(language: Language, programs: &Path) -> Result<(), Strin
             id: lease,
             ttl: REQUESTED_TTL_S,
         };
-        let granted = leases(seed).lease_grant(request).await;
+        let granted = lease_client(seed).lease_grant(request).await;
         let granted = granted.map_err(|status| status.to_string())?.into_inner().ttl;
         if u64::try_from(granted) != Ok(TTL_S) {
             return Err(format!("granted a TTL of {granted} s instead of the cap"));
         }
-        let holder = language.start_holder(programs, proxy.address(), lease)?;
+        let holder = library.start_holder(etcd_dir, proxy.address(), lease)?;
         holders.push((lease, proxy, holder));
     }
     sleep(ROUND_DURATION).await;

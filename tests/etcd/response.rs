@@ -42,7 +42,6 @@ const PER_MEMBER_LISTS: &[&str] = &["members[", "peerURLs[", "clientURLs["];
 const ELAPSED_S_MAX: i64 = 30;
 const PRINTED_BYTES_MAX: usize = 300;
 
-/// One field of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Line {
     path: String,
@@ -125,9 +124,9 @@ impl Response {
     }
 
     /// Replaces the lease and member ids that the server chose with the test script's variable names.
-    pub(crate) fn replace_ids(&mut self, names: &BTreeMap<String, i128>) {
+    pub(crate) fn replace_ids(&mut self, saved_ids: &BTreeMap<String, i128>) {
         // Quorate's member ids are small enough to occur in any value. Skip them; `masked` hides them.
-        for (name, number) in names.iter().filter(|(_, number)| number.abs() >= 1_000) {
+        for (name, number) in saved_ids.iter().filter(|(_, number)| number.abs() >= 1_000) {
             for form in [number.to_string(), format!("{number:x}")] {
                 self.replace(&form, &format!("${name}"));
             }
@@ -198,8 +197,7 @@ fn sort_lease_keys(lines: &mut [Line]) {
     }
 }
 
-/// Moves unstarted (unnamed) members to the end, because etcd's random ids put them anywhere in the
-/// list.
+/// Moves unstarted members, which have no name, to the end, because etcd's random ids put them anywhere.
 fn unstarted_members_last(lines: &mut [Line]) {
     let entry = |line: &Line| entry_of(&line.path, "members[");
     let named: Vec<String> = lines
@@ -265,16 +263,16 @@ fn entry_of(path: &str, list: &str) -> Option<String> {
 }
 
 /// Flattens JSON to lines, in the same way as protobuf messages.
-pub(crate) fn json(path: &str, value: &Value, lines: &mut Vec<Line>) {
+pub(crate) fn flatten_json(path: &str, value: &Value, lines: &mut Vec<Line>) {
     match value {
         Value::Object(fields) if !fields.is_empty() => {
             for (name, value) in fields {
-                json(&format!("{path}.{name}"), value, lines);
+                flatten_json(&format!("{path}.{name}"), value, lines);
             }
         }
         Value::Array(values) if !values.is_empty() => {
             for (index, value) in values.iter().enumerate() {
-                json(&format!("{path}[{index}]"), value, lines);
+                flatten_json(&format!("{path}[{index}]"), value, lines);
             }
         }
         Value::String(text) => lines.push(Line::new(path, text.clone())),
@@ -284,7 +282,7 @@ pub(crate) fn json(path: &str, value: &Value, lines: &mut Vec<Line>) {
 
 /// Returns a diff, or `None` if the responses are equal. etcd's lines start with `-`, Quorate's with `+`, and
 /// common ones with a space.
-pub(crate) fn difference(etcd: &Response, quorate: &Response) -> Option<Vec<String>> {
+pub(crate) fn diff(etcd: &Response, quorate: &Response) -> Option<Vec<String>> {
     if etcd == quorate {
         return None;
     }

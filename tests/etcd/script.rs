@@ -72,21 +72,20 @@ pub(crate) struct Step {
 #[derive(Debug, Clone)]
 pub(crate) enum Action {
     Call(Call, CallMode),
-    Let { name: String, call: Call },
-    Token { name: String, call: Call },
-    Begin { name: String, call: Call },
-    End { name: String },
-    Drop { name: String },
-    Open { name: String, call: Call },
+    SaveId { name: String, call: Call },
+    SaveToken { name: String, call: Call },
+    StartCall { name: String, call: Call },
+    AwaitCall { name: String },
+    CancelCall { name: String },
+    OpenStream { name: String, call: Call },
     Send { name: String, message: String },
-    Take { name: String, items: usize },
-    Close { name: String },
+    Receive { name: String, items: usize },
+    CloseStream { name: String },
     Http(Request),
     Etcdctl { arguments: Vec<String>, input: String },
-    Follow { lines: usize, arguments: Vec<String> },
+    EtcdctlStream { lines: usize, arguments: Vec<String> },
 }
 
-/// A gRPC method, and its request in protobuf's text format.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub(crate) method: MethodDescriptor,
@@ -96,19 +95,18 @@ pub(crate) struct Call {
 /// Which replicas a call goes to, and how often.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallMode {
-    /// Once, to the next replica in round-robin order.
-    Once,
+    NextReplica,
     /// To every replica. The responses must be equal apart from the ids and term in their headers.
-    Every,
+    EveryReplica,
     /// To the next replica, repeatedly, until the call finds no key.
-    UntilGone,
+    UntilAbsent,
     /// To the next replica, repeatedly, until the call finds a key.
     UntilPresent,
 }
 
 impl Step {
     /// Returns whether this is a serializable read, which must go to the same replica as the previous step.
-    pub(crate) fn is_stale_read(&self) -> bool {
+    pub(crate) fn is_serializable_read(&self) -> bool {
         ["serializable: true", "--consistency=s"]
             .iter()
             .any(|sign| self.text.contains(sign))
@@ -188,19 +186,19 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
             let (lines, rest) = split(rest);
             let lines = lines.parse().map_err(|_| "expected a number of lines")?;
             let arguments = split_arguments(rest)?;
-            Action::Follow { lines, arguments }
+            Action::EtcdctlStream { lines, arguments }
         }
         "open" | "begin" | "send" | "take" => {
             let (name, rest) = split(rest);
             let name = name.to_owned();
             match word {
-                "open" => parse_call(rest).map(|call| Action::Open { name, call })?,
-                "begin" => parse_call(rest).map(|call| Action::Begin { name, call })?,
+                "open" => parse_call(rest).map(|call| Action::OpenStream { name, call })?,
+                "begin" => parse_call(rest).map(|call| Action::StartCall { name, call })?,
                 "send" => Action::Send {
                     name,
                     message: rest.to_owned(),
                 },
-                _ => Action::Take {
+                _ => Action::Receive {
                     name,
                     items: rest.parse().map_err(|_| "expected a number of items")?,
                 },
@@ -210,17 +208,17 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
             let (name, rest) = rest.split_once(" = ").ok_or("expected NAME = CALL")?;
             let (name, call) = (name.to_owned(), parse_call(rest)?);
             match word {
-                "let" => Action::Let { name, call },
-                _ => Action::Token { name, call },
+                "let" => Action::SaveId { name, call },
+                _ => Action::SaveToken { name, call },
             }
         }
-        "close" => Action::Close { name: rest.into() },
-        "end" => Action::End { name: rest.into() },
-        "drop" => Action::Drop { name: rest.into() },
-        "every" => Action::Call(parse_call(rest)?, CallMode::Every),
-        "gone" => Action::Call(parse_call(rest)?, CallMode::UntilGone),
+        "close" => Action::CloseStream { name: rest.into() },
+        "end" => Action::AwaitCall { name: rest.into() },
+        "drop" => Action::CancelCall { name: rest.into() },
+        "every" => Action::Call(parse_call(rest)?, CallMode::EveryReplica),
+        "gone" => Action::Call(parse_call(rest)?, CallMode::UntilAbsent),
         "there" => Action::Call(parse_call(rest)?, CallMode::UntilPresent),
-        _ => Action::Call(parse_call(text)?, CallMode::Once),
+        _ => Action::Call(parse_call(text)?, CallMode::NextReplica),
     };
     Ok(Step {
         text: text.to_owned(),
@@ -267,7 +265,7 @@ fn split_arguments(text: &str) -> Result<Vec<String>, String> {
 }
 
 /// Expands `$times(3)[x]`, and the variables that `let` steps saved.
-pub(crate) fn expand(text: &str, names: &BTreeMap<String, i128>) -> Result<String, String> {
+pub(crate) fn expand(text: &str, saved_ids: &BTreeMap<String, i128>) -> Result<String, String> {
     const TIMES: &str = "$times(";
     let mut expanded = String::new();
     let mut rest = text;
@@ -284,7 +282,7 @@ pub(crate) fn expand(text: &str, names: &BTreeMap<String, i128>) -> Result<Strin
         rest = after;
     }
     expanded += rest;
-    for (name, number) in names {
+    for (name, number) in saved_ids {
         let name = format!("${name}");
         expanded = expanded.replace(&format!("{name}.hex"), &format!("{number:x}"));
         expanded = expanded.replace(&name, &number.to_string());

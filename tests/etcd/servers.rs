@@ -1,5 +1,4 @@
-//! The two systems under comparison: one etcd node and three Quorate replicas, or two etcd nodes to test a
-//! script.
+//! The systems under comparison: an etcd node and three Quorate replicas, or two etcd nodes to test a script.
 //!
 //! Both start empty, are serving when [`Servers::start`] returns, and stop when the [`Servers`] is dropped.
 
@@ -8,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorate_local::{Cluster, Plan, free_ports};
+use quorate_local::{Cluster, ClusterConfig, free_ports};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
@@ -40,28 +39,27 @@ pub(crate) enum Route {
 pub(crate) struct Servers {
     proxy: Option<Proxy>,
     etcd: Etcd,
-    other: Other,
+    other: ComparedSystem,
     _directory: TempDir,
 }
 
-/// The system that is compared with etcd.
-enum Other {
+enum ComparedSystem {
     Quorate(Cluster),
     Etcd(Etcd),
 }
 
 impl Servers {
-    pub(crate) async fn start(programs: &Path) -> Result<Self, String> {
+    pub(crate) async fn start(etcd_dir: &Path) -> Result<Self, String> {
         let directory = tempfile::Builder::new().prefix("quorate-etcd-").tempdir();
         let directory = directory.map_err(|error| format!("no directory: {error}"))?;
-        let etcd = Etcd::start(programs, directory.path().join("etcd"));
+        let etcd = Etcd::start(etcd_dir, directory.path().join("etcd"));
         let other = async {
             if compares_etcd_with_itself() {
-                let etcd = Etcd::start(programs, directory.path().join("other"));
-                return Ok(Other::Etcd(etcd.await?));
+                let etcd = Etcd::start(etcd_dir, directory.path().join("other"));
+                return Ok(ComparedSystem::Etcd(etcd.await?));
             }
-            Ok::<_, String>(Other::Quorate(
-                start_quorate(plan(&directory.path().join("quorate"))).await?,
+            Ok::<_, String>(ComparedSystem::Quorate(
+                start_quorate(cluster_config(&directory.path().join("quorate"))).await?,
             ))
         };
         let (etcd, other) = tokio::join!(etcd, other);
@@ -74,34 +72,33 @@ impl Servers {
     }
 
     pub(crate) async fn add_proxy(&mut self) {
-        if let Other::Quorate(cluster) = &self.other {
+        if let ComparedSystem::Quorate(cluster) = &self.other {
             self.proxy = Some(Proxy::start(&cluster.seeds()).await);
         }
     }
 
-    pub(crate) fn etcd(&self) -> Vec<String> {
+    pub(crate) fn etcd_endpoints(&self) -> Vec<String> {
         vec![self.etcd.address.clone()]
     }
 
-    pub(crate) fn other(&self) -> Vec<String> {
+    pub(crate) fn quorate_endpoints(&self) -> Vec<String> {
         match &self.other {
-            Other::Quorate(cluster) => match &self.proxy {
+            ComparedSystem::Quorate(cluster) => match &self.proxy {
                 Some(proxy) => vec![proxy.address.clone()],
                 None => cluster.seeds(),
             },
-            Other::Etcd(etcd) => vec![etcd.address.clone()],
+            ComparedSystem::Etcd(etcd) => vec![etcd.address.clone()],
         }
     }
 }
 
-/// The launch configuration for three replicas of the binary under test.
-pub(crate) fn plan(directory: &Path) -> Plan {
-    Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory)
+pub(crate) fn cluster_config(directory: &Path) -> ClusterConfig {
+    ClusterConfig::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory)
 }
 
 /// Starts a cluster, and waits until every replica serves the etcd API.
-pub(crate) async fn start_quorate(plan: Plan) -> Result<Cluster, String> {
-    let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
+pub(crate) async fn start_quorate(config: ClusterConfig) -> Result<Cluster, String> {
+    let cluster = Cluster::start(config).await.map_err(|error| error.to_string())?;
     cluster
         .ready(LONG_TIMEOUT)
         .await
@@ -119,10 +116,10 @@ struct Etcd {
 }
 
 impl Etcd {
-    async fn start(programs: &Path, directory: PathBuf) -> Result<Self, String> {
+    async fn start(etcd_dir: &Path, directory: PathBuf) -> Result<Self, String> {
         let mut why = String::new();
         for attempt in 0..START_ATTEMPTS {
-            let mut etcd = Self::spawn(programs, &directory.join(attempt.to_string()))?;
+            let mut etcd = Self::spawn(etcd_dir, &directory.join(attempt.to_string()))?;
             let (process, address) = (&mut etcd.process, &etcd.address);
             match wait_until_serving(address, || matches!(process.try_wait(), Ok(None))).await {
                 Ok(()) => return Ok(etcd),
@@ -132,7 +129,7 @@ impl Etcd {
         Err(format!("etcd: {why}"))
     }
 
-    fn spawn(programs: &Path, directory: &Path) -> Result<Self, String> {
+    fn spawn(etcd_dir: &Path, directory: &Path) -> Result<Self, String> {
         let failed = |error: std::io::Error| format!("cannot start etcd: {error}");
         let ports = free_ports(2).map_err(|error| error.to_string())?;
         let (address, peers) = (
@@ -140,7 +137,7 @@ impl Etcd {
             format!("http://127.0.0.1:{}", ports[1]),
         );
         let url = format!("http://{address}");
-        let program: PathBuf = programs.join("etcd");
+        let program: PathBuf = etcd_dir.join("etcd");
         std::fs::create_dir_all(directory).map_err(failed)?;
         let log = File::create(directory.join("log")).map_err(failed)?;
         // `setpriv --pdeathsig` kills etcd when this thread ends, even if the test crashes.

@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::etcdctl::Etcdctl;
 use crate::response::Response;
-use crate::servers::{LONG_TIMEOUT, POLL_INTERVAL, plan};
+use crate::servers::{LONG_TIMEOUT, POLL_INTERVAL, cluster_config};
 
-pub(crate) async fn run(programs: &Path) -> Result<(), String> {
+pub(crate) async fn run(etcd_dir: &Path) -> Result<(), String> {
     let directory = tempfile::Builder::new().prefix("quorate-tls-").tempdir();
     let directory = directory.map_err(|error| error.to_string())?;
     let paths = Authority::new("cluster").write(&directory.path().join("tls"), &CertificateOptions::LOOPBACK);
@@ -28,12 +28,12 @@ pub(crate) async fn run(programs: &Path) -> Result<(), String> {
         "--tls-client-ca",
         &ca,
     ];
-    let plan = plan(directory.path());
-    let plan = flags.iter().fold(plan, |plan, flag| plan.argument(*flag));
-    let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
+    let config = cluster_config(directory.path());
+    let config = flags.iter().fold(config, |config, flag| config.argument(*flag));
+    let cluster = Cluster::start(config).await.map_err(|error| error.to_string())?;
     let with_certificate = ["--cacert", &ca, "--cert", &cert, "--key", &key];
     for (number, seed) in cluster.seeds().iter().enumerate() {
-        let ctl = Etcdctl::new(programs, &format!("https://{seed}"));
+        let ctl = Etcdctl::new(etcd_dir, &format!("https://{seed}"));
         let (name, value) = (format!("key{number}"), format!("value{number}"));
         let begun = Instant::now();
         // The cluster may still be forming.
@@ -47,7 +47,7 @@ pub(crate) async fn run(programs: &Path) -> Result<(), String> {
             sleep(POLL_INTERVAL).await;
         }
         for other in cluster.seeds() {
-            let ctl = Etcdctl::new(programs, &format!("https://{other}"));
+            let ctl = Etcdctl::new(etcd_dir, &format!("https://{other}"));
             let got = call(&ctl, &with_certificate, &["get", "--print-value-only", &name]).await;
             if !got.has("stdout", &value) {
                 return Err(format!("{other} returns no value over TLS: {got:?}"));

@@ -12,17 +12,17 @@ use crate::etcdctl::Etcdctl;
 use crate::response::Response;
 use crate::servers::{POLL_INTERVAL, Servers};
 
-pub(crate) async fn run(programs: &Path) -> Result<(), String> {
-    let servers = Servers::start(programs).await?;
-    let (etcd, quorate) = (&servers.etcd()[0], &servers.other()[0]);
-    check_mirror(programs, etcd, quorate, "to_quorate").await?;
-    check_mirror(programs, quorate, etcd, "to_etcd").await?;
-    check_backup(&Etcdctl::new(programs, quorate)).await
+pub(crate) async fn run(etcd_dir: &Path) -> Result<(), String> {
+    let servers = Servers::start(etcd_dir).await?;
+    let (etcd, quorate) = (&servers.etcd_endpoints()[0], &servers.quorate_endpoints()[0]);
+    check_mirror(etcd_dir, etcd, quorate, "to_quorate").await?;
+    check_mirror(etcd_dir, quorate, etcd, "to_etcd").await?;
+    check_backup(&Etcdctl::new(etcd_dir, quorate)).await
 }
 
 /// Checks that a mirror copies both the existing keys and later changes.
-async fn check_mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(), String> {
-    let (source, copy) = (Etcdctl::new(programs, from), Etcdctl::new(programs, to));
+async fn check_mirror(etcd_dir: &Path, from: &str, to: &str, name: &str) -> Result<(), String> {
+    let (source, copy) = (Etcdctl::new(etcd_dir, from), Etcdctl::new(etcd_dir, to));
     for line in [format!("put {name}/stays 1"), format!("put {name}/goes 2")] {
         call(&source, &line).await?;
     }

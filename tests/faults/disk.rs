@@ -5,13 +5,13 @@ use std::fs;
 use std::time::Duration;
 
 use quorate_client::v1;
-use quorate_testkit::netns::Plan;
+use quorate_testkit::netns::NetnsConfig;
 use quorate_testkit::tmpfs::Tmpfs;
 use tokio::time::{sleep, timeout};
 
 use crate::Test;
-use crate::device::Device;
-use crate::support::{LONG, TestGroup, on_group, plan};
+use crate::device::LoopDevice;
+use crate::support::{LONG_TIMEOUT, TestCluster, lan_config, with_cluster};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_full_disk_stops_only_that_follower", full_disk_of_a_follower),
@@ -22,25 +22,25 @@ pub(crate) const TESTS: &[Test] = &[
 ];
 
 /// These tests need file systems that can be frozen.
-pub(crate) const ON_DEVICES: &[Test] = &[(
+pub(crate) const LOOP_DEVICE_TESTS: &[Test] = &[(
     "a_leader_that_is_killed_while_its_disk_hangs_is_replaced_before_the_timeout",
     killed_while_its_disk_hangs,
 )];
 
 /// Fills the disk of the host that `choose` returns. Its replica must stop, and later rejoin.
-fn full_disk(choose: impl Fn(&TestGroup, usize) -> usize + Sync) {
+fn full_disk(choose: impl Fn(&TestCluster, usize) -> usize + Sync) {
     let disks = [(); 3].map(|()| Tmpfs::new(64).unwrap());
-    let plan = (0..3).fold(plan(), |plan, host| {
-        plan.data_dir(host, disks[host].path().join("data"))
+    let config = (0..3).fold(lan_config(), |config, host| {
+        config.data_dir(host, disks[host].path().join("data"))
     });
-    on_group(plan, async |group| {
-        let leader = group.leader().await;
-        let full = choose(group, leader);
-        let load = group.load().await;
-        load.progress(100, LONG).await.unwrap();
-        disks[full].fill().unwrap();
-        let code = group.processes()[full].exited(LONG).await.unwrap();
-        let log = group.processes()[full].log();
+    with_cluster(config, async |cluster| {
+        let leader = cluster.leader().await;
+        let full_host = choose(cluster, leader);
+        let load = cluster.start_load().await;
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
+        disks[full_host].fill().unwrap();
+        let code = cluster.processes()[full_host].exited(LONG_TIMEOUT).await.unwrap();
+        let log = cluster.processes()[full_host].log();
         let last = log.lines().last().unwrap_or_default();
         println!("last log line: {last}");
         assert_eq!(code, Some(4), "expected exit code 4 (fatal fault); log: {last}");
@@ -48,13 +48,13 @@ fn full_disk(choose: impl Fn(&TestGroup, usize) -> usize + Sync) {
             last.starts_with("quorate: ") && last.to_lowercase().contains("space"),
             "{last}"
         );
-        group.ready(&group.others(&[full])).await;
-        load.progress(200, LONG).await.unwrap();
+        cluster.ready(&cluster.hosts_except(&[full_host])).await;
+        load.progress(200, LONG_TIMEOUT).await.unwrap();
 
         // A restart on the full disk must fail cleanly.
-        group.processes()[full].start().unwrap();
-        let code = group.processes()[full].exited(LONG).await.unwrap();
-        let log = group.processes()[full].log();
+        cluster.processes()[full_host].start().unwrap();
+        let code = cluster.processes()[full_host].exited(LONG_TIMEOUT).await.unwrap();
+        let log = cluster.processes()[full_host].log();
         let last = log.lines().last().unwrap_or_default();
         println!("started again, last log line: {last}");
         assert!(code == Some(1) || code == Some(4), "{code:?}: {last}");
@@ -63,16 +63,16 @@ fn full_disk(choose: impl Fn(&TestGroup, usize) -> usize + Sync) {
             "{last}"
         );
 
-        disks[full].free().unwrap();
-        group.processes()[full].start().unwrap();
-        group.leader().await;
-        load.progress(100, LONG).await.unwrap();
-        group.check_load(load).await;
+        disks[full_host].free().unwrap();
+        cluster.processes()[full_host].start().unwrap();
+        cluster.leader().await;
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
+        cluster.check_load(load).await;
     });
 }
 
 fn full_disk_of_a_follower() {
-    full_disk(|group, leader| group.others(&[leader])[0]);
+    full_disk(|cluster, leader| cluster.hosts_except(&[leader])[0]);
 }
 
 fn full_disk_of_the_leader() {
@@ -80,49 +80,55 @@ fn full_disk_of_the_leader() {
 }
 
 fn killed_while_its_disk_hangs() {
-    let devices = [(); 3].map(|()| Device::new(64).unwrap());
+    let devices = [(); 3].map(|()| LoopDevice::new(64).unwrap());
     // This profile's timeouts are so long that the leader is killed before it notices its stalled log.
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test")).argument("--profile=region");
-    let plan = (0..3).fold(plan, |plan, host| {
-        plan.data_dir(host, devices[host].path().join("data"))
+    let config = NetnsConfig::new(env!("CARGO_BIN_EXE_quorate-under-test")).argument("--profile=region");
+    let config = (0..3).fold(config, |config, host| {
+        config.data_dir(host, devices[host].path().join("data"))
     });
-    on_group(plan, async |group| {
-        let old = group.leader().await;
-        let load = group.load().await;
-        load.progress(100, LONG).await.unwrap();
-        let process = &group.processes()[old];
+    with_cluster(config, async |cluster| {
+        let old = cluster.leader().await;
+        let load = cluster.start_load().await;
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
+        let process = &cluster.processes()[old];
         let pid = process.pid().unwrap();
 
         let frozen = devices[old].freeze();
         let waiting = async {
-            while !waits_for_a_disk(pid) {
+            while !is_blocked_on_disk(pid) {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(LONG, waiting)
+        timeout(LONG_TIMEOUT, waiting)
             .await
             .expect("a thread blocks on the frozen disk");
         process.kill_without_waiting().unwrap();
-        let new = group.replaced(old, &group.others(&[old])).await;
-        let change = group.status(new, LONG).await.unwrap().last_leader_change;
+        let new = cluster
+            .wait_for_new_leader(old, &cluster.hosts_except(&[old]))
+            .await;
+        let change = cluster
+            .status(new, LONG_TIMEOUT)
+            .await
+            .unwrap()
+            .last_leader_change;
         // The blocked thread keeps the sockets open, so only the failure detector can notice. The phase
         // "witnessed" means that a majority confirmed that the leader is unresponsive.
         let change = change.unwrap();
         assert_eq!(change.reason(), v1::LeaderChangeReason::Timeout);
         assert!(change.phases.iter().any(|phase| phase.name == "witnessed"));
-        assert!(waits_for_a_disk(pid), "the killed process is still blocked");
-        load.progress(100, LONG).await.unwrap();
+        assert!(is_blocked_on_disk(pid), "the killed process is still blocked");
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
 
         drop(frozen);
-        process.exited(LONG).await.unwrap();
+        process.exited(LONG_TIMEOUT).await.unwrap();
         process.start().unwrap();
-        group.leader().await;
-        group.check_load(load).await;
+        cluster.leader().await;
+        cluster.check_load(load).await;
     });
 }
 
 /// Returns whether a thread of the process is in uninterruptible sleep (state `D`).
-fn waits_for_a_disk(pid: u32) -> bool {
+fn is_blocked_on_disk(pid: u32) -> bool {
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap();
     tasks.flatten().any(|task| {
         let stat = fs::read_to_string(task.path().join("stat")).unwrap_or_default();

@@ -9,7 +9,7 @@ use quorate_testkit::netns::Location::Host;
 use quorate_testkit::netns::{LIVENESS_PORT, Ports, Rule};
 
 use crate::Test;
-use crate::support::{LONG, TestGroup, on_group, on_stable_group, plan};
+use crate::support::{LONG_TIMEOUT, TestCluster, lan_config, with_cluster, with_stable_cluster};
 
 pub(crate) const TESTS: &[Test] = &[
     ("one_false_crash_report_causes_no_election", one_false_report),
@@ -30,50 +30,50 @@ pub(crate) const TESTS: &[Test] = &[
 
 /// Applies rules that break a live leader's liveness links, and checks that the leader does not change.
 ///
-/// `unlinked` lists the followers (0 or 1) that lose their link to the leader.
-fn assert_leader_survives(unlinked: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule> + Sync) {
-    on_stable_group(async |group, stable| {
-        let leader = group.leader().await;
-        let followers = group.others(&[leader]);
-        let load = group.load().await;
-        load.progress(100, LONG).await.unwrap();
-        let leader_term = group.leader_term(leader).await;
-        group.network().apply(&rules(leader, &followers)).unwrap();
-        for follower in unlinked {
-            wait_until_unlinked(group, followers[*follower], leader).await;
+/// `disconnected` lists the followers (0 or 1) that lose their link to the leader.
+fn assert_leader_survives(disconnected: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule> + Sync) {
+    with_stable_cluster(async |cluster, leader_check| {
+        let leader = cluster.leader().await;
+        let followers = cluster.hosts_except(&[leader]);
+        let load = cluster.start_load().await;
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
+        let leader_term = cluster.leader_term(leader).await;
+        cluster.network().apply(&rules(leader, &followers)).unwrap();
+        for follower in disconnected {
+            wait_for_link_down(cluster, followers[*follower], leader).await;
         }
-        load.progress(300, LONG).await.unwrap();
+        load.progress(300, LONG_TIMEOUT).await.unwrap();
         // There is no event to wait for, so wait for many election timeouts of this profile.
         tokio::time::sleep(Duration::from_secs(2)).await;
-        load.progress(100, LONG).await.unwrap();
-        group.expect_leader_term(stable, leader_term).await;
-        group.network().heal().unwrap();
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
+        cluster.expect_leader_term(leader_check, leader_term).await;
+        cluster.network().heal().unwrap();
         for follower in &followers {
-            wait_until_linked(group, *follower, leader).await;
+            wait_for_link_up(cluster, *follower, leader).await;
         }
-        group.check_load(load).await;
-        group.expect_leader_term(stable, leader_term).await;
+        cluster.check_load(load).await;
+        cluster.expect_leader_term(leader_check, leader_term).await;
     });
 }
 
-fn is_linked(status: &v1::StatusResponse, node: u64) -> bool {
+fn has_liveness_link(status: &v1::StatusResponse, node: u64) -> bool {
     status
         .peers
         .iter()
         .any(|peer| peer.node_id == node && peer.linked)
 }
 
-async fn wait_until_unlinked(group: &TestGroup, host: usize, to: usize) {
-    let node = group.node(to).0;
-    group
-        .until(host, "a link is lost", |status| !is_linked(status, node))
+async fn wait_for_link_down(cluster: &TestCluster, host: usize, to: usize) {
+    let node = cluster.node(to).0;
+    cluster
+        .wait_for_status(host, "a link is lost", |status| !has_liveness_link(status, node))
         .await;
 }
 
-async fn wait_until_linked(group: &TestGroup, host: usize, to: usize) {
-    let node = group.node(to).0;
-    group
-        .until(host, "a link is up", |status| is_linked(status, node))
+async fn wait_for_link_up(cluster: &TestCluster, host: usize, to: usize) {
+    let node = cluster.node(to).0;
+    cluster
+        .wait_for_status(host, "a link is up", |status| has_liveness_link(status, node))
         .await;
 }
 
@@ -124,11 +124,11 @@ fn refused_links() {
 /// The control case: if one follower's link cannot show the crash, the cluster still replaces a dead leader,
 /// at the latest after an election timeout.
 fn dead_behind_a_silent_link() {
-    on_group(plan(), async |group| {
-        let leader = group.leader().await;
-        let followers = group.others(&[leader]);
-        let load = group.load().await;
-        load.progress(100, LONG).await.unwrap();
+    with_cluster(lan_config(), async |cluster| {
+        let leader = cluster.leader().await;
+        let followers = cluster.hosts_except(&[leader]);
+        let load = cluster.start_load().await;
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         let (from, to) = (Ports::From(LIVENESS_PORT), Ports::To(LIVENESS_PORT));
         let (follower, old) = (Host(followers[0]), Host(leader));
         let rules = [
@@ -138,14 +138,14 @@ fn dead_behind_a_silent_link() {
             (follower, old, from),
         ];
         let rules = rules.map(|(one, other, ports)| Rule::lose(one, other, ports));
-        group.network().apply(&rules).unwrap();
-        wait_until_unlinked(group, followers[0], leader).await;
-        group.processes()[leader].kill().unwrap();
-        group.replaced(leader, &followers).await;
-        load.progress(200, LONG).await.unwrap();
-        group.network().heal().unwrap();
-        group.processes()[leader].start().unwrap();
-        group.leader().await;
-        group.check_load(load).await;
+        cluster.network().apply(&rules).unwrap();
+        wait_for_link_down(cluster, followers[0], leader).await;
+        cluster.processes()[leader].kill().unwrap();
+        cluster.wait_for_new_leader(leader, &followers).await;
+        load.progress(200, LONG_TIMEOUT).await.unwrap();
+        cluster.network().heal().unwrap();
+        cluster.processes()[leader].start().unwrap();
+        cluster.leader().await;
+        cluster.check_load(load).await;
     });
 }

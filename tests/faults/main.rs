@@ -25,9 +25,9 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // Run one test at a time, because they depend on timing and the machine may be small.
     arguments.test_threads = Some(1);
-    let no_netns = quorate_testkit::netns::unavailable();
-    let no_loop_devices = no_netns.clone().or_else(device::skip_reason);
-    let in_networks = [
+    let netns_skip_reason = quorate_testkit::netns::unavailable();
+    let loop_device_skip_reason = netns_skip_reason.clone().or_else(device::skip_reason);
+    let netns_tests = [
         partition::TESTS,
         proxy::TESTS,
         liveness::TESTS,
@@ -36,22 +36,22 @@ fn main() -> ExitCode {
         virtual_ip::TESTS,
     ]
     .concat();
-    let mut trials = trials(&in_networks, "root, `ip`, `iptables` and `nsenter`", no_netns);
+    let mut trials = trials(&netns_tests, "root, ip, iptables and nsenter", netns_skip_reason);
     trials.extend(self::trials(
-        disk::ON_DEVICES,
+        disk::LOOP_DEVICE_TESTS,
         "root, network namespaces, and ext4 on loop devices",
-        no_loop_devices,
+        loop_device_skip_reason,
     ));
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-/// Creates trials for `tests`. `needs` lists their prerequisites, and `unavailable` says which is missing.
-fn trials(tests: &[Test], needs: &str, unavailable: Option<String>) -> Vec<Trial> {
+/// Creates trials for `tests`. `needs` lists their prerequisites, and `skip_reason` says which is missing.
+fn trials(tests: &[Test], needs: &str, skip_reason: Option<String>) -> Vec<Trial> {
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
-    if let Some(reason) = &unavailable {
-        eprintln!("skipped: {} tests need {needs}; here {reason}", tests.len());
+    if let Some(reason) = &skip_reason {
+        eprintln!("skipped: {} tests need {needs}, but {reason}", tests.len());
     }
-    let trial = |&(name, test): &Test| match &unavailable {
+    let trial = |&(name, test): &Test| match &skip_reason {
         Some(reason) if required => {
             let failure = format!("required, but it cannot run here: {reason}");
             Trial::test(name, move || Err(Failed::from(failure)))

@@ -9,7 +9,7 @@ use quorate_testkit::netns::Location::{self, Host};
 use quorate_types::NodeId;
 
 use crate::Test;
-use crate::support::{on_group, plan};
+use crate::support::{lan_config, with_cluster};
 use process::Proxy;
 use traffic::Traffic;
 
@@ -19,23 +19,22 @@ pub(crate) const TESTS: &[Test] = &[(
 )];
 
 fn cut_off() {
-    on_group(plan(), async |group| {
-        let proxy = Proxy::start(&group.seeds()).await;
+    with_cluster(lan_config(), async |cluster| {
+        let proxy = Proxy::start(&cluster.seeds()).await;
         let traffic = Traffic::start(&proxy).await;
         for (from_peers, from_clients) in [(true, false), (false, true), (true, true), (true, false)] {
-            // Node ids start at 1, so this returns the current backend of the proxy.
-            let node = proxy.replica_other_than(0).await;
-            let host = group.host(NodeId(node));
+            let node = proxy.current_replica_id().await;
+            let host = cluster.host(NodeId(node));
             if from_peers {
-                group.network().isolate(host).unwrap();
+                cluster.network().isolate(host).unwrap();
             }
             if from_clients {
-                group.network().cut(Location::Test, Host(host)).unwrap();
+                cluster.network().cut(Location::Test, Host(host)).unwrap();
             }
-            proxy.replica_other_than(node).await;
+            proxy.wait_for_switch_from(node).await;
             traffic.progress().await;
-            group.network().heal().unwrap();
-            group.leader().await;
+            cluster.network().heal().unwrap();
+            cluster.leader().await;
             traffic.progress().await;
         }
         traffic.check(&proxy).await;

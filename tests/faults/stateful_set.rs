@@ -8,12 +8,12 @@ use std::time::Duration;
 use quorate_client::v1;
 use quorate_testkit::convergence::wait_until_converged;
 use quorate_testkit::load::{Load, LoadOptions};
-use quorate_testkit::netns::{CLIENT_PORT, Group};
+use quorate_testkit::netns::{CLIENT_PORT, NetnsCluster};
 use quorate_types::NodeId;
 use tokio::time::{sleep, timeout};
 
 use crate::Test;
-use crate::support::{LONG, on_stopped_group, plan};
+use crate::support::{LONG_TIMEOUT, lan_config, with_stopped_cluster};
 
 pub(crate) const TESTS: &[Test] = &[
     ("cluster_forms_only_with_the_third_pod", third_pod_comes_late),
@@ -31,24 +31,24 @@ fn moved_address(host: usize) -> Ipv4Addr {
 
 /// Waits until all three pods are voters of one cluster with one leader. Returns the cluster id and the
 /// leader's host.
-async fn wait_for_cluster(group: &Group) -> (Vec<u8>, usize) {
-    let formed = group.wait_until_formed(LONG).await.unwrap();
+async fn wait_for_cluster(cluster: &NetnsCluster) -> (Vec<u8>, usize) {
+    let formed = cluster.wait_until_formed(LONG_TIMEOUT).await.unwrap();
     (formed.cluster_id, formed.leader)
 }
 
-async fn load(group: &Group) -> Load {
+async fn load(cluster: &NetnsCluster) -> Load {
     let moved = (0..3).map(|host| format!("{}:{CLIENT_PORT}", moved_address(host)));
-    let seeds: Vec<String> = group.seeds().into_iter().chain(moved).collect();
+    let seeds: Vec<String> = cluster.seeds().into_iter().chain(moved).collect();
     let options = LoadOptions {
-        deadline: LONG,
+        deadline: LONG_TIMEOUT,
         ..LoadOptions::default()
     };
     Load::start(&seeds, options).await.unwrap()
 }
 
 /// Checks that nothing was lost, duplicated or stale, that no call failed, and that all replicas agree.
-async fn check_load(group: &Group, load: Load) {
-    let recorded = load.finish(LONG).await.unwrap();
+async fn check_load(cluster: &NetnsCluster, load: Load) {
+    let recorded = load.finish(LONG_TIMEOUT).await.unwrap();
     let violations = recorded.violations();
     assert!(
         violations.is_empty(),
@@ -64,26 +64,26 @@ async fn check_load(group: &Group, load: Load) {
         "{} writes acknowledged, no call failed",
         recorded.record.acknowledged()
     );
-    let client = quorate_client::Client::connect(group.seeds()).unwrap();
+    let client = quorate_client::Client::connect(cluster.seeds()).unwrap();
     client.ready().await.unwrap();
     let nodes: Vec<NodeId> = client
         .members()
         .iter()
         .map(|member| NodeId(member.node_id))
         .collect();
-    wait_until_converged(&client, &nodes, LONG).await.unwrap();
+    wait_until_converged(&client, &nodes, LONG_TIMEOUT).await.unwrap();
     client.close().await;
 }
 
 fn third_pod_comes_late() {
-    on_stopped_group(plan().stateful_set(DOMAIN), async |group| {
-        let [first, second, third] = group.processes() else {
+    with_stopped_cluster(lan_config().stateful_set(DOMAIN), async |cluster| {
+        let [first, second, third] = cluster.processes() else {
             unreachable!("three pods")
         };
         first.start().unwrap();
         second.start().unwrap();
         // The two pods know of each other, but must not form a cluster of two.
-        timeout(LONG, async {
+        timeout(LONG_TIMEOUT, async {
             while !(first.log().contains("waiting for quorate-2")
                 && second.log().contains("waiting for quorate-2"))
             {
@@ -93,45 +93,45 @@ fn third_pod_comes_late() {
         .await
         .expect("both pods log that they wait for the third");
         for host in 0..2 {
-            let status = group.try_status(host).await.expect("the pod responds");
+            let status = cluster.try_status(host).await.expect("the pod responds");
             assert_eq!(status.role(), v1::Role::Forming);
         }
         third.start().unwrap();
-        let (formed, _) = wait_for_cluster(group).await;
-        let load = load(group).await;
-        load.progress(300, LONG).await.unwrap();
-        assert_eq!(wait_for_cluster(group).await.0, formed);
-        check_load(group, load).await;
+        let (original_id, _) = wait_for_cluster(cluster).await;
+        let load = load(cluster).await;
+        load.progress(300, LONG_TIMEOUT).await.unwrap();
+        assert_eq!(wait_for_cluster(cluster).await.0, original_id);
+        check_load(cluster, load).await;
     });
 }
 
 fn wiped_moved_and_killed() {
-    on_stopped_group(plan().stateful_set(DOMAIN), async |group| {
-        group.start().unwrap();
-        let (formed, leader) = wait_for_cluster(group).await;
-        let load = load(group).await;
-        load.progress(100, LONG).await.unwrap();
+    with_stopped_cluster(lan_config().stateful_set(DOMAIN), async |cluster| {
+        cluster.start().unwrap();
+        let (original_id, leader) = wait_for_cluster(cluster).await;
+        let load = load(cluster).await;
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         let same_cluster = async || {
-            let (cluster, leader) = wait_for_cluster(group).await;
-            assert_eq!(cluster, formed, "another cluster was formed");
-            load.progress(50, LONG).await.unwrap();
+            let (cluster_id, leader) = wait_for_cluster(cluster).await;
+            assert_eq!(cluster_id, original_id, "another cluster was formed");
+            load.progress(50, LONG_TIMEOUT).await.unwrap();
             leader
         };
 
         // A follower loses its volume.
         let wiped = (leader + 1) % 3;
-        group.processes()[wiped].kill().unwrap();
-        let data = group.directory().join(format!("quorate-{wiped}")).join("data");
+        cluster.processes()[wiped].kill().unwrap();
+        let data = cluster.directory().join(format!("quorate-{wiped}")).join("data");
         std::fs::remove_dir_all(data).unwrap();
-        load.progress(50, LONG).await.unwrap();
-        group.processes()[wiped].start().unwrap();
+        load.progress(50, LONG_TIMEOUT).await.unwrap();
+        cluster.processes()[wiped].start().unwrap();
         let leader = same_cluster().await;
 
         // A follower comes back at another address.
         let moved = (leader + 1) % 3;
-        group.processes()[moved].kill().unwrap();
-        group.move_to(moved, moved_address(moved)).unwrap();
-        group.processes()[moved].start().unwrap();
+        cluster.processes()[moved].kill().unwrap();
+        cluster.move_to(moved, moved_address(moved)).unwrap();
+        cluster.processes()[moved].start().unwrap();
         let leader = same_cluster().await;
 
         // A follower moves, and before it is back the leader dies.
@@ -139,22 +139,22 @@ fn wiped_moved_and_killed() {
             .map(|host| host % 3)
             .find(|host| *host != moved)
             .unwrap();
-        group.processes()[away].kill().unwrap();
-        group.move_to(away, moved_address(away)).unwrap();
-        group.processes()[leader].kill().unwrap();
-        group.processes()[away].start().unwrap();
-        load.progress(50, LONG).await.unwrap();
-        group.processes()[leader].start().unwrap();
+        cluster.processes()[away].kill().unwrap();
+        cluster.move_to(away, moved_address(away)).unwrap();
+        cluster.processes()[leader].kill().unwrap();
+        cluster.processes()[away].start().unwrap();
+        load.progress(50, LONG_TIMEOUT).await.unwrap();
+        cluster.processes()[leader].start().unwrap();
         same_cluster().await;
 
         // All pods are killed together, and restart together.
-        for process in group.processes() {
+        for process in cluster.processes() {
             process.kill().unwrap();
         }
-        for process in group.processes() {
+        for process in cluster.processes() {
             process.start().unwrap();
         }
         same_cluster().await;
-        check_load(group, load).await;
+        check_load(cluster, load).await;
     });
 }

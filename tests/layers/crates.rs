@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::source::read_crate;
 
 /// Every crate, and the workspace crates that it may depend on outside of tests.
-const MAY_IMPORT: &[(&str, &[&str])] = &[
+const ALLOWED_DEPS: &[(&str, &[&str])] = &[
     ("quorate-types", &[]),
     ("quorate-host", &[]),
     ("quorate-tls", &["quorate-host"]),
@@ -193,12 +193,12 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
 ];
 
 /// The crates with a stable API. What they re-export is part of it.
-const RELEASED: &[&str] = &["quorate", "quorate-client", "quorate-testkit"];
+const STABLE_CRATES: &[&str] = &["quorate", "quorate-client", "quorate-testkit"];
 /// Crates that the pure (deterministic, I/O-free) crates must not depend on, even indirectly.
 const BANNED_IN_PURE_CRATES: &[&str] = &["tokio", "tonic", "openraft", "sled", "rand", "tracing", "hyper"];
 const BANNED_IN_LIBRARY: &[&str] = &["clap", "crossterm"];
 /// External crates that only the listed workspace crates may depend on directly.
-const RESTRICTED: &[(&str, &[&str])] = &[
+const RESTRICTED_DEPS: &[(&str, &[&str])] = &[
     ("sled", &["quorate-store"]),
     ("raft-log", &[]),
     ("openraft", &["quorate-replica"]),
@@ -219,8 +219,7 @@ struct Workspace {
     edges: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// The platform that this machine's compiler builds for.
-fn host() -> String {
+fn host_triple() -> String {
     let output = Command::new("rustc").arg("-vV").output().expect("rustc runs");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let host = stdout.lines().find_map(|line| line.strip_prefix("host: "));
@@ -231,7 +230,7 @@ fn workspace() -> Workspace {
     // Limit the query to this platform: it runs offline, and a new machine has fetched nothing else.
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--locked", "--offline"])
-        .args(["--filter-platform", &host()])
+        .args(["--filter-platform", &host_triple()])
         .output()
         .expect("cargo runs");
     assert!(
@@ -316,7 +315,7 @@ impl Workspace {
 #[test]
 fn crates_have_only_allowed_dependencies() {
     let workspace = workspace();
-    let rules: BTreeMap<&str, &[&str]> = MAY_IMPORT.iter().copied().collect();
+    let rules: BTreeMap<&str, &[&str]> = ALLOWED_DEPS.iter().copied().collect();
     for (name, dependencies) in &workspace.direct_deps {
         let allowed = rules
             .get(name.as_str())
@@ -329,7 +328,7 @@ fn crates_have_only_allowed_dependencies() {
             assert!(is_allowed, "{name} must not depend on {dependency}");
         }
     }
-    for (name, _) in MAY_IMPORT {
+    for (name, _) in ALLOWED_DEPS {
         assert!(
             workspace.direct_deps.contains_key(*name),
             "the rule for {name} is about a crate that does not exist"
@@ -343,7 +342,7 @@ fn no_re_export_gets_around_the_rules() {
     let workspace = workspace();
     let mut found = BTreeSet::new();
     for (name, root) in &workspace.roots {
-        if RELEASED.contains(&name.as_str()) {
+        if STABLE_CRATES.contains(&name.as_str()) {
             continue;
         }
         let modules = read_crate(root);
@@ -353,8 +352,8 @@ fn no_re_export_gets_around_the_rules() {
             module.exports.iter().map(origin)
         });
         for origin in exports.filter(|origin| workspace.direct_deps[name].contains(origin)) {
-            let restricted = RESTRICTED.iter().find(|(external, _)| *external == origin);
-            for (user, allowed) in MAY_IMPORT
+            let restricted = RESTRICTED_DEPS.iter().find(|(external, _)| *external == origin);
+            for (user, allowed) in ALLOWED_DEPS
                 .iter()
                 .filter(|(_, allowed)| allowed.contains(&name.as_str()))
             {
@@ -394,7 +393,7 @@ fn machine_and_planner_are_pure_and_the_library_has_no_command_line() {
 #[test]
 fn restricted_dependencies_are_used_only_by_the_listed_crates() {
     let workspace = workspace();
-    for (dependency, allowed_users) in RESTRICTED {
+    for (dependency, allowed_users) in RESTRICTED_DEPS {
         for (name, dependencies) in &workspace.direct_deps {
             let is_used = dependencies.contains(*dependency);
             assert!(

@@ -3,24 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
-use crate::source::{Module, Segments, read_crate};
+use crate::source::{Module, RustPath, read_crate};
 
 /// Stands for a module's own items, in the graph of its submodules.
 pub(crate) const PARENT: &str = "self";
 
 /// The imports between the submodules of one module. A submodule includes everything below it.
 #[derive(Default)]
-pub(crate) struct Siblings {
+pub(crate) struct ImportGraph {
     pub(crate) names: BTreeSet<String>,
     /// For each (importer, imported) pair, one example: the file and the path that it uses.
     pub(crate) edges: BTreeMap<(String, String), String>,
 }
 
 /// Returns the graph of each module that has submodules, in the crate whose root file is `root`.
-pub(crate) fn import_graphs(root: &Path) -> BTreeMap<Segments, Siblings> {
+pub(crate) fn import_graphs(root: &Path) -> BTreeMap<RustPath, ImportGraph> {
     let modules = read_crate(root);
     let source_dir = root.parent().expect("a directory");
-    let mut graphs: BTreeMap<Segments, Siblings> = BTreeMap::new();
+    let mut graphs: BTreeMap<RustPath, ImportGraph> = BTreeMap::new();
     for (importer, module) in &modules {
         if let [parent @ .., name] = &importer[..] {
             graphs
@@ -51,7 +51,7 @@ pub(crate) fn import_graphs(root: &Path) -> BTreeMap<Segments, Siblings> {
 
 /// Returns the module that defines what `path` names in `from`, following re-exports. Returns `None` for an
 /// item of another crate.
-fn resolve(modules: &BTreeMap<Segments, Module>, from: &[String], path: &[String]) -> Option<Segments> {
+fn resolve(modules: &BTreeMap<RustPath, Module>, from: &[String], path: &[String]) -> Option<RustPath> {
     let mut current = from.to_vec();
     for (position, segment) in path.iter().enumerate() {
         let child = [&current[..], std::slice::from_ref(segment)].concat();
@@ -76,18 +76,18 @@ fn resolve(modules: &BTreeMap<Segments, Module>, from: &[String], path: &[String
     Some(current)
 }
 
-impl Siblings {
+impl ImportGraph {
     /// Returns one line for each import that is part of a cycle.
     pub(crate) fn cycles(&self) -> Vec<String> {
         let in_cycle = self.edges.iter().filter_map(|((importer, imported), example)| {
-            let back = self.chain(imported, importer)?;
-            Some(format!("{importer} -> {}: {example}", back.join(" -> ")))
+            let return_path = self.shortest_chain(imported, importer)?;
+            Some(format!("{importer} -> {}: {example}", return_path.join(" -> ")))
         });
         in_cycle.collect()
     }
 
     /// Returns a shortest chain of imports from one module to another, including both.
-    fn chain<'a>(&'a self, from: &'a str, to: &str) -> Option<Vec<&'a str>> {
+    fn shortest_chain<'a>(&'a self, from: &'a str, to: &str) -> Option<Vec<&'a str>> {
         let mut chains = VecDeque::from([vec![from]]);
         let mut visited = BTreeSet::from([from]);
         while let Some(chain) = chains.pop_front() {

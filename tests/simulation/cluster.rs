@@ -5,19 +5,19 @@ use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use quorate::{ChangeReason, Coordinator, Fault, LeaderChange, MemoryDisk, MemoryStore, chain};
+use quorate::{ChangeReason, Coordinator, Fault, LeaderChange, MemoryDisk, MemoryStore, format_error_chain};
 use quorate_host::entropy;
 use quorate_types::Term;
-use quorate_types::sabotage::BUG;
+use quorate_types::sabotage::BUG_ENV;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::clock;
 use super::config::RunConfig;
-use super::faults::{ExitReason, FaultInjector, Target, Targets};
+use super::faults::{ExitReason, FaultInjector, FaultTargets, ReplicaControl};
 use super::invariants::{audit, check_all_assigned};
 use super::load::{self, CLIENTS, ClientContext, READERS, WORKER_HOSTS};
-use super::network::{Rules, SimNetwork, member_config};
+use super::network::{NetworkFaults, SimNetwork, member_config};
 use super::oracle::{Oracle, Results};
 use super::phases::{self, now};
 use super::report::{self, Stats};
@@ -38,20 +38,20 @@ pub(crate) struct Report {
     pub(crate) violations: Vec<String>,
 }
 
-/// Everything needed to start or restart one replica. The `oracle` collects the trace and the violations.
+/// Everything needed to start or restart one replica.
 #[derive(Clone)]
-struct Host {
+struct ReplicaHost {
     name: &'static str,
     config: RunConfig,
     disk: MemoryDisk,
-    rules: Rules,
+    net_faults: NetworkFaults,
     oracle: Oracle,
     stop: watch::Receiver<bool>,
     clock_ahead_ms: Arc<AtomicI64>,
     exit_reason: Arc<Mutex<Option<ExitReason>>>,
 }
 
-impl Host {
+impl ReplicaHost {
     async fn run(self) -> turmoil::Result {
         let store = MemoryStore::open(&self.disk, self.config.disk)?;
         let started = Coordinator::builder()
@@ -64,7 +64,7 @@ impl Host {
             .store(Arc::new(store))
             .network(Arc::new(SimNetwork {
                 host: self.name.to_owned(),
-                rules: self.rules.clone(),
+                net_faults: self.net_faults.clone(),
             }))
             .clock(Arc::new(SimClock(Arc::clone(&self.clock_ahead_ms))))
             .profile(self.config.profile)
@@ -75,9 +75,9 @@ impl Host {
         let coordinator = match started {
             Ok(coordinator) => coordinator,
             Err(error) => {
-                let what = format!("{} does not start: {}", self.name, chain(&error));
+                let what = format!("{} does not start: {}", self.name, format_error_chain(&error));
                 if self.disk.fails_writes() {
-                    self.oracle.note(now(), &what);
+                    self.oracle.trace(now(), &what);
                 } else {
                     self.oracle.violation(what);
                 }
@@ -89,7 +89,7 @@ impl Host {
             () = self.observe(&coordinator) => {}
             () = load::large_values(self.name, coordinator.replica(), &self.oracle), if self.config.has_large_values => {}
             fault = coordinator.fault() => {
-                let what = format!("{} stopped by a fault: {}", self.name, chain(&*fault));
+                let what = format!("{} stopped by a fault: {}", self.name, format_error_chain(&*fault));
                 let exit_reason = match &*fault {
                     // Any part of the replica may be the first to hit the disk error.
                     _ if self.disk.fails_writes() => ExitReason::DiskFailed,
@@ -99,14 +99,14 @@ impl Host {
                         return std::future::pending().await;
                     }
                 };
-                self.oracle.note(now(), &what);
+                self.oracle.trace(now(), &what);
                 return self.report_exit(exit_reason).await;
             }
             _ = stop.wait_for(|stop| *stop) => {}
         }
         coordinator.shutdown().await;
-        self.oracle.note(now(), &format!("{} has stopped", self.name));
-        self.rules.set_running(turmoil::lookup(self.name), false);
+        self.oracle.trace(now(), &format!("{} has stopped", self.name));
+        self.net_faults.set_running(turmoil::lookup(self.name), false);
         Ok(())
     }
 
@@ -139,7 +139,7 @@ impl Host {
         let leadership = replica.leadership();
         let mut last_seen = None;
         let mut audited = now();
-        let load_until = phases::load_until();
+        let load_end = phases::load_end();
         loop {
             let seen = leadership.borrow().clone();
             if seen.serving {
@@ -154,14 +154,14 @@ impl Host {
                     "{}: term {}, leader {leader}, serving {}",
                     self.name, seen.term, seen.serving
                 );
-                self.oracle.note(now(), &what);
+                self.oracle.trace(now(), &what);
                 if seen.serving
                     && replica
                         .status()
                         .last_change
-                        .is_some_and(|change| followed_a_suspicion(&change))
+                        .is_some_and(|change| was_started_by_detector(&change))
                 {
-                    self.oracle.note(now(), ELECTED_ON_SUSPICION);
+                    self.oracle.trace(now(), ELECTED_BY_DETECTOR);
                 }
                 // Only the leader knows for certain why it was elected.
                 if self.config.breaks_only_liveness && seen.serving {
@@ -170,14 +170,15 @@ impl Host {
                 last_seen = Some(seen);
             }
             if let Ok(state) = replica.read_stale()
-                && let Some(index) = state.image.position()
+                && let Some(index) = state.image.applied_index()
             {
-                self.oracle.applied(self.name, index.0, state.image.digest());
-                let mut violations = self.oracle.invariants(|all| all.check_state(&state.image));
-                if now() >= audited + AUDIT_INTERVAL || (audited < load_until && now() >= load_until) {
+                self.oracle
+                    .record_applied(self.name, index.0, state.image.digest());
+                let mut violations = self.oracle.invariants(|checks| checks.check_state(&state.image));
+                if now() >= audited + AUDIT_INTERVAL || (audited < load_end && now() >= load_end) {
                     audited = now();
                     violations.extend(audit(&state.image));
-                    if audited >= load_until {
+                    if audited >= load_end {
                         violations.extend(check_all_assigned(&state.image));
                     }
                 }
@@ -192,9 +193,9 @@ impl Host {
 
 /// The trace line for an election that the failure detector started. Such a leader change includes the step
 /// "witnessed", in which a majority confirms that the leader is unresponsive.
-const ELECTED_ON_SUSPICION: &str = "elected after a suspicion";
+const ELECTED_BY_DETECTOR: &str = "elected after a suspicion";
 
-fn followed_a_suspicion(change: &LeaderChange) -> bool {
+fn was_started_by_detector(change: &LeaderChange) -> bool {
     change.reason == ChangeReason::Timeout && change.steps.iter().any(|(step, _)| step.name() == "witnessed")
 }
 
@@ -204,7 +205,7 @@ pub(crate) fn run(seed: u64) -> Report {
     let config = RunConfig::from_seed(seed);
     let oracle = Oracle::default();
     print_on_panic(&oracle);
-    oracle.note(Duration::ZERO, &format!("seed {seed}: {config:?}"));
+    oracle.trace(Duration::ZERO, &format!("seed {seed}: {config:?}"));
     let mut sim = turmoil::Builder::new()
         .rng_seed(seed)
         .epoch(SystemTime::UNIX_EPOCH + EPOCH)
@@ -236,30 +237,30 @@ pub(crate) fn run(seed: u64) -> Report {
 fn print_on_panic(oracle: &Oracle) {
     let oracle = oracle.clone();
     std::panic::set_hook(Box::new(move |panic| {
-        print!("{}", oracle.trace());
+        print!("{}", oracle.take_trace());
         eprintln!("{panic}");
     }));
 }
 
-fn start(sim: &mut turmoil::Sim<'_>, config: RunConfig, oracle: &Oracle) -> Targets {
-    let rules = Rules::default();
+fn start(sim: &mut turmoil::Sim<'_>, config: RunConfig, oracle: &Oracle) -> FaultTargets {
+    let net_faults = NetworkFaults::default();
     let mut hosts = Vec::new();
     for name in &NAMES[..config.replicas] {
         let (stop, stopped) = watch::channel(false);
         let disk = MemoryDisk::new();
         let (clock_ahead_ms, exit_reason) = (Arc::default(), Arc::default());
-        hosts.push(Target {
+        hosts.push(ReplicaControl {
             name,
             disk: disk.clone(),
             stop,
             clock_ahead_ms: Arc::clone(&clock_ahead_ms),
             exit_reason: Arc::clone(&exit_reason),
         });
-        let host = Host {
+        let host = ReplicaHost {
             name,
             config,
             disk,
-            rules: rules.clone(),
+            net_faults: net_faults.clone(),
             oracle: oracle.clone(),
             stop: stopped,
             clock_ahead_ms,
@@ -272,27 +273,27 @@ fn start(sim: &mut turmoil::Sim<'_>, config: RunConfig, oracle: &Oracle) -> Targ
         seeds: seeds.clone(),
         network: Arc::new(SimNetwork {
             host: name.to_owned(),
-            rules: rules.clone(),
+            net_faults: net_faults.clone(),
         }),
         oracle: oracle.clone(),
     };
     let mut clients = vec!["owner".to_owned(), "keys".to_owned()];
-    sim.client("keys", load::etcd(context("keys"), config.compacts));
-    sim.client("owner", load::owner(context("owner"), config.changes_members));
+    sim.client("keys", load::run_etcd(context("keys"), config.uses_bulk_client));
+    sim.client("owner", load::run_owner(context("owner"), config.changes_members));
     for number in 0..WORKER_HOSTS {
         let name = format!("machine{number}");
-        sim.client(name.as_str(), load::worker_host(number, context(&name)));
+        sim.client(name.as_str(), load::run_worker_host(number, context(&name)));
         clients.push(name);
     }
     for number in 0..CLIENTS + READERS {
         let name = format!("client{number}");
-        sim.client(name.as_str(), load::client(number, context(&name)));
+        sim.client(name.as_str(), load::run_catalog_client(number, context(&name)));
         clients.push(name);
     }
-    Targets {
+    FaultTargets {
         hosts,
         clients,
-        rules,
+        net_faults,
         oracle: oracle.clone(),
         latency_max: config.latency_max,
         has_reliable_network: config.has_reliable_network,
@@ -303,7 +304,7 @@ fn start(sim: &mut turmoil::Sim<'_>, config: RunConfig, oracle: &Oracle) -> Targ
 }
 
 fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut FaultInjector, oracle: &Oracle) -> Result<(), String> {
-    let has_planted_bug = std::env::var_os(BUG).is_some();
+    let has_planted_bug = std::env::var_os(BUG_ENV).is_some();
     let mut next_trace_at = Duration::ZERO;
     let mut applied_at_load_end = None;
     loop {
@@ -311,18 +312,18 @@ fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut FaultInjector, oracle: &Oracle
         clock::set(sim.since_epoch());
         let is_finished = sim.step().map_err(|error| error.to_string())?;
         for disk in faults.disks() {
-            oracle.violations(oracle.invariants(|all| all.check_log(disk)));
+            oracle.violations(oracle.invariants(|checks| checks.check_log(disk)));
         }
         if sim.elapsed() >= next_trace_at {
             // Logging a random draw exposes any earlier difference in the number of draws between two runs.
             let draw = entropy::random_u64();
-            oracle.note(
+            oracle.trace(
                 sim.elapsed(),
                 &format!("draw {draw:016x}, applied {:?}", oracle.applied_indexes()),
             );
             next_trace_at += Duration::from_secs(1);
         }
-        if applied_at_load_end.is_none() && sim.elapsed() >= phases::load_until() {
+        if applied_at_load_end.is_none() && sim.elapsed() >= phases::load_end() {
             applied_at_load_end = oracle.applied_indexes().into_values().max();
         }
         if is_finished && sim.elapsed() >= phases::run_length() {
@@ -347,9 +348,9 @@ fn build_report(results: Results, faults: &BTreeMap<&'static str, u64>, config: 
     let Results {
         trace,
         acknowledged,
-        unknown,
+        failed_calls,
         reads,
-        calls,
+        etcd_calls,
         terms,
         mut violations,
     } = results;
@@ -369,12 +370,12 @@ fn build_report(results: Results, faults: &BTreeMap<&'static str, u64>, config: 
         (report::TERMS, terms),
         (
             report::SUSPICIONS,
-            trace.matches(ELECTED_ON_SUSPICION).count() as u64,
+            trace.matches(ELECTED_BY_DETECTOR).count() as u64,
         ),
         (report::WRITES, acknowledged),
         (report::READS, reads),
-        (report::CALLS, calls),
-        (report::UNKNOWN, unknown),
+        (report::ETCD_CALLS, etcd_calls),
+        (report::UNANSWERED, failed_calls),
     ] {
         stats.count(what, times);
     }

@@ -25,7 +25,7 @@ pub(crate) struct RunConfig {
     pub(crate) has_large_values: bool,
     /// One etcd client compacts and reads large responses. It replaces the usual etcd clients, whose checker
     /// needs the whole history.
-    pub(crate) compacts: bool,
+    pub(crate) uses_bulk_client: bool,
     /// The first fault is a period in which all disks are slow. That period fits into a run only with the
     /// shortest timeouts.
     pub(crate) has_slow_period: bool,
@@ -60,7 +60,7 @@ impl RunConfig {
             breaks_only_liveness,
             changes_members: seed % 3 == 2 && !breaks_only_liveness && !has_slow_period,
             has_large_values: seed % 5 == 2,
-            compacts: seed % 10 == 2,
+            uses_bulk_client: seed % 10 == 2,
             has_slow_period,
         }
     }

@@ -8,8 +8,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use quorate::MemoryDisk;
 use quorate_client::v1;
-use quorate_coordinator::{CollectionId, LeaseId, ResourceChange, Work, WorkKind};
-use quorate_machine::Image;
+use quorate_coordinator::{CollectionId, LeaseId, ResourceChange, WorkItemId, WorkKind};
+use quorate_machine::StateImage;
 use quorate_testkit::invariant::holders::{Fence, HolderStatus, Holders};
 use quorate_testkit::invariant::logs::{LogSummary, Logs};
 use quorate_testkit::invariant::rows::ReportedRows;
@@ -18,8 +18,8 @@ use quorate_testkit::invariant::unique_ids::UniqueIds;
 use quorate_testkit::invariant::watches::WatchChecker;
 use quorate_types::{Epoch, Revision};
 
-use super::grants::Grants;
-use super::sessions::Sessions;
+use super::grants::GrantChecker;
+use super::sessions::SessionChecker;
 
 /// Work that stays unassigned for longer than this, by the log's clock, has been overlooked. Failed work
 /// backs off for up to a second.
@@ -29,13 +29,12 @@ const UNASSIGNED_MS_MAX: u64 = 2_000;
 pub(crate) struct Invariants {
     pub(crate) timestamps: IncreasingTimestamps,
     pub(crate) ids: UniqueIds,
-    pub(crate) holders: Holders<Work>,
+    pub(crate) holders: Holders<WorkItemId>,
     /// The row counts that data nodes have reported for each collection.
     pub(crate) rows: BTreeMap<u64, ReportedRows>,
-    pub(crate) watched: WatchChecker<Change>,
-    pub(crate) sessions: Sessions,
-    /// The grants of elected roles.
-    pub(crate) grants: Grants,
+    pub(crate) watched: WatchChecker<ChangeSummary>,
+    pub(crate) sessions: SessionChecker,
+    pub(crate) grants: GrantChecker,
     /// True while a check counts elections, which a client's leadership transfer would distort.
     pub(crate) forbids_transfers: bool,
     logs: Logs,
@@ -43,9 +42,9 @@ pub(crate) struct Invariants {
 }
 
 /// Identifies a change by the kind of resource, and whether it existed before and after.
-pub(crate) type Change = (String, bool, bool);
+pub(crate) type ChangeSummary = (String, bool, bool);
 
-pub(crate) fn change_of(event: &v1::Event) -> (u64, Change) {
+pub(crate) fn summarize_event(event: &v1::Event) -> (u64, ChangeSummary) {
     let kind = format!("{:?}", event.kind());
     (
         event.revision,
@@ -54,14 +53,14 @@ pub(crate) fn change_of(event: &v1::Event) -> (u64, Change) {
 }
 
 /// Converts a work item from its API form if only one worker may hold it. Returns `None` for other kinds.
-pub(crate) fn exclusive(work: &v1::Work) -> Option<Work> {
+pub(crate) fn exclusive_work_item(work: &v1::Work) -> Option<WorkItemId> {
     let collection = CollectionId(work.collection_id);
     match work.kind() {
         v1::WorkKind::DataChannel => {
-            Work::from_parts(WorkKind::DataChannel, collection, 0, work.shard.into())
+            WorkItemId::from_parts(WorkKind::DataChannel, collection, 0, work.shard.into())
         }
         v1::WorkKind::IndexTask => {
-            Work::from_parts(WorkKind::IndexTask, collection, work.segment_id, work.index_id)
+            WorkItemId::from_parts(WorkKind::IndexTask, collection, work.segment_id, work.index_id)
         }
         _ => None,
     }
@@ -92,14 +91,14 @@ impl Invariants {
 
     /// Checks watch events and assignments against `image` (a read-only view of a replica's state), unless a
     /// newer state was already checked. Returns the violations.
-    pub(crate) fn check_state(&mut self, image: &Image) -> Vec<String> {
-        let index = image.position().map_or(0, |position| position.0);
+    pub(crate) fn check_state(&mut self, image: &StateImage) -> Vec<String> {
+        let index = image.applied_index().map_or(0, |position| position.0);
         if index <= self.newest_index {
             return Vec::new();
         }
         self.newest_index = index;
         let mut violations = Vec::new();
-        match image.history(Revision(self.watched.known() + 1)) {
+        match image.history(Revision(self.watched.known_revision() + 1)) {
             Ok(history) => {
                 for set in history {
                     let kinds = set.changes.iter().filter_map(|change| {
@@ -109,7 +108,7 @@ impl Invariants {
                         let (before, after) = (change.resource_before(), change.resource_after());
                         (before != after).then(|| (kind, before.is_some(), after.is_some()))
                     });
-                    self.watched.happened(set.revision.0, kinds.collect());
+                    self.watched.record_revision(set.revision.0, kinds.collect());
                 }
             }
             Err(compacted) => violations.push(format!("the history was compacted: {compacted:?}")),
@@ -130,16 +129,18 @@ fn digest_of(content: &impl Hash) -> u64 {
 }
 
 /// Whether the worker with this session id and epoch (its `Fence`) is live and is assigned `work`.
-fn holder_status(image: &Image, work: Work, (session, epoch): Fence) -> HolderStatus {
+fn holder_status(image: &StateImage, work: WorkItemId, (session, epoch): Fence) -> HolderStatus {
     let session = image.session(LeaseId(session));
     match session.filter(|session| session.epoch == Epoch(epoch)) {
         None => HolderStatus::Absent,
-        Some(session) if image.assignment(session.worker_id(), work).is_some() => HolderStatus::Holds,
+        Some(session) if image.assignment(session.worker_or_session_id(), work).is_some() => {
+            HolderStatus::Holds
+        }
         Some(_) => HolderStatus::Idle,
     }
 }
 
-pub(crate) fn audit(image: &Image) -> Vec<String> {
+pub(crate) fn audit(image: &StateImage) -> Vec<String> {
     let inconsistency = image
         .audit()
         .err()
@@ -148,7 +149,7 @@ pub(crate) fn audit(image: &Image) -> Vec<String> {
 }
 
 /// Checks that no work item is still waiting for a worker. Call it only long after the faults have ended.
-pub(crate) fn check_all_assigned(image: &Image) -> Vec<String> {
+pub(crate) fn check_all_assigned(image: &StateImage) -> Vec<String> {
     let overdue_before = image.log_time().0.saturating_sub(UNASSIGNED_MS_MAX);
     let unassigned = WorkKind::ALL.iter().flat_map(|kind| image.unassigned_work(*kind));
     let overlooked = unassigned.filter(|(assignable_at, _)| assignable_at.0 < overdue_before);

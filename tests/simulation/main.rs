@@ -2,7 +2,7 @@
 //!
 //! Each seed runs three or five replicas for 30 simulated seconds. The load consists of catalog clients, a
 //! collection's owner, data, query and index nodes, id and timestamp allocations, watchers, an operator,
-//! candidates for a leased lock (a role), and etcd clients. These faults are injected, and later healed:
+//! candidates for an elected role, and etcd clients. These faults are injected, and later healed:
 //!
 //! - Processes are killed, frozen, stopped gracefully, or removed and added again.
 //! - Hosts lose power in the middle of a write, and volumes are lost.
@@ -54,7 +54,7 @@ use std::process::{Command, ExitCode, Output, Stdio};
 use std::sync::Mutex;
 use std::time::Instant;
 
-use quorate_types::sabotage::{BUG, Bug};
+use quorate_types::sabotage::{BUG_ENV, Bug};
 use report::Stats;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -65,15 +65,14 @@ use tracing_subscriber::fmt::time::FormatTime;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The variable that selects a single seed and prints its trace.
-const SEED: &str = "QUORATE_SIM_SEED";
+const SEED_VAR: &str = "QUORATE_SIM_SEED";
 /// The variable with the range of seeds to run, as `first..end`.
-const SEEDS: &str = "QUORATE_SIM_SEEDS";
+const SEEDS_VAR: &str = "QUORATE_SIM_SEEDS";
 /// A few seeds for CI, covering three and five replicas. `tests/full simulation` runs twenty.
 const SEEDS_DEFAULT: Range<u64> = 1..5;
-/// The variable with the path for a report on all seeds.
-const REPORT: &str = "QUORATE_SIM_REPORT";
+const REPORT_VAR: &str = "QUORATE_SIM_REPORT";
 /// The variable with a filter for the replicas' logs, which go to standard output with the trace.
-const LOG: &str = "QUORATE_SIM_LOG";
+const LOG_VAR: &str = "QUORATE_SIM_LOG";
 const THREADS: usize = 2;
 /// The tests that `cargo test` can select by name.
 const TESTS: [(&str, fn() -> bool); 2] = [("simulation", simulation), ("sabotage", sabotage::run)];
@@ -82,13 +81,13 @@ fn main() -> ExitCode {
     if !phases::is_setting_valid() {
         eprintln!(
             "{} is not a valid length; give 30 to 3600 seconds",
-            phases::SECONDS
+            phases::SECONDS_VAR
         );
         return ExitCode::from(2);
     }
-    if let Some(seed) = std::env::var(SEED).ok().filter(|seed| !seed.is_empty()) {
+    if let Some(seed) = std::env::var(SEED_VAR).ok().filter(|seed| !seed.is_empty()) {
         let Ok(seed) = seed.parse() else {
-            eprintln!("{SEED} is {seed:?}; give a number");
+            eprintln!("{SEED_VAR} is {seed:?}; give a number");
             return ExitCode::from(2);
         };
         return run_one(seed);
@@ -119,14 +118,14 @@ fn simulation() -> bool {
         return false;
     }
     let Some(seeds) = seeds() else {
-        eprintln!("{SEEDS} is not a range of numbers; give first..end, for example 1..21");
+        eprintln!("{SEEDS_VAR} is not a range of numbers; give first..end, for example 1..21");
         return false;
     };
     run_all(seeds)
 }
 
 fn seeds() -> Option<Range<u64>> {
-    let Some(text) = std::env::var(SEEDS).ok().filter(|text| !text.is_empty()) else {
+    let Some(text) = std::env::var(SEEDS_VAR).ok().filter(|text| !text.is_empty()) else {
         return Some(SEEDS_DEFAULT);
     };
     let (first, end) = text.split_once("..")?;
@@ -143,7 +142,7 @@ impl FormatTime for SimTime {
 
 /// Runs one seed in this process, and prints its trace and statistics.
 fn run_one(seed: u64) -> ExitCode {
-    if let Ok(filter) = std::env::var(LOG) {
+    if let Ok(filter) = std::env::var(LOG_VAR) {
         let filter = EnvFilter::builder().parse_lossy(filter);
         tracing_subscriber::fmt()
             .with_env_filter(filter)
@@ -171,9 +170,9 @@ fn summary(stats: &Stats) -> String {
         stats.get(report::TERMS),
         stats.get(report::SUSPICIONS),
         stats.get(report::WRITES),
-        stats.get(report::UNKNOWN),
+        stats.get(report::UNANSWERED),
         stats.get(report::READS),
-        stats.get(report::CALLS),
+        stats.get(report::ETCD_CALLS),
     )
 }
 
@@ -196,16 +195,16 @@ fn run_all(seeds: Range<u64>) -> bool {
     );
     for seed in &failed {
         eprintln!(
-            "to reproduce: {}{SEED}={seed} cargo test -p {} --test simulation",
+            "to reproduce: {}{SEED_VAR}={seed} cargo test -p {} --test simulation",
             phases::env_prefix(),
             env!("CARGO_PKG_NAME")
         );
     }
-    let Some(path) = std::env::var_os(REPORT) else {
+    let Some(path) = std::env::var_os(REPORT_VAR) else {
         return failed.is_empty();
     };
     let command = format!(
-        "{}{SEEDS}={}..{} cargo test --release -p {} --test simulation simulation",
+        "{}{SEEDS_VAR}={}..{} cargo test --release -p {} --test simulation simulation",
         phases::env_prefix(),
         seeds.start,
         seeds.end,
@@ -232,34 +231,34 @@ fn in_parallel<I, T: Send>(inputs: impl Iterator<Item = I> + Send, job: impl Fn(
 
 /// Returns whether the seed passed, and its statistics.
 fn run_seed(seed: u64) -> (bool, Stats) {
-    let one = spawn(seed, None);
-    eprint!("{}", String::from_utf8_lossy(&one.stderr));
-    let stdout = String::from_utf8_lossy(&one.stdout);
+    let first = run_in_child(seed, None);
+    eprint!("{}", String::from_utf8_lossy(&first.stderr));
+    let stdout = String::from_utf8_lossy(&first.stdout);
     let mut stats = Stats::read(&stdout);
     let (modulus, remainders) = REPEATED_SEEDS;
-    if !one.status.success() || !remainders.contains(&(seed % modulus)) {
-        return (one.status.success(), stats);
+    if !first.status.success() || !remainders.contains(&(seed % modulus)) {
+        return (first.status.success(), stats);
     }
-    let two = spawn(seed, None);
-    if one.stdout == two.stdout {
-        stats.count(report::TWICE, 1);
+    let second = run_in_child(seed, None);
+    if first.stdout == second.stdout {
+        stats.count(report::RERUNS, 1);
         return (true, stats);
     }
-    let (one, two) = (stdout, String::from_utf8_lossy(&two.stdout));
-    let differ = one.lines().zip(two.lines()).find(|(one, two)| one != two);
+    let (first, second) = (stdout, String::from_utf8_lossy(&second.stdout));
+    let differ = first.lines().zip(second.lines()).find(|(a, b)| a != b);
     eprintln!(
-        "seed {seed}: two runs differ, first at {differ:?}; {SEEDS}={seed}..{} compares them again",
+        "seed {seed}: two runs differ, first at {differ:?}; {SEEDS_VAR}={seed}..{} compares them again",
         seed + 1
     );
     (false, stats)
 }
 
-fn spawn(seed: u64, bug: Option<Bug>) -> Output {
+fn run_in_child(seed: u64, bug: Option<Bug>) -> Output {
     let this = std::env::current_exe().expect("this program has a path");
     let mut command = Command::new(this);
-    command.env(SEED, seed.to_string()).stdin(Stdio::null());
+    command.env(SEED_VAR, seed.to_string()).stdin(Stdio::null());
     if let Some(bug) = bug {
-        command.env(BUG, bug.name());
+        command.env(BUG_ENV, bug.name());
     }
     command.output().expect("this program starts again")
 }

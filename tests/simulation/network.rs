@@ -25,7 +25,7 @@ const LIVENESS_PORT: u16 = 2382;
 const PEER_PORT: u16 = 2380;
 /// The maximum number of bytes that one connection can queue on a congested link.
 const QUEUED_BYTES_MAX: usize = 16 * 1024;
-/// How often a blocked connection checks whether its rule still applies.
+/// How often a blocked connection checks whether its fault still applies.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REFUSAL_LATENCY: Duration = Duration::from_millis(1);
 
@@ -40,7 +40,7 @@ pub(crate) fn member_config(name: &str, host: &str) -> MemberConfig {
 
 /// A fault on the liveness links that one host dials to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rule {
+pub(crate) enum LinkFault {
     /// All bytes are dropped, and dials hang.
     Silent,
     /// Established links are reset and new ones are refused, although the process is alive.
@@ -49,22 +49,22 @@ pub(crate) enum Rule {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The liveness link rules, by dialling host and dialled host.
-    links: BTreeMap<(IpAddr, IpAddr), Rule>,
+    /// The liveness link faults, by dialling host and dialled host.
+    link_faults: BTreeMap<(IpAddr, IpAddr), LinkFault>,
     /// The partitioned pairs of hosts, stored in both orders. Dials between them hang.
     cut: BTreeSet<(IpAddr, IpAddr)>,
     /// The number of cuts so far. A failed dial is retried if a new cut happened during it.
-    cuts: u64,
+    cut_count: u64,
     /// Live hosts whose process is not running.
     without_process: BTreeSet<IpAddr>,
-    congested: Option<Congested>,
+    congested: Option<CongestedLink>,
     /// Replaces the source address of new liveness links, as a NAT gateway does.
     source: Option<IpAddr>,
 }
 
 /// A bandwidth-limited link that carries all calls from one host to its peers.
 #[derive(Debug)]
-struct Congested {
+struct CongestedLink {
     host: IpAddr,
     bytes_per_second: u32,
     /// The simulated time at which the link has sent all queued bytes.
@@ -73,34 +73,34 @@ struct Congested {
 
 /// The current network faults, shared by all hosts and the fault injector.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Rules(Arc<Mutex<State>>);
+pub(crate) struct NetworkFaults(Arc<Mutex<State>>);
 
-impl Rules {
+impl NetworkFaults {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn set_link(&self, from: IpAddr, to: IpAddr, rule: Rule) {
-        self.lock().links.insert((from, to), rule);
+    pub(crate) fn set_link_fault(&self, from: IpAddr, to: IpAddr, fault: LinkFault) {
+        self.lock().link_faults.insert((from, to), fault);
     }
 
-    pub(crate) fn set_source(&self, source: IpAddr) {
+    pub(crate) fn fake_source_ip(&self, source: IpAddr) {
         self.lock().source = Some(source);
     }
 
-    pub(crate) fn clear_links(&self) {
-        self.lock().links.clear();
+    pub(crate) fn clear_link_faults(&self) {
+        self.lock().link_faults.clear();
     }
 
-    pub(crate) fn limit(&self, host: IpAddr, bytes_per_second: u32) {
-        self.lock().congested = Some(Congested {
+    pub(crate) fn limit_bandwidth(&self, host: IpAddr, bytes_per_second: u32) {
+        self.lock().congested = Some(CongestedLink {
             host,
             bytes_per_second,
             busy_until: Duration::ZERO,
         });
     }
 
-    pub(crate) fn clear_limit(&self) {
+    pub(crate) fn clear_bandwidth_limit(&self) {
         self.lock().congested = None;
     }
 
@@ -117,7 +117,7 @@ impl Rules {
 
     pub(crate) fn cut(&self, one: IpAddr, other: IpAddr) {
         let mut state = self.lock();
-        state.cuts += 1;
+        state.cut_count += 1;
         state.cut.extend([(one, other), (other, one)]);
     }
 
@@ -136,42 +136,41 @@ impl Rules {
         }
     }
 
-    fn link_rule(&self, from: IpAddr, to: SocketAddr) -> Option<Rule> {
+    fn link_fault(&self, from: IpAddr, to: SocketAddr) -> Option<LinkFault> {
         if to.port() != LIVENESS_PORT {
             return None;
         }
-        self.lock().links.get(&(from, to.ip())).copied()
+        self.lock().link_faults.get(&(from, to.ip())).copied()
     }
 }
 
-/// One host's view of the network.
 pub(crate) struct SimNetwork {
     pub(crate) host: String,
-    pub(crate) rules: Rules,
+    pub(crate) net_faults: NetworkFaults,
 }
 
 impl SimNetwork {
     async fn connect(&self, to: SocketAddr) -> io::Result<(IpAddr, TcpStream)> {
         let from = turmoil::lookup(self.host.as_str());
         loop {
-            let rule = self.rules.link_rule(from, to);
-            let (is_cut, cuts, has_no_process) = {
-                let state = self.rules.lock();
+            let fault = self.net_faults.link_fault(from, to);
+            let (is_cut, cut_count, has_no_process) = {
+                let state = self.net_faults.lock();
                 let is_cut = state.cut.contains(&(from, to.ip()));
-                (is_cut, state.cuts, state.without_process.contains(&to.ip()))
+                (is_cut, state.cut_count, state.without_process.contains(&to.ip()))
             };
-            if is_cut || rule == Some(Rule::Silent) {
+            if is_cut || fault == Some(LinkFault::Silent) {
                 sleep(POLL_INTERVAL).await;
                 continue;
             }
-            if has_no_process || rule == Some(Rule::Refused) {
+            if has_no_process || fault == Some(LinkFault::Refused) {
                 sleep(REFUSAL_LATENCY).await;
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             match TcpStream::connect(to).await {
                 Ok(stream) => return Ok((from, stream)),
                 // The simulator also reports an error for a dial that was lost in a partition.
-                Err(_) if self.rules.lock().cuts != cuts => {}
+                Err(_) if self.net_faults.lock().cut_count != cut_count => {}
                 Err(error) => return Err(error),
             }
         }
@@ -202,12 +201,12 @@ impl Network for SimNetwork {
         Box::pin(async move {
             let to = self.resolve(address).await?[0];
             let (from, inner) = self.connect(to).await?;
-            let rules = self.rules.clone();
+            let net_faults = self.net_faults.clone();
             Ok(Stream::new(FaultyStream {
                 inner,
                 from,
                 to,
-                rules,
+                net_faults,
                 poll_timer: None,
                 queued: None,
                 broken: false,
@@ -219,12 +218,12 @@ impl Network for SimNetwork {
         Box::pin(async move {
             let (_, port) = split(address)?;
             let listener = TcpListener::bind(("0.0.0.0", port)).await?;
-            Ok(Listener::new(SimListener(listener, self.rules.clone())))
+            Ok(Listener::new(SimListener(listener, self.net_faults.clone())))
         })
     }
 }
 
-struct SimListener(TcpListener, Rules);
+struct SimListener(TcpListener, NetworkFaults);
 
 impl Listen for SimListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
@@ -243,32 +242,32 @@ impl Listen for SimListener {
     }
 }
 
-/// A dialled connection that obeys the rules for liveness links and for congestion.
+/// A dialled connection that is subject to liveness link faults and to congestion.
 struct FaultyStream {
     inner: TcpStream,
     from: IpAddr,
     to: SocketAddr,
-    rules: Rules,
+    net_faults: NetworkFaults,
     poll_timer: Option<Pin<Box<Sleep>>>,
     /// The length of the write that waits in the queue of a congested link, and a timer for its departure.
     queued: Option<(usize, Pin<Box<Sleep>>)>,
-    /// Whether a rule has dropped bytes, so that the connection must be reset when the rule ends.
+    /// Whether a fault has dropped bytes, so that the connection must be reset when the fault ends.
     broken: bool,
 }
 
 impl FaultyStream {
-    /// Returns pending or an error while a rule applies, and `None` if bytes may pass.
+    /// Returns pending or an error while a fault applies, and `None` if bytes may pass.
     fn blocked(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Error>> {
         if self.to.port() != LIVENESS_PORT {
             return None;
         }
-        let rule = self.rules.link_rule(self.from, self.to);
-        if rule == Some(Rule::Refused) || (self.broken && rule.is_none()) {
+        let fault = self.net_faults.link_fault(self.from, self.to);
+        if fault == Some(LinkFault::Refused) || (self.broken && fault.is_none()) {
             return Some(Poll::Ready(io::ErrorKind::ConnectionReset.into()));
         }
-        // A rule may begin or end while a task waits here, so poll again periodically.
+        // A fault may begin or end while a task waits here, so poll again periodically.
         self.schedule_poll(cx);
-        rule?;
+        fault?;
         self.broken = true;
         Some(Poll::Pending)
     }
@@ -277,7 +276,7 @@ impl FaultyStream {
     fn poll_capacity(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<usize> {
         if self.queued.is_none() {
             let length = bytes.min(QUEUED_BYTES_MAX);
-            let wait = self.rules.enqueue(self.from, self.to, length);
+            let wait = self.net_faults.enqueue(self.from, self.to, length);
             self.queued = wait.map(|wait| (length, Box::pin(sleep(wait))));
         }
         let Some((length, leaves)) = &mut self.queued else {

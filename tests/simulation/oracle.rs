@@ -1,7 +1,7 @@
 //! The oracle, which checks what clients and replicas observe, and records the run's trace.
 //!
-//! A *name* (of a collection's partition) is created once, by one client, and may be dropped. A dropped name
-//! must not return, as it would if its creation were executed twice. A *counter* belongs to one client, which
+//! A partition of a collection is created once, by one client, and may be dropped. A dropped partition
+//! must not return, as it would if its creation were executed twice. A counter belongs to one client, which
 //! increments it. A read must reflect every write that was acknowledged before the read began. It may reflect
 //! a write in flight, but never one that no client sent. No other order between different clients' writes is
 //! checked.
@@ -18,31 +18,29 @@ use super::invariants::Invariants;
 use super::{grants, sessions};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NameState {
-    /// A write is in flight or has an unknown outcome, so a read may or may not find the name.
+enum PartitionState {
+    /// A write is in flight or has an unknown outcome, so a read may or may not find the partition.
     Unknown,
     /// Its creation was acknowledged.
     Present,
     /// Its drop was acknowledged.
-    Gone,
+    Dropped,
 }
 
 #[derive(Debug, Default)]
 struct State {
     trace: String,
-    /// Each name's state, and the sequence number at which it entered that state.
-    names: BTreeMap<String, (NameState, u64)>,
-    /// A sequence number that counts the requests and responses for names.
+    /// Each partition's state, and the sequence number at which it entered that state.
+    partitions: BTreeMap<String, (PartitionState, u64)>,
+    /// A sequence number that counts the requests and responses for partitions.
     sequence: u64,
     /// Each counter's highest acknowledged value and highest requested value.
     counters: BTreeMap<String, (u64, u64)>,
     invariants: Invariants,
     acknowledged: u64,
     reads: u64,
-    /// The number of checked etcd calls.
-    calls: u64,
-    /// The number of calls that failed or have an unknown outcome.
-    unknown: u64,
+    etcd_calls: u64,
+    failed_calls: u64,
     violations: Vec<String>,
     leaders: BTreeMap<u64, String>,
     leader: Option<String>,
@@ -66,17 +64,18 @@ pub(crate) struct ReadStart {
 pub(crate) struct Results {
     pub(crate) trace: String,
     pub(crate) acknowledged: u64,
-    pub(crate) unknown: u64,
+    pub(crate) failed_calls: u64,
     pub(crate) reads: u64,
-    pub(crate) calls: u64,
+    pub(crate) etcd_calls: u64,
     pub(crate) terms: u64,
     pub(crate) violations: Vec<String>,
 }
 
 impl State {
-    fn set_name_state(&mut self, name: &str, name_state: NameState) {
+    fn set_partition_state(&mut self, name: &str, new_state: PartitionState) {
         self.sequence += 1;
-        self.names.insert(name.to_owned(), (name_state, self.sequence));
+        self.partitions
+            .insert(name.to_owned(), (new_state, self.sequence));
     }
 }
 
@@ -85,7 +84,7 @@ impl Oracle {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn note(&self, at: Duration, line: &str) {
+    pub(crate) fn trace(&self, at: Duration, line: &str) {
         _ = writeln!(self.lock().trace, "{:>9.3} {line}", at.as_secs_f64());
     }
 
@@ -120,27 +119,27 @@ impl Oracle {
 
     /// Counts a call that failed or has an unknown outcome.
     pub(crate) fn count_failed_call(&self) {
-        self.lock().unknown += 1;
+        self.lock().failed_calls += 1;
     }
 
     /// Counts etcd calls that were checked elsewhere.
-    pub(crate) fn add_checked_calls(&self, calls: u64) {
-        self.lock().calls += calls;
+    pub(crate) fn add_checked_calls(&self, etcd_calls: u64) {
+        self.lock().etcd_calls += etcd_calls;
     }
 
     pub(crate) fn begin_create(&self, name: &str) {
-        self.lock().set_name_state(name, NameState::Unknown);
+        self.lock().set_partition_state(name, PartitionState::Unknown);
     }
 
     pub(crate) fn created(&self, name: &str) {
         let mut state = self.lock();
         state.acknowledged += 1;
-        state.set_name_state(name, NameState::Present);
+        state.set_partition_state(name, PartitionState::Present);
     }
 
-    /// Records that a drop is about to be sent. From now on, a read may miss the name.
+    /// Records that a drop is about to be sent. From now on, a read may miss the partition.
     pub(crate) fn begin_drop(&self, name: &str) {
-        self.lock().set_name_state(name, NameState::Unknown);
+        self.lock().set_partition_state(name, PartitionState::Unknown);
     }
 
     /// Records an acknowledged drop. `existed` comes from the response, and must be true.
@@ -148,7 +147,7 @@ impl Oracle {
         {
             let mut state = self.lock();
             state.acknowledged += 1;
-            state.set_name_state(name, NameState::Gone);
+            state.set_partition_state(name, PartitionState::Dropped);
         }
         if !existed {
             self.violation(format!(
@@ -192,27 +191,26 @@ impl Oracle {
         }
     }
 
-    /// Picks one of the names that any client has tried to create.
-    pub(crate) fn some_name(&self, choice: u64) -> Option<String> {
+    pub(crate) fn pick_partition(&self, choice: u64) -> Option<String> {
         let state = self.lock();
-        let choice = usize::try_from(choice % u64::try_from(state.names.len()).ok()?.max(1)).ok()?;
-        state.names.keys().nth(choice).cloned()
+        let choice = usize::try_from(choice % u64::try_from(state.partitions.len()).ok()?.max(1)).ok()?;
+        state.partitions.keys().nth(choice).cloned()
     }
 
     /// Checks a read that began at `start` and reported whether `name` exists.
-    pub(crate) fn check_name(&self, start: &ReadStart, name: &str, exists: bool) {
+    pub(crate) fn check_partition(&self, start: &ReadStart, name: &str, exists: bool) {
         let known = {
             let mut state = self.lock();
             state.reads += 1;
-            state.names.get(name).copied()
+            state.partitions.get(name).copied()
         };
         match known {
-            Some((NameState::Present, since)) if since <= start.sequence && !exists => {
+            Some((PartitionState::Present, entered_at)) if entered_at <= start.sequence && !exists => {
                 self.violation(format!(
                     "stale or lost: {name} was created before the read, but is missing"
                 ));
             }
-            Some((NameState::Gone, since)) if since <= start.sequence && exists => {
+            Some((PartitionState::Dropped, entered_at)) if entered_at <= start.sequence && exists => {
                 self.violation(format!(
                     "stale or duplicated: {name} was dropped before the read, but exists"
                 ));
@@ -240,17 +238,17 @@ impl Oracle {
         self.violations(violations);
     }
 
-    pub(crate) fn check_listing(&self, start: &ReadStart, names: &[String]) {
-        let set: BTreeSet<&String> = names.iter().collect();
-        if set.len() != names.len() {
-            self.violation("a name is listed twice");
+    pub(crate) fn check_listing(&self, start: &ReadStart, partitions: &[String]) {
+        let set: BTreeSet<&String> = partitions.iter().collect();
+        if set.len() != partitions.len() {
+            self.violation("a partition is listed twice");
         }
-        let known: BTreeSet<String> = self.lock().names.keys().cloned().collect();
+        let known: BTreeSet<String> = self.lock().partitions.keys().cloned().collect();
         for name in known
             .iter()
             .chain(set.iter().copied().filter(|name| !known.contains(*name)))
         {
-            self.check_name(start, name, set.contains(name));
+            self.check_partition(start, name, set.contains(name));
         }
     }
 
@@ -271,7 +269,7 @@ impl Oracle {
     }
 
     /// Records that `host` has applied `index`, and that its state has this digest.
-    pub(crate) fn applied(&self, host: &str, index: u64, digest: u128) {
+    pub(crate) fn record_applied(&self, host: &str, index: u64, digest: u128) {
         let differs = {
             let mut state = self.lock();
             state.applied.insert(host.to_owned(), index);
@@ -289,7 +287,7 @@ impl Oracle {
     }
 
     /// Takes the trace so far. Returns an empty string if the state is locked.
-    pub(crate) fn trace(&self) -> String {
+    pub(crate) fn take_trace(&self) -> String {
         self.0
             .try_lock()
             .map_or_else(|_| String::new(), |mut state| std::mem::take(&mut state.trace))
@@ -300,9 +298,9 @@ impl Oracle {
         Results {
             trace: std::mem::take(&mut state.trace),
             acknowledged: state.acknowledged,
-            unknown: state.unknown,
+            failed_calls: state.failed_calls,
             reads: state.reads,
-            calls: state.calls,
+            etcd_calls: state.etcd_calls,
             terms: state.leaders.len() as u64,
             violations: std::mem::take(&mut state.violations),
         }
@@ -317,11 +315,11 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
         ("a correct history", false, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
-            oracle.check_name(&oracle.begin_read(), "a", true);
+            oracle.check_partition(&oracle.begin_read(), "a", true);
             oracle.begin_create("b");
-            oracle.check_name(&oracle.begin_read(), "b", false);
+            oracle.check_partition(&oracle.begin_read(), "b", false);
             oracle.begin_drop("a");
-            oracle.check_name(&oracle.begin_read(), "a", false);
+            oracle.check_partition(&oracle.begin_read(), "a", false);
             oracle.dropped("a", true);
             oracle.check_listing(&oracle.begin_read(), &["b".to_owned()]);
             oracle.allocated(1..3);
@@ -329,41 +327,41 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
             oracle.record_leader("r0", 1);
             oracle.record_leader("r0", 1);
             oracle.record_leader("r1", 2);
-            oracle.applied("r0", 5, 7);
-            oracle.applied("r1", 5, 7);
+            oracle.record_applied("r0", 5, 7);
+            oracle.record_applied("r1", 5, 7);
         }),
-        ("a name dropped during a read", false, |oracle| {
+        ("a partition dropped during a read", false, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
             let start = oracle.begin_read();
             oracle.begin_drop("a");
             oracle.dropped("a", true);
-            oracle.check_name(&start, "a", false);
+            oracle.check_partition(&start, "a", false);
         }),
         ("a stale read", true, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
-            oracle.check_name(&oracle.begin_read(), "a", false);
+            oracle.check_partition(&oracle.begin_read(), "a", false);
         }),
         ("a stale read of a drop", true, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
             oracle.begin_drop("a");
             oracle.dropped("a", true);
-            oracle.check_name(&oracle.begin_read(), "a", true);
+            oracle.check_partition(&oracle.begin_read(), "a", true);
         }),
-        ("a name that no client created", true, |oracle| {
-            oracle.check_name(&oracle.begin_read(), "a", true)
+        ("a partition that no client created", true, |oracle| {
+            oracle.check_partition(&oracle.begin_read(), "a", true)
         }),
-        ("a lost name", true, |oracle| {
+        ("a lost partition", true, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
             oracle.check_listing(&oracle.begin_read(), &[]);
         }),
-        ("a drop that does not find its name", true, |oracle| {
+        ("a drop that does not find its partition", true, |oracle| {
             oracle.dropped("a", false)
         }),
-        ("a name that is listed twice", true, |oracle| {
+        ("a partition that is listed twice", true, |oracle| {
             oracle.begin_create("a");
             oracle.check_listing(&oracle.begin_read(), &["a".to_owned(), "a".to_owned()]);
         }),
@@ -376,8 +374,8 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
             oracle.record_leader("r1", 1);
         }),
         ("a diverged replica", true, |oracle| {
-            oracle.applied("r0", 5, 7);
-            oracle.applied("r1", 5, 8);
+            oracle.record_applied("r0", 5, 7);
+            oracle.record_applied("r1", 5, 8);
         }),
         ("a stale counter", true, |oracle| {
             let value = oracle.begin_increment("c");

@@ -1,7 +1,6 @@
 //! Statistics of simulation runs, and the report that sums them up.
 //!
-//! A run prints its statistics as the last line of its trace, so they are also compared when a seed runs
-//! twice.
+//! The statistics are the last line of a run's trace, so they are also compared when a seed runs twice.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,13 +17,13 @@ pub(crate) const TERMS: &str = "terms with a leader";
 pub(crate) const SUSPICIONS: &str = "leaders replaced by the failure detector";
 pub(crate) const WRITES: &str = "writes acknowledged";
 pub(crate) const READS: &str = "reads checked";
-pub(crate) const CALLS: &str = "etcd calls checked";
-pub(crate) const UNKNOWN: &str = "calls without a response";
-pub(crate) const TWICE: &str = "seeds that ran twice and left the same trace";
+pub(crate) const ETCD_CALLS: &str = "etcd calls checked";
+pub(crate) const UNANSWERED: &str = "calls without a response";
+pub(crate) const RERUNS: &str = "seeds that ran twice and left the same trace";
 
 /// The order of the report's rows.
 const ROWS: [&str; 10] = [
-    RUNS_OF_3, RUNS_OF_5, SECONDS, TERMS, SUSPICIONS, WRITES, READS, CALLS, UNKNOWN, TWICE,
+    RUNS_OF_3, RUNS_OF_5, SECONDS, TERMS, SUSPICIONS, WRITES, READS, ETCD_CALLS, UNANSWERED, RERUNS,
 ];
 
 /// Named counters of one or more runs.

@@ -7,9 +7,9 @@
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use quorate_types::sabotage::{BUG, Bug, IS_BUILT_IN};
+use quorate_types::sabotage::{BUG_ENV, Bug, IS_BUILT_IN};
 
-use super::{SEED, in_parallel, spawn};
+use super::{SEED_VAR, in_parallel, run_in_child};
 
 /// A bug counts as missed after this many seeds.
 const SEEDS_MAX: u64 = 40;
@@ -29,15 +29,17 @@ struct Search {
 fn directed_test(bug: Bug) -> Option<&'static str> {
     match bug {
         // An election starts without failure reports from a majority.
-        Bug::NoWitnesses => {
+        Bug::NoCrashQuorum => {
             Some("consensus::failover::failure_reports::tests::a_majority_picks_the_longest_log")
         }
         // A voter ignores the leader's lease merely because the vote request asks it to.
-        Bug::BypassFromWire => Some("consensus::failover::vote_gate::tests::bypass_needs_own_evidence"),
+        Bug::LeaseBypassTrusted => Some("consensus::failover::vote_gate::tests::bypass_needs_own_evidence"),
         // A heartbeat response also confirms reads that arrived after the heartbeat was sent.
-        Bug::AnswerForLater => Some("deposed_leader::no_stale_read_when_old_acknowledgements_arrive_late"),
-        Bug::VoteNotLookedAt => Some("reads::a_follower_that_has_voted_for_another_ignores_the_old_leader"),
-        Bug::ReportedVoteIgnored => Some("deposed::no_stale_read_when_followers_have_voted_for_another"),
+        Bug::AckTooBroad => Some("deposed_leader::no_stale_read_when_old_acknowledgements_arrive_late"),
+        Bug::OwnVoteNotChecked => Some("reads::a_follower_that_has_voted_for_another_ignores_the_old_leader"),
+        Bug::ReportedVoteIgnored => {
+            Some("deposed_leader::no_stale_read_when_followers_have_voted_for_another")
+        }
         Bug::TornTailAccepted => Some("disk::inspect::tests::no_flipped_bit_goes_unnoticed"),
         _ => None,
     }
@@ -67,15 +69,15 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         Bug::ApplyTwice => &["diverged"],
         Bug::StaleLeaderExpires => &["before its TTL had passed", "although it was alive and reachable"],
         Bug::WatchGap => &["a watcher received"],
-        Bug::SnapshotForgets => &["diverged"],
+        Bug::SnapshotOmitsResults => &["diverged"],
         Bug::EpochNotChecked => &["a report under"],
-        Bug::WindowNotCommitted => &["the cluster returned timestamp"],
+        Bug::TimestampsNotReserved => &["the cluster returned timestamp"],
         Bug::CopyAccepted => &["takes part in the cluster"],
-        Bug::NoWitnesses
-        | Bug::BypassFromWire
-        | Bug::VoteNotLookedAt
+        Bug::NoCrashQuorum
+        | Bug::LeaseBypassTrusted
+        | Bug::OwnVoteNotChecked
         | Bug::ReportedVoteIgnored
-        | Bug::AnswerForLater
+        | Bug::AckTooBroad
         | Bug::TornTailAccepted => &[],
     }
 }
@@ -86,7 +88,7 @@ pub(crate) fn run() -> bool {
         eprintln!("no bugs are built in; add --features quorate-testkit/sabotage to look for them");
         return true;
     }
-    let only = std::env::var(BUG).ok().filter(|only| !only.is_empty());
+    let only = std::env::var(BUG_ENV).ok().filter(|only| !only.is_empty());
     let is_wanted = |bug: &Bug| only.as_deref().is_none_or(|only| only == bug.name());
     let simulated = Bug::ALL.iter().copied();
     let simulated = simulated.filter(|bug| directed_test(*bug).is_none() && is_wanted(bug));
@@ -101,7 +103,7 @@ pub(crate) fn run() -> bool {
         return true;
     }
     eprintln!(
-        "not found: {}; to look closer: {BUG}=name {SEED}=1 and the command of this test",
+        "not found: {}; to look closer: {BUG_ENV}=name {SEED_VAR}=1 and the command of this test",
         missed.join(", ")
     );
     false
@@ -117,7 +119,7 @@ fn look_for(bug: Bug) -> Search {
     };
     while found.message.is_none() && found.seeds < SEEDS_MAX {
         found.seeds += 1;
-        let run = spawn(found.seeds, Some(bug));
+        let run = run_in_child(found.seeds, Some(bug));
         if run.status.success() {
             continue;
         }

@@ -9,20 +9,19 @@ use std::time::Duration;
 /// disconnect, and the extension that a new leader gives it.
 const EXPIRY_WINDOW: Duration = Duration::from_secs(6);
 
-/// Tracks when workers were last unreachable.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions {
+pub(crate) struct SessionChecker {
     broken_at: Option<Duration>,
 }
 
-impl Sessions {
+impl SessionChecker {
     /// Records that the network is broken now, or that replicas are without power.
-    pub(crate) fn network_is_broken(&mut self, now: Duration) {
+    pub(crate) fn record_network_fault(&mut self, now: Duration) {
         self.broken_at = Some(now);
     }
 
     /// Checks a live worker's report that its session has ended.
-    pub(crate) fn fenced(&self, worker: &str, now: Duration) -> Result<(), String> {
+    pub(crate) fn check_fenced(&self, worker: &str, now: Duration) -> Result<(), String> {
         match self.broken_at {
             Some(broken_at) if now <= broken_at + EXPIRY_WINDOW => Ok(()),
             _ => Err(format!(
@@ -35,10 +34,10 @@ impl Sessions {
 /// Returns whether the checker gives the right results for a known history.
 pub(crate) fn passes_self_test() -> bool {
     let second = Duration::from_secs;
-    let mut sessions = Sessions::default();
-    let fails_without_fault = sessions.fenced("a", second(9)).is_err();
-    sessions.network_is_broken(second(10));
-    let passes_within_window = sessions.fenced("a", second(12)).is_ok();
-    let fails_after_window = sessions.fenced("a", second(20)).is_err();
+    let mut sessions = SessionChecker::default();
+    let fails_without_fault = sessions.check_fenced("a", second(9)).is_err();
+    sessions.record_network_fault(second(10));
+    let passes_within_window = sessions.check_fenced("a", second(12)).is_ok();
+    let fails_after_window = sessions.check_fenced("a", second(20)).is_err();
     fails_without_fault && passes_within_window && fails_after_window
 }

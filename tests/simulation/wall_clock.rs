@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use quorate::Clock;
 
-/// The wall-clock time at which every simulation starts, 2026-01-01. It is fixed so that no real clock is
-/// read.
+/// The wall-clock time at which every simulation starts: 2026-01-01, so that no real clock is read.
 pub(crate) const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
 /// A host's wall clock: the simulated time plus the host's offset in milliseconds.

@@ -14,9 +14,9 @@
 //! makes it fail instead.
 #![allow(missing_docs)]
 
-mod cluster;
 #[path = "../../crates/store/tests/support/device.rs"]
 mod device;
+mod injector;
 #[path = "../cluster/proxy/process.rs"]
 mod proxy;
 mod report;
@@ -80,13 +80,13 @@ fn main() -> ExitCode {
     test()
 }
 
-fn unavailable() -> Option<String> {
+fn skip_reason() -> Option<String> {
     quorate_testkit::netns::unavailable().or_else(device::skip_reason)
 }
 
 fn soak(arguments: &Arguments) -> ExitCode {
-    if let Some(reason) = unavailable() {
-        eprintln!("this needs root, `ip`, `iptables`, `nsenter`, and ext4 on loop devices; here {reason}");
+    if let Some(reason) = skip_reason() {
+        eprintln!("this needs root, `ip`, `iptables`, `nsenter`, and ext4 on loop devices, but {reason}");
         return ExitCode::FAILURE;
     }
     let replicas: Vec<usize> = arguments
@@ -127,10 +127,10 @@ fn soak(arguments: &Arguments) -> ExitCode {
 fn test() -> ExitCode {
     let mut arguments = libtest_mimic::Arguments::from_args();
     arguments.test_threads = Some(1);
-    let unavailable = unavailable();
+    let skip_reason = skip_reason();
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
-    if let Some(reason) = &unavailable {
-        eprintln!("skipped: the soak needs root, namespaces, a packet filter and mounts; here {reason}");
+    if let Some(reason) = &skip_reason {
+        eprintln!("skipped: the soak needs root, namespaces, a packet filter and mounts, but {reason}");
     }
     let unit_trial = |name: &str, check: fn()| {
         Trial::test(name, move || {
@@ -138,10 +138,10 @@ fn test() -> ExitCode {
             Ok(())
         })
     };
-    let is_ignored = unavailable.is_some() && !required;
+    let is_ignored = skip_reason.is_some() && !required;
     let soak_trial = |name: &str, through_proxy: bool| {
-        let unavailable = unavailable.clone();
-        let trial = Trial::test(name, move || match &unavailable {
+        let skip_reason = skip_reason.clone();
+        let trial = Trial::test(name, move || match &skip_reason {
             Some(reason) => Err(Failed::from(format!(
                 "required, but it cannot run here: {reason}"
             ))),
@@ -150,8 +150,8 @@ fn test() -> ExitCode {
         trial.with_ignored_flag(is_ignored)
     };
     let trials = vec![
-        unit_trial("a_seed_determines_a_fair_schedule", schedule::check),
-        unit_trial("a_run_that_did_too_little_fails", report::check),
+        unit_trial("a_seed_determines_a_fair_schedule", schedule::self_test),
+        unit_trial("a_run_that_did_too_little_fails", report::self_test),
         soak_trial("every_fault_once_and_nothing_is_lost", false),
         soak_trial("no_call_through_a_proxy_fails_while_a_majority_runs", true),
     ];
@@ -168,8 +168,8 @@ fn every_fault_once(is_required: bool, through_proxy: bool) -> Result<(), Failed
         through_proxy,
     });
     println!("{}", report.markdown());
-    if is_required && !report.missing.is_empty() {
-        let missing = report.missing.join("; ");
+    if is_required && !report.skipped_faults.is_empty() {
+        let missing = report.skipped_faults.join("; ");
         return Err(Failed::from(format!(
             "required, but not possible here: {missing}"
         )));

@@ -12,35 +12,33 @@ use crate::schedule::FaultKind;
 const CALLS_MIN: u64 = 200;
 /// At most one in this many key histories may be undecided (too complex for the linearizability search).
 const UNDECIDED_ONE_IN: u64 = 100;
-const LISTED_FINDINGS_MAX: usize = 20;
+const LISTED_ITEMS_MAX: usize = 20;
 
-/// The counts of a run, and its findings (the violations that it found).
+/// The counts of a run, and the violations that it found.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) seed: u64,
     /// The command that reproduces the run.
     pub(crate) command: String,
-    pub(crate) lasted: Duration,
+    pub(crate) elapsed: Duration,
     pub(crate) rounds: u64,
     /// The number of clusters of each size.
     pub(crate) clusters: BTreeMap<usize, u64>,
     pub(crate) faults: BTreeMap<FaultKind, u64>,
     /// The kinds of fault that this machine cannot inject, with the reasons.
-    pub(crate) missing: Vec<String>,
-    pub(crate) checked: Checked,
-    pub(crate) findings: Vec<String>,
+    pub(crate) skipped_faults: Vec<String>,
+    pub(crate) checked: CheckCounts,
+    pub(crate) violations: Vec<String>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Checked {
+pub(crate) struct CheckCounts {
     /// Writes through the coordinator API.
     pub(crate) writes: u64,
     pub(crate) reads: u64,
     pub(crate) timestamps: u64,
-    /// The number of times that a data node acquired a channel assignment.
-    pub(crate) acquisitions: u64,
-    /// Calls through the etcd API.
-    pub(crate) calls: u64,
+    pub(crate) channel_assignments: u64,
+    pub(crate) etcd_calls: u64,
     pub(crate) watches: u64,
     pub(crate) events: u64,
     /// Leases that had a key attached.
@@ -52,13 +50,13 @@ pub(crate) struct Checked {
     pub(crate) undecided: u64,
 }
 
-impl Checked {
+impl CheckCounts {
     pub(crate) fn add(&mut self, other: Self) {
         self.writes += other.writes;
         self.reads += other.reads;
         self.timestamps += other.timestamps;
-        self.acquisitions += other.acquisitions;
-        self.calls += other.calls;
+        self.channel_assignments += other.channel_assignments;
+        self.etcd_calls += other.etcd_calls;
         self.watches += other.watches;
         self.events += other.events;
         self.leases += other.leases;
@@ -68,7 +66,7 @@ impl Checked {
     }
 
     fn operations(&self) -> u64 {
-        self.writes + self.reads + self.timestamps + self.calls
+        self.writes + self.reads + self.timestamps + self.etcd_calls
     }
 }
 
@@ -92,9 +90,9 @@ impl Report {
                 self.checked.timestamps,
                 self.rounds * CALLS_MIN,
             ),
-            ("channels taken", self.checked.acquisitions, self.rounds),
+            ("channels taken", self.checked.channel_assignments, self.rounds),
             ("leases", self.checked.leases, self.rounds),
-            ("etcd calls", self.checked.calls, self.rounds * CALLS_MIN),
+            ("etcd calls", self.checked.etcd_calls, self.rounds * CALLS_MIN),
             ("events", self.checked.events, self.rounds * CALLS_MIN),
         ] {
             if done < minimum {
@@ -115,18 +113,18 @@ impl Report {
     }
 
     pub(crate) fn passed(&self) -> bool {
-        self.findings.is_empty() && self.shortcomings().is_empty()
+        self.violations.is_empty() && self.shortcomings().is_empty()
     }
 
-    pub(crate) fn line(&self) -> String {
+    pub(crate) fn progress_line(&self) -> String {
         format!(
-            "{:>6.0} s: {} rounds, {} faults, {} operations checked, {} undecided, {} findings",
-            self.lasted.as_secs_f64(),
+            "{:>6.0} s: {} rounds, {} faults, {} operations checked, {} undecided, {} violations",
+            self.elapsed.as_secs_f64(),
             self.rounds,
             self.faults(),
             self.checked.operations(),
             self.checked.undecided,
-            self.findings.len()
+            self.violations.len()
         )
     }
 
@@ -143,10 +141,10 @@ impl Report {
         };
         let mut page = format!(
             "# {} minutes of faults\n\n{summary}\n\n",
-            self.lasted.as_secs() / 60
+            self.elapsed.as_secs() / 60
         );
         let rows = [
-            ("lasted", format!("{} s", self.lasted.as_secs())),
+            ("lasted", format!("{} s", self.elapsed.as_secs())),
             ("clusters of real processes", clusters.join(", ")),
             (
                 "rounds of faults, each healed and checked",
@@ -158,10 +156,10 @@ impl Report {
                 "- writes, reads, batches of timestamps",
                 format!("{}, {}, {}", checked.writes, checked.reads, checked.timestamps),
             ),
-            ("- calls through etcd's API", checked.calls.to_string()),
+            ("- calls through etcd's API", checked.etcd_calls.to_string()),
             (
                 "channels taken by data nodes, never two at a time",
-                checked.acquisitions.to_string(),
+                checked.channel_assignments.to_string(),
             ),
             (
                 "streams of watches, and their events",
@@ -180,7 +178,7 @@ impl Report {
                 checked.keys_checked.to_string(),
             ),
             ("- of them undecided", checked.undecided.to_string()),
-            ("findings", self.findings.len().to_string()),
+            ("violations", self.violations.len().to_string()),
         ];
         page += "| | |\n|---|---:|\n";
         for (what, value) in rows {
@@ -192,17 +190,17 @@ impl Report {
         }
         let shortcomings = self.shortcomings();
         let lists = [
-            ("Findings", &self.findings),
+            ("Violations", &self.violations),
             ("Too little was done", &shortcomings),
-            ("Not possible on this machine", &self.missing),
+            ("Not possible on this machine", &self.skipped_faults),
         ];
         for (title, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
             let _ = writeln!(page, "\n## {title}\n");
-            for line in list.iter().take(LISTED_FINDINGS_MAX) {
+            for line in list.iter().take(LISTED_ITEMS_MAX) {
                 let _ = writeln!(page, "- {line}");
             }
-            if list.len() > LISTED_FINDINGS_MAX {
-                let _ = writeln!(page, "- and {} more", list.len() - LISTED_FINDINGS_MAX);
+            if list.len() > LISTED_ITEMS_MAX {
+                let _ = writeln!(page, "- and {} more", list.len() - LISTED_ITEMS_MAX);
             }
         }
         let _ = writeln!(
@@ -215,19 +213,19 @@ impl Report {
 }
 
 /// Tests that a run which did too little fails.
-pub(crate) fn check() {
+pub(crate) fn self_test() {
     let good = Report {
         rounds: 2,
         faults: BTreeMap::from([(FaultKind::Kill, 12)]),
-        checked: Checked {
+        checked: CheckCounts {
             writes: 400,
             reads: 400,
             timestamps: 400,
-            acquisitions: 2,
+            channel_assignments: 2,
             leases: 2,
-            calls: 400,
+            etcd_calls: 400,
             events: 400,
-            ..Checked::default()
+            ..CheckCounts::default()
         },
         ..Report::default()
     };
@@ -245,14 +243,14 @@ pub(crate) fn check() {
             (report.checked.keys_checked, report.checked.undecided) = (99, 1)
         }),
         ("a violation", |report| {
-            report.findings.push("it lost a write".to_owned())
+            report.violations.push("it lost a write".to_owned())
         }),
     ];
     for (name, change) in cases {
         let mut report = Report {
             faults: good.faults.clone(),
-            findings: Vec::new(),
-            missing: Vec::new(),
+            violations: Vec::new(),
+            skipped_faults: Vec::new(),
             clusters: BTreeMap::new(),
             command: String::new(),
             ..good

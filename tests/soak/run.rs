@@ -15,7 +15,7 @@ use quorate_testkit::convergence::wait_until_converged;
 use quorate_testkit::data_nodes::DataNodes;
 use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
 use quorate_testkit::load::{Load, LoadOptions};
-use quorate_testkit::netns::Group;
+use quorate_testkit::netns::NetnsCluster;
 use quorate_testkit::record::WriteOutcome;
 use quorate_testkit::record::keys::CallOutcome;
 use quorate_testkit::timestamp_load::TimestampLoad;
@@ -23,9 +23,9 @@ use quorate_types::NodeId;
 use tokio::time::sleep;
 
 use crate::LONG_TIMEOUT;
-use crate::cluster::{Cluster, Environment, bandwidth_limit_unavailable, clock_library};
+use crate::injector::{DisksAndClocks, FaultInjector, bandwidth_limit_unavailable, find_libfaketime};
 use crate::proxy::Proxy;
-use crate::report::{Checked, Report};
+use crate::report::{CheckCounts, Report};
 use crate::schedule::{FaultKind, Schedule, Step};
 
 const ROUNDS_PER_CLUSTER: u64 = 10;
@@ -52,7 +52,7 @@ pub(crate) struct Options<'a> {
     pub(crate) through_proxy: bool,
 }
 
-/// Runs until a check finds a violation (a finding), or the time is up.
+/// Runs until a check finds a violation, or the time is up.
 pub(crate) fn run(options: &Options<'_>) -> Report {
     let began = Instant::now();
     let mut kinds = options.kinds.to_vec();
@@ -76,17 +76,17 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
         ),
         ..Report::default()
     };
-    if kinds.contains(&FaultKind::Clock) && clock_library().is_none() {
-        kinds.retain(|kind| *kind != FaultKind::Clock);
+    if kinds.contains(&FaultKind::ClockJump) && find_libfaketime().is_none() {
+        kinds.retain(|kind| *kind != FaultKind::ClockJump);
         report
-            .missing
+            .skipped_faults
             .push("clocks that jump: install Debian's package faketime".to_owned());
     }
-    if kinds.contains(&FaultKind::Slow)
+    if kinds.contains(&FaultKind::SlowNetwork)
         && let Some(why) = bandwidth_limit_unavailable()
     {
-        kinds.retain(|kind| *kind != FaultKind::Slow);
-        report.missing.push(format!("a slow network: {why}"));
+        kinds.retain(|kind| *kind != FaultKind::SlowNetwork);
+        report.skipped_faults.push(format!("a slow network: {why}"));
     }
     let mut schedule = if options.through_proxy {
         kinds.retain(|kind| *kind != FaultKind::AllLosePower);
@@ -96,70 +96,70 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
     };
     let is_over = |report: &Report| {
         let has_all = kinds.iter().all(|kind| report.faults.contains_key(kind));
-        !report.findings.is_empty() || (has_all && began.elapsed() >= options.duration)
+        !report.violations.is_empty() || (has_all && began.elapsed() >= options.duration)
     };
     for replicas in options.replicas.iter().cycle() {
         if is_over(&report) {
             break;
         }
-        let result = on_cluster(options.program, *replicas, async |cluster| {
+        let result = with_cluster(options.program, *replicas, async |injector| {
             *report.clusters.entry(*replicas).or_default() += 1;
-            cluster.group().start()?;
-            cluster.group().wait_until_formed(LONG_TIMEOUT).await?;
+            injector.cluster().start()?;
+            injector.cluster().wait_until_formed(LONG_TIMEOUT).await?;
             for _ in 0..ROUNDS_PER_CLUSTER {
                 if is_over(&report) {
                     break;
                 }
                 let steps = schedule.round();
-                if let Err(error) = round(cluster, &steps, options, &mut report).await {
+                if let Err(error) = round(injector, &steps, options, &mut report).await {
                     // A replica that exited or panicked explains more than the timeout does.
-                    report.findings.extend(cluster.heal().unwrap_or_default());
-                    report.findings.extend(cluster.panics());
+                    report.violations.extend(injector.heal().unwrap_or_default());
+                    report.violations.extend(injector.panics());
                     return Err(error);
                 }
                 report.rounds += 1;
-                report.lasted = began.elapsed();
-                eprintln!("{}", report.line());
+                report.elapsed = began.elapsed();
+                eprintln!("{}", report.progress_line());
             }
-            Ok(report.findings.is_empty())
+            Ok(report.violations.is_empty())
         });
         if let Err(error) = result {
-            report.findings.push(with_causes(&error));
+            report.violations.push(format_error_chain(&error));
         }
     }
-    report.lasted = began.elapsed();
+    report.elapsed = began.elapsed();
     report
 }
 
 /// Runs `test` on a new cluster, inside its network. The logs are kept unless it returns `Ok(true)`.
-fn on_cluster(
+fn with_cluster(
     program: &Path,
     replicas: usize,
-    test: impl AsyncFnOnce(&mut Cluster<'_>) -> Result<bool, KitError> + Send,
+    test: impl AsyncFnOnce(&mut FaultInjector<'_>) -> Result<bool, KitError> + Send,
 ) -> Result<(), KitError> {
     // Declared in this order, so that the processes end before their disks are removed.
-    let (mut environment, plan) = Environment::new(program, replicas)?;
-    let mut group = Group::new(plan)?;
+    let (mut devices, config) = DisksAndClocks::new(program, replicas)?;
+    let mut cluster = NetnsCluster::new(config)?;
     let result = {
-        let mut cluster = Cluster::new(&group, &mut environment);
-        group.network().inside(async || test(&mut cluster).await)
+        let mut injector = FaultInjector::new(&cluster, &mut devices);
+        cluster.network().inside(async || test(&mut injector).await)
     };
     let result = result.and_then(|result| result);
     if !matches!(result, Ok(true)) {
-        group.keep_files();
-        eprintln!("logs are kept in {}", group.directory().display());
+        cluster.keep_files();
+        eprintln!("logs are kept in {}", cluster.directory().display());
     }
     result.map(drop)
 }
 
 /// Runs one round: starts the load, injects and heals the faults, and checks the results.
 async fn round(
-    cluster: &mut Cluster<'_>,
+    injector: &mut FaultInjector<'_>,
     steps: &[Step],
     options: &Options<'_>,
     report: &mut Report,
 ) -> Result<(), KitError> {
-    let seeds = cluster.group().seeds();
+    let seeds = injector.cluster().seeds();
     let prefix = format!("s{}", report.rounds);
     let load_options = LoadOptions {
         prefix: prefix.clone(),
@@ -199,23 +199,23 @@ async fn round(
 
     for step in steps {
         for fault in &step.faults {
-            let host = cluster.begin(fault).await?;
+            let host = injector.inject(fault).await?;
             eprintln!(
                 "{:?} of {}, for {} ms",
                 fault.kind,
-                cluster.group().processes()[host].name(),
+                injector.cluster().processes()[host].name(),
                 step.duration_ms
             );
             *report.faults.entry(fault.kind).or_default() += 1;
         }
         sleep(Duration::from_millis(step.duration_ms)).await;
-        report.findings.extend(cluster.heal()?);
+        report.violations.extend(injector.heal()?);
         if options.through_proxy {
-            cluster.group().wait_until_formed(LONG_TIMEOUT).await?;
+            injector.cluster().wait_until_formed(LONG_TIMEOUT).await?;
         }
         sleep(Duration::from_millis(step.pause_after_ms)).await;
     }
-    cluster.group().wait_until_formed(LONG_TIMEOUT).await?;
+    injector.cluster().wait_until_formed(LONG_TIMEOUT).await?;
     load.progress(RESPONSES_AFTER_HEALING, LONG_TIMEOUT).await?;
     etcd.progress(RESPONSES_AFTER_HEALING, LONG_TIMEOUT).await?;
     timestamps.progress(RESPONSES_AFTER_HEALING, LONG_TIMEOUT).await?;
@@ -225,11 +225,11 @@ async fn round(
     drop(timestamps);
     let timestamp_responses = stats.answers;
     report.checked.timestamps += timestamp_responses;
-    report.findings.extend(stats.violations);
-    let (acquisitions, violations) = data_nodes.finish().await?;
-    report.checked.acquisitions += acquisitions;
-    report.findings.extend(violations);
-    let records = cluster.group().directory().join(format!("record-{prefix}"));
+    report.violations.extend(stats.violations);
+    let (channel_assignments, violations) = data_nodes.finish().await?;
+    report.checked.channel_assignments += channel_assignments;
+    report.violations.extend(violations);
+    let records = injector.cluster().directory().join(format!("record-{prefix}"));
     check_load(load, report, &records.with_extension("quorate")).await?;
     check_etcd(
         etcd,
@@ -238,10 +238,10 @@ async fn round(
         &records.with_extension("etcd"),
     )
     .await?;
-    if let Some(proxy) = proxy.filter(|_| !report.findings.is_empty()) {
+    if let Some(proxy) = proxy.filter(|_| !report.violations.is_empty()) {
         eprintln!("the proxy's log:\n{}", proxy.log());
     }
-    report.findings.extend(cluster.panics());
+    report.violations.extend(injector.panics());
     let [client, other] = clients;
     client.ready().await?;
     let members = client.members();
@@ -256,7 +256,6 @@ fn connect(seeds: &[String]) -> Result<Client, KitError> {
     Ok(Client::builder(seeds.to_vec()).deadline(LONG_TIMEOUT).connect()?)
 }
 
-/// Saves a workload's recorded calls to `path`, for debugging a violation.
 fn save_record(record: &impl std::fmt::Debug, path: &Path) {
     match std::fs::write(path, format!("{record:#?}\n")) {
         Ok(()) => eprintln!("the record is kept in {}", path.display()),
@@ -265,7 +264,7 @@ fn save_record(record: &impl std::fmt::Debug, path: &Path) {
 }
 
 async fn check_load(load: Load, report: &mut Report, path: &Path) -> Result<(), KitError> {
-    let before = report.findings.len();
+    let before = report.violations.len();
     let recorded = load.finish(LONG_TIMEOUT).await?;
     let record = &recorded.record;
     // A write's `fate` is its outcome as the client saw it.
@@ -273,20 +272,20 @@ async fn check_load(load: Load, report: &mut Report, path: &Path) -> Result<(), 
         .writes
         .iter()
         .filter(|write| matches!(write.fate, WriteOutcome::Unknown(_)));
-    report.checked.add(Checked {
+    report.checked.add(CheckCounts {
         writes: record.acknowledged() as u64,
         reads: record.reads.len() as u64,
         unknown: unknown.count() as u64,
-        ..Checked::default()
+        ..CheckCounts::default()
     });
     let violations = recorded.violations();
-    report.findings.extend(summarize(&violations));
+    report.violations.extend(summarize(&violations));
     let keys = linearizability::operations_of(record);
     let verdicts = keys
         .iter()
         .map(|(key, operations)| ((*key).to_owned(), linearizability::check(operations, STEPS_MAX)));
     record_linearizability(verdicts, report);
-    if report.findings.len() > before {
+    if report.violations.len() > before {
         save_record(record, path);
     }
     Ok(())
@@ -298,7 +297,7 @@ async fn check_etcd(
     report: &mut Report,
     path: &Path,
 ) -> Result<(), KitError> {
-    let before = report.findings.len();
+    let before = report.violations.len();
     let recorded = etcd.finish(LONG_TIMEOUT).await?;
     let record = &recorded.record;
     // A call's `told` is its outcome as the client saw it.
@@ -306,16 +305,16 @@ async fn check_etcd(
         record.calls.iter().filter(|call| wanted(&call.told)).count() as u64
     };
     let responses = record.watches.iter().flat_map(|watched| &watched.responses);
-    report.checked.add(Checked {
-        calls: count(|outcome| matches!(outcome, CallOutcome::Answered(_))),
+    report.checked.add(CheckCounts {
+        etcd_calls: count(|outcome| matches!(outcome, CallOutcome::Answered(_))),
         unknown: count(|outcome| matches!(outcome, CallOutcome::Unknown(_))),
         watches: record.watches.len() as u64,
         events: responses.map(|response| response.events.len() as u64).sum(),
         leases: recorded.leases.held,
-        ..Checked::default()
+        ..CheckCounts::default()
     });
-    report.findings.extend(summarize(&recorded.violations()));
-    report.findings.extend(summarize(&recorded.leases.lost));
+    report.violations.extend(summarize(&recorded.violations()));
+    report.violations.extend(summarize(&recorded.leases.lost));
     if must_not_fail {
         let failed = record.calls.iter().filter_map(|call| match &call.told {
             CallOutcome::Unknown(error) | CallOutcome::NotExecuted(error) => {
@@ -323,10 +322,10 @@ async fn check_etcd(
             }
             _ => None,
         });
-        report.findings.extend(summarize(&Vec::from_iter(failed)));
+        report.violations.extend(summarize(&Vec::from_iter(failed)));
     }
     record_linearizability(recorded.verdicts(STEPS_MAX), report);
-    if report.findings.len() > before {
+    if report.violations.len() > before {
         save_record(&(record, &recorded.leases), path);
     }
     Ok(())
@@ -351,11 +350,11 @@ fn record_linearizability(verdicts: impl IntoIterator<Item = (String, Verdict)>,
     for (key, verdict) in verdicts {
         report.checked.keys_checked += 1;
         report.checked.undecided += u64::from(verdict == Verdict::Undecided);
-        report.findings.extend(verdict.finding(&key));
+        report.violations.extend(verdict.finding(&key));
     }
 }
 
-fn with_causes(error: &KitError) -> String {
+fn format_error_chain(error: &KitError) -> String {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
     while let Some(next) = cause {

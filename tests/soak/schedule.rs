@@ -17,18 +17,18 @@ pub(crate) enum FaultKind {
     Kill,
     Pause,
     Partition,
-    OneWay,
-    Reset,
-    Loss,
-    Slow,
-    Clock,
+    OneWayPartition,
+    ConnectionReset,
+    PacketLoss,
+    SlowNetwork,
+    ClockJump,
     FullDisk,
     DiskError,
-    ReadOnly,
+    ReadOnlyDisk,
     PowerCut,
     AllLosePower,
-    Restart,
-    Replace,
+    RollingRestart,
+    ReplaceMember,
 }
 
 impl FaultKind {
@@ -36,18 +36,18 @@ impl FaultKind {
         Self::Kill,
         Self::Pause,
         Self::Partition,
-        Self::OneWay,
-        Self::Reset,
-        Self::Loss,
-        Self::Slow,
-        Self::Clock,
+        Self::OneWayPartition,
+        Self::ConnectionReset,
+        Self::PacketLoss,
+        Self::SlowNetwork,
+        Self::ClockJump,
         Self::FullDisk,
         Self::DiskError,
-        Self::ReadOnly,
+        Self::ReadOnlyDisk,
         Self::PowerCut,
         Self::AllLosePower,
-        Self::Restart,
-        Self::Replace,
+        Self::RollingRestart,
+        Self::ReplaceMember,
     ];
 
     /// Returns the kind's name on the command line.
@@ -56,18 +56,18 @@ impl FaultKind {
             Self::Kill => "kill",
             Self::Pause => "pause",
             Self::Partition => "partition",
-            Self::OneWay => "one-way",
-            Self::Reset => "reset",
-            Self::Loss => "loss",
-            Self::Slow => "slow",
-            Self::Clock => "clock",
+            Self::OneWayPartition => "one-way",
+            Self::ConnectionReset => "reset",
+            Self::PacketLoss => "loss",
+            Self::SlowNetwork => "slow",
+            Self::ClockJump => "clock",
             Self::FullDisk => "full-disk",
             Self::DiskError => "disk-error",
-            Self::ReadOnly => "read-only",
+            Self::ReadOnlyDisk => "read-only",
             Self::PowerCut => "power-cut",
             Self::AllLosePower => "blackout",
-            Self::Restart => "restart",
-            Self::Replace => "replace",
+            Self::RollingRestart => "restart",
+            Self::ReplaceMember => "replace",
         }
     }
 
@@ -76,33 +76,32 @@ impl FaultKind {
             Self::Kill => "process killed (SIGKILL)",
             Self::Pause => "process hung (SIGSTOP)",
             Self::Partition => "cut off from the other replicas",
-            Self::OneWay => "cut off in one direction",
-            Self::Reset => "all connections reset and refused",
-            Self::Loss => "packets lost (5 to 35 %)",
-            Self::Slow => "network slow (messages late by up to a second)",
-            Self::Clock => "clock jumps (up to ten minutes, both ways)",
+            Self::OneWayPartition => "cut off in one direction",
+            Self::ConnectionReset => "all connections reset and refused",
+            Self::PacketLoss => "packets lost (5 to 35 %)",
+            Self::SlowNetwork => "network slow (messages late by up to a second)",
+            Self::ClockJump => "clock jumps (up to ten minutes, both ways)",
             Self::FullDisk => "disk full",
             Self::DiskError => "disk fails under the running process",
-            Self::ReadOnly => "file system turns read-only under the running process",
+            Self::ReadOnlyDisk => "file system turns read-only under the running process",
             Self::PowerCut => "power cut: unsynced data is lost",
             Self::AllLosePower => "power cut of all replicas at once",
-            Self::Restart => "rolling restart",
-            Self::Replace => "directory lost, member replaced",
+            Self::RollingRestart => "rolling restart",
+            Self::ReplaceMember => "directory lost, member replaced",
         }
     }
 
-    /// Returns whether this kind may be combined with another fault.
     fn can_combine(self) -> bool {
         matches!(
             self,
             Self::Kill
                 | Self::Pause
                 | Self::Partition
-                | Self::OneWay
-                | Self::Reset
-                | Self::Loss
-                | Self::Slow
-                | Self::Clock
+                | Self::OneWayPartition
+                | Self::ConnectionReset
+                | Self::PacketLoss
+                | Self::SlowNetwork
+                | Self::ClockJump
         )
     }
 }
@@ -127,8 +126,8 @@ pub(crate) enum Target {
 pub(crate) struct ScheduledFault {
     pub(crate) kind: FaultKind,
     pub(crate) target: Target,
-    /// A random number for the fault's parameters, such as a direction or a rate.
-    pub(crate) roll: u32,
+    /// A random number that determines the fault's direction, rate or size.
+    pub(crate) parameter: u32,
 }
 
 /// Faults that begin and end together.
@@ -143,7 +142,7 @@ pub(crate) struct Schedule {
     rng: StdRng,
     kinds: Vec<FaultKind>,
     deck: Vec<FaultKind>,
-    has_pairs: bool,
+    allows_pairs: bool,
 }
 
 impl Schedule {
@@ -153,12 +152,12 @@ impl Schedule {
             rng: StdRng::seed_from_u64(seed),
             kinds: kinds.to_vec(),
             deck: Vec::new(),
-            has_pairs: true,
+            allows_pairs: true,
         }
     }
 
     pub(crate) fn one_fault_at_a_time(mut self) -> Self {
-        self.has_pairs = false;
+        self.allows_pairs = false;
         self
     }
 
@@ -168,7 +167,7 @@ impl Schedule {
 
     fn step(&mut self) -> Step {
         let mut faults = vec![self.fault(|_| true)];
-        if self.has_pairs
+        if self.allows_pairs
             && faults[0].kind.can_combine()
             && self.rng.random_range(0..3) == 0
             && self.deck.iter().any(|kind| kind.can_combine())
@@ -201,13 +200,13 @@ impl Schedule {
         ScheduledFault {
             kind,
             target,
-            roll: self.rng.random_range(0..1_000),
+            parameter: self.rng.random_range(0..1_000),
         }
     }
 }
 
 /// Tests that schedules are reproducible and fair, and combine only the allowed kinds.
-pub(crate) fn check() {
+pub(crate) fn self_test() {
     let all = |seed| {
         let mut schedule = Schedule::new(seed, &FaultKind::ALL);
         (0..FaultKind::ALL.len())

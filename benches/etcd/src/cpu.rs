@@ -3,10 +3,18 @@
 use std::time::Duration;
 
 use quorate_bench::parts::cpu_time;
+use tokio::time::sleep;
 
 /// The total processor time of these processes so far. A process that no longer exists counts as zero.
 pub(crate) fn used(pids: &[u32]) -> Duration {
     pids.iter().copied().filter_map(cpu_time).sum()
+}
+
+/// The percentage of one core that these processes use during the next `duration`.
+pub(crate) async fn percent_of_core(pids: &[u32], duration: Duration) -> f64 {
+    let before = used(pids);
+    sleep(duration).await;
+    100.0 * used(pids).saturating_sub(before).as_secs_f64() / duration.as_secs_f64()
 }
 
 /// Microseconds per operation, or `None` if `count` is 0.

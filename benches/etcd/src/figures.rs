@@ -12,7 +12,7 @@ use crate::cpu::micros_per_call;
 /// One completed call, or one received watch event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sample {
-    pub(crate) at_ns: u64, // The time of completion.
+    pub(crate) completed_ns: u64,
     pub(crate) latency_ns: u64,
 }
 
@@ -42,9 +42,11 @@ pub(crate) struct Window {
     pub(crate) begin_ns: u64,
     pub(crate) end_ns: u64,
     /// Processor time of the three server processes.
-    pub(crate) servers: Duration,
+    pub(crate) servers_cpu: Duration,
+    /// Context switches of the three server processes.
+    pub(crate) server_switches: u64,
     /// Processor time of the load generator.
-    pub(crate) client: Duration,
+    pub(crate) client_cpu: Duration,
 }
 
 /// One timed run of one workload against one system.
@@ -67,9 +69,11 @@ pub(crate) struct Figures {
     pub(crate) p99_ms: Option<f64>,
     pub(crate) p999_ms: Option<f64>,
     /// The servers' processor time per call, in microseconds.
-    pub(crate) servers_us: Option<f64>,
+    pub(crate) servers_cpu_us: Option<f64>,
+    /// The servers' context switches per call.
+    pub(crate) server_switches: Option<f64>,
     /// The load generator's processor time per call, in microseconds.
-    pub(crate) client_us: Option<f64>,
+    pub(crate) client_cpu_us: Option<f64>,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,
 }
@@ -78,6 +82,7 @@ impl Figures {
     pub(crate) fn aggregate(measurements: &[Measurement]) -> Self {
         let (mut latencies_ns, mut rates) = (Vec::new(), Vec::new());
         let (mut servers, mut client) = (Duration::ZERO, Duration::ZERO);
+        let mut server_switches = 0;
         let mut all = Results::default();
         for Measurement { window, results } in measurements {
             let within = window.begin_ns..window.end_ns;
@@ -85,30 +90,32 @@ impl Figures {
             let samples = results
                 .samples
                 .iter()
-                .filter(|sample| within.contains(&sample.at_ns));
+                .filter(|sample| within.contains(&sample.completed_ns));
             latencies_ns.extend(samples.map(|sample| sample.latency_ns));
             let seconds = Duration::from_nanos(window.end_ns.saturating_sub(window.begin_ns)).as_secs_f64();
             if seconds > 0.0 {
                 rates.push(to_f64(latencies_ns.len() - before) / seconds);
             }
-            servers += window.servers;
-            client += window.client;
+            servers += window.servers_cpu;
+            server_switches += window.server_switches;
+            client += window.client_cpu;
             all.failed += results.failed;
             all.first_failure = all.first_failure.or_else(|| results.first_failure.clone());
         }
         latencies_ns.sort_unstable();
         let count = latencies_ns.len() as u64;
-        let at = |permille| nearest_rank(&latencies_ns, permille).map(milliseconds);
+        let percentile_ms = |permille| nearest_rank(&latencies_ns, permille).map(milliseconds);
         Self {
             measurements: measurements.len(),
             count,
             rate: median(&rates),
             rates,
-            p50_ms: at(500),
-            p99_ms: at(990),
-            p999_ms: at(999),
-            servers_us: micros_per_call(servers, count),
-            client_us: micros_per_call(client, count),
+            p50_ms: percentile_ms(500),
+            p99_ms: percentile_ms(990),
+            p999_ms: percentile_ms(999),
+            servers_cpu_us: micros_per_call(servers, count),
+            server_switches: (count > 0).then(|| server_switches as f64 / count as f64),
+            client_cpu_us: micros_per_call(client, count),
             failed: all.failed,
             first_failure: all.first_failure,
         }
@@ -134,15 +141,16 @@ mod tests {
     fn measurement(begin_s: u64, end_s: u64, samples: &[(u64, u64)], failed: u64) -> Measurement {
         let second = 1_000_000_000;
         let samples = samples.iter().map(|&(at_s, took_ms)| Sample {
-            at_ns: at_s * second,
+            completed_ns: at_s * second,
             latency_ns: took_ms * 1_000_000,
         });
         Measurement {
             window: Window {
                 begin_ns: begin_s * second,
                 end_ns: end_s * second,
-                servers: Duration::from_micros(600),
-                client: Duration::from_micros(60),
+                servers_cpu: Duration::from_micros(600),
+                server_switches: 5,
+                client_cpu: Duration::from_micros(60),
             },
             results: Results {
                 samples: samples.collect(),
@@ -171,8 +179,9 @@ mod tests {
             p50_ms: Some(3.0),
             p99_ms: Some(6.0),
             p999_ms: Some(6.0),
-            servers_us: Some(300.0),
-            client_us: Some(30.0),
+            servers_cpu_us: Some(300.0),
+            server_switches: Some(2.5),
+            client_cpu_us: Some(30.0),
             failed: 5,
             first_failure: Some("2 failed".to_owned()),
         };

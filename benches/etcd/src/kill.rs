@@ -4,8 +4,8 @@
 //! 1,000 puts are due per second, whether or not earlier ones have completed. The benchmark adds no retries.
 //! Each round records:
 //!
-//! - the gap, from the kill to the first acknowledgement of a put sent after it;
-//! - the longest silence between two acknowledgements;
+//! - the outage, from the kill to the first acknowledgement of a put sent after it;
+//! - the longest time between two acknowledgements;
 //! - the slowest put, which may have been in flight when the leader died;
 //! - the failed puts.
 //!

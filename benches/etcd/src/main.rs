@@ -11,10 +11,14 @@
 mod bulk;
 mod cpu;
 mod figures;
+mod fill;
+mod footprint;
 mod kill;
 mod load;
+mod new_clusters;
 mod options;
 mod plan;
+mod proc_status;
 mod report;
 mod run;
 mod system;
@@ -22,7 +26,7 @@ mod system;
 use std::process::ExitCode;
 
 use clap::Parser;
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 
 use crate::options::Options;
 
@@ -36,15 +40,15 @@ fn main() -> ExitCode {
     // Use one thread, because synchronization between threads would take processor time from the servers.
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return failed(&error),
+        Err(error) => return report_failure(&error),
     };
     match runtime.block_on(run::run(&options)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => failed(&error),
+        Err(error) => report_failure(&error),
     }
 }
 
-fn failed(error: &dyn std::error::Error) -> ExitCode {
-    eprintln!("error: {}", chain(error));
+fn report_failure(error: &dyn std::error::Error) -> ExitCode {
+    eprintln!("error: {}", format_error_chain(error));
     ExitCode::FAILURE
 }

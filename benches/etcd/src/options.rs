@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 use quorate_bench::BenchError;
 
-use crate::plan::{LIST, ORDINARY, Op, SystemKind, Workload, workloads};
+use crate::plan::{ORDINARY, OUTSIDE_MEAN, Op, SystemKind, TAKEOVER_READS, Workload, workloads};
 
 /// Larger numbers of rounds or clients are assumed to be mistakes.
 const ROUNDS_MAX: u32 = 10_000;
@@ -21,8 +21,8 @@ pub(crate) struct Options {
     /// Path of a quorate binary; without it, only etcd is measured.
     #[arg(long, value_name = "PATH")]
     pub(crate) quorate: Option<PathBuf>,
-    /// Operations to measure: put, txn, get, get-serializable, read-txn, txn-32, put-64k, list, keepalive,
-    /// watch, kill.
+    /// Operations to measure: put, put-at-leader, txn, get, get-serializable, read-txn, txn-32, put-64k, list,
+    /// list-4, keepalive, watch, kill.
     #[arg(
         long,
         value_delimiter = ',',
@@ -34,16 +34,20 @@ pub(crate) struct Options {
     #[arg(long, value_name = "OP:CLIENTS", value_delimiter = ',', num_args = 0.., conflicts_with_all = ["ops", "clients"])]
     pub(crate) ordinary: Option<Vec<Workload>>,
     /// Instead of --ops, measure full lists, a prefix delete and a compaction of these numbers of keys,
-    /// beside a small writer.
+    /// while a client writes small keys.
     #[arg(long, value_name = "KEYS", value_delimiter = ',', conflicts_with_all = ["ops", "clients", "ordinary"])]
     pub(crate) bulk: Vec<usize>,
+    /// Instead of --ops, measure idle memory and CPU, then memory and a follower's restart with this number of
+    /// keys (1000000 if omitted).
+    #[arg(long, value_name = "KEYS", num_args = 0..=1, default_missing_value = "1000000", conflicts_with_all = ["ops", "clients", "ordinary", "bulk"])]
+    pub(crate) footprint: Option<usize>,
     /// Numbers of closed-loop clients; each client has one request in flight.
     #[arg(long, value_delimiter = ',', default_value = "1,64,1000")]
     pub(crate) clients: Vec<usize>,
     /// Numbers of watchers on one key, for `watch`.
     #[arg(long, value_delimiter = ',', default_value = "100,1000,10000")]
     pub(crate) watchers: Vec<usize>,
-    /// Duration of each measurement, in seconds.
+    /// Duration of each measurement, in seconds; for --footprint, also the idle time before each.
     #[arg(long, default_value_t = 5.0)]
     pub(crate) seconds: f64,
     /// Measurements per system for each result row; for `kill`, leader kills per system and client.
@@ -80,6 +84,9 @@ impl Options {
         if self.bulk.contains(&0) {
             return reject("--bulk has 0; give a number of keys".to_owned());
         }
+        if self.footprint == Some(0) {
+            return reject("--footprint is 0; give a number of keys".to_owned());
+        }
         let rows = self.ordinary.iter().flatten();
         if rows.clone().any(|workload| workload.op == Op::Kill) {
             return reject("--ordinary has kill; use --ops for it".to_owned());
@@ -104,7 +111,7 @@ impl Options {
     pub(crate) fn workloads(&self) -> Vec<Workload> {
         match &self.ordinary {
             None => workloads(&self.ops, &self.clients, &self.watchers),
-            Some(rows) if rows.is_empty() => ORDINARY.into_iter().chain([LIST]).collect(),
+            Some(rows) if rows.is_empty() => [&ORDINARY[..], &OUTSIDE_MEAN, &TAKEOVER_READS].concat(),
             Some(rows) => rows.clone(),
         }
     }
@@ -137,36 +144,42 @@ mod tests {
     #[test]
     fn invalid_options_are_rejected() {
         // A file that always exists.
-        let this = std::env::current_exe().expect("a path").display().to_string();
+        let file = std::env::current_exe().expect("a path").display().to_string();
         let cases: &[(&str, &[&str], Option<&str>)] = &[
-            ("valid options", &["--quorate", &this], None),
-            ("bare --ordinary", &["--ordinary", "--quorate", &this], None),
+            ("valid options", &["--quorate", &file], None),
+            ("bare --ordinary", &["--ordinary", "--quorate", &file], None),
             (
                 "a workload with zero clients",
-                &["--quorate", &this, "--ordinary", "put:0"],
+                &["--quorate", &file, "--ordinary", "put:0"],
                 Some("--ordinary"),
             ),
-            ("no keys", &["--quorate", &this, "--bulk", "0"], Some("--bulk")),
+            ("no keys", &["--quorate", &file, "--bulk", "0"], Some("--bulk")),
+            ("bare --footprint", &["--footprint", "--quorate", &file], None),
+            (
+                "empty footprint",
+                &["--quorate", &file, "--footprint", "0"],
+                Some("--footprint"),
+            ),
             ("no system to measure", &[], Some("--etcd")),
             ("missing binary", &["--etcd", "/no/such/etcd"], Some("--etcd")),
             (
                 "no rounds",
-                &["--quorate", &this, "--rounds", "0"],
+                &["--quorate", &file, "--rounds", "0"],
                 Some("--rounds"),
             ),
             (
                 "zero seconds",
-                &["--quorate", &this, "--seconds", "0"],
+                &["--quorate", &file, "--seconds", "0"],
                 Some("--seconds"),
             ),
             (
                 "no clients",
-                &["--quorate", &this, "--clients", "1,0"],
+                &["--quorate", &file, "--clients", "1,0"],
                 Some("--clients"),
             ),
             (
                 "no watchers",
-                &["--quorate", &this, "--watchers", "0"],
+                &["--quorate", &file, "--watchers", "0"],
                 Some("--watchers"),
             ),
         ];

@@ -8,6 +8,8 @@ use std::str::FromStr;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Op {
     Put,
+    /// Sends every put to the leader. `Put` spreads them over all members.
+    PutAtLeader,
     /// Compares a key's version, and writes the key.
     Txn,
     /// Reads a key linearizably.
@@ -22,6 +24,8 @@ pub(crate) enum Op {
     PutLarge,
     /// Reads a prefix of 100 keys.
     List,
+    /// Reads a range of 4 keys.
+    ListSmall,
     KeepAlive,
     /// Delivers events to the watchers of a key that is written at a fixed rate.
     Watch,
@@ -30,8 +34,9 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 13] = [
         Self::Put,
+        Self::PutAtLeader,
         Self::Txn,
         Self::Get,
         Self::GetSerializable,
@@ -39,6 +44,7 @@ impl Op {
         Self::BatchTxn,
         Self::PutLarge,
         Self::List,
+        Self::ListSmall,
         Self::KeepAlive,
         Self::Watch,
         Self::Kill,
@@ -48,6 +54,7 @@ impl Op {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Put => "put",
+            Self::PutAtLeader => "put-at-leader",
             Self::Txn => "txn",
             Self::Get => "get",
             Self::GetSerializable => "get-serializable",
@@ -55,6 +62,7 @@ impl Op {
             Self::BatchTxn => "txn-32",
             Self::PutLarge => "put-64k",
             Self::List => "list",
+            Self::ListSmall => "list-4",
             Self::KeepAlive => "keepalive",
             Self::Watch => "watch",
             Self::Kill => "kill",
@@ -122,8 +130,15 @@ pub(crate) const ORDINARY: [Workload; 10] = [
     Workload::new(Op::Get, 4),
     Workload::new(Op::Get, 256),
 ];
+/// The reads with which a standby Milvus coordinator loads its metadata when it takes over. Reports show the
+/// mean of [`ORDINARY`] with and without them.
+pub(crate) const TAKEOVER_READS: [Workload; 2] = [
+    Workload::new(Op::ListSmall, 32),
+    Workload::new(Op::ListSmall, 160),
+];
 /// Measured with the ordinary workloads, but not part of their mean.
-pub(crate) const LIST: Workload = Workload::new(Op::List, 8);
+pub(crate) const OUTSIDE_MEAN: [Workload; 2] =
+    [Workload::new(Op::List, 8), Workload::new(Op::PutAtLeader, 1)];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ScheduledRun {
@@ -167,7 +182,7 @@ mod tests {
             assert_eq!(op.name().parse(), Ok(op));
         }
         assert!("steal".parse::<Op>().is_err());
-        assert_eq!("list:8".parse(), Ok(LIST));
+        assert_eq!("list:8".parse(), Ok(Workload::new(Op::List, 8)));
         assert!("list".parse::<Workload>().is_err());
     }
 

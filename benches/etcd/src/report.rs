@@ -8,16 +8,36 @@ use serde_json::{Value, json};
 
 use crate::bulk;
 use crate::figures::Figures;
+use crate::footprint;
 use crate::kill::results::KillResults;
-use crate::plan::{ORDINARY, SystemKind, Workload};
+use crate::plan::{ORDINARY, SystemKind, TAKEOVER_READS, Workload};
 use crate::system::MEMBERS;
 
-/// `cpu us` and `own us` are the processor microseconds per call of the servers and of the load generator.
-const HEAD: [&str; 11] = [
-    "op", "clients", "system", "per s", "ratio", "p50", "p99", "p99.9", "cpu us", "own us", "failed",
+const COLUMNS: [&str; 12] = [
+    "op",
+    "clients",
+    "system",
+    "per s",
+    "ratio",
+    "p50",
+    "p99",
+    "p99.9",
+    "server us",
+    "switches",
+    "client us",
+    "failed",
 ];
-const KILLS_HEAD: [&str; 10] = [
-    "system", "client", "rounds", "gap p50", "gap max", "silence", "slowest", "failed", "puts", "late",
+const KILL_COLUMNS: [&str; 10] = [
+    "system",
+    "client",
+    "rounds",
+    "outage p50",
+    "outage max",
+    "between acks",
+    "slowest",
+    "failed",
+    "puts",
+    "sent late",
 ];
 
 #[derive(Debug)]
@@ -38,7 +58,7 @@ pub(crate) struct Environment {
     pub(crate) commit: String,
     pub(crate) at_unix_ms: u64,
     /// The percentage of a core that each system uses without requests.
-    pub(crate) idle: Vec<(SystemKind, f64)>,
+    pub(crate) idle_cpu_percent: Vec<(SystemKind, f64)>,
     pub(crate) uses_tonic: bool,
 }
 
@@ -48,6 +68,7 @@ pub(crate) struct Report {
     pub(crate) rows: Vec<Row>,
     pub(crate) kills: Vec<KillResults>,
     pub(crate) bulk: Vec<bulk::Round>,
+    pub(crate) footprint: Vec<footprint::Round>,
 }
 
 impl Report {
@@ -63,16 +84,24 @@ impl Report {
         if !self.rows.is_empty() {
             let _ = writeln!(
                 text,
-                "calls (watch: events) per second, their times in ms, processor time of the {MEMBERS} servers and of the client for each"
+                "calls (watch: events) per second, and their latency in ms; per call, the processor time and context\n\
+                 switches of the {MEMBERS} servers, and the processor time of the client"
             );
             let rows: Vec<Vec<String>> = self.rows.iter().map(|row| self.row(row)).collect();
-            text += &text_table(&HEAD.map(str::to_owned), &rows);
+            text += &text_table(&COLUMNS.map(str::to_owned), &rows);
         }
-        if let Some((mean, lowest)) = self.ordinary_summary() {
-            let _ = writeln!(
-                text,
-                "\nthe ten ordinary workloads: geometric mean {mean:.2}x, lowest {lowest:.2}x"
-            );
+        let with_takeover_reads = [&ORDINARY[..], &TAKEOVER_READS].concat();
+        for (name, workloads) in [("with", &with_takeover_reads[..]), ("without", &ORDINARY)] {
+            if let Some((mean, lowest)) = self.mean_and_lowest_ratio(workloads) {
+                let _ = writeln!(
+                    text,
+                    "\nthe {} ordinary workloads {name} list-4: geometric mean {mean:.2}x, lowest {lowest:.2}x",
+                    workloads.len()
+                );
+            }
+        }
+        if !self.footprint.is_empty() {
+            text += &footprint::table(&self.footprint);
         }
         if !self.bulk.is_empty() {
             text += &bulk::table(&self.bulk);
@@ -80,11 +109,11 @@ impl Report {
         if !self.kills.is_empty() {
             let _ = writeln!(
                 text,
-                "\nthe leader killed under 1,000 puts per second: gap from the kill to the first response, ms; medians of the longest\n\
-                 silence and of the slowest put of each round"
+                "\nthe leader killed under 1,000 puts per second: outage from the kill to the first response, ms; medians of each round's\n\
+                 longest time between acknowledgements and slowest put"
             );
             let rows: Vec<Vec<String>> = self.kills.iter().map(kills_row).collect();
-            text += &text_table(&KILLS_HEAD.map(str::to_owned), &rows);
+            text += &text_table(&KILL_COLUMNS.map(str::to_owned), &rows);
         }
         let failures = self.rows.iter().filter_map(|row| {
             let why = row.figures.first_failure.as_ref()?;
@@ -122,8 +151,9 @@ impl Report {
             ms(figures.p50_ms),
             ms(figures.p99_ms),
             ms(figures.p999_ms),
-            whole(figures.servers_us),
-            whole(figures.client_us),
+            whole(figures.servers_cpu_us),
+            format_cell(figures.server_switches, |switches| format!("{switches:.1}")),
+            whole(figures.client_cpu_us),
             figures.failed.to_string(),
         ]
     }
@@ -137,13 +167,13 @@ impl Report {
             .flatten()
     }
 
-    /// The geometric mean and the minimum of the throughput ratios of [`ORDINARY`], if all were measured.
-    fn ordinary_summary(&self) -> Option<(f64, f64)> {
+    /// The geometric mean and the minimum of the throughput ratios of `workloads`, if all were measured.
+    fn mean_and_lowest_ratio(&self, workloads: &[Workload]) -> Option<(f64, f64)> {
         let ratio = |workload: &Workload| {
             let mut rows = self.rows.iter();
             self.ratio(rows.find(|row| (row.workload, row.kind) == (*workload, SystemKind::Quorate))?)
         };
-        let ratios: Vec<f64> = ORDINARY.iter().map(ratio).collect::<Option<_>>()?;
+        let ratios: Vec<f64> = workloads.iter().map(ratio).collect::<Option<_>>()?;
         let mean = ratios.iter().product::<f64>().powf(1.0 / ratios.len() as f64);
         Some((mean, ratios.into_iter().fold(f64::INFINITY, f64::min)))
     }
@@ -156,16 +186,17 @@ impl Report {
                 "op": row.workload.op.name(),
                 "clients": row.workload.clients,
                 "system": row.kind.name(),
-                "general_client": self.environment.uses_tonic,
-                "stretches": figures.measurements,
+                "tonic_client": self.environment.uses_tonic,
+                "measurements": figures.measurements,
                 "count": figures.count,
                 "per_s": figures.rate,
                 "rates": figures.rates,
                 "p50_ms": figures.p50_ms,
                 "p99_ms": figures.p99_ms,
                 "p999_ms": figures.p999_ms,
-                "servers_cpu_us": figures.servers_us,
-                "client_cpu_us": figures.client_us,
+                "servers_cpu_us": figures.servers_cpu_us,
+                "servers_context_switches": figures.server_switches,
+                "client_cpu_us": figures.client_cpu_us,
                 "failed": figures.failed,
                 "setting": self.environment.json(),
             })
@@ -176,19 +207,20 @@ impl Report {
                 "client": kills.known_endpoints.name(),
                 "system": kills.kind.name(),
                 "rounds": kills.rounds,
-                "gap_ms": kills.gap_ms().map(Percentiles::json),
-                "silence_ms": kills.silence_ms().map(Percentiles::json),
-                "slowest_ms": kills.slowest_ms().map(Percentiles::json),
+                "outage_ms": kills.outage_ms().map(Percentiles::json),
+                "longest_between_acks_ms": kills.longest_between_acks_ms().map(Percentiles::json),
+                "slowest_put_ms": kills.slowest_put_ms().map(Percentiles::json),
                 "unrecovered": kills.unrecovered,
                 "failed": kills.failed,
                 "puts": kills.puts,
-                "late": kills.late,
+                "sent_late": kills.sent_late,
                 "setting": self.environment.json(),
             })
         });
         let bulk = bulk::json_rows(&self.bulk, &self.environment.json());
         rows.chain(kills)
             .chain(bulk)
+            .chain(footprint::json_rows(&self.footprint, &self.environment.json()))
             .map(|line| line.to_string() + "\n")
             .collect()
     }
@@ -196,18 +228,18 @@ impl Report {
 
 fn kills_row(kills: &KillResults) -> Vec<String> {
     let ms = |value: Option<f64>| format_cell(value, |value| format!("{value:.1}"));
-    let gap = kills.gap_ms();
+    let outage = kills.outage_ms();
     vec![
         kills.kind.name().to_owned(),
         kills.known_endpoints.name().to_owned(),
         kills.rounds.to_string(),
-        ms(gap.as_ref().map(|gap| gap.p50)),
-        ms(gap.as_ref().map(|gap| gap.max)),
-        ms(kills.silence_ms().map(|percentiles| percentiles.p50)),
-        ms(kills.slowest_ms().map(|percentiles| percentiles.p50)),
+        ms(outage.as_ref().map(|outage| outage.p50)),
+        ms(outage.as_ref().map(|outage| outage.max)),
+        ms(kills.longest_between_acks_ms().map(|percentiles| percentiles.p50)),
+        ms(kills.slowest_put_ms().map(|percentiles| percentiles.p50)),
         kills.failed.to_string(),
         kills.puts.to_string(),
-        kills.late.to_string(),
+        kills.sent_late.to_string(),
     ]
 }
 
@@ -219,7 +251,7 @@ impl Environment {
     fn line(&self) -> String {
         let format_load = |load: Option<f64>| format_cell(load, |load| format!("{load:.2}"));
         let idle = self
-            .idle
+            .idle_cpu_percent
             .iter()
             .map(|(kind, percent)| format!(", {} idle {percent:.1} % of a core", kind.name()));
         format!(
@@ -237,7 +269,7 @@ impl Environment {
 
     fn json(&self) -> Value {
         let idle = self
-            .idle
+            .idle_cpu_percent
             .iter()
             .map(|(kind, percent)| (kind.name().to_owned(), json!(percent)));
         json!({
@@ -267,8 +299,9 @@ mod tests {
                 p50_ms: Some(1.234),
                 p99_ms: Some(10.0),
                 p999_ms: Some(20.5),
-                servers_us: Some(263.4),
-                client_us: Some(50.0),
+                servers_cpu_us: Some(263.4),
+                server_switches: Some(24.96),
+                client_cpu_us: Some(50.0),
                 ..Figures::default()
             },
         };
@@ -286,7 +319,7 @@ mod tests {
                 load_before: Some(0.5),
                 file_system: Some("ext4".to_owned()),
                 commit: "abc".to_owned(),
-                idle: vec![(SystemKind::Quorate, 1.04)],
+                idle_cpu_percent: vec![(SystemKind::Quorate, 1.04)],
                 ..Environment::default()
             },
             rows: vec![
@@ -296,23 +329,29 @@ mod tests {
             ],
             kills: vec![KillResults {
                 rounds: 2,
-                gaps_ns: vec![20_000_000, 9_000_000],
+                outages_ns: vec![20_000_000, 9_000_000],
                 puts: 900,
                 ..KillResults::new(SystemKind::Quorate, Endpoints::Follower)
             }],
-            bulk: Vec::new(),
+            ..Report::default()
         }
     }
 
     #[test]
-    fn the_mean_needs_all_ten_ordinary_workloads() {
+    fn each_mean_needs_all_of_its_workloads() {
         let mut report = Report::default();
-        for (number, workload) in ORDINARY.into_iter().enumerate() {
-            assert_eq!(report.ordinary_summary(), None);
-            for (kind, rate) in [
-                (SystemKind::Etcd, 100.0),
-                (SystemKind::Quorate, [50.0, 800.0][number % 2]),
-            ] {
+        for (number, workload) in ORDINARY.into_iter().chain(TAKEOVER_READS).enumerate() {
+            assert_eq!(
+                report.table().contains("without list-4"),
+                number >= ORDINARY.len()
+            );
+            assert!(!report.table().contains("with list-4"));
+            let rate = if workload.op == Op::ListSmall {
+                12_800.0
+            } else {
+                [50.0, 800.0][number % 2]
+            };
+            for (kind, rate) in [(SystemKind::Etcd, 100.0), (SystemKind::Quorate, rate)] {
                 let figures = Figures {
                     rate: Some(rate),
                     ..Figures::default()
@@ -324,22 +363,32 @@ mod tests {
                 });
             }
         }
-        assert!(report.table().contains("geometric mean 2.00x, lowest 0.50x"));
+        assert!(
+            report
+                .table()
+                .contains("without list-4: geometric mean 2.00x, lowest 0.50x")
+        );
+        assert!(
+            report
+                .table()
+                .contains("with list-4: geometric mean 4.00x, lowest 0.50x")
+        );
     }
 
     #[test]
     fn table_has_the_expected_text() {
         let want = "\
-calls (watch: events) per second, their times in ms, processor time of the 3 servers and of the client for each
-op   clients  system   per s  ratio   p50    p99  p99.9  cpu us  own us  failed
-put       64  etcd      5000      -  1.23  10.00  20.50     263      50       0
-put       64  quorate  10400  2.08x  1.23  10.00  20.50     263      50       0
-get       64  quorate      -      -     -      -      -       -       -       2
+calls (watch: events) per second, and their latency in ms; per call, the processor time and context
+switches of the 3 servers, and the processor time of the client
+op   clients  system   per s  ratio   p50    p99  p99.9  server us  switches  client us  failed
+put       64  etcd      5000      -  1.23  10.00  20.50        263      25.0         50       0
+put       64  quorate  10400  2.08x  1.23  10.00  20.50        263      25.0         50       0
+get       64  quorate      -      -     -      -      -          -         -          -       2
 
-the leader killed under 1,000 puts per second: gap from the kill to the first response, ms; medians of the longest
-silence and of the slowest put of each round
-system   client    rounds  gap p50  gap max  silence  slowest  failed  puts  late
-quorate  follower       2      9.0     20.0        -        -       0   900     0
+the leader killed under 1,000 puts per second: outage from the kill to the first response, ms; medians of each round's
+longest time between acknowledgements and slowest put
+system   client    rounds  outage p50  outage max  between acks  slowest  failed  puts  sent late
+quorate  follower       2         9.0        20.0             -        -       0   900          0
 
 quorate get 64: the first failure: Unavailable: gone
 
@@ -359,8 +408,9 @@ quorate get 64: the first failure: Unavailable: gone
             (&lines[1]["per_s"], &lines[1]["system"]),
             (&json!(10_400.0), &json!("quorate"))
         );
+        assert_eq!(lines[1]["servers_context_switches"], json!(24.96));
         assert_eq!(lines[2]["per_s"], Value::Null);
-        assert_eq!(lines[3]["gap_ms"]["max"], json!(20.0));
+        assert_eq!(lines[3]["outage_ms"]["max"], json!(20.0));
         assert_eq!(lines[0]["setting"]["commit"], json!("abc"));
     }
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use quorate_bench::BenchError;
 use quorate_bench::parts::{cores, file_system, load_average, unix_ms};
-use tokio::time::sleep;
 
 use crate::bulk;
 use crate::cpu;
 use crate::figures::{Figures, Measurement};
+use crate::footprint;
 use crate::kill;
 use crate::load::{Fixture, VALUE_BYTES};
 use crate::options::Options;
@@ -20,24 +20,26 @@ use crate::report::{Environment, Report, Row};
 use crate::system::System;
 
 /// How long each system's idle processor use is measured.
-const IDLE_SAMPLE: Duration = Duration::from_secs(3);
+const IDLE_CPU_DURATION: Duration = Duration::from_secs(3);
 
 /// Runs the benchmark and prints the results, including partial ones if it fails.
 pub(crate) async fn run(options: &Options) -> Result<(), BenchError> {
     options.check()?;
-    let temporary;
+    let temp_dir;
     let directory = if let Some(directory) = &options.dir {
         std::fs::create_dir_all(directory).map_err(|cause| BenchError::io("make the directory", cause))?;
         directory.clone()
     } else {
-        temporary = tempfile::Builder::new().prefix("quorate-speed-").tempdir();
-        let temporary = temporary
+        temp_dir = tempfile::Builder::new().prefix("quorate-speed-").tempdir();
+        let temp_dir = temp_dir
             .as_ref()
             .map_err(|error| BenchError::Internal(format!("there is no temporary directory: {error}")));
-        temporary?.path().to_owned()
+        temp_dir?.path().to_owned()
     };
     let mut report = Report::new(environment(options, &directory));
-    let measured = if options.bulk.is_empty() {
+    let measured = if let Some(keys) = options.footprint {
+        footprint::run(options, &directory, keys, &mut report.footprint).await
+    } else if options.bulk.is_empty() {
         start_and_measure(options, &directory, &mut report).await
     } else {
         bulk::run(options, &directory, &mut report.bulk).await
@@ -71,8 +73,8 @@ async fn measure(options: &Options, systems: &[System], report: &mut Report) -> 
     let workloads = options.workloads();
     if !workloads.is_empty() {
         for system in systems {
-            let idle = idle_cpu_percent(system).await;
-            report.environment.idle.push((system.kind, idle));
+            let idle = cpu::percent_of_core(&system.pids(), IDLE_CPU_DURATION).await;
+            report.environment.idle_cpu_percent.push((system.kind, idle));
         }
         let (measurements, result) = run_measurements(options, systems, &workloads).await;
         for workload in workloads {
@@ -133,18 +135,12 @@ async fn run_measurements(
     (done, outcome)
 }
 
-async fn idle_cpu_percent(system: &System) -> f64 {
-    let pids = system.pids();
-    let before = cpu::used(&pids);
-    sleep(IDLE_SAMPLE).await;
-    let used = cpu::used(&pids).saturating_sub(before);
-    100.0 * used.as_secs_f64() / IDLE_SAMPLE.as_secs_f64()
-}
-
 fn environment(options: &Options, directory: &Path) -> Environment {
     Environment {
         seconds: options.seconds,
-        value_bytes: if options.bulk.is_empty() {
+        value_bytes: if options.footprint.is_some() {
+            footprint::VALUE_BYTES
+        } else if options.bulk.is_empty() {
             VALUE_BYTES
         } else {
             bulk::VALUE_BYTES
@@ -155,7 +151,7 @@ fn environment(options: &Options, directory: &Path) -> Environment {
         file_system: file_system(directory),
         commit: options.commit.clone(),
         at_unix_ms: unix_ms(),
-        idle: Vec::new(),
+        idle_cpu_percent: Vec::new(),
         uses_tonic: options.ordinary.is_some(),
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use quorate_api::etcdserverpb::CompactionRequest;
 use quorate_bench::BenchError;
-use quorate_bench::parts::{Endpoint, Members, Timing, wait_for_stable_leader};
-use quorate_local::{Cluster, Plan, Process};
+use quorate_bench::parts::{Endpoint, EtcdMembers, EtcdTiming, wait_for_stable_leader};
+use quorate_local::{Cluster, ClusterConfig, Process};
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
@@ -22,8 +22,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Half of etcd's default quota.
 const COMPACT_ABOVE_BYTES: i64 = 1 << 30;
-/// The pause after a compaction, which the members finish in the background.
-const AFTER_COMPACTION: Duration = Duration::from_secs(5);
+/// The members finish a compaction in the background.
+const PAUSE_AFTER_COMPACTION: Duration = Duration::from_secs(5);
 
 /// A running system. Dropping it kills its processes.
 pub(crate) struct System {
@@ -35,7 +35,7 @@ pub(crate) struct System {
 }
 
 enum Processes {
-    Etcd(Members),
+    Etcd(EtcdMembers),
     Quorate(Cluster),
 }
 
@@ -58,7 +58,7 @@ impl System {
     ) -> Result<Self, BenchError> {
         let (processes, addresses) = match kind {
             SystemKind::Etcd => {
-                let members = Members::new(program, Timing::Default, MEMBERS, directory)?;
+                let members = EtcdMembers::new(program, EtcdTiming::Default, MEMBERS, directory)?;
                 for member in members.all() {
                     member.start()?;
                 }
@@ -66,8 +66,8 @@ impl System {
                 (Processes::Etcd(members), addresses)
             }
             SystemKind::Quorate => {
-                let plan = Plan::new(program, directory.join(kind.name())).replicas(MEMBERS);
-                let cluster = Cluster::start(plan).await?;
+                let config = ClusterConfig::new(program, directory.join(kind.name())).replicas(MEMBERS);
+                let cluster = Cluster::start(config).await?;
                 let addresses = cluster.seeds();
                 (Processes::Quorate(cluster), addresses)
             }
@@ -75,7 +75,7 @@ impl System {
         let system = Self {
             kind,
             processes,
-            endpoints: Endpoint::all(&addresses)?,
+            endpoints: Endpoint::connect_all(&addresses)?,
             addresses,
         };
         system.wait_until_stable().await?;
@@ -93,7 +93,6 @@ impl System {
         }
     }
 
-    #[cfg(feature = "etcd-client")]
     pub(crate) fn kill(&self, member: usize) -> Result<(), BenchError> {
         match &self.processes {
             Processes::Etcd(members) => members.get(member)?.kill(),
@@ -102,7 +101,6 @@ impl System {
     }
 
     /// Waits for a killed member to exit, and starts it again.
-    #[cfg(feature = "etcd-client")]
     pub(crate) async fn restart(&self, member: usize) -> Result<(), BenchError> {
         match &self.processes {
             Processes::Etcd(members) => {
@@ -123,6 +121,11 @@ impl System {
         Ok(leadership.leader)
     }
 
+    /// A new channel to the leader, once all members follow it.
+    pub(crate) async fn leader_channel(&self) -> Result<Channel, BenchError> {
+        channel(&self.addresses[self.wait_until_stable().await?])
+    }
+
     /// Compacts the history if the database is large, to keep a long run below the quota.
     pub(crate) async fn compact_if_large(&self) -> Result<(), BenchError> {
         let (endpoint, failed) = (&self.endpoints[0], BenchError::etcd("compact"));
@@ -133,7 +136,7 @@ impl System {
                 physical: true,
             };
             endpoint.kv().compact(request).await.map_err(failed)?;
-            sleep(AFTER_COMPACTION).await;
+            sleep(PAUSE_AFTER_COMPACTION).await;
         }
         Ok(())
     }
@@ -146,7 +149,6 @@ impl System {
     }
 }
 
-#[cfg(feature = "etcd-client")]
 fn replica(cluster: &Cluster, member: usize) -> Result<&Process, BenchError> {
     let replica = cluster.processes().get(member);
     replica.ok_or_else(|| BenchError::Internal(format!("there is no replica {member}")))

@@ -88,7 +88,7 @@ impl<U> Decoder for BytesCodec<U> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         let message = self.0(buffer.copy_to_bytes(buffer.remaining()));
-        message.map(Some).map_err(undecodable)
+        message.map(Some).map_err(decode_error_status)
     }
 
     fn buffer_settings(&self) -> BufferSettings {
@@ -98,6 +98,6 @@ impl<U> Decoder for BytesCodec<U> {
 
 /// The status that tonic-prost returns for a message that cannot be decoded.
 #[must_use]
-pub fn undecodable(error: DecodeError) -> Status {
+pub fn decode_error_status(error: DecodeError) -> Status {
     Status::internal(error.to_string())
 }

@@ -139,8 +139,8 @@ fn trailers(kind: &Kind) -> MetadataMap {
         }
         Kind::Refused(refused) => {
             let reason = refused.reason().as_str_name();
-            let short = reason.strip_prefix("REASON_").unwrap_or(reason);
-            map.insert("quorate-reason", MetadataValue::from_static(short));
+            let unprefixed = reason.strip_prefix("REASON_").unwrap_or(reason);
+            map.insert("quorate-reason", MetadataValue::from_static(unprefixed));
         }
         Kind::OutcomeUnknown(_) | Kind::Overloaded(_) | Kind::Malformed(_) => {}
     }
@@ -199,9 +199,9 @@ mod tests {
                 let got = status.metadata().get(*name).and_then(|v| v.to_str().ok());
                 assert_eq!(got, Some(*value), "{name} of {kind:?}");
             }
-            let again = decode_status(&encode_status(&status)).expect("readable");
-            assert_eq!((again.code(), again.message()), (Code::Unavailable, "why"));
-            assert_eq!(decode_detail(&again).expect("readable"), Some(kind));
+            let decoded = decode_status(&encode_status(&status)).expect("readable");
+            assert_eq!((decoded.code(), decoded.message()), (Code::Unavailable, "why"));
+            assert_eq!(decode_detail(&decoded).expect("readable"), Some(kind));
         }
     }
 
@@ -209,8 +209,8 @@ mod tests {
     fn absent_details_are_none_and_corrupt_details_are_an_error() {
         let plain = Status::not_found("plain");
         assert_eq!(decode_detail(&plain).expect("no details is fine"), None);
-        let again = decode_status(&encode_status(&plain)).expect("readable");
-        assert_eq!((again.code(), again.message()), (Code::NotFound, "plain"));
+        let decoded = decode_status(&encode_status(&plain)).expect("readable");
+        assert_eq!((decoded.code(), decoded.message()), (Code::NotFound, "plain"));
 
         let garbage = Status::with_details(Code::Internal, "x", vec![0xff; 9].into());
         assert!(decode_detail(&garbage).is_err());

@@ -9,9 +9,9 @@ mod detail;
 mod timeout;
 
 pub use body::ChunkedBody;
-pub use codec::{BytesCodec, SmallBufferCodec, undecodable};
+pub use codec::{BytesCodec, SmallBufferCodec, decode_error_status};
 pub use detail::{DetailError, decode_detail, decode_status, encode_status, overloaded, status_with_detail};
-pub use timeout::timeout_of;
+pub use timeout::grpc_timeout;
 
 /// Messages, clients and servers of package `quorate.v1`.
 #[allow(missing_docs, clippy::all, clippy::pedantic, unreachable_pub)]

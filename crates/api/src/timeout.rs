@@ -6,7 +6,7 @@ use tonic::metadata::MetadataMap;
 
 /// The call's `grpc-timeout`, if it has one.
 #[must_use]
-pub fn timeout_of(metadata: &MetadataMap) -> Option<Duration> {
+pub fn grpc_timeout(metadata: &MetadataMap) -> Option<Duration> {
     metadata.get("grpc-timeout")?.to_str().ok().and_then(parse)
 }
 
@@ -54,9 +54,9 @@ mod tests {
         for (header, want) in cases {
             let mut metadata = MetadataMap::new();
             metadata.insert("grpc-timeout", header.parse().expect("a value"));
-            assert_eq!(timeout_of(&metadata), want, "{header:?}");
+            assert_eq!(grpc_timeout(&metadata), want, "{header:?}");
         }
-        assert_eq!(timeout_of(&MetadataMap::new()), None);
+        assert_eq!(grpc_timeout(&MetadataMap::new()), None);
         assert_eq!(parse("5é"), None);
     }
 }

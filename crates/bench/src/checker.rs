@@ -23,9 +23,8 @@ pub(crate) struct Anomalies {
     pub(crate) duplicated: u64,
 }
 
-/// An acknowledged write: the id that it returned, and the partition that it created, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Acked {
+pub(crate) struct AckedWrite {
     pub(crate) id: u64,
     pub(crate) partition: Option<String>,
 }
@@ -33,7 +32,7 @@ pub(crate) struct Acked {
 /// The writes of a round, and the cluster's state afterwards.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    pub(crate) acked: Vec<Acked>,
+    pub(crate) acked: Vec<AckedWrite>,
     /// The partition of each failed write, or `None` if the write creates no partition.
     pub(crate) failed: Vec<Option<String>>,
     /// An id allocated before the first write.
@@ -198,7 +197,7 @@ mod tests {
                 acked: case
                     .acked
                     .iter()
-                    .map(|(id, name)| Acked {
+                    .map(|(id, name)| AckedWrite {
                         id: *id,
                         partition: partition(name),
                     })

@@ -11,6 +11,6 @@ pub fn now_ns() -> u64 {
     SystemClock.monotonic_ns()
 }
 
-pub(crate) fn ns(duration: Duration) -> u64 {
+pub(crate) fn to_ns(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

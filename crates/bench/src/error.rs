@@ -25,12 +25,12 @@ pub enum BenchError {
         cause: quorate_client::Error,
     },
     /// A system did not reach a stable state in time.
-    #[error("{system} did not settle within {after_s} s: {why}")]
+    #[error("{system} did not become stable within {waited_s} s: {why}")]
     NotReady {
         /// The name of the system.
         system: String,
         /// How long the benchmark waited, in seconds.
-        after_s: u64,
+        waited_s: u64,
         /// The condition that was not met.
         why: String,
     },
@@ -64,7 +64,7 @@ impl BenchError {
     pub fn not_ready(system: &str, max_wait: Duration, why: impl Into<String>) -> Self {
         Self::NotReady {
             system: system.to_owned(),
-            after_s: max_wait.as_secs(),
+            waited_s: max_wait.as_secs(),
             why: why.into(),
         }
     }

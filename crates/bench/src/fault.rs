@@ -1,4 +1,4 @@
-//! The faults that are injected at the leader, and how the client's write outage (gap) is measured for each.
+//! The faults that are injected at the leader, and how the client's write outage is measured for each.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,19 +14,19 @@ pub enum LeaderFault {
     Sigstop,
     /// Leadership is transferred on request. No process stops.
     Transfer,
-    /// No fault. Measures the gaps that the machine itself causes, as a baseline.
+    /// No fault. Measures the outages that the machine itself causes, as a baseline.
     None,
 }
 
-/// How the gap of a round is measured.
+/// How the outage of a round is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GapRule {
+pub enum OutageRule {
     /// From the fault to the first acknowledgement of a write that was sent after it. The old leader cannot
     /// acknowledge such a write.
     FaultToAck,
     /// The longest time between two consecutive acknowledgements. Used when the old leader may still respond
     /// after the fault.
-    LongestSilence,
+    LongestAckInterval,
 }
 
 impl LeaderFault {
@@ -55,10 +55,10 @@ impl LeaderFault {
         matches!(self, Self::Sigkill | Self::Sigterm)
     }
 
-    pub(crate) fn gap_rule(self) -> GapRule {
+    pub(crate) fn outage_rule(self) -> OutageRule {
         match self {
-            Self::Sigkill | Self::Sigstop => GapRule::FaultToAck,
-            Self::Sigterm | Self::Transfer | Self::None => GapRule::LongestSilence,
+            Self::Sigkill | Self::Sigstop => OutageRule::FaultToAck,
+            Self::Sigterm | Self::Transfer | Self::None => OutageRule::LongestAckInterval,
         }
     }
 }

@@ -18,7 +18,6 @@ pub(crate) async fn get(address: &str, path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
-/// A replica's response to `/metrics`.
 pub(crate) struct Metrics(String);
 
 impl Metrics {

@@ -1,12 +1,12 @@
-//! Formats the failover benchmark's report as JSON lines, one per system and fault. A gap is the client's
-//! write outage after a fault. The keys are stable, so some differ from the names of their fields.
+//! Formats the failover benchmark's report as JSON lines, one per system and fault. The keys are stable, so
+//! some differ from the names of their fields: `gap_ms` is the write outage.
 
 use serde_json::{Map, Value, json};
 
 use crate::percentile::Percentiles;
-use crate::report::{Environment, FaultResult, Report, RoundFigures};
+use crate::report::{FailoverReport, FaultResult, RoundFigures, RunEnvironment};
 
-impl Report {
+impl FailoverReport {
     /// One newline-terminated line for each system and fault.
     #[must_use]
     pub fn json_lines(&self) -> String {
@@ -17,7 +17,7 @@ impl Report {
     }
 }
 
-fn line(result: &FaultResult, environment: &Environment) -> Value {
+fn line(result: &FaultResult, environment: &RunEnvironment) -> Value {
     let phases = result
         .phases_ms
         .iter()
@@ -26,9 +26,9 @@ fn line(result: &FaultResult, environment: &Environment) -> Value {
         "system": result.system,
         "fault": result.fault,
         "rounds": result.rounds,
-        "gap_ms": result.gap_ms.map(Percentiles::json),
+        "gap_ms": result.outage_ms.map(Percentiles::json),
         "calm_rounds": result.stall_free_rounds,
-        "calm_gap_ms": result.stall_free_gap_ms.map(Percentiles::json),
+        "calm_gap_ms": result.stall_free_outage_ms.map(Percentiles::json),
         "phases_ms": phases.collect::<Map<String, Value>>(),
         "writes": result.writes,
         "failed_calls": result.failed_calls,
@@ -52,12 +52,12 @@ fn line(result: &FaultResult, environment: &Environment) -> Value {
 }
 
 fn round_json(round: &RoundFigures) -> Value {
-    let steps = round.steps_ms.iter().map(|(name, ms)| (name.clone(), json!(ms)));
+    let phases = round.phases_ms.iter().map(|(name, ms)| (name.clone(), json!(ms)));
     json!({
-        "gap_ms": round.gap_ms,
-        "gap_from_ms": round.gap_from_ms,
-        "paused_ms": round.stalled_ms,
-        "steps_ms": steps.collect::<Map<String, Value>>(),
+        "gap_ms": round.outage_ms,
+        "gap_from_ms": round.outage_start_ms,
+        "paused_ms": round.longest_stall_ms,
+        "steps_ms": phases.collect::<Map<String, Value>>(),
     })
 }
 
@@ -68,19 +68,19 @@ mod tests {
 
     #[test]
     fn json_line_has_the_expected_fields() {
-        let environment = Environment {
+        let environment = RunEnvironment {
             replicas: 3,
             objects: 1_000,
             commit: "abc".to_owned(),
             load_before: Some(0.5),
             cores: 2,
-            ..Environment::default()
+            ..RunEnvironment::default()
         };
         let results = vec![
             fault_result("quorate", "kill", &[8, 9, 40]),
             fault_result("etcd-10-50", "kill", &[]),
         ];
-        let lines = Report {
+        let lines = FailoverReport {
             results,
             environment,
             aborted: None,

@@ -2,8 +2,8 @@
 //!
 //! [`failover`] measures failover as a client sees it. The client is this process, at normal priority, and
 //! the replicas are separate processes. One write is due every millisecond, whether or not earlier ones have
-//! completed. The *gap* is the time that the client goes without an acknowledgement; the rule for measuring
-//! it depends on the [`LeaderFault`], so that no wait is hidden. After each round, every acknowledged write is
+//! completed. The *outage* is the time that the client goes without an acknowledgement; how it is measured
+//! depends on the [`LeaderFault`], so that no wait is hidden. After each round, every acknowledged write is
 //! verified. The same faults can be injected into a real etcd, in alternating rounds, with a client that
 //! fails over as fast as etcd allows.
 //!
@@ -13,7 +13,7 @@
 //! - [`sessions`]: the cost of thousands of idle workers, and how fast they resume after a failover.
 //! - [`workers`]: a coordinator with a million segments.
 //!
-//! Pure code (the schedule, records, gaps, percentiles, checks and tables) is kept apart from code that uses
+//! Pure code (schedule, records, outages, percentiles, checks and tables) is kept apart from code that uses
 //! processes, sockets and clocks.
 
 mod checker;
@@ -22,12 +22,12 @@ mod data_dir;
 mod error;
 mod etcd;
 mod fault;
-mod gap;
 mod host_stats;
 mod http;
 mod json;
 mod open_loop;
 mod options;
+mod outage;
 mod percentile;
 mod phases;
 mod progress;
@@ -46,10 +46,10 @@ mod workers;
 
 pub use error::BenchError;
 pub use fault::{LeaderFault, UnknownFault};
-pub use options::Options;
+pub use options::FailoverOptions;
 pub use percentile::Percentiles;
 pub use progress::Progress;
-pub use report::{Environment, FaultResult, Report};
+pub use report::{FailoverReport, FaultResult, RunEnvironment};
 pub use run::failover;
 pub use sessions::{SessionOptions, SessionReport, sessions};
 pub use timestamps::{TimestampOptions, TimestampReport, timestamps};
@@ -58,13 +58,13 @@ pub use workers::{WorkerOptions, WorkerReport, workers};
 /// Parts shared with other benchmarks: the clock, schedule, records, percentiles, tables and etcd processes.
 pub mod parts {
     pub use crate::clock::now_ns;
-    pub use crate::etcd::{Endpoint, Member, Members, Timing, wait_for_stable_leader};
-    pub use crate::fault::GapRule;
-    pub use crate::gap::{Gap, gap, longest_silence, recovered_at_ns};
+    pub use crate::etcd::{Endpoint, EtcdMember, EtcdMembers, EtcdTiming, wait_for_stable_leader};
+    pub use crate::fault::OutageRule;
     pub use crate::host_stats::{cores, cpu_time, file_system, load_average, peak_resident_bytes, unix_ms};
-    pub use crate::open_loop::{OpenLoop, Target};
+    pub use crate::open_loop::{OpenLoop, WriteTarget};
+    pub use crate::outage::{Outage, longest_ack_interval, measure_outage, recovered_at_ns};
     pub use crate::percentile::{milliseconds, nearest_rank};
-    pub use crate::record::{Records, Write, WriteOutcome};
+    pub use crate::record::{WriteOutcome, WriteRecord, WriteRecords};
     pub use crate::system::Leadership;
     pub use crate::table::text_table;
 }

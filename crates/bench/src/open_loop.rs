@@ -17,14 +17,14 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::clock::now_ns;
 use crate::error::BenchError;
-use crate::record::{Records, Write, WriteOutcome};
+use crate::record::{WriteOutcome, WriteRecord, WriteRecords};
 
 /// How many due writes (ticks) may be queued while the runtime stalls, about four seconds' worth. Further
 /// writes are counted as skipped.
 const QUEUED_TICKS_MAX: usize = 4_096;
 
 /// The system that executes the generated writes.
-pub trait Target: Send + Sync + 'static {
+pub trait WriteTarget: Send + Sync + 'static {
     /// Executes write number `sequence`. Returns the system's result, such as an id, or the reason for a
     /// permanent failure.
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>>;
@@ -51,7 +51,7 @@ struct Tick {
 pub struct OpenLoop {
     timer: Timer,
     dispatcher: tokio::task::JoinHandle<()>,
-    records: Arc<Mutex<Records>>,
+    records: Arc<Mutex<WriteRecords>>,
     changed: watch::Receiver<u64>,
 }
 
@@ -63,10 +63,10 @@ struct Timer {
 
 impl OpenLoop {
     /// Starts the loop. The first write is due immediately.
-    pub fn start(target: Arc<dyn Target>, period: Duration) -> Result<Self, BenchError> {
+    pub fn start(target: Arc<dyn WriteTarget>, period: Duration) -> Result<Self, BenchError> {
         let (ticks, due) = mpsc::channel(QUEUED_TICKS_MAX);
         let timer = Timer::start(period, ticks)?;
-        let records = Arc::new(Mutex::new(Records::default()));
+        let records = Arc::new(Mutex::new(WriteRecords::default()));
         let (changes, changed) = watch::channel(0);
         let dispatcher = tokio::spawn(dispatch(target, due, Arc::clone(&records), changes));
         Ok(Self {
@@ -78,7 +78,7 @@ impl OpenLoop {
     }
 
     /// Waits until `find` returns a value for the records of the completed writes.
-    pub async fn wait_for<T>(&self, mut find: impl FnMut(&Records) -> Option<T>) -> Option<T> {
+    pub async fn wait_for<T>(&self, mut find: impl FnMut(&WriteRecords) -> Option<T>) -> Option<T> {
         let mut changed = self.changed.clone();
         loop {
             changed.borrow_and_update();
@@ -91,20 +91,20 @@ impl OpenLoop {
 
     /// A copy of the records of the writes completed so far.
     #[must_use]
-    pub fn snapshot(&self) -> Records {
+    pub fn snapshot(&self) -> WriteRecords {
         self.lock().clone()
     }
 
     /// Stops sending, waits for the writes in flight, and returns all records.
-    pub async fn finish(mut self) -> Result<Records, BenchError> {
+    pub async fn finish(mut self) -> Result<WriteRecords, BenchError> {
         let skipped = self.timer.join().await?;
         (&mut self.dispatcher).await?;
         let mut records = std::mem::take(&mut *self.lock());
-        records.skip(skipped);
+        records.add_skipped(skipped);
         Ok(records)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Records> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, WriteRecords> {
         self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -120,7 +120,7 @@ impl Timer {
     fn start(period: Duration, ticks: mpsc::Sender<Tick>) -> Result<Self, BenchError> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
-        let period_ns = crate::clock::ns(period);
+        let period_ns = crate::clock::to_ns(period);
         let thread = std::thread::Builder::new()
             .name("bench-timer".to_owned())
             .spawn(move || {
@@ -184,13 +184,13 @@ fn run_timer(schedule: Schedule, stop: &AtomicBool, ticks: &mpsc::Sender<Tick>) 
 
 /// Spawns a task for each due write, and records its result.
 async fn dispatch(
-    target: Arc<dyn Target>,
+    target: Arc<dyn WriteTarget>,
     mut due: mpsc::Receiver<Tick>,
-    records: Arc<Mutex<Records>>,
+    records: Arc<Mutex<WriteRecords>>,
     changes: watch::Sender<u64>,
 ) {
     let mut writes = JoinSet::new();
-    let record = |write: Write| {
+    let record = |write: WriteRecord| {
         records.lock().unwrap_or_else(PoisonError::into_inner).add(write);
         changes.send_modify(|ended| *ended += 1);
     };
@@ -211,7 +211,7 @@ async fn dispatch(
     }
 }
 
-async fn execute(target: Arc<dyn Target>, tick: Tick) -> Write {
+async fn execute(target: Arc<dyn WriteTarget>, tick: Tick) -> WriteRecord {
     let sent_ns = now_ns();
     let result = target.write(tick.sequence).await;
     let at_ns = now_ns();
@@ -219,7 +219,7 @@ async fn execute(target: Arc<dyn Target>, tick: Tick) -> Write {
         Ok(returned) => WriteOutcome::Acked { at_ns, returned },
         Err(why) => WriteOutcome::Failed { why },
     };
-    Write {
+    WriteRecord {
         sequence: tick.sequence,
         due_ns: tick.due_ns,
         sent_ns,
@@ -234,9 +234,9 @@ mod tests {
     use super::*;
 
     /// Yields once and then returns the write's sequence number. Every seventh write fails.
-    struct Echo;
+    struct FlakyTarget;
 
-    impl Target for Echo {
+    impl WriteTarget for FlakyTarget {
         fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>> {
             async move {
                 tokio::task::yield_now().await;
@@ -252,7 +252,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_write_that_was_due_is_in_the_records() {
-        let load = OpenLoop::start(Arc::new(Echo), Duration::from_micros(100)).expect("a thread");
+        let load = OpenLoop::start(Arc::new(FlakyTarget), Duration::from_micros(100)).expect("a thread");
         let ended = load
             .wait_for(|records| (records.writes().len() >= 50).then_some(()))
             .await;

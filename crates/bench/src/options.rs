@@ -10,7 +10,7 @@ use crate::quorate::ROUND_CAPACITY;
 
 /// The options of the failover benchmark.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct FailoverOptions {
     /// The `quorate` binary that the replicas run.
     pub program: PathBuf,
     /// The number of replicas: three or five.
@@ -50,7 +50,7 @@ const OBJECTS_MAX: u64 = {
 const BALLAST_MB_MAX: u64 = 16_384;
 const ROUNDS_MAX: u32 = 100_000;
 
-impl Options {
+impl FailoverOptions {
     /// Validates the options. The error names the flag and its valid values.
     pub fn check(&self) -> Result<(), BenchError> {
         let reject = |what: String| Err(BenchError::Usage(what));
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn invalid_options_are_rejected() {
-        let good = Options {
+        let good = FailoverOptions {
             program: "quorate".into(),
             replicas: 3,
             rounds: 1,
@@ -110,7 +110,7 @@ mod tests {
             commit: "unknown".to_owned(),
         };
         assert!(good.check().is_ok());
-        let cases: [(&str, fn(&mut Options)); 6] = [
+        let cases: [(&str, fn(&mut FailoverOptions)); 6] = [
             ("--replicas", |options| options.replicas = 4),
             ("--rounds", |options| options.rounds = 0),
             ("--fault", |options| options.faults.clear()),
@@ -126,7 +126,7 @@ mod tests {
             let error = options.check().expect_err(flag).to_string();
             assert!(error.contains(flag), "{flag}: {error}");
         }
-        let only_restarts = Options {
+        let only_restarts = FailoverOptions {
             faults: Vec::new(),
             restart_time: true,
             ..good

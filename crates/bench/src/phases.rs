@@ -1,36 +1,37 @@
-//! Times the steps of a failover (such as `detected` and `elected`) from the fault that a benchmark injected.
+//! Times the phases of a failover (such as `detected` and `elected`) from the injected fault.
 //!
 //! The new leader and the benchmark both read this machine's `CLOCK_MONOTONIC`, so their times can be
-//! subtracted. A step from before the fault belongs to an earlier failover and is ignored.
+//! subtracted. A phase from before the fault belongs to an earlier failover and is ignored.
 
-use crate::gap::first_ack_from_ns;
+use crate::outage::first_ack_since;
 use crate::percentile::Percentiles;
-use crate::record::Write;
+use crate::record::WriteRecord;
 
-/// The name of the final step: the client's first acknowledgement after the new leader's last step.
-const CLIENT: &str = "client";
+/// The name of the final phase: the client's first acknowledgement after the new leader's last phase.
+const CLIENT_PHASE: &str = "client";
 
-/// Each step's name and nanoseconds since the fault, in chronological order.
-pub(crate) type Steps = Vec<(String, u64)>;
+type Phase = (String, u64); // A name, and a time in nanoseconds.
+/// The phases with their times since the fault, in chronological order.
+pub(crate) type PhaseTimes = Vec<Phase>;
 
-/// Makes the new leader's `steps` (name and time) relative to the fault, and appends the client's step.
-pub(crate) fn after_fault(steps: &[(String, u64)], fault_ns: u64, writes: &[Write]) -> Steps {
-    let later = steps.iter().filter(|(_, at_ns)| *at_ns >= fault_ns);
-    let mut after: Steps = later
+/// Makes the new leader's `phases` (name and time) relative to the fault, and appends the client's phase.
+pub(crate) fn phases_since_fault(phases: &[Phase], fault_ns: u64, writes: &[WriteRecord]) -> PhaseTimes {
+    let current = phases.iter().filter(|(_, at_ns)| *at_ns >= fault_ns);
+    let mut relative: PhaseTimes = current
         .map(|(name, at_ns)| (name.clone(), at_ns - fault_ns))
         .collect();
-    after.sort_by_key(|(_, ns)| *ns);
-    if let Some((_, last_ns)) = after.last()
-        && let Some(ack_ns) = first_ack_from_ns(writes, fault_ns + last_ns)
+    relative.sort_by_key(|(_, ns)| *ns);
+    if let Some((_, last_ns)) = relative.last()
+        && let Some(ack_ns) = first_ack_since(writes, fault_ns + last_ns)
     {
-        after.push((CLIENT.to_owned(), ack_ns - fault_ns));
+        relative.push((CLIENT_PHASE.to_owned(), ack_ns - fault_ns));
     }
-    after
+    relative
 }
 
-/// The percentiles of each step, ordered by median. A step's percentiles cover only the rounds in which it
+/// The percentiles of each phase, ordered by median. A phase's percentiles cover only the rounds in which it
 /// occurred.
-pub(crate) fn summary(rounds: &[Steps]) -> Vec<(String, Percentiles)> {
+pub(crate) fn phase_percentiles(rounds: &[PhaseTimes]) -> Vec<(String, Percentiles)> {
     let mut names: Vec<&str> = Vec::new();
     for (name, _) in rounds.iter().flatten() {
         if !names.contains(&name.as_str()) {
@@ -38,8 +39,8 @@ pub(crate) fn summary(rounds: &[Steps]) -> Vec<(String, Percentiles)> {
         }
     }
     let percentiles_of = |name: &str| {
-        let steps = rounds.iter().flatten().filter(|(step, _)| step == name);
-        Percentiles::of_ns(&steps.map(|(_, ns)| *ns).collect::<Vec<u64>>())
+        let phases = rounds.iter().flatten().filter(|(phase, _)| phase == name);
+        Percentiles::of_ns(&phases.map(|(_, ns)| *ns).collect::<Vec<u64>>())
     };
     let mut all: Vec<(String, Percentiles)> = names
         .into_iter()
@@ -54,8 +55,8 @@ mod tests {
     use super::*;
     use crate::record::WriteOutcome;
 
-    fn ack(at_ns: u64) -> Write {
-        Write {
+    fn ack(at_ns: u64) -> WriteRecord {
+        WriteRecord {
             sequence: 0,
             due_ns: 0,
             sent_ns: 0,
@@ -64,27 +65,27 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_timed_from_the_fault_and_earlier_ones_are_ignored() {
-        let steps = [
+    fn phases_are_timed_from_the_fault_and_earlier_ones_are_ignored() {
+        let phases = [
             ("elected".to_owned(), 140),
             ("detected".to_owned(), 120),
             ("candidate".to_owned(), 90),
         ];
-        let got = after_fault(&steps, 100, &[ack(95), ack(130), ack(150), ack(160)]);
+        let got = phases_since_fault(&phases, 100, &[ack(95), ack(130), ack(150), ack(160)]);
         let want = [("detected", 20), ("elected", 40), ("client", 50)];
         assert_eq!(got, want.map(|(name, ns)| (name.to_owned(), ns)));
-        assert_eq!(after_fault(&[], 100, &[ack(150)]), Steps::new());
+        assert_eq!(phases_since_fault(&[], 100, &[ack(150)]), PhaseTimes::new());
     }
 
     #[test]
-    fn summary_orders_steps_by_median_time() {
+    fn phase_percentiles_are_ordered_by_median_time() {
         let ms = |name: &str, ms: u64| (name.to_owned(), ms * 1_000_000);
         let rounds = [
             vec![ms("detected", 1), ms("elected", 5)],
             vec![ms("elected", 7)],
             vec![ms("elected", 9)],
         ];
-        let got: Vec<(String, f64)> = summary(&rounds)
+        let got: Vec<(String, f64)> = phase_percentiles(&rounds)
             .into_iter()
             .map(|(name, percentiles)| (name, percentiles.p50))
             .collect();

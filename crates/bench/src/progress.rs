@@ -24,7 +24,6 @@ impl<'a> ProgressMeter<'a> {
         }
     }
 
-    /// Reports progress if `done` has reached the next tenth of the total.
     pub(crate) fn update(&self, done: u64) {
         let tenths = (done * 10).checked_div(self.total).unwrap_or(10);
         if tenths > self.reported_tenths.replace(tenths) {

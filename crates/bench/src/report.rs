@@ -1,30 +1,30 @@
 //! The results of a failover benchmark.
 //!
-//! Each round injects one fault. Its gap is the client's write outage. A figure that was not measured is
-//! absent, not 0.
+//! Each round injects one fault and measures the write outage. A figure that was not measured is `None`.
 
-use crate::gap::Gap;
+use crate::outage::Outage;
 use crate::percentile::{Percentiles, milliseconds};
-use crate::phases::{Steps, summary};
-use crate::round::Round;
+use crate::phases::{PhaseTimes, phase_percentiles};
+use crate::quorate::SYSTEM_NAME;
+use crate::round::RoundResult;
 
 /// The text of the fault column in the results of `--restart-time`.
-pub(crate) const RESTART: &str = "restart";
+pub(crate) const RESTART_LABEL: &str = "restart";
 
 /// Everything that a run measured.
 #[derive(Debug, Clone, Default)]
-pub struct Report {
+pub struct FailoverReport {
     /// One for each system and fault.
     pub results: Vec<FaultResult>,
     /// The environment and settings of the run.
-    pub environment: Environment,
+    pub environment: RunEnvironment,
     /// Why the run ended early, if it did. The results then cover the rounds completed so far.
     pub aborted: Option<String>,
 }
 
 /// The environment and settings of a run.
 #[derive(Debug, Clone, Default)]
-pub struct Environment {
+pub struct RunEnvironment {
     /// Members of each system.
     pub replicas: usize,
     /// The replicas' timeout profile, or `None` for the default.
@@ -51,28 +51,28 @@ pub struct Environment {
 #[derive(Debug, Clone)]
 pub struct RoundFigures {
     /// The length of the client's write outage.
-    pub gap_ms: f64,
-    /// The start of the gap relative to the fault. Negative if it began before the fault.
-    pub gap_from_ms: f64,
+    pub outage_ms: f64,
+    /// The start of the outage relative to the fault. Negative if it began before the fault.
+    pub outage_start_ms: f64,
     /// The length of the machine's longest stall, or 0 if it did not stall.
-    pub stalled_ms: f64,
-    /// From the fault to each step of the failover.
-    pub steps_ms: Vec<(String, f64)>,
+    pub longest_stall_ms: f64,
+    /// From the fault to each phase of the failover.
+    pub phases_ms: Vec<(String, f64)>,
 }
 
 impl RoundFigures {
-    fn from_round(round: &Round) -> Option<Self> {
-        let gap = round.gap?;
-        let steps = round.steps.iter();
+    fn from_round(round: &RoundResult) -> Option<Self> {
+        let outage = round.outage?;
+        let phases = round.phases.iter();
         Some(Self {
-            gap_ms: milliseconds(gap.ns),
-            gap_from_ms: if gap.from_ns < round.fault_ns {
-                -milliseconds(round.fault_ns - gap.from_ns)
+            outage_ms: milliseconds(outage.duration_ns),
+            outage_start_ms: if outage.start_ns < round.fault_ns {
+                -milliseconds(round.fault_ns - outage.start_ns)
             } else {
-                milliseconds(gap.from_ns - round.fault_ns)
+                milliseconds(outage.start_ns - round.fault_ns)
             },
-            stalled_ms: milliseconds(round.stalled_ns),
-            steps_ms: steps
+            longest_stall_ms: milliseconds(round.longest_stall_ns),
+            phases_ms: phases
                 .map(|(name, ns)| (name.clone(), milliseconds(*ns)))
                 .collect(),
         })
@@ -90,13 +90,13 @@ pub struct FaultResult {
     pub rounds: u64,
     /// The rounds that recovered, in chronological order.
     pub recovered_rounds: Vec<RoundFigures>,
-    /// The percentiles of their gaps.
-    pub gap_ms: Option<Percentiles>,
+    /// The percentiles of their outages.
+    pub outage_ms: Option<Percentiles>,
     /// The number of rounds in which the machine did not stall for 10 ms or more.
     pub stall_free_rounds: u64,
-    /// The percentiles of the gaps in the stall-free rounds.
-    pub stall_free_gap_ms: Option<Percentiles>,
-    /// Milliseconds from the fault to each step, in order of time.
+    /// The percentiles of the outages in the stall-free rounds.
+    pub stall_free_outage_ms: Option<Percentiles>,
+    /// Milliseconds from the fault to each phase, in order of time.
     pub phases_ms: Vec<(String, Percentiles)>,
     /// Writes that were sent.
     pub writes: u64,
@@ -121,40 +121,47 @@ pub struct FaultResult {
 }
 
 impl FaultResult {
-    pub(crate) fn of_rounds(system: &str, fault: &str, rounds: &[Round]) -> Self {
-        let gaps_ns: Vec<u64> = rounds.iter().filter_map(Round::gap_ns).collect();
-        let stall_free: Vec<&Round> = rounds.iter().filter(|round| round.stalled_ns == 0).collect();
-        let stall_free_gaps_ns: Vec<u64> = stall_free.iter().filter_map(|round| round.gap_ns()).collect();
-        let steps: Vec<Steps> = rounds.iter().map(|round| round.steps.clone()).collect();
-        let sum = |field: fn(&Round) -> u64| rounds.iter().map(field).sum();
+    pub(crate) fn of_rounds(system: &str, fault: &str, rounds: &[RoundResult]) -> Self {
+        let outages_ns: Vec<u64> = rounds.iter().filter_map(RoundResult::outage_ns).collect();
+        let stall_free: Vec<_> = rounds
+            .iter()
+            .filter(|round| round.longest_stall_ns == 0)
+            .collect();
+        let stall_free_ns: Vec<u64> = stall_free.iter().filter_map(|round| round.outage_ns()).collect();
+        let phases: Vec<PhaseTimes> = rounds.iter().map(|round| round.phases.clone()).collect();
+        let max_send_delay_ns = rounds.iter().map(|round| round.max_send_delay_ns).max();
+        let sum = |field: fn(&RoundResult) -> u64| rounds.iter().map(field).sum();
         Self {
             system: system.to_owned(),
             fault: fault.to_owned(),
             rounds: rounds.len() as u64,
             recovered_rounds: rounds.iter().filter_map(RoundFigures::from_round).collect(),
-            gap_ms: Percentiles::of_ns(&gaps_ns),
+            outage_ms: Percentiles::of_ns(&outages_ns),
             stall_free_rounds: stall_free.len() as u64,
-            stall_free_gap_ms: Percentiles::of_ns(&stall_free_gaps_ns),
-            phases_ms: summary(&steps),
+            stall_free_outage_ms: Percentiles::of_ns(&stall_free_ns),
+            phases_ms: phase_percentiles(&phases),
             writes: sum(|round| round.writes),
             failed_calls: sum(|round| round.failed),
             first_failure: rounds.iter().find_map(|round| round.first_failure.clone()),
             lost: sum(|round| round.anomalies.lost),
             duplicated: sum(|round| round.anomalies.duplicated),
-            unrecovered: sum(|round| u64::from(round.gap.is_none())),
+            unrecovered: sum(|round| u64::from(round.outage.is_none())),
             extra_election_rounds: sum(|round| u64::from(round.had_extra_election)),
             late_sends: sum(|round| round.late_sends),
-            max_send_delay_ms: milliseconds(rounds.iter().map(|round| round.max_delay_ns).max().unwrap_or(0)),
+            max_send_delay_ms: milliseconds(max_send_delay_ns.unwrap_or(0)),
             leader_mb: rounds.iter().filter_map(|round| round.leader_mb).max(),
         }
     }
 
     pub(crate) fn of_restarts(system: &str, durations_ns: Vec<u64>) -> Self {
-        let rounds = durations_ns.into_iter().map(|ns| Round {
-            gap: Some(Gap { from_ns: 0, ns }),
-            ..Round::default()
+        let rounds = durations_ns.into_iter().map(|duration_ns| RoundResult {
+            outage: Some(Outage {
+                start_ns: 0,
+                duration_ns,
+            }),
+            ..RoundResult::default()
         });
-        Self::of_rounds(system, RESTART, &rounds.collect::<Vec<Round>>())
+        Self::of_rounds(system, RESTART_LABEL, &rounds.collect::<Vec<_>>())
     }
 
     /// Whether no write failed, was lost or was duplicated, and every round recovered.
@@ -163,30 +170,24 @@ impl FaultResult {
     }
 }
 
-impl Report {
+impl FailoverReport {
     /// Whether the run completed and Quorate kept its guarantees in every round. etcd's results are only
     /// reported: it has no request ids, so its client's retries can duplicate writes.
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        let mut quorate = self
-            .results
-            .iter()
-            .filter(|result| result.system == crate::quorate::NAME);
+        let mut quorate = self.results.iter().filter(|result| result.system == SYSTEM_NAME);
         self.aborted.is_none() && quorate.all(FaultResult::is_clean)
     }
 
-    /// The ratio of each other system's median gap to Quorate's, as (system, fault, ratio).
+    /// The ratio of each other system's median outage to Quorate's, as (system, fault, ratio).
     #[must_use]
     pub fn ratios(&self) -> Vec<(String, String, f64)> {
-        let median = |result: &FaultResult| result.gap_ms.map(|gap| gap.p50).filter(|p50| *p50 > 0.0);
-        let others = self
-            .results
-            .iter()
-            .filter(|result| result.system != crate::quorate::NAME);
+        let median =
+            |result: &FaultResult| result.outage_ms.map(|outage| outage.p50).filter(|p50| *p50 > 0.0);
+        let others = self.results.iter().filter(|result| result.system != SYSTEM_NAME);
         let ratio = |other: &FaultResult| {
-            let is_quorate = |quorate: &&FaultResult| {
-                quorate.system == crate::quorate::NAME && quorate.fault == other.fault
-            };
+            let is_quorate =
+                |quorate: &&FaultResult| quorate.system == SYSTEM_NAME && quorate.fault == other.fault;
             let quorate = median(self.results.iter().find(is_quorate)?)?;
             Some((
                 other.system.clone(),
@@ -203,56 +204,56 @@ pub(crate) mod tests {
     use super::*;
     use crate::checker::Anomalies;
 
-    pub(crate) fn fault_result(system: &str, fault: &str, gaps_ms: &[u64]) -> FaultResult {
-        let step = |ms: u64| {
+    pub(crate) fn fault_result(system: &str, fault: &str, outages_ms: &[u64]) -> FaultResult {
+        let phase = |ms: u64| {
             vec![
                 ("detected".to_owned(), ms * 200_000),
                 ("client".to_owned(), ms * 1_000_000),
             ]
         };
-        let round = |ms: &u64| Round {
-            gap: Some(Gap {
-                from_ns: 98_000_000,
-                ns: ms * 1_000_000,
+        let round = |ms: &u64| RoundResult {
+            outage: Some(Outage {
+                start_ns: 98_000_000,
+                duration_ns: ms * 1_000_000,
             }),
             fault_ns: 100_000_000,
-            steps: if system == "quorate" {
-                step(*ms)
+            phases: if system == "quorate" {
+                phase(*ms)
             } else {
                 Vec::new()
             },
             writes: 1_000,
             late_sends: 2,
-            max_delay_ns: 1_500_000,
+            max_send_delay_ns: 1_500_000,
             leader_mb: Some(40),
-            ..Round::default()
+            ..RoundResult::default()
         };
-        FaultResult::of_rounds(system, fault, &gaps_ms.iter().map(round).collect::<Vec<Round>>())
+        FaultResult::of_rounds(system, fault, &outages_ms.iter().map(round).collect::<Vec<_>>())
     }
 
     #[test]
     fn rounds_are_summed() {
         let rounds = [
-            Round {
-                gap: Some(Gap {
-                    from_ns: 0,
-                    ns: 9_000_000,
+            RoundResult {
+                outage: Some(Outage {
+                    start_ns: 0,
+                    duration_ns: 9_000_000,
                 }),
                 writes: 10,
                 failed: 1,
                 first_failure: Some("late".to_owned()),
-                ..Round::default()
+                ..RoundResult::default()
             },
-            Round {
-                gap: None,
+            RoundResult {
+                outage: None,
                 writes: 20,
                 anomalies: Anomalies {
                     lost: 2,
                     duplicated: 3,
                 },
                 had_extra_election: true,
-                stalled_ns: 12_000_000,
-                ..Round::default()
+                longest_stall_ns: 12_000_000,
+                ..RoundResult::default()
             },
         ];
         let result = FaultResult::of_rounds("quorate", "kill", &rounds);
@@ -278,7 +279,7 @@ pub(crate) mod tests {
         assert_eq!(
             (
                 result.stall_free_rounds,
-                result.stall_free_gap_ms.map(|gap| gap.max)
+                result.stall_free_outage_ms.map(|outage| outage.max)
             ),
             (1, Some(9.0)),
             "the machine stalled in the other round"
@@ -287,12 +288,12 @@ pub(crate) mod tests {
 
     #[test]
     fn only_quorate_results_decide_whether_a_run_is_clean() {
-        let clean = Report {
+        let clean = FailoverReport {
             results: vec![fault_result("quorate", "kill", &[9])],
-            ..Report::default()
+            ..FailoverReport::default()
         };
         assert!(clean.is_clean());
-        type Change = fn(&mut Report);
+        type Change = fn(&mut FailoverReport);
         let cases: &[(&str, Change, bool)] = &[
             (
                 "a failed call",
@@ -330,7 +331,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn ratios_compare_median_gaps_under_the_same_fault() {
+    fn ratios_compare_median_outages_under_the_same_fault() {
         let results = vec![
             fault_result("quorate", "kill", &[10, 10, 70]),
             fault_result("quorate", "stop", &[500]),
@@ -338,9 +339,9 @@ pub(crate) mod tests {
             fault_result("etcd-100-1000", "stop", &[1_500]),
             fault_result("etcd-100-1000", "term", &[2]),
         ];
-        let ratios = Report {
+        let ratios = FailoverReport {
             results,
-            ..Report::default()
+            ..FailoverReport::default()
         }
         .ratios();
         let want = [("etcd-10-50", "kill", 9.0), ("etcd-100-1000", "stop", 3.0)];

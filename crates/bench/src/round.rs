@@ -1,29 +1,28 @@
 //! One round of the failover benchmark: start the writes, inject a fault at the leader, wait for recovery,
-//! restore the member, and check the writes. The round's gap is the client's write outage.
+//! restore the member, and check the writes.
 
 use std::time::Duration;
 
 use quorate_host::entropy::random_fraction;
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use tokio::time::{sleep, timeout};
 
 use crate::checker::Anomalies;
-use crate::clock::{now_ns, ns};
+use crate::clock::{now_ns, to_ns};
 use crate::error::BenchError;
-use crate::fault::{GapRule, LeaderFault};
-use crate::gap::{Gap, first_ack_from_ns, gap, recovered_at_ns};
+use crate::fault::{LeaderFault, OutageRule};
 use crate::open_loop::OpenLoop;
-use crate::phases::{Steps, after_fault};
+use crate::outage::{Outage, first_ack_since, measure_outage, recovered_at_ns};
+use crate::phases::{PhaseTimes, phases_since_fault};
 use crate::stall_monitor::StallMonitor;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 pub(crate) const WRITE_INTERVAL: Duration = Duration::from_millis(1);
-/// The minimum number of acknowledged writes before the fault.
 const WARM_UP_WRITES: usize = 200;
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum random delay before the fault, so that faults are not synchronized with heartbeats.
 const JITTER: Duration = Duration::from_millis(120);
-/// A round counts as unrecovered, and has no gap, if no write is acknowledged for this long.
+/// A round counts as unrecovered, and has no outage, if no write is acknowledged for this long.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the measurement continues after recovery, before the member is restored, to catch a second
 /// outage.
@@ -34,33 +33,31 @@ const TIME_AFTER_RECOVERY: Duration = Duration::from_millis(200);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(crate) struct Round {
+pub(crate) struct RoundResult {
     /// `None` if no write sent after the fault was acknowledged.
-    pub(crate) gap: Option<Gap>,
+    pub(crate) outage: Option<Outage>,
     /// When injecting the fault began, by `CLOCK_MONOTONIC`.
     pub(crate) fault_ns: u64,
-    pub(crate) steps: Steps,
+    pub(crate) phases: PhaseTimes,
     pub(crate) writes: u64,
     pub(crate) late_sends: u64,
-    pub(crate) max_delay_ns: u64, // The longest delay in sending a write.
+    pub(crate) max_send_delay_ns: u64,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,
     pub(crate) anomalies: Anomalies,
     /// The Raft term rose by more than one: an election failed, or leadership changed again.
     pub(crate) had_extra_election: bool,
-    /// The length of the machine's longest stall during the measurement, or 0.
-    pub(crate) stalled_ns: u64,
-    /// The leader's resident memory at the fault, in megabytes.
-    pub(crate) leader_mb: Option<u64>,
+    pub(crate) longest_stall_ns: u64,  // 0 if the machine did not stall.
+    pub(crate) leader_mb: Option<u64>, // Resident memory at the fault.
 }
 
 /// Runs one round of `fault`. The system may take `max_wait` to become stable, before and after it.
 pub(crate) async fn run(
-    system: &dyn System,
+    system: &dyn SystemUnderTest,
     fault: LeaderFault,
     max_wait: Duration,
     monitor: &StallMonitor,
-) -> Result<Round, BenchError> {
+) -> Result<RoundResult, BenchError> {
     system.wait_until_stable(max_wait).await?;
     let target = system.start_round().await?;
     let load = OpenLoop::start(target, WRITE_INTERVAL)?;
@@ -82,15 +79,15 @@ pub(crate) async fn run(
     let before = system.wait_until_stable(max_wait).await?;
     let leader_mb = system.pid(before.leader).and_then(crate::host_stats::resident_mb);
 
-    // The gap starts before the signal is sent, and only a write sent after the signal can end it.
+    // The outage starts before the signal is sent, and only a write sent after the signal can end it.
     let fault_ns = now_ns();
     let transfer_error = match system.inject(fault, before.leader).await {
         Ok(()) => None,
-        // A failed transfer counts as a failed call, and does not abort the run.
-        Err(error) if fault == LeaderFault::Transfer => Some(chain(&error)),
+        // A failed leadership transfer is counted with the failed writes, and does not abort the run.
+        Err(error) if fault == LeaderFault::Transfer => Some(format_error_chain(&error)),
         Err(error) => return Err(error),
     };
-    let injected_ns = if fault.gap_rule() == GapRule::FaultToAck {
+    let injected_ns = if fault.outage_rule() == OutageRule::FaultToAck {
         now_ns()
     } else {
         fault_ns
@@ -103,16 +100,16 @@ pub(crate) async fn run(
     }
     sleep(TIME_AFTER_RECOVERY).await;
     let end_ns = now_ns();
-    let steps = if recovered.is_some() && fault != LeaderFault::None {
-        system.failover_steps(before).await?
+    let phases = if recovered.is_some() && fault != LeaderFault::None {
+        system.failover_phases(before).await?
     } else {
         Vec::new()
     };
 
     // An outage that extends past `end_ns` counts in full. Let it end before restoring the member, which
     // could prolong it.
-    let next_ack = load.wait_for(|records| first_ack_from_ns(records.writes(), end_ns));
-    // A timeout here is not an error: the outage then shows in the gap, or in the check of the records.
+    let next_ack = load.wait_for(|records| first_ack_since(records.writes(), end_ns));
+    // A timeout here is not an error: it shows in the measured outage, or in the consistency check.
     let _ = timeout(RECOVERY_TIMEOUT, next_ack).await;
     if fault == LeaderFault::Sigstop {
         sleep(PAUSE_MIN.saturating_sub(Duration::from_nanos(now_ns() - fault_ns))).await;
@@ -122,32 +119,32 @@ pub(crate) async fn run(
     let records = load.finish().await?;
     let anomalies = system.check(&records).await?;
     let writes = records.writes();
-    let gap = gap(fault.gap_rule(), writes, fault_ns, injected_ns, end_ns);
-    // A gap that extends past `end_ns` counts in full, and so does a stall within it.
-    let measured_until_ns = gap.map_or(end_ns, |gap| end_ns.max(gap.from_ns + gap.ns));
-    Ok(Round {
-        gap,
+    let outage = measure_outage(fault.outage_rule(), writes, fault_ns, injected_ns, end_ns);
+    // An outage that extends past `end_ns` counts in full, and so does a stall within it.
+    let measured_until_ns = outage.map_or(end_ns, |outage| end_ns.max(outage.start_ns + outage.duration_ns));
+    Ok(RoundResult {
+        outage,
         fault_ns,
-        steps: after_fault(&steps, fault_ns, writes),
+        phases: phases_since_fault(&phases, fault_ns, writes),
         writes: writes.len() as u64,
-        late_sends: records.late(ns(WRITE_INTERVAL)),
-        max_delay_ns: records.max_delay_ns(),
+        late_sends: records.late_count(to_ns(WRITE_INTERVAL)),
+        max_send_delay_ns: records.max_send_delay_ns(),
         failed: records.failed().count() as u64 + u64::from(transfer_error.is_some()),
         first_failure: transfer_error.or_else(|| first_failure(&records)),
         anomalies,
         had_extra_election: after.term > before.term + u64::from(fault != LeaderFault::None),
         // Any stall during the measurement has ended by now, so the monitor has recorded it.
-        stalled_ns: monitor.longest_ns(fault_ns, measured_until_ns),
+        longest_stall_ns: monitor.longest_stall_ns(fault_ns, measured_until_ns),
         leader_mb,
     })
 }
 
-impl Round {
-    pub(crate) fn gap_ns(&self) -> Option<u64> {
-        self.gap.map(|gap| gap.ns)
+impl RoundResult {
+    pub(crate) fn outage_ns(&self) -> Option<u64> {
+        self.outage.map(|outage| outage.duration_ns)
     }
 }
 
-fn first_failure(records: &crate::record::Records) -> Option<String> {
+fn first_failure(records: &crate::record::WriteRecords) -> Option<String> {
     records.failed().next().map(|(_, why)| why.to_owned())
 }

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 
 use crate::data_dir::DataDir;
 use crate::error::BenchError;
-use crate::etcd::{self, Timing};
+use crate::etcd::{self, EtcdTiming};
 use crate::fault::LeaderFault;
 use crate::host_stats;
-use crate::options::Options;
+use crate::options::FailoverOptions;
 use crate::progress::Progress;
 use crate::quorate::{self, measure_restarts};
-use crate::report::{Environment, FaultResult, Report};
-use crate::round::{self, Round};
+use crate::report::{FailoverReport, FaultResult, RunEnvironment};
+use crate::round::{self, RoundResult};
 use crate::stall_monitor::StallMonitor;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 /// How long a system may take to become stable. It grows with the ballast (filler data) to be reloaded.
 const STABLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,19 +27,22 @@ const ROUNDS_PER_PROGRESS_LINE: u32 = 10;
 /// Runs the failover benchmark and reports its progress. Dropping the future kills the processes that it
 /// started.
 ///
-/// It fails only during setup. An error during the rounds is recorded in [`Report::aborted`].
+/// It fails only during setup. An error during the rounds is recorded in [`FailoverReport::aborted`].
 pub fn failover<'a>(
-    options: &'a Options,
+    options: &'a FailoverOptions,
     progress: &'a Progress,
-) -> LocalBoxFuture<'a, Result<Report, BenchError>> {
+) -> LocalBoxFuture<'a, Result<FailoverReport, BenchError>> {
     Box::pin(measure_failover(options, progress))
 }
 
-async fn measure_failover(options: &Options, progress: &Progress) -> Result<Report, BenchError> {
+async fn measure_failover(
+    options: &FailoverOptions,
+    progress: &Progress,
+) -> Result<FailoverReport, BenchError> {
     options.check()?;
     let data_dir = DataDir::new(options.directory.as_deref())?;
-    let mut report = Report {
-        environment: Environment {
+    let mut report = FailoverReport {
+        environment: RunEnvironment {
             replicas: options.replicas,
             profile: options.profile.clone(),
             objects: options.objects,
@@ -48,9 +51,9 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
             cores: host_stats::cores(),
             load_before: host_stats::load_average(),
             file_system: host_stats::file_system(data_dir.path()),
-            ..Environment::default()
+            ..RunEnvironment::default()
         },
-        ..Report::default()
+        ..FailoverReport::default()
     };
     let cluster = Box::new(
         quorate::QuorateCluster::start(
@@ -72,9 +75,9 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
     if options.ballast_mb > 0 {
         quorate::create_ballast(&cluster, options.ballast_mb, progress).await?;
     }
-    let mut etcd_clusters: Vec<Box<dyn System>> = Vec::new();
+    let mut etcd_clusters: Vec<Box<dyn SystemUnderTest>> = Vec::new();
     if let Some(program) = &options.compare_etcd {
-        for timing in Timing::ALL {
+        for timing in EtcdTiming::ALL {
             let etcd = etcd::EtcdCluster::start(program, timing, options.replicas, data_dir.path()).await?;
             progress(format!("started {}", etcd.name()));
             etcd_clusters.push(Box::new(etcd));
@@ -83,7 +86,7 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
     let monitor = StallMonitor::start(data_dir.path())
         .map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
     if let Err(error) = measure(options, &cluster, &etcd_clusters, &monitor, progress, &mut report).await {
-        report.aborted = Some(chain(&error));
+        report.aborted = Some(format_error_chain(&error));
     }
     cluster.stop().await;
     for etcd in etcd_clusters {
@@ -96,18 +99,18 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
 }
 
 async fn measure(
-    options: &Options,
+    options: &FailoverOptions,
     cluster: &quorate::QuorateCluster,
-    etcd_clusters: &[Box<dyn System>],
+    etcd_clusters: &[Box<dyn SystemUnderTest>],
     monitor: &StallMonitor,
     progress: &Progress,
-    report: &mut Report,
+    report: &mut FailoverReport,
 ) -> Result<(), BenchError> {
     let max_wait = stable_timeout(options.ballast_mb);
-    let systems: Vec<&dyn System> = std::iter::once(cluster as &dyn System)
+    let systems: Vec<&dyn SystemUnderTest> = std::iter::once(cluster as &dyn SystemUnderTest)
         .chain(etcd_clusters.iter().map(|etcd| &**etcd))
         .collect();
-    let mut series: Vec<(LeaderFault, &dyn System, Vec<Round>)> = Vec::new();
+    let mut series: Vec<(LeaderFault, &dyn SystemUnderTest, Vec<RoundResult>)> = Vec::new();
     for fault in &options.faults {
         series.extend(systems.iter().map(|system| (*fault, *system, Vec::new())));
     }
@@ -139,24 +142,25 @@ async fn measure(
 
 /// Reports progress for the first, the last and every tenth round, and for each round with a failure.
 fn report_round(
-    system: &dyn System,
+    system: &dyn SystemUnderTest,
     fault: &str,
     number: u32,
     rounds: u32,
-    round: &Round,
+    round: &RoundResult,
     progress: &Progress,
 ) {
-    let is_bad = round.gap.is_none() || round.failed + round.anomalies.lost + round.anomalies.duplicated > 0;
+    let is_bad =
+        round.outage.is_none() || round.failed + round.anomalies.lost + round.anomalies.duplicated > 0;
     if !is_bad && number != 1 && number != rounds && !number.is_multiple_of(ROUNDS_PER_PROGRESS_LINE) {
         return;
     }
-    let gap = round.gap_ns().map_or_else(
+    let outage = round.outage_ns().map_or_else(
         || "no recovery".to_owned(),
         |ns| format!("{:.1} ms", crate::percentile::milliseconds(ns)),
     );
     let (failed, lost, duplicated) = (round.failed, round.anomalies.lost, round.anomalies.duplicated);
     progress(format!(
-        "{} {fault} {number} of {rounds}: {gap}, {failed} failed, {lost} lost, {duplicated} duplicated",
+        "{} {fault} {number} of {rounds}: {outage}, {failed} failed, {lost} lost, {duplicated} duplicated",
         system.name()
     ));
 }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use quorate_local::{Cluster, Plan, Process};
+use quorate_local::{Cluster, ClusterConfig, Process};
 use quorate_types::limits::SESSIONS_MAX;
 use serde_json::json;
 use tokio::time::sleep;
@@ -24,10 +24,8 @@ use crate::percentile::Percentiles;
 use crate::progress::Progress;
 use crate::worker_pool::{WorkerPool, WorkerSpec, open_files_max};
 
-/// How long the cluster may take to become ready, at the start and after a kill.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long all sessions may take to open or to resume.
-const SESSIONS_TIMEOUT: Duration = Duration::from_secs(600);
+const SESSIONS_TIMEOUT: Duration = Duration::from_secs(600); // For all sessions to open or resume.
 const KEEP_ALIVES_PER_TTL: u32 = 3;
 /// A replica's connection limit, minus a few connections for clients other than the workers.
 const CONNECTIONS_MAX: usize = 16_000;
@@ -49,7 +47,7 @@ pub struct SessionOptions {
     /// The interval between a session's keepalives.
     pub keep_alive: Duration,
     /// How long processor time is measured.
-    pub time: Duration,
+    pub duration: Duration,
     /// The commit that the replicas were built from, recorded in the report.
     pub commit: String,
 }
@@ -71,7 +69,7 @@ pub struct SessionReport {
     /// The number of sessions that did not survive the failover.
     pub lost: usize,
     options: SessionOptions,
-    load: [Option<f64>; 2], // The load average before and after the run.
+    load_averages: [Option<f64>; 2], // Before and after the run.
     at_unix_ms: u64,
 }
 
@@ -115,6 +113,7 @@ impl SessionReport {
     /// Formats the report as one newline-terminated line of JSON.
     #[must_use]
     pub fn json_line(&self) -> String {
+        let [before, after] = self.load_averages;
         let line = json!({
             "bench": "sessions",
             "sessions": self.options.sessions,
@@ -127,7 +126,7 @@ impl SessionReport {
             "resumed_per_100_ms": self.resumed_histogram,
             "lost": self.lost,
             "replicas": self.options.replicas,
-            "load": { "before": self.load[0], "after": self.load[1], "cores": host_stats::cores() },
+            "load": { "before": before, "after": after, "cores": host_stats::cores() },
             "commit": self.options.commit,
             "at_unix_ms": self.at_unix_ms,
         });
@@ -151,8 +150,8 @@ async fn measure_sessions(
     options.check(open_files_max())?;
     let data_dir = DataDir::new(None)?;
     let load_before = host_stats::load_average();
-    let plan = Plan::new(&options.program, data_dir.path()).replicas(options.replicas);
-    let cluster = Cluster::start(plan).await?;
+    let config = ClusterConfig::new(&options.program, data_dir.path()).replicas(options.replicas);
+    let cluster = Cluster::start(config).await?;
     let leader = leader(&cluster).await?;
     let bytes_before = memory(leader);
     progress(format!("started {} replicas", options.replicas));
@@ -182,7 +181,7 @@ async fn measure_sessions(
         .collect();
     let workers: Vec<u32> = pool.pids().collect();
     let all: Vec<u32> = replicas.iter().chain(&workers).copied().collect();
-    let mut cores = host_stats::busy_cores(&all, options.time).await;
+    let mut cores = host_stats::busy_cores(&all, options.duration).await;
     let workers_cores = cores.split_off(replicas.len()).iter().sum();
     let bytes = memory(leader).saturating_sub(bytes_before);
     progress(format!("the leader keeps {:.2} cores busy", cores[0]));
@@ -215,14 +214,14 @@ async fn measure_sessions(
         resumed_histogram: histogram(&resumed_ns),
         lost,
         options: options.clone(),
-        load: [load_before, host_stats::load_average()],
+        load_averages: [load_before, host_stats::load_average()],
         at_unix_ms: host_stats::unix_ms(),
     })
 }
 
 async fn leader(cluster: &Cluster) -> Result<&Process, BenchError> {
     let leader = cluster.ready(READY_TIMEOUT).await?;
-    let process = cluster.process_at(&leader.address);
+    let process = cluster.process_by_address(&leader.address);
     process
         .ok_or_else(|| BenchError::Internal("the leader is not one of the benchmark's replicas".to_owned()))
 }
@@ -283,7 +282,7 @@ impl SessionOptions {
         if !(334..=60_000).contains(&keep_alive_ms) {
             return reject(format!("--keep-alive-ms is {keep_alive_ms}; use 334 to 60000"));
         }
-        if self.time.is_zero() {
+        if self.duration.is_zero() {
             return reject("--seconds is 0; use at least 1".to_owned());
         }
         Ok(())
@@ -301,7 +300,7 @@ mod tests {
             sessions: 100,
             connections: 10,
             keep_alive: Duration::from_secs(5),
-            time: Duration::from_secs(1),
+            duration: Duration::from_secs(1),
             commit: "abc".to_owned(),
         }
     }
@@ -318,7 +317,7 @@ mod tests {
                 (options.sessions, options.connections) = (9_000, 9_000);
             }),
             ("--keep-alive-ms", |options| options.keep_alive = Duration::ZERO),
-            ("--seconds", |options| options.time = Duration::ZERO),
+            ("--seconds", |options| options.duration = Duration::ZERO),
         ];
         assert!(options().check(1_024).is_ok());
         for (flag, change) in cases {
@@ -346,7 +345,7 @@ mod tests {
             resumed_histogram: vec![1, 1],
             lost: 0,
             options: options(),
-            load: [Some(0.5), None],
+            load_averages: [Some(0.5), None],
             at_unix_ms: 7,
         };
         let want = "         100 sessions over 10 connections, one keepalive every 5s

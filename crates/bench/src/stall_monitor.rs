@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::clock::{now_ns, ns};
+use crate::clock::{now_ns, to_ns};
 
 const PROBE_SLEEP: Duration = Duration::from_millis(1);
 const SYNC_INTERVAL: Duration = Duration::from_millis(10);
@@ -35,8 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The most stalls that are recorded. A run with more has no useful figures anyway.
 const STALLS_MAX: usize = 65_536;
 
-/// The start and end of a stall, in nanoseconds.
-type Stall = (u64, u64);
+type Stall = (u64, u64); // The start and end, in nanoseconds.
 
 pub(crate) struct StallMonitor {
     shared: Arc<Shared>,
@@ -62,21 +61,21 @@ impl Shared {
 
     /// Whether the sync in progress has already taken long enough to be a stall.
     fn is_sync_stalled(&self, now_ns: u64) -> bool {
-        let since_ns = self.sync_started_ns.load(Ordering::Relaxed);
-        since_ns > 0 && is_stall(since_ns, now_ns)
+        let started_ns = self.sync_started_ns.load(Ordering::Relaxed);
+        started_ns > 0 && is_stall(started_ns, now_ns)
     }
 
     /// Repeats `operation` until it fails or the monitor stops, and records each call that stalls.
     fn probe(&self, mut operation: impl FnMut() -> io::Result<()>, interval: Duration) {
         while !self.stop.load(Ordering::Relaxed) {
-            let from_ns = now_ns();
+            let start_ns = now_ns();
             if operation().is_err() {
                 return;
             }
-            let to_ns = now_ns();
+            let end_ns = now_ns();
             let mut stalls = self.stalls();
-            if is_stall(from_ns, to_ns) && stalls.len() < STALLS_MAX {
-                stalls.push((from_ns, to_ns));
+            if is_stall(start_ns, end_ns) && stalls.len() < STALLS_MAX {
+                stalls.push((start_ns, end_ns));
             }
             drop(stalls);
             thread::sleep(interval);
@@ -113,8 +112,8 @@ impl StallMonitor {
 
     /// The length in nanoseconds of the longest stall that overlaps this interval, or 0. A stall still in
     /// progress is not included.
-    pub(crate) fn longest_ns(&self, from_ns: u64, to_ns: u64) -> u64 {
-        longest_ns(&self.shared.stalls(), from_ns, to_ns)
+    pub(crate) fn longest_stall_ns(&self, start_ns: u64, end_ns: u64) -> u64 {
+        longest_stall_ns(&self.shared.stalls(), start_ns, end_ns)
     }
 
     /// Records that a member's process has exited. That starts `MEMORY_RETURN_DELAY`.
@@ -152,18 +151,19 @@ impl Drop for StallMonitor {
     }
 }
 
-fn is_stall(from_ns: u64, to_ns: u64) -> bool {
-    to_ns.saturating_sub(from_ns) >= STALL_MS * 1_000_000
+fn is_stall(start_ns: u64, end_ns: u64) -> bool {
+    end_ns.saturating_sub(start_ns) >= STALL_MS * 1_000_000
 }
 
 fn is_quiet(stalls: &[Stall], exited_ns: u64, now_ns: u64) -> bool {
-    let ago_ns = |time| now_ns.saturating_sub(ns(time));
-    longest_ns(stalls, ago_ns(QUIET_PERIOD), now_ns) == 0 && exited_ns <= ago_ns(MEMORY_RETURN_DELAY)
+    let ago_ns = |time| now_ns.saturating_sub(to_ns(time));
+    longest_stall_ns(stalls, ago_ns(QUIET_PERIOD), now_ns) == 0 && exited_ns <= ago_ns(MEMORY_RETURN_DELAY)
 }
 
-fn longest_ns(stalls: &[Stall], from_ns: u64, to_ns: u64) -> u64 {
-    let within = stalls.iter().filter(|(from, to)| *from < to_ns && *to > from_ns);
-    within.map(|(from, to)| to - from).max().unwrap_or(0)
+fn longest_stall_ns(stalls: &[Stall], start_ns: u64, end_ns: u64) -> u64 {
+    let overlaps = |(from, to): &&Stall| *from < end_ns && *to > start_ns;
+    let overlapping = stalls.iter().filter(overlaps);
+    overlapping.map(|(from, to)| to - from).max().unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -183,7 +183,7 @@ mod tests {
             ("the interval is inside a stall", 100, 101, 30),
         ];
         for (name, from, to, want) in cases {
-            assert_eq!(longest_ns(&stalls, from, to), want, "{name}");
+            assert_eq!(longest_stall_ns(&stalls, from, to), want, "{name}");
         }
     }
 
@@ -250,6 +250,6 @@ mod tests {
         // The first call also counts if the machine happened to stall during it.
         assert!((1..=2).contains(&shared.stalls().len()));
         let monitor = StallMonitor::start(tempfile::tempdir().expect("a directory").path()).expect("starts");
-        assert!(monitor.longest_ns(0, u64::MAX) < u64::MAX);
+        assert!(monitor.longest_stall_ns(0, u64::MAX) < u64::MAX);
     }
 }

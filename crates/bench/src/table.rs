@@ -1,11 +1,11 @@
-//! Formats the report of a failover benchmark. A gap is the client's write outage after a fault.
+//! Formats the report of a failover benchmark.
 
 use std::fmt::Write;
 
 use comfy_table::{CellAlignment, Table, presets};
 
 use crate::percentile::Percentiles;
-use crate::report::{Environment, FaultResult, RESTART, Report};
+use crate::report::{FailoverReport, FaultResult, RESTART_LABEL, RunEnvironment};
 use crate::stall_monitor::STALL_MS;
 
 const HEADER: [&str; 12] = [
@@ -23,19 +23,19 @@ const HEADER: [&str; 12] = [
     "late",
 ];
 
-impl Report {
-    /// Formats the gaps, phases, ratios and settings as text.
+impl FailoverReport {
+    /// Formats the outages, phases, ratios and settings as text.
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = String::new();
         let rows: Vec<Vec<String>> = self.results.iter().map(row).collect();
-        let _ = writeln!(text, "gap in ms, as the client saw it");
+        let _ = writeln!(text, "outage in ms, as the client saw it");
         text += &text_table(&HEADER.map(str::to_owned), &rows);
         self.write_stall_free(&mut text);
         self.write_phases(&mut text);
         let ratios = self.ratios();
         if !ratios.is_empty() {
-            let _ = writeln!(text, "\nmedian gap relative to quorate");
+            let _ = writeln!(text, "\nmedian outage relative to quorate");
             let rows = ratios
                 .into_iter()
                 .map(|(system, fault, ratio)| vec![system, fault, format!("{ratio:.1}x")]);
@@ -78,7 +78,7 @@ impl Report {
         for result in self.results.iter().filter(|result| !result.phases_ms.is_empty()) {
             let _ = writeln!(
                 text,
-                "\n{} {}: ms from the fault to each step",
+                "\n{} {}: ms from the fault to each phase",
                 result.system, result.fault
             );
             let rows = result.phases_ms.iter().map(|(name, percentiles)| {
@@ -87,13 +87,12 @@ impl Report {
                 row
             });
             text.push_str(&text_table(
-                &["step", "p50", "p90", "p99", "max"].map(str::to_owned),
+                &["phase", "p50", "p90", "p99", "max"].map(str::to_owned),
                 &rows.collect::<Vec<_>>(),
             ));
         }
     }
 
-    /// Failures, and caveats about the figures.
     fn write_remarks(&self, text: &mut String) {
         let mut remark = |line: String| {
             let _ = writeln!(text, "\n{line}");
@@ -144,7 +143,7 @@ fn row(result: &FaultResult) -> Vec<String> {
         result.fault.clone(),
         result.rounds.to_string(),
     ];
-    row.extend(percentile_cells(result.gap_ms.as_ref()));
+    row.extend(percentile_cells(result.outage_ms.as_ref()));
     let counts = [
         result.failed_calls,
         result.lost,
@@ -152,7 +151,7 @@ fn row(result: &FaultResult) -> Vec<String> {
         result.writes,
         result.late_sends,
     ];
-    if result.fault == RESTART {
+    if result.fault == RESTART_LABEL {
         row.extend(counts.map(|_| "-".to_owned()));
     } else {
         row.extend(counts.map(|count| count.to_string()));
@@ -166,7 +165,7 @@ fn stall_free_row(result: &FaultResult) -> Vec<String> {
         result.fault.clone(),
         result.stall_free_rounds.to_string(),
     ];
-    row.extend(percentile_cells(result.stall_free_gap_ms.as_ref()));
+    row.extend(percentile_cells(result.stall_free_outage_ms.as_ref()));
     row
 }
 
@@ -177,7 +176,7 @@ fn percentile_cells(percentiles: Option<&Percentiles>) -> [String; 4] {
     }
 }
 
-fn environment(environment: &Environment) -> String {
+fn environment(environment: &RunEnvironment) -> String {
     let format_load = |load: Option<f64>| load.map_or_else(|| "?".to_owned(), |load| format!("{load:.2}"));
     format!(
         "{} members, profile {}, {} objects, {} MB of ballast; {} cores, load {} before and {} after, data on {}; commit {}",
@@ -220,28 +219,28 @@ mod tests {
         let mut quorate = fault_result("quorate", "kill", &[8, 9, 40]);
         quorate.late_sends = 0;
         quorate.stall_free_rounds = 2;
-        quorate.stall_free_gap_ms = Percentiles::of_ns(&[8_000_000, 9_000_000]);
-        let environment = Environment {
+        quorate.stall_free_outage_ms = Percentiles::of_ns(&[8_000_000, 9_000_000]);
+        let environment = RunEnvironment {
             replicas: 3,
             objects: 1_000,
             commit: "abc".to_owned(),
             load_before: Some(0.5),
             cores: 2,
             file_system: Some("tmpfs".to_owned()),
-            ..Environment::default()
+            ..RunEnvironment::default()
         };
         let results = vec![
             quorate,
             etcd,
             FaultResult::of_restarts("quorate", vec![700_000_000]),
         ];
-        let report = Report {
+        let report = FailoverReport {
             results,
             environment,
             aborted: Some("the disk is full".to_owned()),
         };
         let want = "\
-gap in ms, as the client saw it
+outage in ms, as the client saw it
 system      fault    rounds    p50    p90    p99    max  failed  lost  duplicated  writes  late
 quorate     kill          3    9.0   40.0   40.0   40.0       0     0           0    3000     0
 etcd-10-50  kill          1   90.0   90.0   90.0   90.0       0     0           0    1000     0
@@ -251,12 +250,12 @@ excluding rounds in which the machine stalled for 10 ms
 system   fault  rounds  p50  p90  p99  max
 quorate  kill        2  8.0  9.0  9.0  9.0
 
-quorate kill: ms from the fault to each step
-step      p50   p90   p99   max
+quorate kill: ms from the fault to each phase
+phase     p50   p90   p99   max
 detected  1.8   8.0   8.0   8.0
 client    9.0  40.0  40.0  40.0
 
-median gap relative to quorate
+median outage relative to quorate
 system      fault  ratio
 etcd-10-50  kill   10.0x
 

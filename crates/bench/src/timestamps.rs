@@ -1,4 +1,4 @@
-//! The timestamps benchmark: the throughput of timestamps and ids, and the outage (gap) when the leader dies.
+//! The timestamps benchmark: the throughput of timestamps and ids, and the outage when the leader dies.
 //!
 //! The callers run in this process, and the replicas are separate processes on the same machine. Only
 //! responses that arrive within the measured interval count. There are three measurements:
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use quorate_client::Client;
-use quorate_local::{Cluster, Plan};
+use quorate_local::{Cluster, ClusterConfig};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -27,13 +27,11 @@ use crate::host_stats;
 use crate::percentile::Percentiles;
 use crate::progress::Progress;
 
-/// How long the cluster may take to become ready, at the start and after a kill.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of callers that share one client and allocate in batches.
 const BATCHED_CALLERS: usize = 64;
 const BATCH_SIZE: u32 = 1_000;
 /// How long the callers run before the kill, and the minimum for which they run after it.
-const KILL_MARGIN: Duration = Duration::from_millis(300);
+const TIME_AROUND_KILL: Duration = Duration::from_millis(300);
 
 /// The options of the timestamps benchmark.
 #[derive(Debug, Clone)]
@@ -43,7 +41,7 @@ pub struct TimestampOptions {
     /// The number of replicas: one, three or five.
     pub replicas: usize,
     /// How long each rate is measured.
-    pub time: Duration,
+    pub duration: Duration,
     /// The number of clients, each with its own stream and one request in flight.
     pub streams: usize,
     /// How many times the leader is killed.
@@ -64,11 +62,11 @@ pub struct TimestampReport {
     /// Requests per second for one id each.
     pub id_requests_per_s: u64,
     /// The longest time without a timestamp at each kill, in milliseconds. `None` if no leader was killed.
-    pub gap_ms: Option<Percentiles>,
+    pub outage_ms: Option<Percentiles>,
     /// The longest time without a response to a write, at the same kills.
-    pub write_gap_ms: Option<Percentiles>,
+    pub write_outage_ms: Option<Percentiles>,
     options: TimestampOptions,
-    load: [Option<f64>; 2], // The load average before and after the run.
+    load_averages: [Option<f64>; 2], // Before and after the run.
     at_unix_ms: u64,
 }
 
@@ -87,16 +85,16 @@ impl TimestampReport {
             self.id_requests_per_s,
             streams = self.options.streams,
         );
-        let gaps = [
-            ("a timestamp", &self.gap_ms),
-            ("a write response", &self.write_gap_ms),
+        let outages = [
+            ("a timestamp", &self.outage_ms),
+            ("a write response", &self.write_outage_ms),
         ];
-        for (what, gap) in gaps {
-            if let Some(gap) = gap {
+        for (what, outage) in outages {
+            if let Some(outage) = outage {
                 let _ = writeln!(
                     text,
                     "{:>12.1} ms without {what} when the leader is killed (median of {}; p90 {:.1}, max {:.1})",
-                    gap.p50, self.options.kills, gap.p90, gap.max
+                    outage.p50, self.options.kills, outage.p90, outage.max
                 );
             }
         }
@@ -106,6 +104,7 @@ impl TimestampReport {
     /// Formats the report as one newline-terminated line of JSON.
     #[must_use]
     pub fn json_line(&self) -> String {
+        let [before, after] = self.load_averages;
         let line = json!({
             "bench": "timestamps",
             "batched_per_s": self.batched_per_s,
@@ -113,11 +112,11 @@ impl TimestampReport {
             "ids_per_s": self.ids_per_s,
             "id_requests_per_s": self.id_requests_per_s,
             "streams": self.options.streams,
-            "gap_ms": self.gap_ms.map(Percentiles::json),
-            "write_gap_ms": self.write_gap_ms.map(Percentiles::json),
+            "gap_ms": self.outage_ms.map(Percentiles::json),
+            "write_gap_ms": self.write_outage_ms.map(Percentiles::json),
             "deaths": self.options.kills,
             "replicas": self.options.replicas,
-            "load": { "before": self.load[0], "after": self.load[1], "cores": host_stats::cores() },
+            "load": { "before": before, "after": after, "cores": host_stats::cores() },
             "commit": self.options.commit,
             "at_unix_ms": self.at_unix_ms,
         });
@@ -141,8 +140,8 @@ async fn measure_timestamps(
     options.check()?;
     let data_dir = DataDir::new(None)?;
     let load_before = host_stats::load_average();
-    let plan = Plan::new(&options.program, data_dir.path()).replicas(options.replicas);
-    let cluster = Cluster::start(plan).await?;
+    let config = ClusterConfig::new(&options.program, data_dir.path()).replicas(options.replicas);
+    let cluster = Cluster::start(config).await?;
     cluster.ready(READY_TIMEOUT).await?;
     let connect = || Client::connect(cluster.seeds()).map_err(BenchError::call("connect to the cluster"));
     let client = connect()?;
@@ -150,9 +149,9 @@ async fn measure_timestamps(
     progress(format!("{} replicas are serving timestamps", options.replicas));
 
     let callers: Vec<Client> = (0..BATCHED_CALLERS).map(|_| client.clone()).collect();
-    let batched_per_s = rate(&callers, BATCH_SIZE, options.time, take_timestamps).await?;
+    let batched_per_s = rate(&callers, BATCH_SIZE, options.duration, take_timestamps).await?;
     progress(format!("{batched_per_s} timestamps/s, {BATCH_SIZE} at a time"));
-    let ids_per_s = rate(&callers, BATCH_SIZE, options.time, take_ids).await?;
+    let ids_per_s = rate(&callers, BATCH_SIZE, options.duration, take_ids).await?;
     progress(format!("{ids_per_s} ids/s, {BATCH_SIZE} at a time"));
 
     let streams: Vec<Client> = (0..options.streams)
@@ -161,27 +160,27 @@ async fn measure_timestamps(
     for stream in &streams {
         warm_up(stream).await?;
     }
-    let requests_per_s = rate(&streams, 1, options.time, take_timestamps).await?;
+    let requests_per_s = rate(&streams, 1, options.duration, take_timestamps).await?;
     progress(format!(
         "{requests_per_s} requests/s over {} streams",
         options.streams
     ));
-    let id_requests_per_s = rate(&streams, 1, options.time, take_ids).await?;
+    let id_requests_per_s = rate(&streams, 1, options.duration, take_ids).await?;
     progress(format!("{id_requests_per_s} requests/s for an id"));
     for stream in streams {
         stream.close().await;
     }
 
-    let (mut gaps, mut write_gaps) = (Vec::new(), Vec::new());
+    let (mut outages, mut write_outages) = (Vec::new(), Vec::new());
     for kill_number in 1..=options.kills {
-        let [timestamp, write] = kill_and_measure_gaps(&cluster, &client).await?;
+        let [timestamp, write] = measure_kill_outages(&cluster, &client).await?;
         progress(format!(
             "kill {kill_number} of {}: {timestamp:.1?} without a timestamp, {write:.1?} without a write \
              response",
             options.kills
         ));
-        gaps.push(crate::clock::ns(timestamp));
-        write_gaps.push(crate::clock::ns(write));
+        outages.push(crate::clock::to_ns(timestamp));
+        write_outages.push(crate::clock::to_ns(write));
     }
     client.close().await;
     cluster.stop(READY_TIMEOUT).await;
@@ -191,10 +190,10 @@ async fn measure_timestamps(
         requests_per_s,
         ids_per_s,
         id_requests_per_s,
-        gap_ms: Percentiles::of_ns(&gaps),
-        write_gap_ms: Percentiles::of_ns(&write_gaps),
+        outage_ms: Percentiles::of_ns(&outages),
+        write_outage_ms: Percentiles::of_ns(&write_outages),
         options: options.clone(),
-        load: [load_before, host_stats::load_average()],
+        load_averages: [load_before, host_stats::load_average()],
         at_unix_ms: host_stats::unix_ms(),
     })
 }
@@ -211,7 +210,7 @@ impl TimestampOptions {
         if !(1..=1_000).contains(&self.streams) {
             return reject(format!("--streams is {}; use 1 to 1000", self.streams));
         }
-        if self.time.is_zero() {
+        if self.duration.is_zero() {
             return reject("--seconds is 0; use at least 1".to_owned());
         }
         Ok(())
@@ -277,23 +276,23 @@ where
 
 /// Kills the leader, and returns the longest times without a timestamp and without a response to a write.
 /// Restarts the killed replica before returning.
-async fn kill_and_measure_gaps(cluster: &Cluster, client: &Client) -> Result<[Duration; 2], BenchError> {
+async fn measure_kill_outages(cluster: &Cluster, client: &Client) -> Result<[Duration; 2], BenchError> {
     let leader = cluster.ready(READY_TIMEOUT).await?;
-    let leader = cluster.process_at(&leader.address);
+    let leader = cluster.process_by_address(&leader.address);
     let leader = leader.ok_or_else(|| {
         BenchError::Internal("the leader is not one of the benchmark's replicas".to_owned())
     })?;
     let killed = OnceLock::new();
     let killing = async {
-        sleep(KILL_MARGIN).await;
+        sleep(TIME_AROUND_KILL).await;
         leader.kill()?;
         // Cannot fail, because it is set only here.
         let _ = killed.set(Instant::now());
         Ok(())
     };
     let (timestamp, write, ()) = tokio::try_join!(
-        longest_gap(&killed, || take_timestamps(client.clone(), 1)),
-        longest_gap(&killed, || write(client.clone())),
+        longest_outage(&killed, || take_timestamps(client.clone(), 1)),
+        longest_outage(&killed, || write(client.clone())),
         killing,
     )?;
     leader.exited().await;
@@ -303,7 +302,7 @@ async fn kill_and_measure_gaps(cluster: &Cluster, client: &Client) -> Result<[Du
 }
 
 /// Repeats `call`, and returns the longest wait for a response that arrived after the kill.
-async fn longest_gap<T>(killed: &OnceLock<Instant>, call: impl Fn() -> T) -> Result<Duration, BenchError>
+async fn longest_outage<T>(killed: &OnceLock<Instant>, call: impl Fn() -> T) -> Result<Duration, BenchError>
 where
     T: Future<Output = Result<(), quorate_client::Error>>,
 {
@@ -314,7 +313,7 @@ where
             .map_err(BenchError::call("get a response during the failover"))?;
         if let Some(killed) = killed.get() {
             longest = longest.max(last.elapsed());
-            if killed.elapsed() >= KILL_MARGIN {
+            if killed.elapsed() >= TIME_AROUND_KILL {
                 return Ok(longest);
             }
         }
@@ -330,7 +329,7 @@ mod tests {
         TimestampOptions {
             program: "quorate".into(),
             replicas: 3,
-            time: Duration::from_secs(1),
+            duration: Duration::from_secs(1),
             streams: 64,
             kills: 2,
             commit: "abc".to_owned(),
@@ -343,7 +342,7 @@ mod tests {
             ("--replicas", |options| options.replicas = 2),
             ("--deaths", |options| options.replicas = 1),
             ("--streams", |options| options.streams = 0),
-            ("--seconds", |options| options.time = Duration::ZERO),
+            ("--seconds", |options| options.duration = Duration::ZERO),
         ];
         assert!(options().check().is_ok());
         for (flag, change) in cases {
@@ -361,10 +360,10 @@ mod tests {
             requests_per_s: 20_002,
             ids_per_s: 3_000_003,
             id_requests_per_s: 10_004,
-            gap_ms: Percentiles::of_ns(&[9_000_000, 12_000_000]),
-            write_gap_ms: Percentiles::of_ns(&[8_000_000]),
+            outage_ms: Percentiles::of_ns(&[9_000_000, 12_000_000]),
+            write_outage_ms: Percentiles::of_ns(&[8_000_000]),
             options: options(),
-            load: [Some(0.5), None],
+            load_averages: [Some(0.5), None],
             at_unix_ms: 7,
         };
         let table = report.table();

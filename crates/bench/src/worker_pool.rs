@@ -20,7 +20,6 @@ use tokio::time::timeout;
 use crate::clock::now_ns;
 use crate::error::BenchError;
 
-/// How long a worker may wait for the cluster.
 const WORKER_DEADLINE_MS: u32 = 600_000;
 /// The number of workers that one process's thread can serve without falling behind.
 const WORKERS_PER_PROCESS: usize = 25_000;
@@ -41,7 +40,6 @@ pub(crate) struct WorkerPool {
     readers: JoinSet<()>,
 }
 
-/// The settings of a group of identical workers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WorkerSpec<'a> {
     /// The value of `quorate worker --kind`.
@@ -57,7 +55,7 @@ pub(crate) struct WorkerSpec<'a> {
 
 /// What the workers have reported since the last reset.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Status {
+pub(crate) struct PoolStatus {
     /// For each worker whose session is confirmed now, the time of the latest confirmation.
     pub(crate) ready_ns: BTreeMap<String, u64>,
     /// The number of workers whose session was closed, or fenced (ended by the cluster).
@@ -68,16 +66,16 @@ pub(crate) struct Status {
 
 #[derive(Default)]
 struct SharedStatus {
-    status: Mutex<Status>,
+    status: Mutex<PoolStatus>,
     changes: watch::Sender<u64>,
 }
 
 impl SharedStatus {
-    fn lock(&self) -> MutexGuard<'_, Status> {
+    fn lock(&self) -> MutexGuard<'_, PoolStatus> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn update(&self, update: impl FnOnce(&mut Status)) {
+    fn update(&self, update: impl FnOnce(&mut PoolStatus)) {
         update(&mut self.lock());
         self.changes.send_modify(|changes| *changes += 1);
     }
@@ -151,7 +149,7 @@ impl WorkerPool {
     }
 
     pub(crate) fn reset_status(&self) {
-        self.shared.update(|status| *status = Status::default());
+        self.shared.update(|status| *status = PoolStatus::default());
     }
 
     /// Waits until `count` sessions are confirmed or closed. Fails if a worker process exits.
@@ -159,7 +157,7 @@ impl WorkerPool {
         &self,
         count: usize,
         max_wait: Duration,
-    ) -> Result<Status, BenchError> {
+    ) -> Result<PoolStatus, BenchError> {
         let mut changes = self.shared.changes.subscribe();
         let all_reported = async {
             loop {

@@ -53,7 +53,7 @@ pub(crate) fn version(arguments: &Version) -> Result<(), Failure> {
         commit: commit(),
     };
     let format = arguments.output;
-    Output { format }.result(&view, || {
+    Output { format }.print(&view, || {
         format!("quorate {} (commit {})\n", view.version, view.commit)
     })
 }

@@ -2,16 +2,18 @@
 
 use quorate_client::{Client, v1};
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::Output;
 use crate::output::json_view::json_view;
-use crate::output::time::utc;
+use crate::output::time::format_utc;
+
+const NEVER_CHANGED: u64 = 0;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -30,18 +32,18 @@ enum Command {
 }
 
 json_view! {
-    struct View from status: v1::CheckBalanceStatusResponse {
+    struct BalanceStatus from status: v1::CheckBalanceStatusResponse {
         paused: bool = status.suspended,
         since_ms: u64,
     }
 }
 
-impl View {
+impl BalanceStatus {
     fn show(&self) -> String {
         match (self.paused, self.since_ms) {
-            (true, since) => format!("balancing is paused (since {})\n", utc(since)),
-            (false, 0) => "balancing is on\n".to_owned(),
-            (false, since) => format!("balancing is on (since {})\n", utc(since)),
+            (true, since) => format!("balancing is paused (since {})\n", format_utc(since)),
+            (false, NEVER_CHANGED) => "balancing is on\n".to_owned(),
+            (false, since) => format!("balancing is on (since {})\n", format_utc(since)),
         }
     }
 }
@@ -55,8 +57,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             Command::Resume => _ = query.resume_balance(Default::default()).await?,
             Command::Status => {}
         }
-        let view = View::of(&query.check_balance_status(Default::default()).await?);
-        output.result(&view, || view.show())
+        let view = BalanceStatus::of(&query.check_balance_status(Default::default()).await?);
+        output.print(&view, || view.show())
     };
     arguments.connection.run(run).await
 }
@@ -81,7 +83,7 @@ mod tests {
             ),
         ];
         for (paused, since_ms, want) in cases {
-            assert_eq!(View { paused, since_ms }.show(), want);
+            assert_eq!(BalanceStatus { paused, since_ms }.show(), want);
         }
     }
 }

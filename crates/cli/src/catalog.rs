@@ -14,7 +14,7 @@ pub(crate) mod view;
 
 use quorate_client::Client;
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::Output;
 
@@ -27,7 +27,7 @@ Examples:
   quorate catalog alias create latest --collection books --database library")]
 pub(crate) struct Catalog {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }

@@ -4,12 +4,12 @@
 use quorate_client::{Client, v1};
 use serde::Serialize;
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
-use crate::output::table::{Column, left, pairs, right};
-use crate::output::time::utc;
-use crate::output::{Listed, Output, enum_name, tabled};
+use crate::output::table::{Column, key_value_table, left, right};
+use crate::output::time::format_utc;
+use crate::output::{Output, TableRow, enum_name, to_table};
 use crate::segment::view::Segment;
 use crate::selector::{CollectionFlag, OptionalCollectionFlag};
 
@@ -20,7 +20,7 @@ Examples:
   quorate channel describe 0 --collection books")]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -44,8 +44,7 @@ enum Command {
 }
 
 json_view! {
-    /// A channel, as JSON.
-    struct View from channel: v1::Channel {
+    struct ChannelView from channel: v1::Channel {
         collection_id: u64,
         shard: u32,
         channel: String = channel.name.clone(),
@@ -67,7 +66,7 @@ json_view! {
 #[derive(Debug, Serialize)]
 struct ChannelDetails {
     #[serde(flatten)]
-    channel: View,
+    channel: ChannelView,
     open_segments: Vec<Segment>,
 }
 
@@ -75,7 +74,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let run = async |client: &Client, output: &Output| match arguments.command {
         Command::List { selector } => {
             let rows = client.data().list_channels_all(selector.id(client).await?);
-            output.listing(rows, View::of).await
+            output.print_stream(rows, ChannelView::of).await
         }
         Command::Describe { shard, selector } => {
             // Only the channel and its unflushed segments are needed, so request the smallest page.
@@ -90,23 +89,26 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             };
             let response = client.data().get_recovery_info(request).await?;
             let details = ChannelDetails {
-                channel: View::of(&response.channel.unwrap_or_default()),
+                channel: ChannelView::of(&response.channel.unwrap_or_default()),
                 open_segments: response.open.iter().map(Segment::of).collect(),
             };
-            output.result(&details, || details.show())
+            output.print(&details, || details.show())
         }
     };
     arguments.connection.run(run).await
 }
 
-impl View {
+impl ChannelView {
     fn checkpoint_updated_at(&self) -> String {
         let checkpoint = self.checkpoint.as_ref();
-        checkpoint.map_or_else(|| "never".to_owned(), |checkpoint| utc(checkpoint.moved_at_ms))
+        checkpoint.map_or_else(
+            || "never".to_owned(),
+            |checkpoint| format_utc(checkpoint.moved_at_ms),
+        )
     }
 }
 
-impl Listed for View {
+impl TableRow for ChannelView {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("CHANNEL"), |row| row.channel.clone()),
         (right("COLLECTION"), |row| row.collection_id.to_string()),
@@ -127,7 +129,7 @@ impl ChannelDetails {
         };
         let checkpoint = channel.checkpoint.as_ref();
         let timestamp = checkpoint.map_or(0, |checkpoint| checkpoint.timestamp);
-        let mut text = pairs(&[
+        let mut text = key_value_table(&[
             ("channel", channel.channel.clone()),
             ("state", channel.state.clone()),
             ("worker", worker),
@@ -137,7 +139,7 @@ impl ChannelDetails {
         ]);
         if !self.open_segments.is_empty() {
             text.push('\n');
-            text.push_str(&tabled(&self.open_segments));
+            text.push_str(&to_table(&self.open_segments));
         }
         text
     }
@@ -158,12 +160,12 @@ mod tests {
         };
         channel.set_state(v1::ChannelState::ToWatch);
         assert_eq!(
-            tabled(&[View::of(&channel)]),
+            to_table(&[ChannelView::of(&channel)]),
             "CHANNEL      COLLECTION  SHARD  STATE     WORKER  CHECKPOINT MOVED\n\
              q-dml_1_2v1           2      1  to_watch          never\n"
         );
         assert_eq!(
-            json_line(&View::of(&channel)).unwrap(),
+            json_line(&ChannelView::of(&channel)).unwrap(),
             concat!(
                 r#"{"collection_id":2,"shard":1,"channel":"q-dml_1_2v1","state":"to_watch","worker_id":0,"#,
                 r#""worker":"","worker_address":"","checkpoint":null}"#,
@@ -171,7 +173,7 @@ mod tests {
             )
         );
         let details = ChannelDetails {
-            channel: View::of(&channel),
+            channel: ChannelView::of(&channel),
             open_segments: vec![Segment::of(&v1::Segment::default())],
         };
         let text = details.show();

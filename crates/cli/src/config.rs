@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_config::SAMPLE;
+use quorate_config::SAMPLE_TOML;
 use quorate_config::environment::Environment;
 
 use crate::exit::Failure;
-use crate::output::{note, write};
+use crate::output::{print_note, write};
 use crate::serve::flags::SettingFlags;
 use crate::serve::read_settings;
 
@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(), Failure> {
     let Some(path) = &arguments.check else {
         return if arguments.flags.0.is_empty() {
-            write(SAMPLE)
+            write(SAMPLE_TOML)
         } else {
             Err(Failure::Usage(
                 "settings can be given only with --check FILE".to_owned(),
@@ -41,7 +41,7 @@ pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(),
     };
     let settings = read_settings(arguments.flags, environment, Some(path))?;
     for unknown in environment.unknown() {
-        note(&unknown.to_string());
+        print_note(&unknown.to_string());
     }
     let (name, count) = (&settings.name, settings.replicas.len());
     let path = path.display();

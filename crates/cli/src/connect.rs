@@ -14,20 +14,18 @@ use tokio::time::sleep;
 use crate::exit::Failure;
 use crate::output::{Format, Output};
 
-/// The heading of these flags in help.
-pub(crate) const HEADING: &str = "Cluster and output";
+pub(crate) const HELP_HEADING: &str = "Cluster and output";
 /// The longest deadline that the client library accepts: a day.
 const DEADLINE_MS_MAX: u64 = 86_400_000;
 
-/// How often [`wait_for_any_replica`] checks whether a replica has reported the members.
-const MEMBERS_POLL_EVERY: Duration = Duration::from_millis(250);
+const MEMBERS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The value of one `--seeds`, which may be repeated.
 type Endpoints = Vec<Endpoint>;
 
 #[derive(Debug, Clone, clap::Args)]
-#[command(next_help_heading = HEADING)]
-pub(crate) struct Connection {
+#[command(next_help_heading = HELP_HEADING)]
+pub(crate) struct ConnectionFlags {
     /// Replicas to connect to, separated by commas: HOST, HOST:PORT or a URL. One running replica is enough to discover
     /// the others. QUORATE_ENDPOINTS also sets this
     #[arg(
@@ -76,7 +74,7 @@ pub(crate) struct Connection {
     deadline_ms: u64,
 }
 
-impl Connection {
+impl ConnectionFlags {
     /// A client of the cluster. It connects in the background.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let tls = self.tls()?;
@@ -174,7 +172,6 @@ fn incomplete_tls(missing: &str) -> Failure {
     ))
 }
 
-/// Runs a command that talks to a cluster.
 pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     // A worker thread keeps the connections alive while the output is blocked.
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -201,7 +198,7 @@ pub(crate) async fn wait_for_any_replica(client: &Client) -> Result<(), Failure>
     // If replicas set `require_login`, the stale read needs a leader, but learning the members does not.
     let has_members = async {
         loop {
-            sleep(MEMBERS_POLL_EVERY).await;
+            sleep(MEMBERS_POLL_INTERVAL).await;
             if !client.members().is_empty() {
                 break;
             }

@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     };
     let member = Member::read(flags, &Vec::from_iter(std::env::vars_os())).map_err(Failure::Usage)?;
     let builder = builder(&member);
-    builder.check().map_err(|error| serve::failure(&error))?;
+    builder.check().map_err(|error| serve::to_failure(&error))?;
     serve::log::start(&member.settings.log_filter, member.settings.log_json)?;
     for warning in &member.warnings {
         tracing::warn!("{warning}");
@@ -57,13 +57,13 @@ fn builder(member: &Member) -> Builder {
     let mut builder = Builder::from_settings(&member.settings)
         .name(member.name.as_str())
         .replicas(cluster.replicas.clone())
-        .joins(cluster.joins)
+        .joins(cluster.join_only)
         .etcd_membership(true)
-        .listen_peers(cluster.peers.clone())
-        .listen_clients(cluster.https_clients.clone())
-        .listen_clients_without_tls(cluster.http_clients.clone());
-    if !cluster.metrics.is_empty() {
-        builder = builder.listen_http(cluster.metrics.clone());
+        .listen_peers(cluster.listen_peers.clone())
+        .listen_clients(cluster.listen_https_clients.clone())
+        .listen_clients_without_tls(cluster.listen_http_clients.clone());
+    if !cluster.listen_metrics.is_empty() {
+        builder = builder.listen_http(cluster.listen_metrics.clone());
     }
     if let Some(tls) = &member.client_tls {
         builder = builder.client_tls(tls.clone());
@@ -74,8 +74,7 @@ fn builder(member: &Member) -> Builder {
     builder
 }
 
-/// Imitates `etcd --version`, reporting the etcd release whose API Quorate serves, and adds Quorate's
-/// version.
+/// Imitates `etcd --version`, reporting the etcd version whose API Quorate serves, and adds Quorate's own.
 fn version() -> String {
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -122,7 +121,7 @@ mod tests {
     fn initial_cluster_that_is_rejected_at_bootstrap_is_accepted_on_restart() {
         let directory = tempfile::tempdir().unwrap();
         // `joins` means that the member joins an existing cluster instead of bootstrapping a new one.
-        let joins = |line: &str| parse_member(directory.path(), line).map(|member| member.cluster.joins);
+        let joins = |line: &str| parse_member(directory.path(), line).map(|member| member.cluster.join_only);
         let lines = [
             "--initial-cluster a=http://a:1,b=http://b:1,c=http://c:1,d=http://d:1,e=http://e:1,f=http://f:1",
             "--initial-cluster a=http://a:1 --initial-cluster-state existing",

@@ -3,7 +3,7 @@
 use std::io;
 
 use quorate_client::{Error, Outcome};
-use quorate_types::text::plain;
+use quorate_types::text::escape_control_chars;
 
 /// Why a command failed. The message also tells the user what to do next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +22,7 @@ pub(crate) enum Failure {
     Fault(String),
     /// Standard output was closed, as by `quorate ... | head`. This is not an error.
     #[error("standard output was closed")]
-    ReaderGone,
+    StdoutClosed,
 }
 
 impl Failure {
@@ -33,14 +33,14 @@ impl Failure {
             Self::Usage(_) => 2,
             Self::Unavailable(_) => 3,
             Self::Fault(_) => 4,
-            Self::ReaderGone => 0,
+            Self::StdoutClosed => 0,
         }
     }
 
     /// Prints the error, with control characters escaped.
     pub(crate) fn print(&self) {
-        if *self != Self::ReaderGone {
-            eprintln!("quorate: {}", plain(&self.to_string()));
+        if *self != Self::StdoutClosed {
+            eprintln!("quorate: {}", escape_control_chars(&self.to_string()));
         }
     }
 }
@@ -70,7 +70,7 @@ impl From<Error> for Failure {
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
-            Self::ReaderGone
+            Self::StdoutClosed
         } else {
             Self::Failed(format!("cannot write the output: {error}"))
         }
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn closed_pipe_is_not_an_error() {
         let closed = io::Error::from(io::ErrorKind::BrokenPipe);
-        assert_eq!(Failure::from(closed), Failure::ReaderGone);
+        assert_eq!(Failure::from(closed), Failure::StdoutClosed);
         let full = io::Error::from(io::ErrorKind::StorageFull);
         assert!(matches!(Failure::from(full), Failure::Failed(_)));
     }

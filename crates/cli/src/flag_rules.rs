@@ -9,10 +9,10 @@ use clap::{Arg, Command};
 use quorate_config::environment::{Environment, SEEDS_VARIABLES};
 use quorate_config::value;
 
-pub(crate) fn apply(command: Command, environment: &Environment) -> Command {
+pub(crate) fn normalize_flags(command: Command, environment: &Environment) -> Command {
     command
         .mut_args(|flag| adjust(flag, environment))
-        .mut_subcommands(|command| apply(command, environment))
+        .mut_subcommands(|command| normalize_flags(command, environment))
 }
 
 fn adjust(mut flag: Arg, environment: &Environment) -> Arg {

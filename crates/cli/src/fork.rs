@@ -4,20 +4,20 @@ use std::path::PathBuf;
 
 use quorate::MemberName;
 use quorate::recovery::{ForkError, Recovery};
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use serde::Serialize;
 
 use crate::exit::Failure;
-use crate::output::text::plain;
-use crate::output::{Format, Output, note};
+use crate::output::text::escape_control_chars;
+use crate::output::{Format, Output, print_note};
 use crate::recover;
 
 const AFTER_HELP: &str = "\
-Use this on copies of a cluster's data directories, as in a restore drill. Stop the copies, run it on each with the same
---from and --replicas, and start them with that list. They become a cluster with a new id, which never contacts the original.
+Use this on copied data directories, as in a restore drill. Stop the copies, run this on each with the same
+--from and --replicas, and start them with that --replicas value. They get a new cluster id, and never contact the original.
 
-The new cluster gets the data of one copy. To keep the most, run this without --yes on each, and choose the one whose log
-ends at the highest term and, among those, at the highest index.
+The new cluster gets the data of one copy. To lose the fewest writes, run this without --yes on each, and
+choose the copy whose log ends at the highest term and, among those, at the highest index.
 
 Example:
   quorate fork --from a --name b --replicas a=10.1.0.1,b=10.1.0.2,c=10.1.0.3 --data-dir /var/lib/quorate/data --yes";
@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
     /// The name of this replica
     #[arg(long, value_name = "NAME")]
     name: String,
-    /// All replicas of the new cluster, as for `serve`; none may have an address of the original
+    /// All replicas of the new cluster, as for `serve`; none may use an address of the original cluster
     #[arg(long, value_name = "LIST")]
     replicas: String,
     /// The copied data directory of this replica
@@ -48,11 +48,11 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let parse_name = |name: &str| MemberName::new(name).map_err(|error| Failure::Usage(error.to_string()));
     let (name, source) = (parse_name(&arguments.name)?, parse_name(&arguments.from)?);
-    let members = quorate_config::parse_list(&arguments.replicas, None);
+    let members = quorate_config::parse_replicas(&arguments.replicas, None);
     let members = members.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
-    let copy = Recovery::open(&arguments.data_dir, &name).map_err(|error| recover::failure(&error))?;
+    let copy = Recovery::open(&arguments.data_dir, &name).map_err(|error| recover::to_failure(&error))?;
     let last = copy.last();
-    note(&format!(
+    print_note(&format!(
         "{name} leaves cluster {} for a new cluster with the data of {source}; its own log ends at index {} of term {}",
         copy.identity().cluster,
         last.index,
@@ -64,21 +64,21 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         ));
     }
     let forked = copy.fork(&members, &source).await.map_err(|error| match &error {
-        ForkError::Recover(error) => recover::failure(error),
-        _ => Failure::Usage(chain(&error)),
+        ForkError::Recover(error) => recover::to_failure(error),
+        _ => Failure::Usage(format_error_chain(&error)),
     })?;
-    let view = View {
+    let view = ForkResult {
         name: name.to_string(),
         from: source.to_string(),
         cluster_id: forked.cluster.map(|cluster| cluster.to_string()),
         kept: forked.kept.map(|kept| kept.display().to_string()),
     };
     let format = arguments.output;
-    Output { format }.result(&view, || view.show())
+    Output { format }.print(&view, || view.show())
 }
 
 #[derive(Debug, Serialize)]
-struct View {
+struct ForkResult {
     name: String,
     from: String,
     /// The new cluster's id, which only the `--from` replica knows.
@@ -87,7 +87,7 @@ struct View {
     kept: Option<String>,
 }
 
-impl View {
+impl ForkResult {
     fn show(&self) -> String {
         let Self { name, from, .. } = self;
         let mut line = match &self.cluster_id {
@@ -97,6 +97,6 @@ impl View {
         if let Some(kept) = &self.kept {
             line += &format!("; the copied data is kept in {kept}: remove it once the cluster works");
         }
-        plain(&line) + "\n"
+        escape_control_chars(&line) + "\n"
     }
 }

@@ -8,7 +8,7 @@ pub(crate) mod view;
 use quorate_client::{Client, v1};
 
 use crate::catalog::property::{self, Property, to_map};
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::Output;
 use crate::selector::CollectionFlag;
@@ -22,7 +22,7 @@ Examples:
   quorate index progress vec --collection books --segments --output json")]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
 enum Command {
     /// Create an index on a field; it is built in the background
     Create(Create),
-    /// Change an index's serving parameters and retry its failed builds; with no parameters, only retry
+    /// Change parameters that need no rebuild, such as mmap.enabled, and retry the index's failed builds
     #[command(after_help = "Example: quorate index alter vec --collection books --set mmap.enabled=true")]
     Alter {
         /// Index name
@@ -108,7 +108,7 @@ struct Create {
     /// Metric for comparing vectors [default: the usual metric for the field's type]
     #[arg(long, value_name = "METRIC", default_value = "", hide_default_value = true)]
     metric: String,
-    /// Build or serving parameter; repeatable
+    /// Index parameter, such as M=16 or mmap.enabled=true; repeatable
     #[arg(long = "param", value_name = "KEY=VALUE", value_parser = property::parse)]
     params: Vec<Property>,
 }
@@ -125,7 +125,6 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
         Command::Create(create) => {
             let field = create.field.clone();
             let request = v1::CreateIndexRequest {
-                request: None,
                 database: create.selector.database,
                 collection: create.selector.collection,
                 field: create.field,
@@ -133,6 +132,7 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
                 index_type: create.index_type,
                 metric_type: create.metric,
                 params: to_map("--param", create.params)?,
+                request: None, // The client assigns the request id.
             };
             let index_id = indexes.create_index(request).await?.index_id;
             print_created(output, "the index on field", &field, "index_id", index_id)
@@ -171,11 +171,11 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
                 name,
             };
             let index = indexes.describe_index(request).await?.index.unwrap_or_default();
-            output.result(&view::Index::of(&index), || view::describe(&index))
+            output.print(&view::Index::of(&index), || view::describe(&index))
         }
         Command::List { selector } => {
             let rows = indexes.list_indexes_all(&selector.database, &selector.collection);
-            output.listing(rows, view::Index::of).await
+            output.print_stream(rows, view::Index::of).await
         }
         Command::Progress {
             name: Some(name),
@@ -183,7 +183,7 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
             segments: true,
         } => {
             let rows = indexes.segment_states_all(&selector.database, &selector.collection, &name);
-            output.listing(rows, view::SegmentBuild::of).await
+            output.print_stream(rows, view::SegmentBuild::of).await
         }
         Command::Progress { name, selector, .. } => {
             let (database, collection) = (selector.database, selector.collection);
@@ -203,7 +203,7 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
                 }
             };
             let rows: Vec<_> = all.iter().map(view::Progress::of).collect();
-            output.rows(&rows)
+            output.print_rows(&rows)
         }
     }
 }

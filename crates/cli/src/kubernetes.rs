@@ -6,9 +6,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use quorate_client::{Client, TlsFiles};
 use quorate_config::value::millis;
-use quorate_kubernetes::{Error, Progress, RebuildRequest, is_supported_size, preflight, prepare, reconcile};
+use quorate_kubernetes::{
+    Error, RebuildProgress, RebuildRequest, is_supported_size, preflight, prepare, reconcile,
+};
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::Format;
 use crate::signals::Signals;
@@ -29,7 +31,8 @@ enum Command {
 The StatefulSet must have the update strategy OnDelete, and 3 or 5 replicas. A member is removed only if its ordinal is
 beyond that size, never because it is unreachable. Its volume claim is then deleted.")]
     Reconcile(Reconcile),
-    /// Before a StatefulSet changes: check its settings, restore or recovery, and remove the members whose pods it will delete
+    /// Before a StatefulSet changes, validate its settings and any restore or recovery, and remove the
+    /// members whose pods will be deleted
     Preflight(Preflight),
     /// Restore or recover this pod's data directory, once, as an init container
     Prepare(Prepare),
@@ -51,7 +54,7 @@ struct Reconcile {
     #[command(flatten)]
     request: RebuildFlags,
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
 }
 
 #[derive(Debug, clap::Args)]
@@ -70,7 +73,7 @@ struct Preflight {
     #[command(flatten)]
     request: RebuildFlags,
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
 }
 
 #[derive(Debug, clap::Args)]
@@ -78,10 +81,10 @@ struct Prepare {
     /// Identifies the restore or recovery: letters, digits and hyphens
     #[arg(long, value_name = "KEY", value_parser = parse_key)]
     key: String,
-    /// Its progress, as `reconcile` has stored it in the ConfigMap
-    #[arg(long, value_name = "JSON", value_parser = Progress::parse)]
-    progress: Progress,
-    /// Restore this backup, or snapshot of etcd
+    /// The progress of the restore or recovery, as `reconcile` has stored it in the ConfigMap
+    #[arg(long, value_name = "JSON", value_parser = RebuildProgress::parse)]
+    progress: RebuildProgress,
+    /// Restore this Quorate backup or etcd snapshot
     #[arg(
         long,
         value_name = "FILE",
@@ -89,7 +92,7 @@ struct Prepare {
         requires = "peers_dns"
     )]
     restore: Option<PathBuf>,
-    /// Start this far above every earlier revision, and compact there; 0 keeps the revision and the history
+    /// Start this far above every earlier revision, and compact there; 0 keeps the revision and history
     #[arg(long, value_name = "AMOUNT", default_value_t = 0)]
     bump_revision: u64,
     /// Recover from this pod's data; any other pod starts empty
@@ -111,7 +114,7 @@ struct Target {
     /// The StatefulSet, in this pod's namespace
     #[arg(long, value_name = "NAME")]
     statefulset: String,
-    /// The domain of its headless service; with authentication on, new replicas may then join only from there
+    /// The domain of the headless service; with authentication on, new replicas may join only from it
     #[arg(long, env = "QUORATE_PEERS_DNS", value_name = "DOMAIN")]
     peers_dns: Option<String>,
     /// The replicas' environment variables, as a JSON object; the command fails if one is unknown or invalid
@@ -126,14 +129,13 @@ struct Target {
     service_account_dir: PathBuf,
 }
 
-// "Release" is the Helm release, and a "rebuild" is a restore from a backup or a recovery from one pod.
-/// What the release that this process belongs to asks for.
+/// The rebuild that the Helm release requests: a restore from a backup, or a recovery from one pod.
 #[derive(Debug, clap::Args)]
 struct RebuildFlags {
     /// The restore or recovery that may be started, as the pod template names it
     #[arg(long, value_name = "NAME")]
     rebuild: Option<String>,
-    /// The file of that restore, which is verified before it starts
+    /// The backup file for --rebuild, which is verified before the restore starts
     #[arg(long, value_name = "FILE", requires = "rebuild")]
     restore: Option<PathBuf>,
     /// This is a rollback: start no restore or recovery, and cancel one that is running
@@ -205,7 +207,7 @@ async fn run_command(command: Command) -> Result<(), Error> {
 }
 
 async fn restore(request: prepare::Restore) -> Result<(), Error> {
-    let restore = snapshot::Restore {
+    let restore = snapshot::RestoreOptions {
         file: request.file,
         data_dir: request.data_dir,
         name: request.name,
@@ -241,13 +243,13 @@ impl From<RebuildFlags> for RebuildRequest {
     }
 }
 
-impl quorate_kubernetes::Connection for Connection {
+impl quorate_kubernetes::ClientSettings for ConnectionFlags {
     fn client(&self) -> Result<Client, Error> {
-        Connection::client(self).map_err(to_kubernetes_error)
+        ConnectionFlags::client(self).map_err(to_kubernetes_error)
     }
 
     fn tls(&self) -> Result<Option<TlsFiles>, Error> {
-        Connection::tls(self).map_err(to_kubernetes_error)
+        ConnectionFlags::tls(self).map_err(to_kubernetes_error)
     }
 
     fn timeout(&self) -> Duration {
@@ -269,7 +271,7 @@ impl quorate_kubernetes::Connection for Connection {
             .to_owned())
     }
 
-    fn explain(&self, client_error: quorate_client::Error) -> Error {
+    fn convert_error(&self, client_error: quorate_client::Error) -> Error {
         to_kubernetes_error(client_error.into())
     }
 }

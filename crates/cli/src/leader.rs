@@ -8,14 +8,14 @@ use quorate_client::{Client, Error, Leader, v1};
 use quorate_types::NodeId;
 use serde::Serialize;
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
-use crate::output::text::plain;
+use crate::output::text::escape_control_chars;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -36,9 +36,8 @@ enum Command {
     },
 }
 
-/// The leader, as JSON.
 #[derive(Debug, Serialize)]
-struct View {
+struct LeaderView {
     node_id: u64,
     name: String,
     client_address: String,
@@ -53,8 +52,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     };
     let members = client.members();
     client.close().await;
-    let view = View::of(&leader?, &members);
-    arguments.connection.output().result(&view, || view.show())
+    let view = LeaderView::of(&leader?, &members);
+    arguments.connection.output().print(&view, || view.show())
 }
 
 /// Returns the leader, confirmed by a linearizable read, which only a leader with a majority can serve.
@@ -104,7 +103,7 @@ fn find_node(text: &str, members: &[v1::MemberInfo]) -> Result<NodeId, Failure> 
     })
 }
 
-impl View {
+impl LeaderView {
     fn of(leader: &Leader, members: &[v1::MemberInfo]) -> Self {
         let member = members.iter().find(|member| member.node_id == leader.node.0);
         Self {
@@ -125,7 +124,7 @@ impl View {
             "{name} (node {}) is the leader at {}, term {}",
             self.node_id, self.client_address, self.term
         );
-        plain(&line) + "\n"
+        escape_control_chars(&line) + "\n"
     }
 }
 
@@ -176,7 +175,7 @@ mod tests {
             address: "10.0.0.3:2379".to_owned(),
             term: Term(7),
         };
-        let view = View::of(&leader, &members());
+        let view = LeaderView::of(&leader, &members());
         assert_eq!(
             view.show(),
             "c\\u{1b} (node 3) is the leader at 10.0.0.3:2379, term 7\n"
@@ -186,7 +185,7 @@ mod tests {
             "{\"node_id\":3,\"name\":\"c\\u001b\",\"client_address\":\"10.0.0.3:2379\",\"term\":7}\n"
         );
         assert_eq!(
-            View::of(&leader, &[]).show(),
+            LeaderView::of(&leader, &[]).show(),
             "a replica (node 3) is the leader at 10.0.0.3:2379, term 7\n"
         );
     }

@@ -4,6 +4,7 @@
 //! one line. This is a library only so that tests can reach it; nothing here is a stable interface.
 
 mod about;
+pub mod allocator;
 mod balance;
 mod bench;
 mod catalog;
@@ -80,7 +81,7 @@ enum Command {
     Serve(serve::Arguments),
     /// Run one replica with etcd's flags, environment variables or configuration file
     Etcd(etcd::Arguments),
-    /// Serve the etcd API beside a client, and hide the failures of replicas from it
+    /// Run a sidecar proxy for the etcd API that hides replica failures from its clients
     Proxy(proxy::Arguments),
     /// Print a sample configuration file for `serve`, or check one
     Config(config::Arguments),
@@ -90,7 +91,7 @@ enum Command {
     Leader(leader::Arguments),
     /// List, promote, remove and replace members
     Member(member::Arguments),
-    /// Show which candidate holds each role, or transfer a role
+    /// Show or transfer the active host of each active/standby service (see `run`)
     Role(role::Arguments),
     /// Run a program or hold a virtual IP address on exactly one of several hosts
     Run(run::Arguments),
@@ -98,7 +99,7 @@ enum Command {
     Catalog(catalog::Catalog),
     /// Load a collection or some of its partitions for searching
     Load(load::Load),
-    /// Release a collection or some of its partitions
+    /// Unload a collection or some of its partitions from the query nodes
     Release(load::Release),
     /// Show loaded collections, their progress, and the query nodes that serve them
     Loaded(loaded::Arguments),
@@ -128,9 +129,9 @@ enum Command {
     Snapshot(snapshot::Arguments),
     /// Rebuild a cluster from one surviving replica after a permanent loss of quorum
     Recover(recover::Arguments),
-    /// Make copies of a cluster's data directories a cluster of their own
+    /// Turn copied data directories into a new, independent cluster
     Fork(fork::Arguments),
-    /// Scale, update, restore and recover a StatefulSet; the Helm chart runs these
+    /// Scale, update, restore and recover a StatefulSet; used by the Helm chart
     Kubernetes(kubernetes::Arguments),
     /// Benchmark failover, timestamps, sessions and workers
     Bench(bench::Arguments),
@@ -143,7 +144,7 @@ enum Command {
 }
 
 fn command(environment: &Environment) -> clap::Command {
-    flag_rules::apply(CommandLine::command(), environment)
+    flag_rules::normalize_flags(CommandLine::command(), environment)
 }
 
 /// Runs the program.
@@ -171,7 +172,7 @@ fn parse(environment: &Environment) -> Result<Command, Failure> {
     let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
     parsed
         .map(|line| line.command)
-        .map_err(|error| usage::failure(&error))
+        .map_err(|error| usage::to_failure(&error))
 }
 
 /// Checks the text of a configuration file. The error is one line that says what is wrong.
@@ -179,7 +180,7 @@ pub fn check_configuration(text: &str) -> Result<(), String> {
     let settings = quorate_config::Settings::from_toml(text)?;
     quorate::Builder::from_settings(&settings)
         .check()
-        .map_err(|error| quorate_types::chain(&error))
+        .map_err(|error| quorate_types::format_error_chain(&error))
 }
 
 fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
@@ -190,8 +191,8 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Serve(_) | Command::Etcd(_) | Command::Config(_)
     ) {
         let unknown = environment.unknown();
-        for typo in unknown.iter().filter(|unknown| unknown.similar.is_some()) {
-            output::note(&typo.to_string());
+        for typo in unknown.iter().filter(|unknown| unknown.suggestion.is_some()) {
+            output::print_note(&typo.to_string());
         }
     }
     // These commands write data directories. Set the umask, so that only the owner can access the files.

@@ -1,4 +1,4 @@
-//! `quorate load` and `quorate release`: load collections or partitions on query nodes, or release them.
+//! `quorate load` and `quorate release`: load collections or partitions on query nodes, or unload them.
 //!
 //! Each command sends one request. With `--wait`, `load` then polls until loading is complete.
 
@@ -8,13 +8,12 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
 use serde_json::json;
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
-use crate::selector::InDatabase;
-use crate::write_result::sentence;
+use crate::selector::DatabaseFlag;
+use crate::write_result::outcome_line;
 
-/// How often `--wait` checks the progress.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The collection or the partitions to load or release.
 #[derive(Debug, clap::Args)]
@@ -23,7 +22,7 @@ struct Target {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     collection: String,
     #[command(flatten)]
-    in_database: InDatabase,
+    in_database: DatabaseFlag,
     /// Only this partition; repeatable [default: the whole collection]
     #[arg(long = "partition", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     partitions: Vec<String>,
@@ -36,7 +35,7 @@ Examples:
   quorate load books --partition y2026 --resource-group fast")]
 pub(crate) struct Load {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(flatten)]
     target: Target,
     /// Number of collection replicas [default: unchanged if loaded; otherwise one per resource group, or one]
@@ -55,7 +54,7 @@ pub(crate) struct Load {
 #[command(after_help = "Example: quorate release books --partition y2024 --partition y2025")]
 pub(crate) struct Release {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(flatten)]
     target: Target,
 }
@@ -68,14 +67,16 @@ pub(crate) async fn load(arguments: Load) -> Result<(), Failure> {
     let mut loaded = request_load(&client, &arguments).await;
     if arguments.wait && loaded.is_ok() {
         let deadline = started_at + arguments.connection.deadline();
-        loaded = wait(&client, &arguments.target, deadline).await.and(loaded);
+        loaded = wait_until_loaded(&client, &arguments.target, deadline)
+            .await
+            .and(loaded);
     }
     client.close().await;
     let replicas = loaded?;
-    output.result(&json!({ "replicas": replicas }), || {
+    output.print(&json!({ "replicas": replicas }), || {
         let done = if arguments.wait { "is" } else { "is being" };
         let noun = if replicas == 1 { "replica" } else { "replicas" };
-        sentence(
+        outcome_line(
             "collection",
             &name,
             &format!("{done} loaded in {replicas} {noun}"),
@@ -113,7 +114,7 @@ async fn request_load(client: &Client, arguments: &Load) -> Result<u32, Failure>
     Ok(query.load_partitions(request).await?.replicas)
 }
 
-async fn wait(client: &Client, target: &Target, deadline: Instant) -> Result<(), Failure> {
+async fn wait_until_loaded(client: &Client, target: &Target, deadline: Instant) -> Result<(), Failure> {
     let request = v1::GetLoadStateRequest {
         database: target.in_database.database.clone(),
         collection: target.collection.clone(),
@@ -125,13 +126,13 @@ async fn wait(client: &Client, target: &Target, deadline: Instant) -> Result<(),
         if progress.state() == v1::LoadState::Loaded {
             return Ok(());
         }
-        if Instant::now() + POLL_INTERVAL > deadline {
+        if Instant::now() + PROGRESS_POLL_INTERVAL > deadline {
             return Err(Failure::Failed(format!(
                 "timed out with {} % loaded; loading continues: see `quorate loaded state {}`",
                 progress.percent, target.collection
             )));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(PROGRESS_POLL_INTERVAL).await;
     }
 }
 
@@ -144,20 +145,20 @@ pub(crate) async fn release(arguments: Release) -> Result<(), Failure> {
     arguments
         .connection
         .output()
-        .result(&json!({ "existed": existed }), || {
+        .print(&json!({ "existed": existed }), || {
             let done = if existed {
                 "is being released"
             } else {
                 "was not loaded"
             };
-            sentence("collection", &name, done)
+            outcome_line("collection", &name, done)
         })
 }
 
 async fn request_release(client: &Client, target: Target) -> Result<bool, Failure> {
     let Target {
         collection,
-        in_database: InDatabase { database },
+        in_database: DatabaseFlag { database },
         partitions,
     } = target;
     let query = client.query();

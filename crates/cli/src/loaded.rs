@@ -7,17 +7,17 @@ mod view;
 
 use quorate_client::{Client, v1};
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::Output;
-use crate::selector::{CollectionArgument, InDatabase};
+use crate::selector::{CollectionArgument, DatabaseFlag};
 
-pub(crate) use view::{Leadership, Load, Node};
+pub(crate) use view::{Load, QueryNode, ShardLeadershipView};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -28,7 +28,7 @@ enum Command {
     #[command(after_help = "Example: quorate loaded list --database library")]
     List {
         #[command(flatten)]
-        in_database: InDatabase,
+        in_database: DatabaseFlag,
     },
     /// Show the load progress of a collection or of some of its partitions
     #[command(
@@ -84,7 +84,7 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
                 database: in_database.database,
                 page: None,
             });
-            output.listing(rows, view::Collection::of).await
+            output.print_stream(rows, view::Collection::of).await
         }
         Command::State { selector, partitions } => {
             let response = query
@@ -95,7 +95,7 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
                 })
                 .await?;
             let progress = view::Progress::of(&response.progress.unwrap_or_default());
-            output.result(&progress, || progress.show())
+            output.print(&progress, || progress.show())
         }
         Command::Partitions { selector } => {
             let rows = query.show_load_partitions_all(v1::ShowLoadPartitionsRequest {
@@ -103,7 +103,7 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
                 collection: selector.collection,
                 page: None,
             });
-            output.listing(rows, view::Partition::of).await
+            output.print_stream(rows, view::Partition::of).await
         }
         Command::Replicas { selector } => {
             let request = v1::GetReplicasRequest {
@@ -112,7 +112,7 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
             };
             let response = query.get_replicas(request).await?;
             let rows: Vec<_> = response.replicas.iter().map(view::Replica::of).collect();
-            output.rows(&rows)
+            output.print_rows(&rows)
         }
         Command::Leaders { selector } => {
             let request = v1::GetShardLeadersRequest {
@@ -121,7 +121,7 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
             };
             let response = query.get_shard_leaders(request).await?;
             let rows: Vec<_> = response.shards.iter().flat_map(view::Leader::of).collect();
-            output.rows(&rows)
+            output.print_rows(&rows)
         }
         Command::Segments { selector, replica } => {
             let rows = query.list_loaded_segments_all(v1::ListLoadedSegmentsRequest {
@@ -130,7 +130,7 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
                 replica_id: replica,
                 page: None,
             });
-            output.listing(rows, view::LoadedSegment::of).await
+            output.print_stream(rows, view::LoadedSegment::of).await
         }
     }
 }

@@ -1,10 +1,13 @@
 //! The `quorate` binary. The commands are in the library of this crate.
 
-mod allocator;
-
 use std::process::ExitCode;
 
+use quorate_cli::allocator::{self, Allocator};
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+
 fn main() -> ExitCode {
-    allocator::use_huge_pages();
+    allocator::start_with_small_pages();
     quorate_cli::main()
 }

@@ -12,20 +12,18 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, Error, v1};
 use tokio::time::{Instant, sleep};
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
-use crate::output::note;
+use crate::output::print_note;
 use list::MemberList;
 
-/// How often a joining replica's progress is checked.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the reason for waiting is printed.
-const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -55,7 +53,7 @@ until the replica has joined, or until `quorate member remove` withdraws it.")]
     Promote {
         #[command(flatten)]
         members: Names,
-        /// Allow an even number of voters, which tolerates no more failures than one voter fewer
+        /// Allow an even number of voters, although 4 voters tolerate only as many failures as 3 voters do
         #[arg(long)]
         force: bool,
     },
@@ -68,7 +66,7 @@ If the leader is removed, it transfers leadership first.")]
     Remove {
         #[command(flatten)]
         members: Names,
-        /// Allow an even number of voters, which tolerates no more failures than one voter fewer
+        /// Allow an even number of voters, although 4 voters tolerate only as many failures as 3 voters do
         #[arg(long)]
         force: bool,
     },
@@ -99,7 +97,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let deadline = Instant::now() + arguments.connection.deadline();
     let result = execute(&client, arguments.command, deadline).await;
     client.close().await;
-    arguments.connection.output().rows(result?.members())
+    arguments.connection.output().print_rows(result?.members())
 }
 
 /// Runs the subcommand, and returns the resulting members.
@@ -115,18 +113,20 @@ async fn execute(client: &Client, command: Command, deadline: Instant) -> Result
         }
         Command::Promote { members, force } => {
             let list = wait_until_caught_up(client, &members.names, deadline).await?;
-            let promote = list.nodes(&members.names)?;
-            change(client, promote, Vec::new(), force).await
+            let promote = list.resolve_ids(&members.names)?;
+            change_members(client, promote, Vec::new(), force).await
         }
         Command::Remove { members, force } => {
-            let remove = read_members_with_unstarted(client).await?.nodes(&members.names)?;
-            change(client, Vec::new(), remove, force).await
+            let remove = read_members_with_unstarted(client)
+                .await?
+                .resolve_ids(&members.names)?;
+            change_members(client, Vec::new(), remove, force).await
         }
         Command::Replace { old, new } => {
             let list = wait_until_caught_up(client, std::slice::from_ref(&new), deadline).await?;
-            let (old, new) = (list.node(&old)?, list.node(&new)?);
+            let (old, new) = (list.resolve_id(&old)?, list.resolve_id(&new)?);
             // Force the change: a replacement keeps the voter count, so an even count need not be rejected.
-            change(client, vec![new], vec![old], true).await
+            change_members(client, vec![new], vec![old], true).await
         }
     }
 }
@@ -141,14 +141,14 @@ async fn approve(client: &Client, names: &[String], peer_address: Option<String>
     let list = read_members(client).await?;
     for name in names
         .iter()
-        .filter(|name| peer_address.is_some() || !list.has(name))
+        .filter(|name| peer_address.is_some() || !list.contains(name))
     {
         let member = v1::AddPendingMemberRequest {
             name: name.clone(),
             peer_address: peer_address.clone().unwrap_or_default(),
         };
         match client.cluster().add_pending_member(member).await {
-            // A leader of release 0.1.0 lacks this RPC, and lets every replica join.
+            // A leader of version 0.1.0 lacks this RPC, and lets every replica join.
             Ok(()) | Err(Error::Protocol { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -156,7 +156,7 @@ async fn approve(client: &Client, names: &[String], peer_address: Option<String>
     Ok(())
 }
 
-async fn change(
+async fn change_members(
     client: &Client,
     promote: Vec<u64>,
     remove: Vec<u64>,
@@ -200,15 +200,15 @@ async fn wait_until_caught_up(
         let Some(why) = list.reason_to_wait(names)? else {
             return Ok(list);
         };
-        if Instant::now() + POLL_INTERVAL >= deadline {
+        if Instant::now() + CATCH_UP_POLL_INTERVAL >= deadline {
             return Err(Failure::Failed(format!(
                 "{why}; check its log, or allow more time with --deadline-ms"
             )));
         }
-        if reported_at.elapsed() >= REPORT_INTERVAL {
+        if reported_at.elapsed() >= WAIT_REPORT_INTERVAL {
             reported_at = Instant::now();
-            note(&format!("waiting: {why}"));
+            print_note(&format!("waiting: {why}"));
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(CATCH_UP_POLL_INTERVAL).await;
     }
 }

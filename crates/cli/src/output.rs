@@ -21,7 +21,6 @@ use table::{Column, Table};
 /// A long table is printed in chunks of this many rows.
 const CHUNK_ROWS: usize = 1_000;
 
-/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum Format {
     /// Tables and text
@@ -33,7 +32,7 @@ pub(crate) enum Format {
 }
 
 /// An item of a listing: a JSON object, or a table row.
-pub(crate) trait Listed: Serialize + Sized + 'static {
+pub(crate) trait TableRow: Serialize + Sized + 'static {
     /// Each column of the table, with the function that formats its cell.
     const COLUMNS: &'static [(Column, fn(&Self) -> String)];
 
@@ -47,11 +46,10 @@ pub(crate) trait Listed: Serialize + Sized + 'static {
     }
 }
 
-/// Renders a complete listing as a table.
-pub(crate) fn tabled<V: Listed>(rows: &[V]) -> String {
+pub(crate) fn to_table<V: TableRow>(rows: &[V]) -> String {
     let mut table = V::empty_table();
-    rows.iter().for_each(|row| table.row(row.cells()));
-    table.take()
+    rows.iter().for_each(|row| table.add_row(row.cells()));
+    table.take_text()
 }
 
 /// Prints results to standard output in the chosen format.
@@ -62,26 +60,22 @@ pub(crate) struct Output {
 
 impl Output {
     /// Prints a command's result: `view` as JSON, or the text from `show`.
-    pub(crate) fn result<V: Serialize>(
-        &self,
-        view: &V,
-        show: impl FnOnce() -> String,
-    ) -> Result<(), Failure> {
+    pub(crate) fn print<V: Serialize>(&self, view: &V, show: impl FnOnce() -> String) -> Result<(), Failure> {
         match self.format {
             Format::Table => write(&show()),
             Format::Json => write(&json_line(view)?),
         }
     }
 
-    pub(crate) fn rows<V: Listed>(&self, rows: &[V]) -> Result<(), Failure> {
+    pub(crate) fn print_rows<V: TableRow>(&self, rows: &[V]) -> Result<(), Failure> {
         match self.format {
-            Format::Table => write(&tabled(rows)),
+            Format::Table => write(&to_table(rows)),
             Format::Json => rows.iter().try_for_each(|row| write(&json_line(row)?)),
         }
     }
 
     /// Prints a listing as its rows arrive. `view` converts each row.
-    pub(crate) async fn listing<T, V: Listed>(
+    pub(crate) async fn print_stream<T, V: TableRow>(
         &self,
         rows: impl Stream<Item = Result<T, quorate_client::Error>>,
         view: impl Fn(&T) -> V,
@@ -90,28 +84,28 @@ impl Output {
         let mut table = V::empty_table();
         while let Some(row) = rows.next().await {
             // Print the rows that arrived before an error, but not an empty table.
-            if row.is_err() && table.rows() > 0 {
-                write(&table.take())?;
+            if row.is_err() && table.row_count() > 0 {
+                write(&table.take_text())?;
             }
             let row = view(&row?);
             match self.format {
                 Format::Json => write(&json_line(&row)?)?,
-                Format::Table => table.row(row.cells()),
+                Format::Table => table.add_row(row.cells()),
             }
-            if table.rows() == CHUNK_ROWS {
-                write(&table.take())?;
+            if table.row_count() == CHUNK_ROWS {
+                write(&table.take_text())?;
             }
         }
         match self.format {
             Format::Json => Ok(()),
-            Format::Table => write(&table.take()),
+            Format::Table => write(&table.take_text()),
         }
     }
 }
 
 /// Prints a line on standard error.
-pub(crate) fn note(text: &str) {
-    eprintln!("quorate: {}", text::plain(text));
+pub(crate) fn print_note(text: &str) {
+    eprintln!("quorate: {}", text::escape_control_chars(text));
 }
 
 /// Writes `lines` to standard output, and flushes it.
@@ -125,7 +119,7 @@ pub(crate) fn write(lines: &str) -> Result<(), Failure> {
 pub(crate) fn json_line<V: Serialize>(view: &V) -> Result<String, Failure> {
     let json = serde_json::to_string(view)
         .map_err(|error| Failure::Failed(format!("cannot format the result as JSON: {error}")))?;
-    let mut line = text::json_safe(&json);
+    let mut line = text::escape_json_control_chars(&json);
     line.push('\n');
     Ok(line)
 }

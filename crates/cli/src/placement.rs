@@ -7,12 +7,12 @@
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::v1;
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
-use crate::output::text::{plain, wrapped};
+use crate::output::text::{escape_control_chars, wrap_words};
 use crate::output::{Format, enum_name, write};
-use crate::sessions::Kind;
+use crate::sessions::WorkerKindArg;
 use crate::workers::{WorkId, worker_by_name};
 
 const WIDTH: usize = 100;
@@ -25,7 +25,7 @@ Examples:
   quorate explain books --segment 1207 --output json | jq -r '.sentences[]'")]
 pub(crate) struct Explain {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(flatten)]
     selector: AssignmentSelector,
 }
@@ -37,11 +37,11 @@ Examples:
   quorate move books --segment 1207 --replica 31 --to query-3
   quorate move books --segment 1207 --index 446 --to index-2     # the build restarts there
 
-The balancer does not move it for an hour, unless that worker is drained or lost.
+The balancer leaves the assignment on that worker for an hour, unless the worker is drained or lost.
 To keep it there longer: quorate balance pause")]
 pub(crate) struct Move {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(flatten)]
     selector: AssignmentSelector,
     /// Name of the target worker
@@ -49,7 +49,7 @@ pub(crate) struct Move {
     to: String,
     /// Kind of the target worker, if workers of several kinds have this name
     #[arg(long, value_enum)]
-    kind: Option<Kind>,
+    kind: Option<WorkerKindArg>,
 }
 
 /// Selects assignments: the channels of a collection or of one shard, or a segment and its index tasks.
@@ -102,12 +102,11 @@ pub(crate) fn explain_command(collection: &str, database: &str, flags: &str) -> 
 }
 
 json_view! {
-    /// An assignment and the reasons for it, as JSON.
-    struct View from explanation: v1::Explanation {
+    struct ExplanationView from explanation: v1::Explanation {
         #[serde(flatten)]
         work: WorkId = WorkId::of(&explanation.work.unwrap_or_default()),
         /// The state, such as `held` (a worker has it) or `absent` (there is no assignment).
-        standing: String = enum_name::standing(explanation.standing),
+        standing: String = enum_name::assignment_state(explanation.standing),
         /// The worker that has the assignment now.
         holder: String,
         /// The worker that gets the assignment next, if any.
@@ -116,15 +115,15 @@ json_view! {
     }
 }
 
-impl View {
+impl ExplanationView {
     fn show(&self) -> String {
-        let reasons = wrapped(&plain(&self.sentences.join(" ")), WIDTH, 2);
-        let standing = match self.standing.as_str() {
+        let reasons = wrap_words(&escape_control_chars(&self.sentences.join(" ")), WIDTH, 2);
+        let state = match self.standing.as_str() {
             // Omit "absent", which would suggest that the segment is missing when only its assignment is.
             "absent" => String::new(),
-            standing => format!(": {standing}"),
+            state => format!(": {state}"),
         };
-        format!("{}{standing}\n  {reasons}\n", self.work.label())
+        format!("{}{state}\n  {reasons}\n", self.work.label())
     }
 }
 
@@ -138,8 +137,8 @@ pub(crate) async fn explain(arguments: Explain) -> Result<(), Failure> {
     let response = response?;
     let waiting_hint = waiting_hint(&selector, &response);
     for explanation in response.explanations {
-        let view = View::of(&explanation);
-        output.result(&view, || view.show())?;
+        let view = ExplanationView::of(&explanation);
+        output.print(&view, || view.show())?;
     }
     if selector.is_whole_collection() && output.format == Format::Table {
         write(&waiting_hint)?;
@@ -153,18 +152,18 @@ fn waiting_hint(selector: &AssignmentSelector, response: &v1::ExplainResponse) -
     let line = match (&response.first_waiting, response.waiting) {
         (Some(first), 1) => format!(
             "One segment or index task is waiting for a worker; for the reason, run: {}",
-            command(&WorkId::of(first).flag())
+            command(&WorkId::of(first).explain_flag())
         ),
         (Some(first), waiting) => format!(
             "{waiting} segments and index tasks are waiting for a worker; to explain the first, run: {}",
-            command(&WorkId::of(first).flag())
+            command(&WorkId::of(first).explain_flag())
         ),
         (None, _) => format!(
             "No segment or index task is waiting for a worker; to explain a segment, run: {}",
             command("--segment ID")
         ),
     };
-    format!("\n{}\n", plain(&line))
+    format!("\n{}\n", escape_control_chars(&line))
 }
 
 pub(crate) async fn r#move(arguments: Move) -> Result<(), Failure> {
@@ -175,9 +174,9 @@ pub(crate) async fn r#move(arguments: Move) -> Result<(), Failure> {
     let response = client.workers().move_work(v1::MoveWorkRequest { work, to }).await;
     client.close().await;
     let response = response?;
-    let view = View::of(&response.explanation.unwrap_or_default());
+    let view = ExplanationView::of(&response.explanation.unwrap_or_default());
     if response.moved {
-        output.result(&view, || view.show())
+        output.print(&view, || view.show())
     } else {
         Err(Failure::Failed(format!(
             "not moved: {}",
@@ -204,7 +203,7 @@ mod tests {
             next: String::new(),
             sentences: vec!["d1 holds it.".to_owned(), "It stays.\u{7}".to_owned()],
         };
-        let view = View::of(&explanation);
+        let view = ExplanationView::of(&explanation);
         assert_eq!(
             view.show(),
             "data_channel 0: held\n  d1 holds it. It stays.\\u{7}\n"
@@ -217,7 +216,7 @@ mod tests {
                 "\n"
             )
         );
-        let growing = View::of(&v1::Explanation {
+        let growing = ExplanationView::of(&v1::Explanation {
             work: Some(v1::Work {
                 kind: v1::WorkKind::QuerySegment.into(),
                 segment_id: 9,

@@ -15,12 +15,12 @@ use crate::serve;
 use crate::signals::Signals;
 
 const AFTER_HELP: &str = "\
-Point the client at the proxy alone. The proxy leaves a failed replica, resends calls, applies each
-write once, and continues watches, keepalives, locks and elections.
+Give the client only the proxy's address. When a replica fails, the proxy switches to another, resends
+calls without applying a write twice, and continues watches, keepalives, locks and elections.
 
-With a program, the proxy passes signals on to it. When the program exits, the proxy revokes its
-leases and exits with its code. With --fence-ttl, a program that freezes or loses the cluster is
-killed, and its leases end just afterwards.
+If a PROGRAM is given, the proxy runs it and forwards signals to it. When the program exits, the proxy
+revokes the program's leases and exits with the same code. With --fence-ttl, the program is killed if
+it freezes or is cut off from the cluster, and its leases end just afterwards.
 
 Examples:
   quorate proxy --seeds 10.0.0.1,10.0.0.2,10.0.0.3
@@ -56,7 +56,7 @@ pub(crate) struct Arguments {
     #[arg(long, env = "QUORATE_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 
-    /// The proxy's certificate, for replicas that require one (PEM). Clients do not become its user
+    /// The proxy's certificate, for replicas that require one (PEM). Clients do not inherit its auth user
     #[arg(long, env = "QUORATE_TLS_CERT", value_name = "FILE")]
     tls_cert: Option<PathBuf>,
 
@@ -64,8 +64,8 @@ pub(crate) struct Arguments {
     #[arg(long, env = "QUORATE_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
-    /// Give the program's leases this TTL, from 2s to 60s, and renew them here. Kill the program just before they can
-    /// expire, or when it does not respond to pings
+    /// Give the program's leases this TTL, from 2s to 60s, and let the proxy renew them. Kill the program
+    /// just before they can expire, or when it does not respond to pings
     #[arg(long, env = "QUORATE_FENCE_TTL", value_name = "DURATION", requires = "program", value_parser = fence_ttl)]
     fence_ttl: Option<Duration>,
 
@@ -119,7 +119,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         http: arguments.http,
         seeds,
         tls,
-        has_program: !arguments.program.is_empty(),
+        has_child_process: !arguments.program.is_empty(),
         fence_ttl: arguments.fence_ttl,
     };
     let runtime = Builder::new_current_thread().enable_all().build();
@@ -144,9 +144,9 @@ async fn serve(settings: Settings, program: &[OsString]) -> Result<u8, Failure> 
             Signals::new()?.next().await;
             Ok(0)
         }
-        _ => match quorate_supervisor::run_program(program, proxy.deadlines()).await {
+        _ => match quorate_supervisor::run_program(program, proxy.kill_deadlines()).await {
             Ok(code) => {
-                proxy.revoke_program_leases().await;
+                proxy.revoke_child_leases().await;
                 Ok(code)
             }
             Err(quorate_supervisor::Error::Setup(message)) => Err(Failure::Usage(message)),

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 
 use quorate::recovery::{RecoverError, Recovered, Recovery};
 use quorate::{MemberConfig, MemberName};
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use serde::Serialize;
 
 use crate::exit::Failure;
-use crate::output::text::plain;
-use crate::output::{Format, Output, note};
+use crate::output::text::escape_control_chars;
+use crate::output::{Format, Output, print_note};
 
 const AFTER_HELP: &str = "\
 Use this only when a majority of the replicas is lost permanently, so that no leader can be elected. It turns the data
@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
     /// The name of that replica
     #[arg(long, value_name = "NAME")]
     name: String,
-    /// Its new address, if that has changed: a list of one replica, as for `serve`
+    /// The replica's new address, if it has changed, as one entry of `serve --replicas`
     #[arg(long, value_name = "NAME=HOST")]
     replicas: Option<String>,
     /// Do not ask for confirmation; required without a terminal
@@ -54,9 +54,9 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         .as_deref()
         .map(|list| parse_own_entry(list, &name))
         .transpose()?;
-    let recovery = Recovery::open(&arguments.data_dir, &name).map_err(|error| failure(&error))?;
+    let recovery = Recovery::open(&arguments.data_dir, &name).map_err(|error| to_failure(&error))?;
     for line in describe_consequences(&recovery) {
-        note(&line);
+        print_note(&line);
     }
     if !arguments.yes && !confirm()? {
         return Err(Failure::Usage(
@@ -65,15 +65,15 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     }
     let last = recovery.last();
     let recovered = recovery.run(entry.as_ref()).await;
-    let recovered = recovered.map_err(|error| failure(&error))?;
-    let view = View::of(&recovered, last.index.0);
+    let recovered = recovered.map_err(|error| to_failure(&error))?;
+    let view = RecoveredView::of(&recovered, last.index.0);
     let format = arguments.output;
-    Output { format }.result(&view, || view.show())
+    Output { format }.print(&view, || view.show())
 }
 
 fn parse_own_entry(list: &str, name: &MemberName) -> Result<MemberConfig, Failure> {
-    let entries =
-        quorate_config::parse_list(list, None).map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
+    let entries = quorate_config::parse_replicas(list, None)
+        .map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     match <[MemberConfig; 1]>::try_from(entries) {
         Ok([entry]) if entry.name == *name => Ok(entry),
         _ => Err(Failure::Usage(format!(
@@ -122,7 +122,7 @@ pub(crate) fn confirm() -> Result<bool, Failure> {
     if !stdin.is_terminal() {
         return Ok(false);
     }
-    note("type yes to continue");
+    print_note("type yes to continue");
     let mut line = String::new();
     stdin
         .lock()
@@ -131,16 +131,17 @@ pub(crate) fn confirm() -> Result<bool, Failure> {
     Ok(line.trim().eq_ignore_ascii_case("yes"))
 }
 
-pub(crate) fn failure(error: &RecoverError) -> Failure {
+pub(crate) fn to_failure(error: &RecoverError) -> Failure {
     match error {
-        RecoverError::NoAddress { .. } | RecoverError::OtherName { .. } => Failure::Usage(chain(error)),
-        _ => Failure::Failed(chain(error)),
+        RecoverError::NoAddress { .. } | RecoverError::OtherName { .. } => {
+            Failure::Usage(format_error_chain(error))
+        }
+        _ => Failure::Failed(format_error_chain(error)),
     }
 }
 
-/// The new cluster, as JSON.
 #[derive(Debug, Serialize)]
-struct View {
+struct RecoveredView {
     cluster_id: String,
     node_id: u64,
     name: String,
@@ -150,7 +151,7 @@ struct View {
     kept: Option<String>,
 }
 
-impl View {
+impl RecoveredView {
     fn of(recovered: &Recovered, last_index: u64) -> Self {
         Self {
             cluster_id: recovered.cluster.to_string(),
@@ -171,7 +172,7 @@ impl View {
              it serves clients at {}{kept}",
             self.name, self.cluster_id, self.last_index, self.client_address
         );
-        plain(&line) + "\n"
+        escape_control_chars(&line) + "\n"
     }
 }
 
@@ -208,7 +209,7 @@ mod tests {
             },
             kept: None,
         };
-        let text = |recovered: &Recovered| View::of(recovered, 57).show();
+        let text = |recovered: &Recovered| RecoveredView::of(recovered, 57).show();
         assert!(text(&recovered).ends_with("clients at b:2379\n"));
         recovered.kept = Some("/data/before-1\u{1b}".into());
         let text = text(&recovered);

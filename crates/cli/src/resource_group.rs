@@ -5,20 +5,20 @@
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
-use crate::loaded::Node;
+use crate::loaded::QueryNode;
 use crate::output::json_view::json_view;
-use crate::output::table::{Column, left, pairs, right};
-use crate::output::time::utc;
-use crate::output::{Listed, Output, tabled};
-use crate::selector::InDatabase;
+use crate::output::table::{Column, key_value_table, left, right};
+use crate::output::time::format_utc;
+use crate::output::{Output, TableRow, to_table};
+use crate::selector::DatabaseFlag;
 use crate::write_result::{print_done, print_dropped};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -65,7 +65,7 @@ enum Command {
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         collection: String,
         #[command(flatten)]
-        in_database: InDatabase,
+        scope: DatabaseFlag,
         /// Source resource group [default: the default group]
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         from: String,
@@ -79,7 +79,7 @@ enum Command {
 }
 
 json_view! {
-    struct Group from group: v1::ResourceGroup {
+    struct GroupView from group: v1::ResourceGroup {
         name: String,
         replicas: u64,
         created_at_ms: u64,
@@ -87,27 +87,27 @@ json_view! {
 
     struct GroupWithNodes from response: v1::DescribeResourceGroupResponse {
         #[serde(flatten)]
-        group: Group = Group::of(&response.resource_group.clone().unwrap_or_default()),
-        nodes: Vec<Node> = response.nodes.iter().map(Node::of).collect(),
+        group: GroupView = GroupView::of(&response.resource_group.clone().unwrap_or_default()),
+        nodes: Vec<QueryNode> = response.nodes.iter().map(QueryNode::of).collect(),
     }
 }
 
-impl Listed for Group {
+impl TableRow for GroupView {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("RESOURCE GROUP"), |row| row.name.clone()),
         (right("REPLICAS"), |row| row.replicas.to_string()),
-        (left("CREATED"), |row| utc(row.created_at_ms)),
+        (left("CREATED"), |row| format_utc(row.created_at_ms)),
     ];
 }
 
 impl GroupWithNodes {
     fn show(&self) -> String {
-        let head = pairs(&[
+        let head = key_value_table(&[
             ("name", self.group.name.clone()),
             ("replicas", self.group.replicas.to_string()),
-            ("created", utc(self.group.created_at_ms)),
+            ("created", format_utc(self.group.created_at_ms)),
         ]);
-        format!("{head}\n{}", tabled(&self.nodes))
+        format!("{head}\n{}", to_table(&self.nodes))
     }
 }
 
@@ -144,14 +144,14 @@ async fn execute(command: Command, client: &Client, output: &Output) -> Result<(
             let response = query
                 .list_resource_groups(v1::ListResourceGroupsRequest {})
                 .await?;
-            let groups: Vec<_> = response.resource_groups.iter().map(Group::of).collect();
-            output.rows(&groups)
+            let groups: Vec<_> = response.resource_groups.iter().map(GroupView::of).collect();
+            output.print_rows(&groups)
         }
         Command::Describe { name } => {
             let request = v1::DescribeResourceGroupRequest { name };
             let response = query.describe_resource_group(request).await?;
             let described = GroupWithNodes::of(&response);
-            output.result(&described, || described.show())
+            output.print(&described, || described.show())
         }
         Command::TransferNode { node, to } => {
             let request = v1::TransferNodeRequest {
@@ -164,14 +164,14 @@ async fn execute(command: Command, client: &Client, output: &Output) -> Result<(
         }
         Command::TransferReplica {
             collection,
-            in_database,
+            scope,
             from,
             to,
             replicas,
         } => {
             let request = v1::TransferReplicaRequest {
                 request: None,
-                database: in_database.database,
+                database: scope.database,
                 collection: collection.clone(),
                 source_resource_group: from,
                 target_resource_group: to.clone(),
@@ -195,12 +195,12 @@ mod tests {
 
     #[test]
     fn group_as_text_and_json() {
-        let group = Group::of(&v1::ResourceGroup {
+        let group = GroupView::of(&v1::ResourceGroup {
             name: "fast".to_owned(),
             replicas: 2,
             created_at_ms: 1_795_244_622_123,
         });
-        let node = Node::of(&v1::QueryNode {
+        let node = QueryNode::of(&v1::QueryNode {
             worker_id: 9,
             name: "q1".to_owned(),
             address: "h:1".to_owned(),

@@ -1,5 +1,5 @@
-//! `quorate role`: shows and transfers roles. A role is a named election among external hosts, such as those
-//! that run `quorate run`. One candidate holds the role and is active; the others are standbys.
+//! `quorate role`: shows and transfers elected roles, which are unrelated to Raft roles and auth roles. Hosts
+//! such as those of `quorate run` are candidates for a role. One holds it and is active; the others stand by.
 
 use std::time::Duration;
 
@@ -7,27 +7,26 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, Roles, v1};
 use tokio::time::{Instant, sleep};
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
-use crate::output::table::{Column, left, or_dash, pairs, right};
-use crate::output::time::{millis, utc};
-use crate::output::{Listed, Output, note, tabled};
+use crate::output::table::{Column, key_value_table, left, or_dash, right};
+use crate::output::time::{format_ms, format_utc};
+use crate::output::{Output, TableRow, print_note, to_table};
 
-/// How often `transfer` checks whether the role has moved.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// List the roles and their holders
+    /// List the elected roles, and the active host (holder) of each
     #[command(after_help = "Example: quorate role list --output json")]
     List,
     /// Show a role's holder and candidates
@@ -48,14 +47,14 @@ enum Command {
         /// The new holder [default: the eligible standby with the highest priority]
         #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
         to: Option<String>,
-        /// Also stop renewing the holder's grant, so that it has at most one TTL to stop
+        /// Also stop renewing the holder's lease, so that it has at most one TTL to stop
         #[arg(long)]
         force: bool,
     },
 }
 
 json_view! {
-    struct View from role: v1::RoleInfo {
+    struct RoleView from role: v1::RoleInfo {
         name: String,
         state: &'static str = match &role.holder {
             None => "vacant",
@@ -95,8 +94,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         let roles = client.roles();
         let role = match command {
             Command::List => {
-                let views: Vec<View> = roles.list().await?.iter().map(View::of).collect();
-                return output.rows(&views);
+                let views: Vec<RoleView> = roles.list().await?.iter().map(RoleView::of).collect();
+                return output.print_rows(&views);
             }
             Command::Show { role } => get_role(&roles, &role).await?,
             Command::Transfer { role, to, force } => {
@@ -105,8 +104,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 role
             }
         };
-        let view = View::of(&role);
-        output.result(&view, || view.show())
+        let view = RoleView::of(&role);
+        output.print(&view, || view.show())
     };
     connection.run(run).await
 }
@@ -135,8 +134,7 @@ async fn transfer(
     };
     loop {
         if let Some(holder) = current.holder.as_ref().filter(|holder| !holder.stop_requested) {
-            // If the intended successor does not accept the role, another candidate gets it, so check who
-            // did.
+            // If the intended successor does not accept the role, another candidate gets it.
             let is_same_holder = before.holder.is_some_and(|before| before.name == holder.name);
             let has_failed = match to {
                 Some(to) => holder.name != to,
@@ -160,7 +158,7 @@ async fn transfer(
                 None => "the holder has stopped, but no candidate has taken the role yet".to_owned(),
             }));
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(TRANSFER_POLL_INTERVAL).await;
         current = get_role(roles, role).await?;
     }
 }
@@ -176,30 +174,30 @@ fn warn_of_preemption(role: &v1::RoleInfo) {
         .filter(|candidate| candidate.priority > holder.priority)
     {
         if let Some(delay_ms) = other.preempt_after_ms {
-            note(&format!(
+            print_note(&format!(
                 "{} has a higher priority and preempts after {}; stop it to keep the role on {}",
                 other.name,
-                millis(delay_ms),
+                format_ms(delay_ms),
                 holder.name
             ));
         }
     }
 }
 
-impl View {
+impl RoleView {
     fn show(&self) -> String {
         let mut lines = vec![("role", self.name.clone()), ("state", self.state.to_owned())];
         if let Some(holder) = &self.holder {
             lines.push(("holder", holder.name.clone()));
             lines.push(("token", holder.token.to_string()));
-            lines.push(("since", utc(holder.since_ms)));
+            lines.push(("since", format_utc(holder.since_ms)));
         }
         lines.extend(self.successor.clone().map(|name| ("successor", name)));
-        format!("{}\n{}", pairs(&lines), tabled(&self.candidates))
+        format!("{}\n{}", key_value_table(&lines), to_table(&self.candidates))
     }
 }
 
-impl Listed for View {
+impl TableRow for RoleView {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("ROLE"), |row| row.name.clone()),
         (left("STATE"), |row| row.state.to_owned()),
@@ -217,19 +215,19 @@ impl Listed for View {
             or_dash(row.holder.as_ref().map(|holder| holder.token))
         }),
         (left("SINCE"), |row| {
-            or_dash(row.holder.as_ref().map(|holder| utc(holder.since_ms)))
+            or_dash(row.holder.as_ref().map(|holder| format_utc(holder.since_ms)))
         }),
     ];
 }
 
-impl Listed for Candidate {
+impl TableRow for Candidate {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("CANDIDATE"), |row| row.name.clone()),
         (left("STATE"), |row| row.state.to_owned()),
         (right("PRIORITY"), |row| row.priority.to_string()),
-        (right("TTL"), |row| millis(row.ttl_ms)),
+        (right("TTL"), |row| format_ms(row.ttl_ms)),
         (left("PREEMPTS AFTER"), |row| {
-            row.preempt_after_ms.map_or_else(|| "never".to_owned(), millis)
+            row.preempt_after_ms.map_or_else(|| "never".to_owned(), format_ms)
         }),
     ];
 }

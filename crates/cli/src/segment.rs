@@ -10,14 +10,13 @@ use quorate_client::{Client, v1};
 use serde::Serialize;
 use tokio::time::sleep;
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::Output;
 use crate::placement::explain_command;
-use crate::selector::{CollectionFlag, OptionalCollectionFlag};
+use crate::selector::{ALL_COLLECTIONS, CollectionFlag, OptionalCollectionFlag};
 
-/// How often `--wait` checks whether the flush is complete.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -27,7 +26,7 @@ Examples:
   quorate segment flush --collection books --wait")]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -86,7 +85,6 @@ Examples:
     },
 }
 
-/// The states of a segment.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum State {
     Growing,
@@ -155,7 +153,7 @@ async fn list(
         page: None,
     };
     let rows = client.data().list_segments_all(request);
-    output.listing(rows, view::Segment::of).await
+    output.print_stream(rows, view::Segment::of).await
 }
 
 async fn describe(
@@ -170,7 +168,7 @@ async fn describe(
     };
     let response = client.data().get_segment_info(request).await?;
     let segment = response.segments.into_iter().next().unwrap_or_default();
-    output.result(&view::SegmentWithFiles::of(&segment), || {
+    output.print(&view::SegmentWithFiles::of(&segment), || {
         view::describe_segment(&segment)
     })
 }
@@ -184,7 +182,7 @@ async fn flush(
     deadline: Option<Instant>,
 ) -> Result<(), Failure> {
     let (data, collection_id) = (client.data(), selector.clone().id(client).await?);
-    let until_segment_id = if collection_id == 0 {
+    let until_segment_id = if collection_id == ALL_COLLECTIONS {
         let response = data.flush_all(v1::FlushAllRequest::default()).await?;
         response.until_segment_id
     } else {
@@ -204,21 +202,21 @@ async fn flush(
     while let Some(deadline) = deadline
         && !flushed
     {
-        if Instant::now() + POLL_INTERVAL > deadline {
+        if Instant::now() + FLUSH_POLL_INTERVAL > deadline {
             let unflushed = unflushed_segments(client, &state_request).await?;
             return Err(Failure::Failed(flush_timeout_message(
                 selector.into_selector().as_ref(),
                 &unflushed,
             )));
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(FLUSH_POLL_INTERVAL).await;
         flushed = data.get_flush_state(state_request.clone()).await?.flushed;
     }
     let view = FlushResult {
         until_segment_id,
         flushed,
     };
-    output.result(&view, || {
+    output.print(&view, || {
         let done = if flushed {
             "the flush is complete"
         } else {
@@ -230,7 +228,7 @@ async fn flush(
 
 /// The segments that a flush still waits for. Empty for a flush of all collections.
 async fn unflushed_segments(client: &Client, flush: &v1::GetFlushStateRequest) -> Result<Vec<u64>, Failure> {
-    if flush.collection_id == 0 {
+    if flush.collection_id == ALL_COLLECTIONS {
         return Ok(Vec::new());
     }
     let unflushed = [State::Growing, State::Sealed, State::Flushing].into_iter();
@@ -255,10 +253,10 @@ fn flush_timeout_message(selector: Option<&CollectionFlag>, unflushed: &[u64]) -
     let (what, hint) = match (selector, unflushed) {
         (Some(selector), [first, ..]) => {
             let flags = format!("--segment {first}");
-            let why = explain_command(&selector.collection, &selector.database, &flags);
+            let command = explain_command(&selector.collection, &selector.database, &flags);
             (
                 format!("segment {first} is"),
-                format!("`{why}` shows what it is waiting for"),
+                format!("`{command}` shows what it is waiting for"),
             )
         }
         _ => (
@@ -281,7 +279,7 @@ async fn drop_segments(
         segment_ids,
     };
     let dropped = client.data().drop_segments(request).await?.dropped;
-    output.result(&DropResult { dropped }, || {
+    output.print(&DropResult { dropped }, || {
         format!("segments dropped: {dropped}\n")
     })
 }

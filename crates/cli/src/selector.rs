@@ -5,8 +5,10 @@ use quorate_client::{Client, v1};
 
 use crate::exit::Failure;
 
+pub(crate) const ALL_COLLECTIONS: u64 = 0; // In place of a collection id.
+
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct InDatabase {
+pub(crate) struct DatabaseFlag {
     /// Database name
     #[arg(long, value_name = "NAME", default_value = "default")]
     pub(crate) database: String,
@@ -23,7 +25,6 @@ pub(crate) struct CollectionArgument {
     pub(crate) database: String,
 }
 
-/// A collection that is given with `--collection`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct CollectionFlag {
     /// The collection, by name or alias
@@ -34,7 +35,6 @@ pub(crate) struct CollectionFlag {
     pub(crate) database: String,
 }
 
-/// The same, where `--collection` is optional.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct OptionalCollectionFlag {
     /// The collection, by name or alias
@@ -58,11 +58,10 @@ impl CollectionFlag {
 }
 
 impl OptionalCollectionFlag {
-    /// The collection's id, or 0 if none is given.
     pub(crate) async fn id(self, client: &Client) -> Result<u64, Failure> {
         match self.into_selector() {
             Some(selector) => selector.id(client).await,
-            None => Ok(0),
+            None => Ok(ALL_COLLECTIONS),
         }
     }
 

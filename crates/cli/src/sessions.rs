@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use quorate_client::{Client, v1};
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, right};
-use crate::output::time::{millis, utc};
-use crate::output::{Listed, Output, enum_name};
+use crate::output::time::{format_ms, format_utc};
+use crate::output::{Output, TableRow, enum_name};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -26,32 +26,31 @@ enum Command {
     List {
         /// Only the sessions of this kind of worker
         #[arg(long, value_enum)]
-        kind: Option<Kind>,
+        kind: Option<WorkerKindArg>,
     },
 }
 
-/// Kinds of workers.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum WorkerKindArg {
     Proxy,
     QueryNode,
     DataNode,
     IndexNode,
 }
 
-impl From<Kind> for v1::WorkerKind {
-    fn from(kind: Kind) -> Self {
+impl From<WorkerKindArg> for v1::WorkerKind {
+    fn from(kind: WorkerKindArg) -> Self {
         match kind {
-            Kind::Proxy => Self::Proxy,
-            Kind::QueryNode => Self::QueryNode,
-            Kind::DataNode => Self::DataNode,
-            Kind::IndexNode => Self::IndexNode,
+            WorkerKindArg::Proxy => Self::Proxy,
+            WorkerKindArg::QueryNode => Self::QueryNode,
+            WorkerKindArg::DataNode => Self::DataNode,
+            WorkerKindArg::IndexNode => Self::IndexNode,
         }
     }
 }
 
 json_view! {
-    pub(crate) struct View from session: v1::Session {
+    pub(crate) struct SessionView from session: v1::Session {
         session_id: u64,
         /// The session's fencing token.
         epoch: u64,
@@ -75,12 +74,12 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let Command::List { kind } = arguments.command;
     let run = async |client: &Client, output: &Output| {
         let rows = client.sessions().list_all(kind.map(v1::WorkerKind::from));
-        output.listing(rows, View::of).await
+        output.print_stream(rows, SessionView::of).await
     };
     arguments.connection.run(run).await
 }
 
-impl Listed for View {
+impl TableRow for SessionView {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("WORKER"), |row| row.worker.name.clone()),
         (left("KIND"), |row| row.worker.kind.clone()),
@@ -88,15 +87,15 @@ impl Listed for View {
         (left("ZONE"), |row| row.worker.zone.clone()),
         (right("SESSION"), |row| row.session_id.to_string()),
         (right("EPOCH"), |row| row.epoch.to_string()),
-        (right("TTL"), |row| millis(row.ttl_ms)),
-        (left("OPENED"), |row| utc(row.opened_at_ms)),
+        (right("TTL"), |row| format_ms(row.ttl_ms)),
+        (left("OPENED"), |row| format_utc(row.opened_at_ms)),
     ];
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{json_line, tabled};
+    use crate::output::{json_line, to_table};
 
     #[test]
     fn session_as_text_and_json() {
@@ -115,12 +114,12 @@ mod tests {
             opened_at_ms: 1_795_244_622_123,
         };
         assert_eq!(
-            tabled(&[View::of(&session)]),
+            to_table(&[SessionView::of(&session)]),
             "WORKER   KIND        ADDRESS         ZONE  SESSION  EPOCH   TTL  OPENED\n\
              q1\\u{7}  query_node  10.0.0.9:21123  z          12      4  30 s  2026-11-21 07:03:42Z\n"
         );
         assert_eq!(
-            json_line(&View::of(&session)).unwrap(),
+            json_line(&SessionView::of(&session)).unwrap(),
             concat!(
                 r#"{"session_id":12,"epoch":4,"worker":{"kind":"query_node","name":"q1\u0007","#,
                 r#""address":"10.0.0.9:21123","zone":"z","resource_group":"rg","capacity":{"slots":8}},"#,
@@ -128,6 +127,6 @@ mod tests {
                 "\n"
             )
         );
-        assert_eq!(View::of(&v1::Session::default()).cells()[1], "unspecified");
+        assert_eq!(SessionView::of(&v1::Session::default()).cells()[1], "unspecified");
     }
 }

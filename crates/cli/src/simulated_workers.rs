@@ -1,7 +1,7 @@
 //! `quorate worker`: runs simulated workers in their own process, for demos, load tests and crash tests.
 //!
 //! They follow the same protocol as real workers. The first signal drains them and closes their sessions, and
-//! the second exits at once. A fenced worker (one whose session the cluster has ended) is not restarted,
+//! the second exits at once. A worker is fenced when the cluster ends its session. It is not restarted,
 //! because another worker with its name may have replaced it.
 
 mod line;
@@ -13,15 +13,15 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use quorate_client::{Client, Worker, WorkerState, v1};
 use quorate_config::value::millis;
-use quorate_workers::{Name, Simulation};
+use quorate_workers::{SimulationConfig, WorkerName};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::serve::raise_open_files_limit;
 use crate::signals::Signals;
-use line::Line;
+use line::EventLine;
 
 /// When the output queue is full, lines about assignments are dropped.
 const QUEUED_LINES_MAX: usize = 16_384;
@@ -32,7 +32,7 @@ const OPEN_CONCURRENCY: usize = 64;
 #[command(after_help = "Example: quorate worker --kind query --count 4 --seeds 10.0.0.1:2379 --speed 10")]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     /// Kind of worker
     #[arg(long, value_enum)]
     kind: Kind,
@@ -136,7 +136,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         })
         .buffer_unordered(OPEN_CONCURRENCY);
     let mut starting = Box::pin(starting);
-    let print = |line: Line| output.result(&line, || line.text());
+    let print = |line: EventLine| output.print(&line, || line.text());
     let mut is_stopping = loop {
         tokio::select! {
             started = starting.next() => match started {
@@ -185,9 +185,9 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 impl Arguments {
-    fn names(&self) -> Vec<Name> {
+    fn names(&self) -> Vec<WorkerName> {
         let names = (self.first..).take(self.count as usize).map(|number| {
-            let mut name = Name::with_default_prefix(self.kind.into(), number as usize);
+            let mut name = WorkerName::with_default_prefix(self.kind.into(), number as usize);
             if let Some(prefix) = &self.name {
                 name.prefix.clone_from(prefix);
             }
@@ -199,10 +199,10 @@ impl Arguments {
     async fn start(
         &self,
         client: &Client,
-        name: Name,
-        lines: &mpsc::Sender<Line>,
-    ) -> Result<(Worker, Name), Failure> {
-        let simulation = Simulation {
+        name: WorkerName,
+        lines: &mpsc::Sender<EventLine>,
+    ) -> Result<(Worker, WorkerName), Failure> {
+        let simulation = SimulationConfig {
             speed: self.speed,
             failure_rate: self.failure_rate,
             memory_bytes: self.memory_mb << 20,
@@ -212,7 +212,7 @@ impl Arguments {
         let on_event = move |(activity, assignment): quorate_workers::Event<'_>| {
             if let Some(sender) = sender.upgrade().filter(|_| !quiet) {
                 // Drop the line if the queue is full.
-                let _ = sender.try_send(Line::of_assignment(&worker_name, activity, assignment));
+                let _ = sender.try_send(EventLine::of_assignment(&worker_name, activity, assignment));
             }
         };
         let worker = quorate_workers::start(client, &name, simulation, on_event, |worker| {
@@ -232,8 +232,8 @@ impl Arguments {
 /// Reports a worker's state changes until its session ends. At shutdown, drains the worker.
 async fn monitor(
     worker: Worker,
-    name: Name,
-    lines: mpsc::Sender<Line>,
+    name: WorkerName,
+    lines: mpsc::Sender<EventLine>,
     mut shutdown: watch::Receiver<bool>,
     drain_timeout: Duration,
 ) {
@@ -250,7 +250,7 @@ async fn monitor(
             WorkerState::Closed => "closed",
         };
         // Sending fails only while the process exits.
-        let _ = lines.send(Line::new(&name, event).with_epoch(epoch)).await;
+        let _ = lines.send(EventLine::new(&name, event).with_epoch(epoch)).await;
         if state.is_over() {
             return;
         }
@@ -262,8 +262,8 @@ async fn monitor(
         }
     }
     let line = match worker.drain(drain_timeout).await {
-        Ok(remaining) => Line::new(&name, "ended").with_remaining(remaining),
-        Err(_) => Line::new(&name, "ended without draining"),
+        Ok(remaining) => EventLine::new(&name, "ended").with_assignments_left(remaining),
+        Err(_) => EventLine::new(&name, "ended without draining"),
     };
     let _ = lines.send(line).await;
 }
@@ -292,7 +292,7 @@ mod tests {
     fn worker_names_follow_the_flags() {
         let names = |line| -> Vec<String> {
             let arguments = parse(line).expect(line);
-            arguments.names().iter().map(Name::to_string).collect()
+            arguments.names().iter().map(WorkerName::to_string).collect()
         };
         assert_eq!(names("--kind data --count 2"), ["data-1", "data-2"]);
         assert_eq!(names("--kind query --name q --first 7"), ["q-7"]);

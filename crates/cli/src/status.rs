@@ -1,4 +1,4 @@
-//! `quorate status`: shows the state of every replica, and whether their state digests (hashes) agree.
+//! `quorate status`: shows the state of every replica, and whether their state digests agree.
 //!
 //! It needs no leader. A member that does not respond is shown with the reason. If no leader with a majority
 //! responds, the command prints what it knows, and then exits with code 3.
@@ -15,7 +15,7 @@ use quorate_client::{Client, Error, v1};
 use quorate_server::cluster_status::{ClusterStatus, MemberStatus};
 use quorate_types::NodeId;
 
-use crate::connect::{Connection, wait_for_any_replica};
+use crate::connect::{ConnectionFlags, wait_for_any_replica};
 use crate::exit::Failure;
 
 /// How long to wait for each replica's status, once the cluster has been reached.
@@ -30,7 +30,7 @@ Examples:
 Exits with code 3 if no leader with a majority responds.")]
 pub(crate) struct Status {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
 }
 
 pub(crate) async fn run(status: Status) -> Result<(), Failure> {
@@ -39,7 +39,9 @@ pub(crate) async fn run(status: Status) -> Result<(), Failure> {
     client.close().await;
     let cluster = collected?;
     let output = status.connection.output();
-    output.result(&json::View::of(&cluster), || table::show(&cluster, unix_ms()))?;
+    output.print(&json::ClusterView::of(&cluster), || {
+        table::show(&cluster, unix_ms())
+    })?;
     match cluster.leader_with_majority() {
         Some(_) => Ok(()),
         None => Err(Failure::Unavailable(cluster.why_leaderless())),

@@ -8,7 +8,7 @@ use crate::exit::Failure;
 const LINE_CHARS_MAX: usize = 400;
 
 /// Converts an error of clap. If help or the version was requested, prints it and exits instead.
-pub(crate) fn failure(error: &clap::Error) -> Failure {
+pub(crate) fn to_failure(error: &clap::Error) -> Failure {
     match error.kind() {
         ErrorKind::DisplayHelp
         | ErrorKind::DisplayVersion

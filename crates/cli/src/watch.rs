@@ -1,8 +1,8 @@
 //! `quorate watch`: prints changes as they happen, one per line.
 //!
 //! Each change is printed once and in order, even across failovers. The command exits cleanly on Ctrl-C,
-//! after `--limit` events, and when its output pipe is closed, even while idle. It filters only by kind, as
-//! the protocol does.
+//! after `--limit` events, and when its output pipe is closed, even while idle. Like the Watch RPC, it
+//! filters only by the kind of resource.
 
 mod lines;
 mod pipe;
@@ -14,7 +14,7 @@ use quorate_client::{Client, OnCompaction, Watch, WatchItem, v1};
 use tokio::signal::ctrl_c;
 use tokio::sync::mpsc;
 
-use crate::connect::{Connection, wait_for_any_replica};
+use crate::connect::{ConnectionFlags, wait_for_any_replica};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use lines::Formatter;
@@ -32,10 +32,10 @@ Examples:
 Press Ctrl-C to stop. The line `synced` marks the end of the initial state; later events are changes.")]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     /// Only changes to this kind of resource; repeatable
     #[arg(long = "kind", value_enum)]
-    kinds: Vec<Kind>,
+    kinds: Vec<ResourceKindArg>,
     /// Start at this revision instead of the current one
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     from_revision: Option<u64>,
@@ -50,9 +50,8 @@ pub(crate) struct Arguments {
     limit: Option<u64>,
 }
 
-/// Kinds of resources.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Kind {
+enum ResourceKindArg {
     Database,
     Collection,
     Partition,
@@ -65,7 +64,6 @@ enum Kind {
     Index,
 }
 
-/// What to do after a compaction.
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
 enum CompactionPolicy {
     /// Exit with code 1
@@ -75,17 +73,17 @@ enum CompactionPolicy {
     Restart,
 }
 
-impl From<Kind> for v1::ResourceKind {
-    fn from(kind: Kind) -> Self {
+impl From<ResourceKindArg> for v1::ResourceKind {
+    fn from(kind: ResourceKindArg) -> Self {
         match kind {
-            Kind::Database => Self::Database,
-            Kind::Collection => Self::Collection,
-            Kind::Partition => Self::Partition,
-            Kind::Alias => Self::Alias,
-            Kind::Session => Self::Session,
-            Kind::ShardLeadership => Self::ShardLeadership,
-            Kind::Load => Self::Load,
-            Kind::Index => Self::Index,
+            ResourceKindArg::Database => Self::Database,
+            ResourceKindArg::Collection => Self::Collection,
+            ResourceKindArg::Partition => Self::Partition,
+            ResourceKindArg::Alias => Self::Alias,
+            ResourceKindArg::Session => Self::Session,
+            ResourceKindArg::ShardLeadership => Self::ShardLeadership,
+            ResourceKindArg::Load => Self::Load,
+            ResourceKindArg::Index => Self::Index,
         }
     }
 }
@@ -102,12 +100,12 @@ async fn watch(arguments: &Arguments, client: &Client) -> Result<(), Failure> {
     // A watch has no deadline, so first fail if no replica can be reached.
     wait_for_any_replica(client).await?;
     let watch = client.watch(arguments.request(), arguments.on_compaction.into());
-    let (lines, writer_thread) = writer();
+    let (lines, writer_thread) = spawn_writer();
     let result = tokio::select! {
         result = forward(arguments, watch, lines) => result,
         // The writer may be blocked on a full pipe, so do not join it.
         interrupted = ctrl_c() => return Ok(interrupted?),
-        () = pipe::reader_gone(io::stdout()) => return Err(Failure::ReaderGone),
+        () = pipe::closed_by_reader(io::stdout()) => return Err(Failure::StdoutClosed),
     };
     match result {
         // All lines have been queued. Wait until they are written; a write error takes precedence.
@@ -156,8 +154,8 @@ async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<St
     StopReason::WatchEnded(Ok(()))
 }
 
-/// Starts the output thread. Writing on its own thread keeps a full pipe from blocking Ctrl-C.
-fn writer() -> (mpsc::Sender<String>, thread::JoinHandle<Result<(), Failure>>) {
+/// Writing on a separate thread keeps a full pipe from blocking Ctrl-C.
+fn spawn_writer() -> (mpsc::Sender<String>, thread::JoinHandle<Result<(), Failure>>) {
     let (lines, mut queue) = mpsc::channel::<String>(QUEUED_LINES_MAX);
     let writer_thread = thread::spawn(move || {
         while let Some(text) = queue.blocking_recv() {

@@ -10,23 +10,22 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
 use serde::Serialize;
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, right};
-use crate::output::text::plain;
-use crate::output::{Listed, Output, enum_name};
-use crate::sessions::Kind;
+use crate::output::text::escape_control_chars;
+use crate::output::{Output, TableRow, enum_name};
+use crate::sessions::WorkerKindArg;
 
 pub(crate) use work_id::WorkId;
 
-/// How often `--wait` checks whether the worker is drained.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -66,7 +65,7 @@ pub(crate) struct WorkerSelector {
     name: String,
     /// Worker kind, if workers of several kinds have this name
     #[arg(long, value_enum)]
-    kind: Option<Kind>,
+    kind: Option<WorkerKindArg>,
 }
 
 impl WorkerSelector {
@@ -75,7 +74,7 @@ impl WorkerSelector {
     }
 }
 
-pub(crate) fn worker_by_name(name: &str, kind: Option<Kind>) -> v1::WhichWorker {
+pub(crate) fn worker_by_name(name: &str, kind: Option<WorkerKindArg>) -> v1::WhichWorker {
     let kind = kind.map_or(v1::WorkerKind::Unspecified, v1::WorkerKind::from);
     v1::WhichWorker {
         name: name.to_owned(),
@@ -86,7 +85,7 @@ pub(crate) fn worker_by_name(name: &str, kind: Option<Kind>) -> v1::WhichWorker 
 
 /// A worker, as JSON. `loads` has the count and total weight of its assignments of each kind.
 #[derive(Debug, Serialize)]
-struct View {
+struct WorkerView {
     worker_id: u64,
     name: String,
     kind: String,
@@ -116,7 +115,6 @@ json_view! {
     }
 }
 
-/// The JSON output of `drain` and `resume`.
 #[derive(Debug, Serialize)]
 struct DrainResult {
     worker_id: u64,
@@ -128,11 +126,11 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let run = async |client: &Client, output: &Output| match arguments.command {
         Command::List => {
             let rows = client.workers().list_all();
-            output.listing(rows, View::of).await
+            output.print_stream(rows, WorkerView::of).await
         }
         Command::Describe(selector) => {
             let rows = client.workers().assignments_all(&selector.to_proto());
-            output.listing(rows, Assignment::of).await
+            output.print_stream(rows, Assignment::of).await
         }
         Command::Drain { selector, wait } => drain(client, output, &selector, wait.then_some(deadline)).await,
         Command::Resume(selector) => resume(client, output, &selector).await,
@@ -156,18 +154,18 @@ async fn drain(
     let mut progress = "is draining";
     if let Some(deadline) = deadline {
         while let Some(remaining) = remaining_work(client, worker_id).await? {
-            if Instant::now() + POLL_INTERVAL > deadline {
+            if Instant::now() + DRAIN_POLL_INTERVAL > deadline {
                 return Err(Failure::Failed(drain_timeout_message(&selector.name, &remaining)));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
         progress = "is drained";
     }
     let draining = true;
-    output.result(&DrainResult { worker_id, draining }, || {
+    output.print(&DrainResult { worker_id, draining }, || {
         format!(
             "{} {progress} and receives no new assignments\n",
-            plain(&selector.name)
+            escape_control_chars(&selector.name)
         )
     })
 }
@@ -210,14 +208,14 @@ fn drain_timeout_message(name: &str, remaining: &v1::DescribeWorkerResponse) -> 
     let loads = remaining.worker.iter().flat_map(|worker| &worker.loads);
     let others = match loads.map(|load| load.count).sum::<u64>() {
         0 | 1 => String::new(),
-        all => format!(" and {} more", all - 1),
+        total => format!(" and {} more", total - 1),
     };
     format!(
         "timed out: {name} still has {} of collection {}{others}; draining continues: `quorate explain \
          COLLECTION {}` shows what it is waiting for",
         first.label(),
         first.collection_id,
-        first.flag()
+        first.explain_flag()
     )
 }
 
@@ -225,12 +223,15 @@ async fn resume(client: &Client, output: &Output, selector: &WorkerSelector) -> 
     let worker = Some(selector.to_proto());
     let resumed = client.workers().resume(v1::ResumeRequest { worker }).await?;
     let (worker_id, draining) = (resumed.worker_id, false);
-    output.result(&DrainResult { worker_id, draining }, || {
-        format!("{} receives assignments again\n", plain(&selector.name))
+    output.print(&DrainResult { worker_id, draining }, || {
+        format!(
+            "{} receives assignments again\n",
+            escape_control_chars(&selector.name)
+        )
     })
 }
 
-impl View {
+impl WorkerView {
     fn of(info: &v1::WorkerInfo) -> Self {
         let state = match (&info.session, info.draining) {
             (None, _) => "gone",
@@ -262,7 +263,7 @@ impl View {
     }
 }
 
-impl Listed for View {
+impl TableRow for WorkerView {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("WORKER"), |row| row.name.clone()),
         (left("KIND"), |row| row.kind.clone()),
@@ -278,7 +279,7 @@ impl Listed for View {
     ];
 }
 
-impl Listed for Assignment {
+impl TableRow for Assignment {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("KIND"), |row| row.work.kind.clone()),
         (right("COLLECTION"), |row| row.work.collection_id.to_string()),
@@ -297,7 +298,7 @@ fn or_blank(number: Option<impl ToString>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{json_line, tabled};
+    use crate::output::{json_line, to_table};
 
     fn info(change: impl Fn(&mut v1::WorkerInfo)) -> v1::WorkerInfo {
         let load = |kind: v1::WorkKind, count| v1::WorkLoad {
@@ -337,7 +338,7 @@ mod tests {
             info(|info| info.session = None),
         ];
         assert_eq!(
-            tabled(&workers.map(|info| View::of(&info))),
+            to_table(&workers.map(|info| WorkerView::of(&info))),
             "WORKER  KIND        STATE     CHANNELS  SEGMENTS  INDEXES  ZONE  ADDRESS         ID\n\
              q1      query_node  working          2        50        0  z     10.0.0.9:21123  12\n\
              q1      query_node  draining         2        50        0  z     10.0.0.9:21123  12\n\
@@ -346,7 +347,7 @@ mod tests {
              query_node  gone             2        50        0                        12\n"
         );
         assert_eq!(
-            json_line(&View::of(&info(|info| info.loads.truncate(1)))).unwrap(),
+            json_line(&WorkerView::of(&info(|info| info.loads.truncate(1)))).unwrap(),
             concat!(
                 r#"{"worker_id":12,"name":"q1","kind":"query_node","address":"10.0.0.9:21123","zone":"z","#,
                 r#""resource_group":"","state":"working","loads":[{"kind":"query_channel","count":2,"weight":20}]}"#,

@@ -4,16 +4,16 @@ use serde_json::json;
 
 use crate::exit::Failure;
 use crate::output::Output;
-use crate::output::text::plain;
+use crate::output::text::escape_control_chars;
 
 /// The line `{kind} {name} {outcome}`, with control characters escaped.
-pub(crate) fn sentence(kind: &str, name: &str, outcome: &str) -> String {
-    plain(&format!("{kind} {name} {outcome}")) + "\n"
+pub(crate) fn outcome_line(kind: &str, name: &str, outcome: &str) -> String {
+    escape_control_chars(&format!("{kind} {name} {outcome}")) + "\n"
 }
 
 /// Reports a write that returns nothing.
 pub(crate) fn print_done(output: &Output, kind: &str, name: &str, outcome: &str) -> Result<(), Failure> {
-    output.result(&json!({}), || sentence(kind, name, outcome))
+    output.print(&json!({}), || outcome_line(kind, name, outcome))
 }
 
 /// Reports a new object. `key` is the JSON key of its id.
@@ -25,10 +25,12 @@ pub(crate) fn print_created(
     id: u64,
 ) -> Result<(), Failure> {
     let outcome = format!("was created with id {id}");
-    output.result(&json!({ key: id }), || sentence(kind, name, &outcome))
+    output.print(&json!({ key: id }), || outcome_line(kind, name, &outcome))
 }
 
 pub(crate) fn print_dropped(output: &Output, kind: &str, name: &str, existed: bool) -> Result<(), Failure> {
     let outcome = if existed { "was dropped" } else { "does not exist" };
-    output.result(&json!({ "existed": existed }), || sentence(kind, name, outcome))
+    output.print(&json!({ "existed": existed }), || {
+        outcome_line(kind, name, outcome)
+    })
 }

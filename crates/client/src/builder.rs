@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::login::Login;
 
 const CALL_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// The most seeds (initial replica addresses) that a client accepts; more than any cluster has replicas.
+/// The most seed addresses that a client accepts; more than any cluster has replicas.
 const SEEDS_MAX: usize = 16;
 
 /// Configures and creates a [`Client`].

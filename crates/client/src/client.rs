@@ -78,7 +78,7 @@ impl Client {
     /// Waits until a leader responds, and returns it. Fails with [`Error::Unavailable`] if the deadline
     /// expires. The message gives the state of each address.
     pub async fn ready(&self) -> Result<Leader, Error> {
-        self.handle.ready().await
+        self.handle.wait_for_leader().await
     }
 
     /// Returns a handle for catalog writes and linearizable reads, as in Milvus' RootCoord.
@@ -163,8 +163,7 @@ impl Client {
         Workers::new(self.handle.clone())
     }
 
-    /// Prepares a session for `worker`; [`OpenSession::open`] opens it. `ttl` must be between 1 second and 1
-    /// day.
+    /// Prepares a session for `worker`; [`OpenSession::open`] opens it. `ttl` is from 1 second to 1 day.
     #[must_use]
     pub fn session(&self, worker: v1::Worker, ttl: Duration) -> OpenSession {
         OpenSession::new(self.handle.clone(), worker, ttl)

@@ -7,7 +7,7 @@ use quorate_types::{NodeId, Term};
 use tokio::time::{Instant, sleep};
 use tonic::Response;
 
-use crate::call::{CallOptions, Effect, Target};
+use crate::call::{CallOptions, SideEffect, Target};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::topology::Leader;
@@ -33,7 +33,7 @@ impl Cluster {
         let options = CallOptions::new(
             "/quorate.v1.Cluster/Status",
             Target::Node(node),
-            Effect::None,
+            SideEffect::None,
             self.handle.call_timeout(),
         );
         let response = self
@@ -56,11 +56,11 @@ impl Cluster {
         let options = CallOptions::new(
             "/quorate.v1.Cluster/TransferLeadership",
             Target::Leader,
-            Effect::Once,
+            SideEffect::NonIdempotent,
             call_timeout,
         );
-        let before = self.handle.ready().await?;
-        let before = (before.term, before.node);
+        let old_leader = self.handle.wait_for_leader().await?;
+        let old_leader = (old_leader.term, old_leader.node);
         loop {
             let no_response = match self.request_transfer(options, to).await {
                 Err(
@@ -71,9 +71,8 @@ impl Cluster {
                 ) => error,
                 result => return result,
             };
-            let current = self.leader_since(before, to.is_some(), &options).await;
-            match current {
-                Some(leader) if (leader.term, leader.node) > before => return Ok(leader),
+            match self.next_leader(old_leader, to.is_some(), &options).await {
+                Some(leader) if (leader.term, leader.node) > old_leader => return Ok(leader),
                 Some(_) if Instant::now() + TRANSFER_RETRY_AFTER < options.deadline() => {
                     sleep(TRANSFER_RETRY_AFTER).await
                 }
@@ -92,7 +91,7 @@ impl Cluster {
         let leader = hint.as_ref().and_then(Leader::from_hint);
         let leader =
             leader.ok_or_else(|| Error::protocol("the leadership transfer response names no leader"))?;
-        self.handle.core().topology.on_hint(leader.clone());
+        self.handle.core().topology.on_leader_hint(leader.clone());
         Ok(leader)
     }
 
@@ -102,8 +101,7 @@ impl Cluster {
         &self,
         change: v1::ChangeMembersRequest,
     ) -> Result<Vec<v1::MemberInfo>, Error> {
-        // `read` sends any idempotent request, without a request id.
-        let call = self.handle.read("/quorate.v1.Members/Change", change);
+        let call = self.handle.call_leader("/quorate.v1.Members/Change", change);
         let response: v1::ChangeMembersResponse = call.await?;
         Ok(response.members)
     }
@@ -111,7 +109,7 @@ impl Cluster {
     /// Authorizes a new replica to join a cluster that has authentication enabled; does nothing on other
     /// clusters. Needs the root role. To undo this, remove its node id with [`Self::change_members`].
     pub async fn add_pending_member(&self, member: v1::AddPendingMemberRequest) -> Result<(), Error> {
-        let call = self.handle.read("/quorate.v1.PendingMembers/Add", member);
+        let call = self.handle.call_leader("/quorate.v1.PendingMembers/Add", member);
         let _: v1::AddPendingMemberResponse = call.await?;
         Ok(())
     }
@@ -119,20 +117,22 @@ impl Cluster {
     /// Returns the members that were added and have not joined yet. Needs the root role.
     pub async fn pending_members(&self) -> Result<Vec<v1::PendingMember>, Error> {
         let request = v1::ListPendingMembersRequest {};
-        let call = self.handle.read("/quorate.v1.PendingMembers/List", request);
+        let call = self
+            .handle
+            .call_leader("/quorate.v1.PendingMembers/List", request);
         let response: v1::ListPendingMembersResponse = call.await?;
         Ok(response.members)
     }
 
-    /// Waits for a leader newer than `before`, or for any leader if `accept_any` is set.
-    async fn leader_since(
+    /// Waits for a leader newer than `old_leader`, or for any leader if `accept_any` is set.
+    async fn next_leader(
         &self,
-        before: (Term, NodeId),
+        old_leader: (Term, NodeId),
         accept_any: bool,
         options: &CallOptions,
     ) -> Option<Leader> {
         let mut leaders = self.handle.leader();
-        let is_wanted = |leader: &Leader| accept_any || (leader.term, leader.node) > before;
+        let is_wanted = |leader: &Leader| accept_any || (leader.term, leader.node) > old_leader;
         let found = leaders.wait_for(|leader| leader.as_ref().is_some_and(is_wanted));
         let leader = tokio::time::timeout_at(options.deadline(), found)
             .await

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 use crate::call::Caller;
 use crate::login::Login;
 use crate::request_ids::RequestIds;
-use crate::topology::{Topology, closed, maintain_connections};
+use crate::topology::{Topology, maintain_connections, wait_until_closed};
 
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) topology: Arc<Topology>,
-    pub(crate) began: Instant, // When the client was created.
+    pub(crate) created_at: Instant,
     pub(crate) caller: Caller,
     pub(crate) request_ids: RequestIds,
     /// `None` once the client was closed.
@@ -31,7 +31,7 @@ impl Core {
         };
         let core = Arc::new(Self {
             topology: Arc::clone(&topology),
-            began: Instant::now(),
+            created_at: Instant::now(),
             request_ids: RequestIds::new(caller.clone()),
             caller,
             tasks: Mutex::new(Some(JoinSet::new())),
@@ -43,10 +43,10 @@ impl Core {
 
     /// Reloads the TLS files when they change, until the client is closed.
     pub(crate) fn spawn_tls_reload(&self, tls: ClientTls) {
-        let mut views = self.topology.views();
+        let mut views = self.topology.watch_view();
         self.spawn(async move {
             tokio::select! {
-                () = closed(&mut views) => {}
+                () = wait_until_closed(&mut views) => {}
                 () = tls.reload_forever() => {}
             }
         });

@@ -48,8 +48,7 @@ impl Credentials {
     /// Parses `name:password`, or `name` together with a file that holds the password. The password may
     /// contain colons. The file's byte order mark and trailing line endings are ignored. A client rereads the
     /// file when the cluster rejects the password. Fails with [`Error::Invalid`] if the name or password is
-    /// missing, the password is given twice, or the file cannot be read. The message never contains the
-    /// password.
+    /// missing, the password is given twice, or the file is unreadable. No error contains the password.
     pub fn parse(user: &str, password_file: Option<&Path>) -> Result<Self, Error> {
         let (name, password) = match (user.split_once(':'), password_file) {
             (Some((name, password)), None) => (name, password.to_owned()),

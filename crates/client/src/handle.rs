@@ -7,11 +7,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::Response;
 
-use crate::call::{CallOptions, Effect, Target};
+use crate::call::{CallOptions, SideEffect, Target};
 use crate::core::Core;
 use crate::error::{Error, Outcome};
 use crate::topology::Leader;
-use crate::write_request::Unary;
+use crate::write_request::UnaryWrite;
 
 /// Longer timeouts are capped at this, so that deadlines cannot overflow.
 const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -49,14 +49,13 @@ impl Handle {
     }
 
     pub(crate) fn leader(&self) -> watch::Receiver<Option<Leader>> {
-        self.core().topology.leaders()
+        self.core().topology.watch_leader()
     }
 
-    /// Waits until a leader responds.
-    pub(crate) async fn ready(&self) -> Result<Leader, Error> {
+    pub(crate) async fn wait_for_leader(&self) -> Result<Leader, Error> {
         let topology = &self.core().topology;
-        let mut views = topology.views();
-        let found = views.wait_for(|view| view.closed || view.leader.is_some());
+        let mut views = topology.watch_view();
+        let found = views.wait_for(|view| view.closed || view.leader_route.is_some());
         let found = match timeout(self.call_timeout, found).await {
             Ok(Ok(view)) if !view.closed => view.cached_leader.clone(),
             Ok(_) => return Err(Error::closed(Outcome::NotExecuted)),
@@ -82,19 +81,19 @@ impl Handle {
 
     pub(crate) async fn write<W>(&self, write: W) -> Result<W::Answer, Error>
     where
-        W: Unary<Answer: prost::Message + Default>,
+        W: UnaryWrite<Answer: prost::Message + Default>,
     {
         self.core().request_ids.write(self.call_timeout, write).await
     }
 
-    /// Sends a linearizable read to the leader. Idempotent changes use this too, as they need no request id.
-    pub(crate) async fn read<Q, A>(&self, path: &'static str, message: Q) -> Result<A, Error>
+    /// Sends a linearizable read or an idempotent change to the leader. Neither needs a request id.
+    pub(crate) async fn call_leader<Req, Resp>(&self, path: &'static str, request: Req) -> Result<Resp, Error>
     where
-        Q: prost::Message,
-        A: prost::Message + Default + 'static,
+        Req: prost::Message,
+        Resp: prost::Message + Default + 'static,
     {
-        let options = CallOptions::new(path, Target::Leader, Effect::None, self.call_timeout);
-        let response: Response<A> = self.core().caller.call(options, &message).await?;
+        let options = CallOptions::new(path, Target::Leader, SideEffect::None, self.call_timeout);
+        let response: Response<Resp> = self.core().caller.call(options, &request).await?;
         Ok(response.into_inner())
     }
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use quorate_api::v1;
 use quorate_types::limits::IDS_PER_REQUEST_MAX;
 
-use crate::call::{CallOptions, Effect, Target};
+use crate::call::{CallOptions, SideEffect, Target};
 use crate::core::Core;
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::range_batcher::{RangeBatcher, RangeSource};
-use crate::write_request::Unary;
+use crate::write_request::UnaryWrite;
 
 /// How long a batched request is retried. Each caller in the batch applies its own, shorter timeout.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -31,8 +31,7 @@ impl Ids {
 
     /// Allocates `count` (1 to 1,000,000) consecutive ids through the Raft log; a retry gets the same ids.
     /// [`Self::take`] is faster. Fails with [`Error::Refused`] if `count` is out of range. Fails with
-    /// [`Error::Unavailable`] if the deadline expires; any ids that were allocated are skipped and never
-    /// reused.
+    /// [`Error::Unavailable`] if the deadline expires; ids that were allocated are never reused.
     pub async fn allocate(&self, count: u64) -> Result<Range<u64>, Error> {
         let request = v1::AllocIdRequest { request: None, count };
         allocated_range(&self.handle.write(request).await?, count)
@@ -68,13 +67,13 @@ fn allocated_range(response: &v1::AllocIdResponse, count: u64) -> Result<Range<u
 struct IdSource(Arc<Core>);
 
 impl RangeSource for IdSource {
-    const MAX: u64 = IDS_PER_REQUEST_MAX;
+    const PER_REQUEST_MAX: u64 = IDS_PER_REQUEST_MAX;
 
-    async fn get(&mut self, count: u64) -> Result<u64, Error> {
+    async fn allocate(&mut self, count: u64) -> Result<u64, Error> {
         let options = CallOptions::new(
             v1::AllocIdRequest::PATH,
             Target::Leader,
-            Effect::None,
+            SideEffect::None,
             BATCH_TIMEOUT,
         );
         let request = v1::AllocIdRequest { request: None, count };

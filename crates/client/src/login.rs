@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use crate::credentials::Credentials;
 
 /// A rejected password is not sent again for this long, because each try costs the replica a password hash.
-const REJECTION_KEPT_FOR: Duration = Duration::from_secs(1);
+const REJECTION_CACHE_TTL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Login {
@@ -57,10 +57,10 @@ impl Login {
     ) -> Status {
         let mut rejection = self.rejection.lock().await;
         if self.token() != sent {
-            return send_again();
+            return retry_status();
         }
         if let Some((at, status)) = &*rejection
-            && at.elapsed() < REJECTION_KEPT_FOR
+            && at.elapsed() < REJECTION_CACHE_TTL
         {
             return status.clone();
         }
@@ -69,9 +69,9 @@ impl Login {
             Ok(Ok(mut token)) => {
                 token.set_sensitive(true);
                 *self.stored_token() = Some(token);
-                send_again()
+                retry_status()
             }
-            Ok(Err(_)) => try_elsewhere("the token is malformed"),
+            Ok(Err(_)) => redirect_status("the token is malformed"),
             // A wrong password is `InvalidArgument`. For a user without a password, the message starts with
             // "auth: ".
             Err(status)
@@ -80,7 +80,7 @@ impl Login {
                 // Reload the password file only after a rejection, so that an operator can update the file
                 // before changing the password in the cluster.
                 if self.credentials().reload() {
-                    return send_again();
+                    return retry_status();
                 }
                 let message = format!(
                     "cannot log in as {:?}: wrong user name or password",
@@ -94,7 +94,7 @@ impl Login {
                 *rejection = Some((Instant::now(), status.clone()));
                 status
             }
-            Err(status) => try_elsewhere(status.message()),
+            Err(status) => redirect_status(status.message()),
         }
     }
 
@@ -108,13 +108,13 @@ impl Login {
 }
 
 /// A status that makes the retry loop send the request to the same replica again.
-fn send_again() -> Status {
+fn retry_status() -> Status {
     let kind = Kind::Overloaded(v1::Overloaded::default());
     status_with_detail(Code::Unavailable, "the request needed a new token", kind)
 }
 
 /// A status that makes the retry loop send the request to another replica.
-fn try_elsewhere(why: &str) -> Status {
+fn redirect_status(why: &str) -> Status {
     let kind = Kind::NotLeader(v1::NotLeader::default());
     status_with_detail(Code::Unavailable, format!("cannot log in: {why}"), kind)
 }

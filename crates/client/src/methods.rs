@@ -12,7 +12,7 @@ macro_rules! methods {
         $handle.write($request)
     };
     (@read $handle:expr, $path:literal, $request:ident) => {
-        $handle.read($path, $request)
+        $handle.call_leader($path, $request)
     };
 }
 

@@ -17,7 +17,7 @@ const PAGE_ROWS: u32 = quorate_types::limits::PAGE_ROWS_MAX;
 macro_rules! all_pages {
     ($service:ident.$method:ident($request:expr).$rows:ident) => {{
         let (service, request) = ($service.clone(), $request);
-        $crate::pages::rows(move |page| {
+        $crate::pages::paginate(move |page| {
             let (service, mut request) = (service.clone(), request.clone());
             async move {
                 request.page = Some(page);
@@ -31,7 +31,7 @@ macro_rules! all_pages {
 pub(crate) use all_pages;
 
 /// Streams the rows of all pages. `fetch` returns one page and the token of the next.
-pub(crate) fn rows<T, F, Fut>(fetch: F) -> impl Stream<Item = Result<T, Error>> + Send
+pub(crate) fn paginate<T, F, Fut>(fetch: F) -> impl Stream<Item = Result<T, Error>> + Send
 where
     T: Send,
     F: Fn(v1::Page) -> Fut + Send,
@@ -84,7 +84,7 @@ mod tests {
             let response = Ok((rows.to_vec(), (*next).to_owned()));
             async move { response }
         };
-        rows(fetch).try_collect().await
+        paginate(fetch).try_collect().await
     }
 
     #[tokio::test]

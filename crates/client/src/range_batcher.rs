@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::core::Core;
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
-use crate::topology::closed;
+use crate::topology::wait_until_closed;
 
 /// With two requests in flight, a caller that arrives just after a request was sent need not wait for its
 /// response. A higher limit would only split the callers among smaller requests.
@@ -24,11 +24,10 @@ const QUEUED_MAX: usize = 16_384;
 
 /// Allocates ranges from the cluster, one request at a time.
 pub(crate) trait RangeSource: Send + 'static {
-    /// The largest count that one request may ask for.
-    const MAX: u64;
+    const PER_REQUEST_MAX: u64;
 
     /// Allocates `count` consecutive numbers and returns the first. Callers apply their own timeouts.
-    fn get(&mut self, count: u64) -> impl Future<Output = Result<u64, Error>> + Send;
+    fn allocate(&mut self, count: u64) -> impl Future<Output = Result<u64, Error>> + Send;
 }
 
 /// The queue of the batching task, which ends with the client.
@@ -38,31 +37,31 @@ pub(crate) struct RangeBatcher(mpsc::Sender<RangeRequest>);
 #[derive(Debug)]
 struct RangeRequest {
     count: u64,
-    first: oneshot::Sender<Result<u64, Error>>,
+    reply: oneshot::Sender<Result<u64, Error>>,
 }
 
 impl RangeBatcher {
     /// Starts the batching task. `source` is called [`IN_FLIGHT_MAX`] times, to create one source per slot.
-    pub(crate) fn start<G: RangeSource>(core: &Arc<Core>, source: impl Fn() -> G) -> Self {
+    pub(crate) fn start<S: RangeSource>(core: &Arc<Core>, source: impl Fn() -> S) -> Self {
         let (requests, queue) = mpsc::channel(QUEUED_MAX);
         let sources = std::iter::repeat_with(source).take(IN_FLIGHT_MAX).collect();
-        let mut topology_updates = core.topology.views();
+        let mut topology_updates = core.topology.watch_view();
         core.spawn(async move {
             tokio::select! {
                 () = serve(sources, queue) => {}
-                () = closed(&mut topology_updates) => {}
+                () = wait_until_closed(&mut topology_updates) => {}
             }
         });
         Self(requests)
     }
 
-    /// Allocates `count` consecutive numbers, which must fit into one request. `name` names the call.
+    /// Allocates `count` consecutive numbers, which must fit into one request. Errors cite `name`.
     pub(crate) async fn take(&self, name: &str, count: u64, handle: &Handle) -> Result<Range<u64>, Error> {
         let closed_error = || Error::closed(Outcome::NotExecuted);
-        let (first, taken) = oneshot::channel();
+        let (reply, taken) = oneshot::channel();
         let taken = async {
             self.0
-                .send(RangeRequest { count, first })
+                .send(RangeRequest { count, reply })
                 .await
                 .map_err(|_| closed_error())?;
             taken.await.map_err(|_| closed_error())?
@@ -92,7 +91,7 @@ impl RangeBatcher {
 }
 
 /// Serves the queue until all its senders are dropped.
-async fn serve<G: RangeSource>(mut idle: Vec<G>, mut queue: mpsc::Receiver<RangeRequest>) {
+async fn serve<S: RangeSource>(mut idle: Vec<S>, mut queue: mpsc::Receiver<RangeRequest>) {
     let mut in_flight = FuturesUnordered::new();
     let mut requests: Vec<RangeRequest> = Vec::new();
     loop {
@@ -109,19 +108,20 @@ async fn serve<G: RangeSource>(mut idle: Vec<G>, mut queue: mpsc::Receiver<Range
         {
             requests.push(request);
         }
-        requests.retain(|request| !request.first.is_closed());
+        requests.retain(|request| !request.reply.is_closed());
         while !requests.is_empty()
             && let Some(source) = idle.pop()
         {
-            let (batched, count) = batch_size(requests.iter().map(|request| request.count), G::MAX);
+            let (batched, count) =
+                batch_size(requests.iter().map(|request| request.count), S::PER_REQUEST_MAX);
             in_flight.push(send_batch(source, requests.drain(..batched).collect(), count));
         }
     }
 }
 
 /// Sends one request for a batch and splits the range among its callers. Returns the source for reuse.
-async fn send_batch<G: RangeSource>(mut source: G, requests: Vec<RangeRequest>, count: u64) -> G {
-    let mut result = source.get(count).await;
+async fn send_batch<S: RangeSource>(mut source: S, requests: Vec<RangeRequest>, count: u64) -> S {
+    let mut result = source.allocate(count).await;
     for request in requests {
         let first = match &mut result {
             Ok(next) => {
@@ -132,7 +132,7 @@ async fn send_batch<G: RangeSource>(mut source: G, requests: Vec<RangeRequest>, 
             Err(error) => Err(error.duplicate()),
         };
         // The caller may have timed out.
-        let _ = request.first.send(first);
+        let _ = request.reply.send(first);
     }
     source
 }
@@ -175,9 +175,9 @@ mod tests {
     }
 
     impl RangeSource for ManualSource {
-        const MAX: u64 = 10;
+        const PER_REQUEST_MAX: u64 = 10;
 
-        async fn get(&mut self, count: u64) -> Result<u64, Error> {
+        async fn allocate(&mut self, count: u64) -> Result<u64, Error> {
             let (respond, response) = oneshot::channel();
             self.calls.send((count, respond)).expect("the test is receiving");
             Ok(response.await.expect("the test responds"))
@@ -191,9 +191,9 @@ mod tests {
         let (requests, callers) = mpsc::channel(8);
         let serving = tokio::spawn(serve(vec![source(), source()], callers));
         let take = |count| {
-            let (first, taken) = oneshot::channel();
+            let (reply, taken) = oneshot::channel();
             requests
-                .try_send(RangeRequest { count, first })
+                .try_send(RangeRequest { count, reply })
                 .expect("the queue has space");
             taken
         };

@@ -6,10 +6,10 @@
 use futures_util::FutureExt;
 use quorate_api::v1;
 use quorate_api::v1::save_snapshot_response::Part;
-use quorate_host::Traffic;
+use quorate_host::TrafficCounter;
 use tonic::Streaming;
 
-use crate::call::{CallOptions, Effect, Target};
+use crate::call::{CallOptions, SideEffect, Target};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::status_text::describe_status;
@@ -27,7 +27,7 @@ pub struct SnapshotDownload {
     handle: Handle,
     summary: v1::SnapshotSummary,
     stream: Streaming<v1::SaveSnapshotResponse>,
-    traffic: Traffic,
+    traffic: TrafficCounter,
 }
 
 impl Snapshots {
@@ -41,7 +41,7 @@ impl Snapshots {
         let options = CallOptions::new(
             "/quorate.v1.Snapshots/Save",
             Target::Leader,
-            Effect::None,
+            SideEffect::None,
             self.handle.call_timeout(),
         );
         let call = self.handle.core().caller.call_with(options, |transport| {

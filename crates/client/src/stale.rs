@@ -1,4 +1,4 @@
-//! The `StaleRoot` service: catalog reads from any replica.
+//! The `StaleRoot` service: the catalog reads of Milvus' RootCoord, served by any replica.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use quorate_api::v1;
 use quorate_types::NodeId;
 use tonic::Response;
 
-use crate::call::{CallOptions, Effect, Target};
+use crate::call::{CallOptions, SideEffect, Target};
 use crate::error::Error;
 use crate::handle::Handle;
 
@@ -48,20 +48,20 @@ impl StaleRoot {
 
     /// Returns a handle that reads from this replica only.
     #[must_use]
-    pub fn at(&self, node: NodeId) -> Self {
+    pub fn pinned_to(&self, node: NodeId) -> Self {
         Self {
             handle: self.handle.clone(),
             target: Target::Node(node),
         }
     }
 
-    async fn read<Q, A>(&self, path: &'static str, message: Q) -> Result<Stale<A>, Error>
+    async fn read<Req, Resp>(&self, path: &'static str, message: Req) -> Result<Stale<Resp>, Error>
     where
-        Q: prost::Message,
-        A: prost::Message + Default + 'static,
+        Req: prost::Message,
+        Resp: prost::Message + Default + 'static,
     {
-        let options = CallOptions::new(path, self.target, Effect::None, self.handle.call_timeout());
-        let response: Response<A> = self.handle.core().caller.call(options, &message).await?;
+        let options = CallOptions::new(path, self.target, SideEffect::None, self.handle.call_timeout());
+        let response: Response<Resp> = self.handle.core().caller.call(options, &message).await?;
         let contact = response.metadata().get("quorate-leader-contact-ms");
         let leader_contact_ms = contact.and_then(|ms| ms.to_str().ok()?.parse().ok());
         Ok(Stale {

@@ -72,7 +72,7 @@ impl TimestampSource {
     fn new(core: &Arc<Core>) -> Self {
         Self {
             core: Arc::clone(core),
-            router: Router::new(&core.topology, Target::Leader).repeatable(),
+            router: Router::new(&core.topology, Target::Leader).safe_to_resend(),
             stream: None,
             next_min: 0,
         }
@@ -92,12 +92,12 @@ impl TimestampSource {
     }
 
     async fn handle_failure(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
-        match Failure::of(status) {
-            Failure::Redirected(hint) => self.router.redirected(route, hint, &self.core.topology),
+        match Failure::classify(status) {
+            Failure::Redirected(hint) => self.router.on_redirect(route, hint, &self.core.topology),
             Failure::Overloaded { retry_after } => self.router.back_off(route, retry_after).await,
-            Failure::Lost => self.router.failed(route),
+            Failure::Ambiguous => self.router.on_failure(route),
             // The server lacks the method or sent an undecodable response. Try another, unless it leads.
-            Failure::Protocol(_) if !route.is_leader => self.router.failed(route),
+            Failure::Protocol(_) if !route.is_leader => self.router.on_failure(route),
             Failure::Final(error) | Failure::Protocol(error) => return Err(error),
             Failure::ClientUnknown | Failure::ResultEvicted => {
                 return Err(Error::protocol(
@@ -110,17 +110,17 @@ impl TimestampSource {
 }
 
 impl RangeSource for TimestampSource {
-    const MAX: u64 = TIMESTAMPS_PER_REQUEST_MAX as u64;
+    const PER_REQUEST_MAX: u64 = TIMESTAMPS_PER_REQUEST_MAX as u64;
 
-    async fn get(&mut self, count: u64) -> Result<u64, Error> {
+    async fn allocate(&mut self, count: u64) -> Result<u64, Error> {
         loop {
-            let Some(route) = self.router.next().await else {
+            let Some(route) = self.router.next_route().await else {
                 return Err(Error::closed(Outcome::NotExecuted));
             };
             let attempt = self
                 .core
                 .topology
-                .await_or_probe(request_range(&mut self.stream, &route, count));
+                .probe_if_late(request_range(&mut self.stream, &route, count));
             match self.router.run_attempt(&route, attempt).await {
                 AttemptResult::Completed(Ok(first)) => {
                     self.router.reset_backoff();

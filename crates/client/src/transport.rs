@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use http_body::Frame;
 use quorate_api::etcdserverpb::AuthenticateRequest;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
-use quorate_host::Traffic;
+use quorate_host::TrafficCounter;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Body as HttpBody, Bytes, Service, http};
@@ -30,11 +30,11 @@ const DETAILS_HEADER: &str = "grpc-status-details-bin";
 pub(crate) struct Transport {
     channel: Channel,
     login: Option<Arc<Login>>,
-    pub(crate) traffic: Traffic,
+    pub(crate) traffic: TrafficCounter,
 }
 
 impl Transport {
-    pub(crate) fn new(channel: Channel, login: Option<Arc<Login>>, traffic: Traffic) -> Self {
+    pub(crate) fn new(channel: Channel, login: Option<Arc<Login>>, traffic: TrafficCounter) -> Self {
         Self {
             channel,
             login,
@@ -83,7 +83,7 @@ fn authenticate(
     request: AuthenticateRequest,
 ) -> BoxFuture<'static, Result<String, Status>> {
     Box::pin(async move {
-        let mut client = AuthClient::new(Transport::new(channel, None, Traffic::default()));
+        let mut client = AuthClient::new(Transport::new(channel, None, TrafficCounter::default()));
         let response = client.authenticate(request).await;
         response.map(|response| response.into_inner().token)
     })

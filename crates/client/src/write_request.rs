@@ -26,7 +26,7 @@ pub(crate) mod sealed {
 }
 
 /// A write that can be sent as a unary call.
-pub(crate) trait Unary: DeduplicatedWrite {
+pub(crate) trait UnaryWrite: DeduplicatedWrite {
     const PATH: &'static str;
 }
 
@@ -72,7 +72,7 @@ macro_rules! writes {
                 }
             }
 
-            impl Unary for v1::$request {
+            impl UnaryWrite for v1::$request {
                 const PATH: &'static str = $path;
             }
         )*

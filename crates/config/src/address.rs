@@ -6,7 +6,7 @@
 use std::net::Ipv6Addr;
 
 use quorate_types::check_address;
-use quorate_types::text::cut;
+use quorate_types::text::truncate;
 
 /// etcd's client port.
 pub const CLIENT_PORT: u16 = 2379;
@@ -33,7 +33,7 @@ impl<'a> Address<'a> {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (Some(false), rest),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (Some(true), rest),
             Some((scheme, _)) => {
-                let scheme = cut(scheme, 20);
+                let scheme = truncate(scheme, 20);
                 return Err(format!(
                     "the scheme {scheme:?} is not supported; use http://, https:// or none"
                 ));
@@ -89,7 +89,7 @@ fn host_and_ports(text: &str) -> Result<(String, Option<&str>), String> {
 ///
 /// Any other empty entry is an error: it is usually an unset variable, and skipping it would shrink the
 /// cluster.
-pub(crate) fn entries(text: &str) -> Result<Vec<&str>, String> {
+pub(crate) fn split_list(text: &str) -> Result<Vec<&str>, String> {
     let text = text.trim();
     if text.is_empty() {
         return Err("the list is empty".to_owned());
@@ -124,7 +124,7 @@ pub fn endpoints(text: &str) -> Result<Vec<Endpoint>, String> {
         let tls = parts.tls;
         Ok(Endpoint { address, tls })
     };
-    entries(text)?.into_iter().map(endpoint).collect()
+    split_list(text)?.into_iter().map(endpoint).collect()
 }
 
 /// Parses a bind address, which must not have a port.

@@ -31,14 +31,14 @@ pub struct UnknownVariable {
     /// The name as it was written.
     pub name: String,
     /// The known variable that was probably meant.
-    pub similar: Option<String>,
+    pub suggestion: Option<String>,
 }
 
 impl std::fmt::Display for UnknownVariable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "ignoring the unknown environment variable {}", self.name)?;
-        match &self.similar {
-            Some(similar) => write!(f, "; did you mean {similar}?"),
+        match &self.suggestion {
+            Some(suggestion) => write!(f, "; did you mean {suggestion}?"),
             None => Ok(()),
         }
     }
@@ -71,16 +71,17 @@ impl Environment {
     pub fn unknown(&self) -> Vec<UnknownVariable> {
         let settings = SETTINGS.iter().map(Setting::variable);
         let others = SEEDS_VARIABLES.into_iter().chain(OTHER_VARIABLES);
-        self.other_than(&Vec::from_iter(settings.chain(others.map(str::to_owned))))
+        self.not_in(&Vec::from_iter(settings.chain(others.map(str::to_owned))))
     }
 
     /// The variables that are neither `known` nor injected by Kubernetes.
-    pub(crate) fn other_than(&self, known: &[String]) -> Vec<UnknownVariable> {
-        let is_unknown =
-            |(name, value): &(&String, &OsString)| !known.contains(name) && !is_service_link(name, value);
+    pub(crate) fn not_in(&self, known: &[String]) -> Vec<UnknownVariable> {
+        let is_unknown = |(name, value): &(&String, &OsString)| {
+            !known.contains(name) && !is_set_by_kubernetes(name, value)
+        };
         let describe = |(name, _): (&String, _)| UnknownVariable {
             name: name.clone(),
-            similar: closest_name(&name.to_ascii_uppercase(), known.iter().cloned()),
+            suggestion: closest_name(&name.to_ascii_uppercase(), known.iter().cloned()),
         };
         self.0.iter().filter(is_unknown).map(describe).collect()
     }
@@ -96,7 +97,7 @@ pub(crate) fn closest_name(name: &str, known: impl Iterator<Item = String>) -> O
 }
 
 /// Whether Kubernetes sets this variable for a service whose name starts with "quorate" or "etcd".
-fn is_service_link(name: &str, value: &OsStr) -> bool {
+fn is_set_by_kubernetes(name: &str, value: &OsStr) -> bool {
     let words: Vec<&str> = name.split('_').collect();
     match words[..] {
         [.., "SERVICE", "HOST"] => true,
@@ -132,7 +133,7 @@ mod tests {
         ];
         for (name, value, want) in cases {
             let unknown = Environment::new([(name, value)]).unknown();
-            let suggestion = unknown.first().map(|unknown| unknown.similar.as_deref());
+            let suggestion = unknown.first().map(|unknown| unknown.suggestion.as_deref());
             assert_eq!(suggestion, want, "{name}={value}");
         }
     }

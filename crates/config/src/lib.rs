@@ -1,5 +1,4 @@
-//! The configuration of a replica: flags, `QUORATE_*` variables and `quorate.toml`, or their counterparts in
-//! [`etcd`].
+//! The configuration of a replica: flags, `QUORATE_*` variables and `quorate.toml`, or the same from [`etcd`].
 //!
 //! Each source yields [`RawSettings`], which are merged by precedence and parsed into [`Settings`]. Common
 //! spellings of a value are accepted, and an ambiguous one is an error. Every error is one line for the user.
@@ -17,7 +16,7 @@ mod toml_file;
 pub mod value;
 
 pub use raw::RawSettings;
-pub use replicas::parse_list;
+pub use replicas::parse_replicas;
 pub use settings::Settings;
 pub use table::{SETTINGS, Setting};
-pub use toml_file::SAMPLE;
+pub use toml_file::SAMPLE_TOML;

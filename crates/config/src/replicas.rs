@@ -3,23 +3,22 @@
 use quorate_replica::MemberConfig;
 use quorate_types::MemberName;
 
-use crate::address::{Address, CLIENT_PORT, PEER_PORT, entries};
+use crate::address::{Address, CLIENT_PORT, PEER_PORT, split_list};
 use crate::value::excerpt;
 
 /// etcd's client and peer ports, and the liveness port, over which replicas detect a crashed peer.
-const PORTS: [u16; 3] = [CLIENT_PORT, PEER_PORT, 2382];
+const DEFAULT_PORTS: [u16; 3] = [CLIENT_PORT, PEER_PORT, 2382];
 const SYNTAX_HINT: &str = "write NAME=HOST or NAME=HOST:CLIENTS/PEERS/LIVENESS";
 
-/// Parses a list of replicas. `tls` says whether TLS is on, if that is known; the scheme of a URL must then
-/// agree with it.
-pub fn parse_list(text: &str, tls: Option<bool>) -> Result<Vec<MemberConfig>, String> {
+/// Parses a `--replicas` list. If `tls` says whether TLS is on, the scheme of each URL must agree with it.
+pub fn parse_replicas(text: &str, tls: Option<bool>) -> Result<Vec<MemberConfig>, String> {
     let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
     let parse = |entry| parse(entry, tls).map_err(|why| format!("in {:?}, {why}", excerpt(entry)));
-    entries(&text)?.into_iter().map(parse).collect()
+    split_list(&text)?.into_iter().map(parse).collect()
 }
 
 /// Lists the first `size` pods of the StatefulSet of `member`. If `member` has a higher ordinal, it is
-/// appended and the flag is true: it must join the cluster instead of forming it.
+/// appended and the returned bool is true: it must join the cluster instead of forming it.
 pub(crate) fn stateful_set_members(
     member: &str,
     domain: &str,
@@ -61,7 +60,7 @@ fn parse(entry: &str, tls: Option<bool>) -> Result<MemberConfig, String> {
         }
         _ => {}
     }
-    let ports = address.ports.map_or(Ok(PORTS), ports)?;
+    let ports = address.ports.map_or(Ok(DEFAULT_PORTS), ports)?;
     let [client_address, peer_address, liveness_address] =
         ports.map(|port| format!("{}:{port}", address.host));
     Ok(MemberConfig {
@@ -78,7 +77,7 @@ fn ports(text: &str) -> Result<[u16; 3], String> {
     match ports[..] {
         [Some(clients), Some(peers), Some(liveness)] => Ok([clients, peers, liveness]),
         // A single default port, as in etcd's client URLs and --initial-cluster, selects all default ports.
-        [Some(port)] if PORTS[..2].contains(&port) => Ok(PORTS),
+        [Some(port)] if DEFAULT_PORTS[..2].contains(&port) => Ok(DEFAULT_PORTS),
         [Some(port)] => Err(format!(
             "{port} could be the client or the peer port; give all three ports, as in :2379/2380/2382"
         )),
@@ -113,7 +112,7 @@ mod tests {
 
     #[test]
     fn ordinary_spellings_equal_the_canonical_one() {
-        let want = parse_list("a=x,b=10.0.0.2,c=[::1]", None).unwrap();
+        let want = parse_replicas("a=x,b=10.0.0.2,c=[::1]", None).unwrap();
         assert_eq!(want.len(), 3);
         for text in [
             "a=x, b=10.0.0.2 ,c=[::1],",
@@ -123,7 +122,7 @@ mod tests {
             "a=x:2379,b=10.0.0.2:2379/2380/2382,c=[::1]:2379",
             "a=http://x:2380,b=HTTP://10.0.0.2:2380/,c=http://[::1]",
         ] {
-            assert_eq!(parse_list(text, Some(false)).as_ref(), Ok(&want), "{text:?}");
+            assert_eq!(parse_replicas(text, Some(false)).as_ref(), Ok(&want), "{text:?}");
         }
     }
 
@@ -137,18 +136,18 @@ mod tests {
             ("a=x", Some(true), true),
         ];
         for (text, tls, want) in cases {
-            assert_eq!(parse_list(text, tls).is_ok(), want, "{text} {tls:?}");
+            assert_eq!(parse_replicas(text, tls).is_ok(), want, "{text} {tls:?}");
         }
     }
 
     #[test]
     fn replicas_are_derived_from_the_pod_name_of_a_stateful_set() {
         let parsed = |member, domain, size| {
-            let (listed, joins) = stateful_set_members(member, domain, size)?;
+            let (listed, join_only) = stateful_set_members(member, domain, size)?;
             let entries = listed
                 .iter()
                 .map(|listed| format!("{}={}", listed.name, listed.peer_address));
-            Ok::<_, String>((entries.collect::<Vec<_>>().join(" "), joins))
+            Ok::<_, String>((entries.collect::<Vec<_>>().join(" "), join_only))
         };
         let three = "q-0=q-0.d.svc:2380 q-1=q-1.d.svc:2380 q-2=q-2.d.svc:2380";
         assert_eq!(parsed("q-1", "d.svc", 3), Ok((three.to_owned(), false)));
@@ -194,7 +193,7 @@ mod tests {
             (&huge, "three ports"),
         ];
         for (text, want) in cases {
-            let why = parse_list(text, None).expect_err(want);
+            let why = parse_replicas(text, None).expect_err(want);
             assert!(why.contains(want) && why.len() < 300, "{want}: {why}");
             assert!(!why.chars().any(char::is_control), "{why}");
         }

@@ -19,9 +19,9 @@ const STANDALONE_NAME: &str = "local";
 /// The largest `group_size` that parses. `quorate::Builder` later checks that it is 1, 3 or 5.
 const GROUP_SIZE_MAX: u64 = 9;
 /// Longest `session_grace_ms` and `drain_ms`: an hour.
-const MS_MAX: u64 = 3_600_000;
+const TIMEOUT_MS_MAX: u64 = 3_600_000;
 /// Most entries between snapshots, which a restart has to replay.
-pub(crate) const ENTRIES_MAX: u64 = 10_000_000;
+pub(crate) const SNAPSHOT_ENTRIES_MAX: u64 = 10_000_000;
 /// Largest `max_txn_ops`: other requests wait while a transaction is applied.
 pub(crate) const TXN_OPS_CEILING: u64 = 65_536;
 
@@ -38,7 +38,7 @@ pub struct Settings {
     /// No cluster was configured, so this replica is the only one.
     pub is_standalone: bool,
     /// The replica never forms a new cluster.
-    pub joins: bool,
+    pub join_only: bool,
     /// The domain of a StatefulSet's headless service.
     pub peers_dns: Option<String>,
     /// The directory of the log and the snapshots.
@@ -92,27 +92,27 @@ impl Settings {
     pub fn read(flags: RawSettings, environment: &Environment, path: Option<&Path>) -> Result<Self, String> {
         let file = path.map(toml_file::read).transpose()?;
         let overrides = flags.or(RawSettings::from_environment(environment));
-        Self::merge(overrides, file, &host_name())?.checked()
+        Self::merge(overrides, file, &host_name())?.validated()
     }
 
     /// Parses the text of a TOML file, for a host named `host`.
     pub fn from_toml(text: &str) -> Result<Self, String> {
         let file = toml_file::parse(text, "the file")?;
-        Self::merge(RawSettings::default(), Some(file), "host")?.checked()
+        Self::merge(RawSettings::default(), Some(file), "host")?.validated()
     }
 
     /// Parses a pod's extra variables, which exclude its name, cluster and TLS files. Rejects unknown ones.
     pub fn from_pod_variables(environment: &Environment) -> Result<Self, String> {
         if let Some(unknown) = environment.unknown().into_iter().next() {
-            let hint = unknown.similar.map(|name| format!("; did you mean {name}?"));
+            let hint = unknown.suggestion.map(|name| format!("; did you mean {name}?"));
             let hint = hint.unwrap_or_default();
             return Err(format!("{} is not a setting{hint}", unknown.name));
         }
         let mut values = RawSettings::from_environment(environment);
         values.parse("auth-client-cert-user", boolean)?;
-        // Drop this setting once it has parsed: `checked` would reject it without the TLS files.
+        // Drop this setting once it has parsed: `validated` would reject it without the TLS files.
         values.remove("auth-client-cert-user");
-        Self::merge(values, None, "host")?.checked()
+        Self::merge(values, None, "host")?.validated()
     }
 
     /// Settings without a cluster. The caller supplies the name, the replicas and the local addresses.
@@ -122,7 +122,7 @@ impl Settings {
         Ok(settings)
     }
 
-    fn checked(self) -> Result<Self, String> {
+    fn validated(self) -> Result<Self, String> {
         if self.client_cert_user && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none()) {
             return Err(
                 "auth.client_cert_user needs tls_client_ca, which verifies the certificates".to_owned(),
@@ -152,7 +152,7 @@ impl Settings {
         let default_name = if is_standalone { STANDALONE_NAME } else { host };
         let name = values.optional("name", |name| Ok(name.to_owned()))?;
         let name = name.unwrap_or_else(|| default_name.to_owned());
-        let (replicas, joins) = if is_standalone {
+        let (replicas, join_only) = if is_standalone {
             if bind.is_none() && !values.has("http") {
                 http = Some(format!("{LOOPBACK}:{HTTP_PORT}"));
             }
@@ -160,13 +160,13 @@ impl Settings {
                 "0.0.0.0" | "[::]" => LOOPBACK,
                 host => host,
             };
-            (replicas::parse_list(&format!("{name}={host}"), None)?, false)
+            (replicas::parse_replicas(&format!("{name}={host}"), None)?, false)
         } else {
             members(&values, &name, tls.is_some())?
         };
         let millis = |flag| {
             values.parse(flag, |text| {
-                value::millis(text, 0..=MS_MAX).map(Duration::from_millis)
+                value::millis(text, 0..=TIMEOUT_MS_MAX).map(Duration::from_millis)
             })
         };
         let mode = values.parse("auto-compaction-mode", |text| {
@@ -176,7 +176,7 @@ impl Settings {
             name,
             replicas,
             is_standalone,
-            joins,
+            join_only,
             peers_dns: values.optional("peers-dns", |domain| Ok(domain.trim_matches('.').to_owned()))?,
             data_dir: values.path("data-dir")?.unwrap_or_default(),
             bind,
@@ -221,8 +221,8 @@ impl Settings {
                 ttl_max_s: values.optional("lease-ttl-max-s", value::seconds)?,
             },
             snapshot: SnapshotEvery {
-                entries: values.parse("snapshot-every", |text| number(text, 10..=ENTRIES_MAX))?,
-                keep: values.parse("snapshot-keep", |text| number(text, 0..=ENTRIES_MAX))?,
+                entries: values.parse("snapshot-every", |text| number(text, 10..=SNAPSHOT_ENTRIES_MAX))?,
+                keep: values.parse("snapshot-keep", |text| number(text, 0..=SNAPSHOT_ENTRIES_MAX))?,
             },
             drain_timeout: millis("drain-ms")?,
             log_filter: values.parse("log", log_filter::parse)?,
@@ -237,7 +237,7 @@ fn members(values: &RawSettings, name: &str, tls: bool) -> Result<(Vec<MemberCon
     if values.has("replicas") && values.has("peers-dns") {
         return Err("both replicas and peers_dns are set; set only one".to_owned());
     }
-    if let Some(listed) = values.optional("replicas", |list| replicas::parse_list(list, Some(tls)))? {
+    if let Some(listed) = values.optional("replicas", |list| replicas::parse_replicas(list, Some(tls)))? {
         return if values.has("group-size") {
             Err("group_size applies only to peers_dns; remove it, because replicas is set".to_owned())
         } else {
@@ -248,7 +248,7 @@ fn members(values: &RawSettings, name: &str, tls: bool) -> Result<(Vec<MemberCon
         number(text, 0..=GROUP_SIZE_MAX).map_err(|_| "choose 1, 3 or 5".to_owned())
     })?;
     match values.optional("peers-dns", |domain| replicas::stateful_set_members(name, domain, size))? {
-        Some((listed, joins)) => Ok((listed, joins || join)),
+        Some((listed, join_only)) => Ok((listed, join_only || join)),
         None => Err("no replicas are listed; set replicas (NAME=HOST,...) or, in a StatefulSet, peers_dns. For a \
                      single local replica, run `quorate serve` without --config, --name, --join and --group-size"
             .to_owned()),
@@ -323,7 +323,7 @@ mod tests {
             flags.set(&flag[2..], value, flag.to_owned());
         }
         let file = file.map(|text| toml_file::parse(text, "f")).transpose()?;
-        Settings::merge(flags.or(RawSettings::from_environment(&environment)), file, "a")?.checked()
+        Settings::merge(flags.or(RawSettings::from_environment(&environment)), file, "a")?.validated()
     }
 
     fn with_replicas(line: &str) -> Result<Settings, String> {
@@ -460,7 +460,7 @@ mod tests {
             ("--join true", None, Err("no replicas are listed")),
         ];
         for (line, file, want) in cases {
-            let got = merged(line, file).map(|settings| (settings.replicas.len(), settings.joins));
+            let got = merged(line, file).map(|settings| (settings.replicas.len(), settings.join_only));
             match (got, want) {
                 (Err(why), Err(want)) => assert!(why.contains(want), "{line} {file:?}: {why}"),
                 (got, want) => assert_eq!(got, want.map_err(str::to_owned), "{line} {file:?}"),

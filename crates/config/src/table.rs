@@ -1,5 +1,4 @@
-//! The settings of `serve`. Flags, environment variables, file keys and the reference page all come from this
-//! table.
+//! The table of `serve`'s settings, which defines the flags, variables, file keys and the reference page.
 
 /// One setting.
 #[derive(Debug)]
@@ -50,18 +49,18 @@ pub const SETTINGS: &[Setting] = &[
     setting("name", "NAME", None,
         "This replica's name in the list of replicas. Defaults to the host name up to the first dot"),
     setting("replicas", "LIST", None,
-        "All replicas (1, 3 or 5), separated by commas; the same list on each. An entry is \
-         `NAME=HOST`, with ports 2379 (clients), 2380 (peers) and 2382 (liveness), or \
+        "All replicas (1, 3 or 5), separated by commas; give every replica the same value. An entry is \
+         `NAME=HOST`, with ports 2379 (clients), 2380 (peers) and 2382 (crash detection), or \
          `NAME=HOST:CLIENTS/PEERS/LIVENESS`"),
     setting("peers-dns", "DOMAIN", None,
-        "Instead of a list: the domain of a StatefulSet's headless service. The replica `NAME-1` is \
+        "The domain of a StatefulSet's headless service, in place of `--replicas`. The replica `NAME-1` is \
          at `NAME-1.DOMAIN`, with the default ports"),
     setting("group-size", "N", Some("3"),
         "How many pods of the StatefulSet form the initial cluster: 1, 3 or 5. Pods with higher \
          ordinals join it"),
     setting("join", "BOOL", Some("false"),
-        "Only join a running cluster, never form a new one. The list names this replica and members \
-         of that cluster"),
+        "Only join a running cluster, never form a new one. `--replicas` then names this replica and \
+         members of that cluster"),
     setting("data-dir", "DIR", Some("quorate-data"),
         "Directory for the Raft log and snapshots; created if missing"),
     setting("bind", "HOST", None,
@@ -83,8 +82,8 @@ pub const SETTINGS: &[Setting] = &[
         "While etcd authentication is enabled, also require a login for the catalog, workers and the rest \
          of the coordinator API. Use the same value on all replicas"),
     setting("auth-client-cert-user", "BOOL", Some("false"),
-        "A request without a token acts as the user that the common name of its client certificate \
-         names. Needs a client CA"),
+        "A request without a token acts as the user whose name is the common name (CN) of its client \
+         certificate. Needs a client CA"),
     setting("auth-open-member-list", "BOOL", Some("false"),
         "List the members through the etcd API without a login. Patroni needs this if it uses a password"),
     setting("auth-token-ttl", "SECONDS", Some("300"),
@@ -103,7 +102,7 @@ pub const SETTINGS: &[Setting] = &[
          revisions in revision mode. 0 turns automatic compaction off"),
     setting("quota-backend-bytes", "SIZE", Some("0"),
         "Memory limit for etcd keys and their history, such as `8GiB`; puts beyond it are rejected. 0 \
-         means a third of the memory available to the process beyond 256 MiB"),
+         means a third of what remains of the process's available memory after 256 MiB is subtracted"),
     setting("max-txn-ops", "N", Some("128"),
         "Maximum number of operations in an etcd transaction, up to 65536"),
     setting("max-request-bytes", "SIZE", Some("1572864"),
@@ -119,13 +118,13 @@ pub const SETTINGS: &[Setting] = &[
         "Revoke an etcd lease this long after its holder's connection breaks, unless it is renewed: \
          `off`, or at least `800ms`. Use the same value on all replicas"),
     setting("lease-silent-after", "DURATION", Some("10s"),
-        "With an orphan grace: treat a connection as broken when the client has not responded to \
-         pings for this long"),
+        "If `--lease-orphan-grace` is set, treat a connection as broken when the client has not responded \
+         to pings for this long"),
     setting("lease-ttl-max-s", "SECONDS", None,
         "Maximum TTL of an etcd lease; longer requests are granted this TTL. No limit by default"),
     setting("snapshot-every", "ENTRIES", Some("20000"),
-        "Log entries between snapshots; one is also taken every 64 MiB of log. A large \
-         state waits until the log has grown to its size"),
+        "Log entries between snapshots; one is also taken every 64 MiB of log. If the state is large, \
+         the next snapshot waits until the log is as large as the state"),
     setting("snapshot-keep", "ENTRIES", Some("2000"),
         "Log entries kept before a snapshot, for followers that lag"),
     setting("drain-ms", "MS", Some("5000"),

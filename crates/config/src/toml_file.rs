@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_types::text::plain;
+use quorate_types::text::escape_control_chars;
 use toml::de::{DeTable, DeValue};
 
 use crate::environment::closest_name;
@@ -11,7 +11,7 @@ use crate::table::{SETTINGS, Setting};
 use crate::value::excerpt;
 
 /// The file that `quorate config` prints: every key, commented out.
-pub const SAMPLE: &str = include_str!("quorate.toml");
+pub const SAMPLE_TOML: &str = include_str!("quorate.toml");
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 pub(crate) fn read(path: &Path) -> Result<RawSettings, String> {
@@ -57,7 +57,7 @@ pub(crate) fn parse(text: &str, name: &str) -> Result<RawSettings, String> {
     };
     let table = DeTable::parse(&text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
-        let (position, message) = (reader.position(offset), plain(error.message()));
+        let (position, message) = (reader.position(offset), escape_control_chars(error.message()));
         let line = text.lines().nth(reader.line(offset) - 1).unwrap_or_default();
         let line = excerpt(line.trim());
         format!("{position} is not valid TOML: {message}: {line:?}")
@@ -149,13 +149,13 @@ mod tests {
 
     #[test]
     fn the_sample_shows_every_key_with_its_default() {
-        assert!(parse(SAMPLE, "sample").unwrap().is_empty());
-        let lines = SAMPLE.lines().filter_map(|line| line.strip_prefix('#'));
+        assert!(parse(SAMPLE_TOML, "sample").unwrap().is_empty());
+        let lines = SAMPLE_TOML.lines().filter_map(|line| line.strip_prefix('#'));
         let keys: Vec<&str> = lines.filter(|line| !line.starts_with(' ')).collect();
         let values = parse(&keys.join("\n"), "sample").unwrap();
         for setting in SETTINGS {
             let key = setting.key();
-            assert!(SAMPLE.contains(&format!("\n#{key} = ")), "{key}");
+            assert!(SAMPLE_TOML.contains(&format!("\n#{key} = ")), "{key}");
             if setting.default.is_some() {
                 assert_eq!(text(&values, setting.flag).as_deref(), setting.default, "{key}");
             }

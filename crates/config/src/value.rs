@@ -1,5 +1,4 @@
-//! Parses booleans, numbers, sizes, durations and paths. An error says what was expected; the caller names
-//! the value.
+//! Parses booleans, numbers, sizes, durations and paths. Errors omit the value; the caller adds it.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -8,7 +7,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use fundu::{CustomDurationParser, CustomTimeUnit, TimeUnit};
 use quorate_replica::Profile;
-use quorate_types::text::cut;
+use quorate_types::text::truncate;
 
 const TIME_UNITS: [CustomTimeUnit<'static>; 7] = [
     CustomTimeUnit::with_default(TimeUnit::MicroSecond, &["us", "µs"]),
@@ -27,7 +26,7 @@ const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
 /// Shortens user input for an error message.
 pub(crate) fn excerpt(text: &str) -> String {
-    cut(text, 60)
+    truncate(text, 60)
 }
 
 /// Parses a boolean in any of its usual spellings.

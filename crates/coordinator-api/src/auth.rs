@@ -1,5 +1,4 @@
-//! The interface through which the coordinator API authorizes requests. The etcd API owns the users and
-//! tokens.
+//! The trait through which the coordinator API authorizes requests. The etcd API owns the users and tokens.
 
 use quorate_host::BoxFuture;
 use quorate_replica::Unavailable;

@@ -69,7 +69,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use quorate_api::v1;
-use quorate_machine::{Image, Reply};
+use quorate_machine::{Reply, StateImage};
 use quorate_replica::{Leadership, Replica};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -82,8 +82,7 @@ use crate::convert::read::Read;
 use crate::convert::write::{Proposal, Write};
 use crate::{deadline, status};
 
-/// The response header with the milliseconds since the replica last heard from the leader. It is 0 on the
-/// leader.
+/// The response header with the milliseconds since the replica last heard from the leader; 0 on the leader.
 const LEADER_CONTACT_MS: &str = "quorate-leader-contact-ms";
 
 /// What the services need to serve a request: the replica, its view of the leader, the authorizer and the
@@ -115,7 +114,7 @@ impl ServiceContext {
     }
 
     /// Cancelled when streams must end: the replica is about to stop, or a fault has stopped it.
-    pub(crate) fn stopping(&self) -> &CancellationToken {
+    pub(crate) fn shutdown_token(&self) -> &CancellationToken {
         &self.stopping
     }
 
@@ -125,8 +124,8 @@ impl ServiceContext {
 
     /// Fails unless authentication is off or the caller has the root role.
     pub(crate) async fn require_root(&self, metadata: &MetadataMap, deadline: Instant) -> Result<(), Status> {
-        let required = self.authorizer.require_root(metadata, deadline).await;
-        required.map_err(status::unauthorized)
+        let checked = self.authorizer.require_root(metadata, deadline).await;
+        checked.map_err(status::unauthorized)
     }
 
     /// Fails with a redirect if another replica leads. Succeeds if this one leads or no leader is known.
@@ -140,7 +139,7 @@ impl ServiceContext {
     pub(crate) async fn wait_for_other_leader(&self) -> v1::LeaderHint {
         let mut leadership = self.leadership.clone();
         loop {
-            let hint = status::leader_elsewhere(&leadership.borrow_and_update());
+            let hint = status::other_leader_hint(&leadership.borrow_and_update());
             if let Some(hint) = hint {
                 return hint;
             }
@@ -152,7 +151,7 @@ impl ServiceContext {
     }
 
     /// Waits until another replica leads or this one is about to stop. Returns the status that ends a stream.
-    pub(crate) async fn interrupted(&self) -> Status {
+    pub(crate) async fn wait_for_stream_end(&self) -> Status {
         self.stopping
             .run_until_cancelled(self.wait_for_other_leader())
             .await;
@@ -178,7 +177,7 @@ impl ServiceContext {
             self.check_leader()?;
             let proposed = self
                 .replica
-                .propose(&proposal.command, proposal.request, deadline)
+                .propose(&proposal.command, proposal.request_id, deadline)
                 .await;
             proposed
                 .map_err(status::unavailable)?
@@ -188,7 +187,7 @@ impl ServiceContext {
     }
 
     /// Returns a read-only view of the state that includes every write committed before this call.
-    pub(crate) fn image(&self, deadline: Instant) -> BoxFuture<'_, Result<Image, Status>> {
+    pub(crate) fn image(&self, deadline: Instant) -> BoxFuture<'_, Result<StateImage, Status>> {
         Box::pin(async move {
             self.check_leader()?;
             let image = self.replica.read(deadline).await;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_api::timeout_of;
+use quorate_api::grpc_timeout;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
@@ -17,7 +17,7 @@ const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The deadline of a call that arrives now.
 pub(crate) fn for_call(metadata: &MetadataMap) -> Instant {
-    Instant::now() + server_timeout(timeout_of(metadata))
+    Instant::now() + server_timeout(grpc_timeout(metadata))
 }
 
 fn server_timeout(client_timeout: Option<Duration>) -> Duration {
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeout_is_slightly_below_the_clients_and_at_most_a_minute() {
+    fn server_timeout_is_slightly_below_the_client_timeout_and_at_most_a_minute() {
         let ms = Duration::from_millis;
         let cases = [
             (None, ms(10_000)),

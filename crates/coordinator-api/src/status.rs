@@ -9,7 +9,7 @@ use quorate_api::v1::error_detail::Kind;
 use quorate_api::{overloaded, status_with_detail, v1};
 use quorate_coordinator::CoordinatorRejection;
 use quorate_machine::Rejection;
-use quorate_replica::{Leadership, MemberError, NoTimestamps, TransferError, Unavailable};
+use quorate_replica::{Leadership, MemberError, TimestampError, TransferError, Unavailable};
 use quorate_types::Term;
 use quorate_types::limits::REQUEST_BYTES_MAX;
 use tonic::{Code, Status};
@@ -54,15 +54,15 @@ pub(crate) fn unauthorized(error: AuthError) -> Status {
     status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
 }
 
-pub(crate) fn worker_lookup(error: WorkerLookupError) -> Status {
+pub(crate) fn lookup_error(error: WorkerLookupError) -> Status {
     with_reason(v1::Reason::WorkerNotFound, error.to_string())
 }
 
 /// The leader cannot allocate timestamps. `ClockApart` means that its clock is too far off.
-pub(crate) fn no_timestamps(error: NoTimestamps) -> Status {
+pub(crate) fn timestamp_error(error: TimestampError) -> Status {
     match error {
-        NoTimestamps::Refused(rejection) => rejected(rejection),
-        NoTimestamps::Clock(skew) => with_reason(v1::Reason::ClockApart, skew.to_string()),
+        TimestampError::Rejected(rejection) => rejected(rejection),
+        TimestampError::Clock(skew) => with_reason(v1::Reason::ClockApart, skew.to_string()),
     }
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn unavailable(error: Unavailable) -> Status {
 
 /// A redirect to the leader. `None` if this replica leads or no leader is known.
 pub(crate) fn redirect(leadership: &Leadership) -> Option<Status> {
-    let hint = leader_elsewhere(leadership)?;
+    let hint = other_leader_hint(leadership)?;
     let message = format!(
         "this replica is not the leader; the leader is node {} at {}",
         hint.node_id, hint.address
@@ -91,13 +91,13 @@ pub(crate) fn redirect(leadership: &Leadership) -> Option<Status> {
 }
 
 /// The current leader, which may be this replica.
-pub(crate) fn leader(leadership: &Leadership) -> Option<v1::LeaderHint> {
+pub(crate) fn leader_hint(leadership: &Leadership) -> Option<v1::LeaderHint> {
     let leader = leadership.leader.as_ref()?;
     Some(hint(leadership.term, leader))
 }
 
-pub(crate) fn leader_elsewhere(leadership: &Leadership) -> Option<v1::LeaderHint> {
-    leader(leadership).filter(|_| !leadership.is_me)
+pub(crate) fn other_leader_hint(leadership: &Leadership) -> Option<v1::LeaderHint> {
+    leader_hint(leadership).filter(|_| !leadership.is_me)
 }
 
 /// Ends a stream that must continue at another replica, with a redirect if another leader is known.
@@ -105,8 +105,7 @@ pub(crate) fn stopping(leadership: &Leadership) -> Status {
     redirect(leadership).unwrap_or_else(|| unavailable(Unavailable::Stopped))
 }
 
-/// Maps the error of a leadership transfer.
-pub(crate) fn transfer(error: TransferError, leadership: &Leadership) -> Status {
+pub(crate) fn transfer_error(error: TransferError, leadership: &Leadership) -> Status {
     let message = error.to_string();
     match error {
         TransferError::NotLeader => redirect(leadership).unwrap_or_else(|| not_leader(message, None)),
@@ -118,7 +117,7 @@ pub(crate) fn transfer(error: TransferError, leadership: &Leadership) -> Status 
     }
 }
 
-pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
+pub(crate) fn member_error(error: &MemberError, leadership: &Leadership) -> Status {
     use v1::Reason;
     let message = error.to_string();
     let reason = match error {
@@ -142,7 +141,7 @@ pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
 }
 
 /// Maps an error from reading a request to a malformed-request status. Returns `None` if the stream broke.
-pub(crate) fn unreadable(status: &Status) -> Option<Status> {
+pub(crate) fn decode_error(status: &Status) -> Option<Status> {
     let why = match status.code() {
         Code::OutOfRange => format!("is larger than {REQUEST_BYTES_MAX} bytes; send less at once"),
         Code::Internal => format!("cannot be decoded: {}", status.message()),
@@ -158,7 +157,7 @@ pub(crate) fn add_error_detail<B: Default>(response: Response<B>) -> Response<B>
     if headers.contains_key("quorate-outcome") || !headers.contains_key("grpc-status") {
         return response;
     }
-    match Status::from_header_map(headers).as_ref().and_then(unreadable) {
+    match Status::from_header_map(headers).as_ref().and_then(decode_error) {
         Some(status) => status.into_http(),
         None => response,
     }

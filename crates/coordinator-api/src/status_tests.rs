@@ -2,8 +2,8 @@
 
 use quorate_api::decode_detail;
 use quorate_coordinator::{
-    AliasConflict, CollectionId, IndexConflict, IndexRule, LeaseId, NameKind, NameRule, PartitionProtection,
-    QueryReplicaId, SchemaRule, SegmentId, SegmentState,
+    AliasConflict, CollectionId, IndexConflict, IndexViolation, LeaseId, NameKind, NameViolation,
+    PartitionProtection, QueryReplicaId, SchemaViolation, SegmentId, SegmentState,
 };
 use quorate_replica::Leader;
 use quorate_state::{InvalidParameter, ParameterRule};
@@ -72,9 +72,9 @@ fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
             Rejection::Coordinator(CoordinatorRejection::PartitionProtected { collection: n(), name: n(), why: PartitionProtection::Default }) =>
                 PartitionFixed,
             Rejection::Coordinator(CoordinatorRejection::AliasCollectionConflict { database: n(), name: n() }) => AliasCollectionConflict,
-            Rejection::Coordinator(CoordinatorRejection::SegmentState { segment, is: SegmentState::Growing, wanted: SegmentState::Flushed }) =>
+            Rejection::Coordinator(CoordinatorRejection::SegmentState { segment, current: SegmentState::Growing, wanted: SegmentState::Flushed }) =>
                 SegmentState,
-            Rejection::Coordinator(CoordinatorRejection::SegmentHasAllocations { segment, until: LogTime(2) }) => SegmentAssigned,
+            Rejection::Coordinator(CoordinatorRejection::SegmentHasAllocations { segment, valid_until: LogTime(2) }) => SegmentAssigned,
             // The rows to save are not newer than the segment's checkpoint.
             Rejection::Coordinator(CoordinatorRejection::SegmentCheckpointStale { segment, checkpoint: 2 }) => SegmentBehind,
             Rejection::FeatureLevel { needs: 2, has: 1 } => FeatureLevel,
@@ -101,11 +101,11 @@ fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
             Rejection::Coordinator(CoordinatorRejection::SegmentBinlogLimit { segment }) => SegmentBinlogLimit,
         }
         Code::InvalidArgument => {
-            Rejection::Coordinator(CoordinatorRejection::InvalidName { kind: NameKind::Alias, name: n(), rule: NameRule::Empty }) => InvalidName,
-            Rejection::Coordinator(CoordinatorRejection::InvalidSchema { field: n(), rule: SchemaRule::NoVector }) => InvalidSchema,
+            Rejection::Coordinator(CoordinatorRejection::InvalidName { kind: NameKind::Alias, name: n(), rule: NameViolation::Empty }) => InvalidName,
+            Rejection::Coordinator(CoordinatorRejection::InvalidSchema { field: n(), rule: SchemaViolation::NoVector }) => InvalidSchema,
             Rejection::InvalidParameter(InvalidParameter { parameter: n(), rule: ParameterRule::TooMany { max: 1 } }) =>
                 InvalidParameter,
-            Rejection::Coordinator(CoordinatorRejection::InvalidIndex { name: n(), rule: IndexRule::NoField }) => InvalidIndex,
+            Rejection::Coordinator(CoordinatorRejection::InvalidIndex { name: n(), rule: IndexViolation::NoField }) => InvalidIndex,
         }
         Code::Aborted => {
             Rejection::Coordinator(CoordinatorRejection::SessionFenced { session, epoch }) => SessionFenced,
@@ -208,7 +208,7 @@ fn transfer_errors_map_to_codes_and_outcomes() {
         (TransferError::Stopped, Code::Unavailable, "not-executed"),
     ];
     for (error, code, outcome) in cases {
-        let status = transfer(error, &no_leader);
+        let status = transfer_error(error, &no_leader);
         assert_eq!(
             (status.code(), trailer(&status, "quorate-outcome")),
             (code, Some(outcome)),
@@ -262,7 +262,7 @@ fn member_errors_map_to_codes_outcomes_and_reasons() {
         ),
     ];
     for (error, (code, outcome, reason)) in cases {
-        let status = member(&error, &no_leader);
+        let status = member_error(&error, &no_leader);
         assert_eq!(
             (
                 status.code(),
@@ -273,7 +273,7 @@ fn member_errors_map_to_codes_outcomes_and_reasons() {
             "{error:?}"
         );
     }
-    let redirected = member(&MemberError::NotLeader, &led_by(Some(leader()), false));
+    let redirected = member_error(&MemberError::NotLeader, &led_by(Some(leader()), false));
     assert_eq!(trailer(&redirected, "quorate-leader-address"), Some("b:2379"));
 }
 
@@ -306,17 +306,17 @@ fn an_error_detail_is_added_only_to_tonic_decoding_errors() {
 
 #[test]
 fn timestamp_errors_report_their_reason() {
-    let clock_skew = NoTimestamps::Clock(quorate_replica::ClockApart::Behind { days: 9_000 });
+    let clock_skew = TimestampError::Clock(quorate_replica::ClockSkew::Behind { days: 9_000 });
     let cases = [
         (clock_skew, "CLOCK_APART", "is 9000 days behind"),
         (
-            NoTimestamps::Refused(Rejection::FeatureLevel { needs: 5, has: 4 }),
+            TimestampError::Rejected(Rejection::FeatureLevel { needs: 5, has: 4 }),
             "FEATURE_LEVEL",
             "this request needs feature level 5",
         ),
     ];
     for (why, reason, message) in cases {
-        let status = no_timestamps(why);
+        let status = timestamp_error(why);
         assert_eq!(status.code(), Code::FailedPrecondition);
         assert_eq!(trailer(&status, "quorate-reason"), Some(reason));
         assert!(status.message().contains(message), "{status:?}");

@@ -7,7 +7,7 @@
 use quorate_state::{Inconsistency, Keyspace, Metadata, TableTag};
 
 use crate::catalog::alias::{self, Alias};
-use crate::catalog::channel::{self, ChannelUse};
+use crate::catalog::channel::{self, ChannelUsage};
 use crate::catalog::collection::{self, Collection};
 use crate::catalog::{database, partition};
 use crate::data::audit::DataAudit;
@@ -15,7 +15,7 @@ use crate::object_id::{CollectionId, DatabaseId, LeaseId, WorkerId};
 use crate::query::audit::QueryAudit;
 use crate::txn::ObjectCounts;
 use crate::work::audit::WorkAudit;
-use crate::{index, lease, role, session, timestamp};
+use crate::{elected_role, index, lease, session, timestamp};
 
 /// The data collected from the rows, for cross-checking. Rows are visited in key order, so the objects of
 /// each table are sorted by id.
@@ -23,15 +23,15 @@ use crate::{index, lease, role, session, timestamp};
 struct Audit {
     counts: ObjectCounts,
     /// The index rows that must exist, with the ids that they hold.
-    expected: Vec<(Vec<u8>, u64)>,
-    found: Vec<(Vec<u8>, u64)>,
+    expected_index_rows: Vec<(Vec<u8>, u64)>,
+    found_index_rows: Vec<(Vec<u8>, u64)>,
     databases: Vec<DatabaseId>,
     collections: Vec<Collection>,
     /// The collection of each partition.
     partitions: Vec<CollectionId>,
     aliases: Vec<Alias>,
     sessions: Vec<LeaseId>,
-    /// The worker id (`work_as`) of each session that accepts assignments, with the session's id.
+    /// The worker id of each session that accepts assignments, with the session's id.
     workers: Vec<(WorkerId, LeaseId)>,
     leases: Vec<LeaseId>,
     work_items: WorkAudit,
@@ -80,7 +80,8 @@ pub fn audit_rows(metadata: &Metadata) -> Result<ObjectCounts, Inconsistency> {
 pub fn count_objects(meta: &Keyspace) -> ObjectCounts {
     let rows = |tag: TableTag| meta.scan(vec![tag as u8], None);
     let count = |tag| rows(tag).count() as u64;
-    let collections = rows(TableTag::Collection).filter_map(|(key, value)| collection::read(&key, value));
+    let collections =
+        rows(TableTag::Collection).filter_map(|(key, value)| collection::decode_row(&key, value));
     let (collections, capacity) = collections.fold((0, 0), |(count, capacity), collection| {
         let own_capacity = collection.shards.len() as u64 * u64::from(collection.partitions);
         (count + 1, capacity + own_capacity)
@@ -100,38 +101,38 @@ impl Audit {
     fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match TableTag::of(key)? {
             TableTag::Database => {
-                let database = database::read(key, value)?;
+                let database = database::decode_row(key, value)?;
                 self.counts.databases += 1;
                 self.databases.push(database.id);
                 self.expect_index_row(database::name_key(&database), database.id.0);
             }
             TableTag::Collection => {
-                let collection = collection::read(key, value)?;
+                let collection = collection::decode_row(key, value)?;
                 self.counts.collections += 1;
                 self.counts.capacity += collection.shards.len() as u64 * u64::from(collection.partitions);
                 self.expect_index_row(collection::name_key(&collection), collection.id.0);
                 self.collections.push(collection);
             }
             TableTag::Partition => {
-                let partition = partition::read(key, value)?;
+                let partition = partition::decode_row(key, value)?;
                 self.counts.partitions += 1;
                 self.partitions.push(partition.collection_id);
                 self.expect_index_row(partition::name_key(&partition), partition.id.0);
             }
             TableTag::Alias => {
                 self.counts.aliases += 1;
-                self.aliases.push(alias::read(key, value)?);
+                self.aliases.push(alias::decode_row(key, value)?);
             }
             TableTag::Session => {
-                let session = session::read(key, value)?;
+                let session = session::decode_row(key, value)?;
                 self.counts.sessions += 1;
                 self.sessions.push(session.id);
                 self.workers
-                    .extend(session.work_as.map(|worker| (worker, session.id)));
+                    .extend(session.worker_id.map(|worker| (worker, session.id)));
                 self.last_epoch = self.last_epoch.max(session.epoch.0);
                 self.expect_index_row(session::worker_key(&session), session.id.0);
             }
-            TableTag::Lease => self.leases.push(lease::read(key, value)?.id),
+            TableTag::Lease => self.leases.push(lease::decode_row(key, value)?.id),
             TableTag::Segment
             | TableTag::OpenSegment
             | TableTag::GrowingSegment
@@ -145,12 +146,16 @@ impl Audit {
             TableTag::TimestampBound => timestamp::is_valid_row(key, value).then_some(())?,
             // The etcd store audits these tables.
             TableTag::KvAlarms | TableTag::PendingMember => {}
-            TableTag::Role | TableTag::RoleCounters => role::row::check(key, value).then_some(())?,
+            TableTag::Role | TableTag::RoleCounters => {
+                elected_role::row::is_valid_row(key, value).then_some(())?
+            }
 
-            TableTag::DatabaseName => self.record_index_row(key, database::indexed_id(key, value)?.0),
-            TableTag::CollectionName => self.record_index_row(key, collection::indexed_id(key, value)?.0),
-            TableTag::PartitionName => self.record_index_row(key, partition::indexed_id(key, value)?.0),
-            TableTag::SessionWorker => self.record_index_row(key, session::read_worker(key, value)?.0),
+            TableTag::DatabaseName => self.record_index_row(key, database::decode_name_row(key, value)?.0),
+            TableTag::CollectionName => {
+                self.record_index_row(key, collection::decode_name_row(key, value)?.0)
+            }
+            TableTag::PartitionName => self.record_index_row(key, partition::decode_name_row(key, value)?.0),
+            TableTag::SessionWorker => self.record_index_row(key, session::decode_index_row(key, value)?.0),
             TableTag::Work
             | TableTag::Assignment
             | TableTag::UnassignedWork
@@ -167,11 +172,11 @@ impl Audit {
 
     fn expect_index_row(&mut self, key: Vec<u8>, id: u64) {
         self.last_id = self.last_id.max(id);
-        self.expected.push((key, id));
+        self.expected_index_rows.push((key, id));
     }
 
     fn record_index_row(&mut self, key: &[u8], id: u64) {
-        self.found.push((key.to_vec(), id));
+        self.found_index_rows.push((key.to_vec(), id));
     }
 
     /// Checks that each collection has the partitions and aliases that it records, and that each partition
@@ -216,18 +221,18 @@ impl Audit {
     }
 
     fn check_indexes(&mut self) -> Result<(), Inconsistency> {
-        self.expected.sort_unstable();
-        let found = self.found.iter();
-        let pairs = self.expected.iter().zip(found.clone());
+        self.expected_index_rows.sort_unstable();
+        let found = self.found_index_rows.iter();
+        let pairs = self.expected_index_rows.iter().zip(found.clone());
         if let Some((expected, _)) = pairs.into_iter().find(|(expected, found)| expected != found) {
             let key = expected.0.clone();
             return Err(Inconsistency::Index { key });
         }
         let unmatched = self
-            .expected
+            .expected_index_rows
             .iter()
             .skip(found.len())
-            .chain(found.skip(self.expected.len()));
+            .chain(found.skip(self.expected_index_rows.len()));
         match unmatched.into_iter().next() {
             Some((key, _)) => Err(Inconsistency::Index { key: key.clone() }),
             None => Ok(()),
@@ -235,11 +240,11 @@ impl Audit {
     }
 
     fn check_channels(&self, meta: &Keyspace) -> Result<(), Inconsistency> {
-        let mut used = ChannelUse::default();
+        let mut used = ChannelUsage::default();
         for collection in &self.collections {
             used.add(&collection.shards);
         }
-        if used != channel::in_use(meta) {
+        if used != channel::usage(meta) {
             let what = "channel use";
             return Err(Inconsistency::Object { what, id: 0 });
         }

@@ -9,10 +9,10 @@ use crate::catalog::collection::ConsistencyLevel;
 use crate::catalog::properties::Properties;
 use crate::catalog::schema::Schema;
 use crate::data::command::DataCommand;
+use crate::elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, TransferRole};
 use crate::index::command::IndexCommand;
 use crate::object_id::LeaseId;
 use crate::query::command::QueryCommand;
-use crate::role::command::{ExpireRoleCandidate, RoleHeartbeat, TransferRole};
 use crate::session::Worker;
 use crate::work::command::WorkCommand;
 
@@ -67,9 +67,9 @@ pub enum CoordinatorCommand {
         /// The first millisecond that is not reserved, Unix time.
         until_ms: u64,
     },
-    /// The heartbeat of a candidate for a role (a named leadership): acquires, renews or releases it.
+    /// The heartbeat of a candidate for an elected role, which acquires, renews or gives up the role.
     RoleHeartbeat(RoleHeartbeat),
-    /// Asks a role's holder to stop.
+    /// Asks an elected role's holder to stop.
     TransferRole(TransferRole),
     /// Removes a candidate whose TTL ran out at the Raft leader, and takes the role from it if it holds it.
     ExpireRoleCandidate(ExpireRoleCandidate),

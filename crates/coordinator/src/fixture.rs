@@ -19,30 +19,29 @@ const AUDITED_ROWS_MAX: usize = 1_000;
 
 pub(crate) type Outcome = Result<Reply, Rejection>;
 
-/// A coordinator state that applies commands. `next`, the next log index, is also the default log time in ms.
+/// A coordinator state that applies commands. The next log index is also the default log time in ms.
 #[derive(Clone)]
 pub(crate) struct TestState {
     state: CoordinatorState,
-    next: u64,
+    next_index: u64,
 }
 
 impl TestState {
     pub(crate) fn new() -> Self {
         Self {
             state: CoordinatorState::genesis(),
-            next: 0,
+            next_index: 0,
         }
     }
 
-    pub(crate) fn at_level(level: u32) -> Self {
+    pub(crate) fn at_feature_level(level: u32) -> Self {
         let mut state = Self::new();
-        state.raise(level);
+        state.raise_feature_level(level);
         state
     }
 
-    /// Raises the feature level (cluster version).
-    pub(crate) fn raise(&mut self, level: u32) {
-        self.advance(self.next);
+    pub(crate) fn raise_feature_level(&mut self, level: u32) {
+        self.advance(self.next_index);
         self.state.raise_feature_level(level);
     }
 
@@ -67,7 +66,7 @@ impl TestState {
     }
 
     pub(crate) fn apply(&mut self, command: &Command) -> Outcome {
-        self.apply_at(self.next, command)
+        self.apply_at(self.next_index, command)
     }
 
     pub(crate) fn audit(&self) {
@@ -78,7 +77,7 @@ impl TestState {
     }
 
     fn advance(&mut self, log_time_ms: u64) {
-        self.next += 1;
+        self.next_index += 1;
         self.state.metadata.log_time = self.state.log_time().max(LogTime(log_time_ms));
     }
 }
@@ -86,21 +85,21 @@ impl TestState {
 /// A test case: its name, the setup commands, the command under test, and the expected outcome as text.
 pub(crate) type Case<'a> = (&'a str, Vec<Command>, Command, &'a str);
 
-pub(crate) fn check(cases: Vec<Case<'_>>) {
-    check_at(FEATURE_LEVEL_FIRST, cases);
+pub(crate) fn check_cases(cases: Vec<Case<'_>>) {
+    check_cases_at(FEATURE_LEVEL_FIRST, cases);
 }
 
-/// Like [`check`], at a feature level (cluster version) that supports assigning work.
-pub(crate) fn check_with_assignments(cases: Vec<Case<'_>>) {
-    check_at(feature::WORK, cases);
+/// Like [`check_cases`], at a feature level (cluster version) that supports assigning work.
+pub(crate) fn check_cases_with_assignments(cases: Vec<Case<'_>>) {
+    check_cases_at(feature::WORK, cases);
 }
 
 /// Runs each case on a new state at a feature level. The expected text is a rejection's message or a reply's
 /// debug output.
-fn check_at(level: u32, cases: Vec<Case<'_>>) {
+fn check_cases_at(level: u32, cases: Vec<Case<'_>>) {
     for (name, before, command, want) in cases {
         let mut state = if level > FEATURE_LEVEL_FIRST {
-            TestState::at_level(level)
+            TestState::at_feature_level(level)
         } else {
             TestState::new()
         };
@@ -131,7 +130,7 @@ pub(crate) fn schema() -> Schema {
     }
 }
 
-pub(crate) fn keyed_schema() -> Schema {
+pub(crate) fn partition_key_schema() -> Schema {
     let mut schema = schema();
     let mut tenant = Field::new("tenant", DataType::VarChar);
     (tenant.partition_key, tenant.max_length) = (true, 64);
@@ -156,7 +155,7 @@ pub(crate) fn create_with(name: &str, change: impl Fn(&mut CreateCollection)) ->
     Command::CreateCollection(command)
 }
 
-pub(crate) fn drop_named(name: &str) -> Command {
+pub(crate) fn drop_collection(name: &str) -> Command {
     Command::DropCollection(DropCollection {
         name: name.into(),
         ..DropCollection::default()

@@ -46,6 +46,6 @@ pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Lease> + use<'_, R>
     LEASES.scan(rows, LEASES.start(), None).map(|(_, lease)| lease)
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Lease> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Lease> {
     LEASES.decode(key, value)
 }

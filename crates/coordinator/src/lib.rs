@@ -1,18 +1,19 @@
 //! The replicated state of the coordinator: the catalog, sessions, ids, timestamps, segments, indexes,
-//! loaded collections, worker assignments, and leader election for external services (roles). The crate
-//! uses no clock, randomness, threads, files or network.
+//! loaded collections, worker assignments, and leader election for external services (elected roles). The
+//! crate uses no clock, randomness, threads, files or network.
 //!
 //! The modules, in layers. Each layer imports only from the layers listed before it:
-//! - `catalog`, `session`, `lease`, `timestamp` and `role` define tables that depend on no other module.
+//! - `catalog`, `session`, `lease`, `timestamp` and `elected_role` define independent tables.
 //! - `work` tracks the assignments of workers.
 //! - `data`, `query` and `index` store segments, loaded collections and indexes, and create their work items.
 //! - `handlers` executes commands across these modules.
-//! - [`CoordinatorState`] applies commands, `view` implements queries, and `audit` validates the stored rows.
+//! - [`CoordinatorState`] applies commands, `reads` has its queries, and `audit` validates the stored rows.
 
 mod audit;
 mod catalog;
 mod command;
 mod data;
+mod elected_role;
 #[cfg(test)]
 mod fixture;
 mod handlers;
@@ -20,16 +21,15 @@ mod index;
 mod lease;
 mod object_id;
 mod query;
+mod reads;
 mod rejection;
 mod reply;
 mod resource;
-mod role;
 mod segment_state;
 mod session;
 mod state;
 mod timestamp;
 mod txn;
-mod view;
 mod work;
 
 pub use audit::{audit_rows, count_objects};
@@ -54,6 +54,9 @@ pub use data::command::{
 pub use data::read::{Channel, ChannelState, ChannelWorker, SegmentFilter};
 pub use data::segment::Segment;
 pub use data::segment_tables::DataSize;
+pub use elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
+pub use elected_role::election::role_expiry_ms;
+pub use elected_role::row::{ElectedRole, RoleCandidate, RoleHolder};
 pub use index::build::{IndexOutcome, IndexResult};
 pub use index::command::{AlterIndex, CreateIndex, DropIndex, IndexCommand, IndexReply};
 pub use index::definition::FieldIndex;
@@ -66,26 +69,23 @@ pub use object_id::{
 pub use query::command::{
     LoadCollection, QueryCommand, QueryReply, ReleaseCollection, TransferNode, TransferReplicas,
 };
-pub use query::group::{Balance, DEFAULT_RESOURCE_GROUP, ResourceGroup};
 pub use query::load::{Load, QueryReplica};
 pub use query::partitions::LoadedPartitions;
 pub use query::read::{LoadProgress, ServedCount, ServedSegment, ShardLeader};
-pub use query::view::{SegmentLocation, ShardSegment};
+pub use query::resource_group::{BalanceSetting, DEFAULT_RESOURCE_GROUP, ResourceGroup};
+pub use query::segment_map::{SegmentLocation, ShardSegment};
+pub use reads::worker_updates::WorkerUpdate;
 pub use rejection::CoordinatorRejection;
-pub use rejection::catalog::{AliasConflict, NameKind, NameRule, PartitionProtection, SchemaRule};
-pub use rejection::index::{IndexConflict, IndexRule};
+pub use rejection::catalog::{AliasConflict, NameKind, NameViolation, PartitionProtection, SchemaViolation};
+pub use rejection::index::{IndexConflict, IndexViolation};
 pub use reply::CoordinatorReply;
 pub use resource::{Resource, ResourceChange, ResourceKind};
-pub use role::command::{ExpireRoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
-pub use role::election::role_expiry_ms;
-pub use role::row::{ElectedRole, RoleCandidate, RoleHolder};
 pub use segment_state::SegmentState;
 pub use session::{Session, Worker, WorkerKind};
 pub use state::CoordinatorState;
 pub use txn::ObjectCounts;
-pub use view::worker_updates::WorkerUpdate;
 pub use work::command::{BuiltIndex, WorkCommand, WorkMove, WorkReply, WorkReport, WorkStatus};
-pub use work::item::{Work, WorkKind};
+pub use work::item::{WorkItemId, WorkKind};
 pub use work::job::{Job, JobKind};
 pub use work::leadership::ShardLeadership;
 pub use work::row::{Assignment, UnassignedWork};

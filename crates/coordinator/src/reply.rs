@@ -4,10 +4,10 @@ use quorate_types::Epoch;
 
 use crate::catalog::channel::Shard;
 use crate::data::command::DataReply;
+use crate::elected_role::command::RoleStatus;
 use crate::index::command::IndexReply;
 use crate::object_id::{CollectionId, DatabaseId, LeaseId, PartitionId};
 use crate::query::command::QueryReply;
-use crate::role::command::RoleStatus;
 use crate::work::command::WorkReply;
 
 /// The result of an accepted command.

@@ -100,16 +100,16 @@ impl Resource {
     }
 
     /// Decodes a row. Returns `None` if it is not a resource.
-    pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
+    pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Self> {
         match ResourceKind::from_key(key)? {
-            ResourceKind::Database => database::read(key, value).map(Self::Database),
-            ResourceKind::Collection => collection::read(key, value).map(Self::Collection),
-            ResourceKind::Partition => partition::read(key, value).map(Self::Partition),
-            ResourceKind::Alias => alias::read(key, value).map(Self::Alias),
-            ResourceKind::Session => session::read(key, value).map(Self::Session),
-            ResourceKind::ShardLeadership => leadership::read(key, value).map(Self::ShardLeadership),
-            ResourceKind::Load => load::read(key, value).map(Self::Load),
-            ResourceKind::Index => definition::read(key, value).map(Self::Index),
+            ResourceKind::Database => database::decode_row(key, value).map(Self::Database),
+            ResourceKind::Collection => collection::decode_row(key, value).map(Self::Collection),
+            ResourceKind::Partition => partition::decode_row(key, value).map(Self::Partition),
+            ResourceKind::Alias => alias::decode_row(key, value).map(Self::Alias),
+            ResourceKind::Session => session::decode_row(key, value).map(Self::Session),
+            ResourceKind::ShardLeadership => leadership::decode_row(key, value).map(Self::ShardLeadership),
+            ResourceKind::Load => load::decode_row(key, value).map(Self::Load),
+            ResourceKind::Index => definition::decode_row(key, value).map(Self::Index),
         }
     }
 }
@@ -133,10 +133,10 @@ impl ResourceChange for Change {
     }
 
     fn resource_before(&self) -> Option<Resource> {
-        Resource::read(&self.key, &self.before.as_ref()?.value)
+        Resource::decode_row(&self.key, &self.before.as_ref()?.value)
     }
 
     fn resource_after(&self) -> Option<Resource> {
-        Resource::read(&self.key, &self.after.as_ref()?.value)
+        Resource::decode_row(&self.key, &self.after.as_ref()?.value)
     }
 }

@@ -33,7 +33,7 @@ impl SegmentState {
     }
 
     /// Whether some of the segment's rows may still exist only in its channel.
-    pub fn is_open(self) -> bool {
+    pub fn is_unflushed(self) -> bool {
         matches!(self, Self::Growing | Self::Sealed | Self::Flushing)
     }
 }

@@ -2,8 +2,7 @@
 //!
 //! At most one session of each kind and name is live, and opening a session replaces the worker's live one.
 //! Every new session has a larger epoch, so a receiver that remembers the largest epoch it has seen can
-//! reject requests from any predecessor. Renewals never enter the log, because the leader keeps the lease
-//! timers.
+//! reject requests from any predecessor. Renewals never enter the log: the leader keeps the lease timers.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +41,7 @@ pub struct Worker {
     pub address: String,
     /// The failure domain it runs in; may be empty.
     pub zone: String,
-    /// The resource group that it declares; may be empty.
+    /// The resource group that the worker asks to join; may be empty.
     pub resource_group: String,
     /// The worker's capacity, as a map from a resource name of its choice to an amount.
     pub capacity: BTreeMap<String, u64>,
@@ -59,19 +58,19 @@ pub struct Session {
     pub worker: Worker,
     pub ttl_ms: u64,
     pub opened_at: LogTime,
-    /// The worker id under which it accepts assignments; `None` if it accepts none.
-    pub work_as: Option<WorkerId>,
+    /// The id under which the worker accepts assignments; `None` for a proxy, and below feature level 5.
+    pub worker_id: Option<WorkerId>,
 }
 
 impl Session {
-    /// The worker id for assignments. It is the session id if the session has no worker id yet.
-    pub fn worker_id(&self) -> WorkerId {
-        self.work_as.unwrap_or(WorkerId(self.id.0))
+    /// The worker id, or the session id if the session has no worker id.
+    pub fn worker_or_session_id(&self) -> WorkerId {
+        self.worker_id.unwrap_or(WorkerId(self.id.0))
     }
 }
 
 stored_row! {
-    Session <=> v1::SessionRow { epoch, worker, ttl_ms; opened_at_ms: opened_at, worker_id: work_as }
+    Session <=> v1::SessionRow { epoch, worker, ttl_ms, worker_id; opened_at_ms: opened_at }
     key LeaseId = id => [id];
 }
 
@@ -87,7 +86,7 @@ pub(crate) fn is_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> bool {
 pub(crate) fn require_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> Result<Session, Rejection> {
     let session = get(rows, id);
     // In test builds only, a planted bug skips the epoch check to prove that the tests notice.
-    quorate_types::sabotage!(EpochNotChecked => if let Some(session) = session {
+    quorate_types::planted_bug!(EpochNotChecked => if let Some(session) = session {
         return Ok(session);
     });
     let session = session.filter(|session| session.epoch == epoch);
@@ -124,12 +123,11 @@ pub(crate) fn list(
     })
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Session> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Session> {
     SESSIONS.decode(key, value)
 }
 
-/// Decodes the session id in a row of the worker index.
-pub(crate) fn read_worker(key: &[u8], value: &[u8]) -> Option<LeaseId> {
+pub(crate) fn decode_index_row(key: &[u8], value: &[u8]) -> Option<LeaseId> {
     BY_WORKER.decode(key, value)
 }
 

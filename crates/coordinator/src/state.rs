@@ -1,4 +1,4 @@
-//! The coordinator's state as one value. The `view` module has the methods that read it.
+//! The coordinator's state as one value. The `reads` module has the methods that read it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use quorate_state::{ChangeSet, Metadata, feature};
 
 use crate::command::CoordinatorCommand as Command;
 use crate::handlers::{database, dispatch};
-use crate::query::group;
+use crate::query::resource_group;
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
 use crate::txn::{ObjectCounts, Txn};
@@ -31,7 +31,7 @@ impl CoordinatorState {
     }
 
     /// Applies a command, and returns its reply and its changes for watchers. A rejection changes nothing.
-    /// The caller has checked that the cluster's feature level (its cluster version) allows the command.
+    /// The caller has checked that the cluster's feature level allows the command.
     pub fn apply(&mut self, command: &Command) -> Result<(Reply, Option<Arc<ChangeSet>>), Rejection> {
         self.metadata
             .transact(&mut self.object_counts, |txn| dispatch::execute(txn, command))
@@ -42,8 +42,8 @@ impl CoordinatorState {
         let ((), change_set) = self.change(|txn| {
             let before = std::mem::replace(&mut txn.counters.feature_level, level);
             if before < feature::WORK && level >= feature::WORK {
-                job::begin_upgrade_jobs(txn);
-                group::create_default(txn);
+                job::start_backfill_jobs(txn);
+                resource_group::create_default(txn);
             }
         });
         change_set

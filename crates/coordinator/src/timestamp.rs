@@ -1,21 +1,21 @@
 //! The upper bound for allocating timestamps.
 //!
-//! The leader reserves time ranges through the log. No two overlap, whichever replica leads and however
+//! The leader reserves time ranges through the log. Ranges never overlap, whichever replica leads and however
 //! late a proposal commits. So no timestamp is allocated twice. The leader allocates timestamps within its
 //! range from memory, because there can be millions a second.
 
 use quorate_format::v1;
 use quorate_state::{Rows, Table, TableTag, stored_row};
 
-pub(crate) const BOUND: Table<(), Bound> = Table::new(TableTag::TimestampBound);
+pub(crate) const BOUND: Table<(), TimestampBound> = Table::new(TableTag::TimestampBound);
 
 /// All allocated timestamps are before this millisecond.
-pub(crate) struct Bound {
+pub(crate) struct TimestampBound {
     pub(crate) until_ms: u64,
 }
 
 stored_row! {
-    Bound <=> v1::TimestampBoundRow { until_ms }
+    TimestampBound <=> v1::TimestampBoundRow { until_ms }
     key () = () => [];
 }
 

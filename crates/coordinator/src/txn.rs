@@ -1,7 +1,6 @@
 //! The coordinator's transaction, and the object counts that its handlers keep up to date.
 
-/// The number of objects of each kind. Snapshots omit these counts, and a restore recomputes them from the
-/// rows.
+/// The number of objects of each kind. Snapshots omit these counts, and a restore recounts the rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub struct ObjectCounts {

@@ -16,8 +16,7 @@ pub(crate) type Membership = Vec<(Member, bool)>;
 
 /// A replica's membership, leadership transfer, status and snapshots. Cheap to clone.
 pub(crate) trait AdminApi: ReplicaApi {
-    /// The committed membership that this replica knows. After a [`ReplicaApi::read`], it is at least as new
-    /// as that read.
+    /// The committed membership that this replica knows. It is at least as new as any earlier read.
     fn membership(&self) -> impl Future<Output = Result<Membership, Unavailable>> + Send;
 
     /// Changes the membership through the leader. Returns the new members once the change is committed.
@@ -40,7 +39,7 @@ pub(crate) trait AdminApi: ReplicaApi {
     fn snapshot(&self, deadline: Instant) -> impl Future<Output = Result<SnapshotFile, Unavailable>> + Send;
 }
 
-/// Proposes a command, or rejects it if a member that runs an older release could not apply it. Call this
+/// Proposes a command, or rejects it if a member that runs an older version could not apply it. Call this
 /// after a linearizable read, so that the local feature level (like etcd's cluster version) is current.
 pub(crate) async fn propose_if_supported<R: ReplicaApi>(
     replica: &R,

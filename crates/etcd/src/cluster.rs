@@ -1,5 +1,4 @@
-//! The `Cluster` service: lists and changes the members. The replica's membership rules decide which changes
-//! are allowed.
+//! The `Cluster` service: lists and changes the members, within the replica's membership rules.
 //!
 //! Any replica accepts a change and forwards it to the leader. The response lists the members after the
 //! change. etcd's clients change one member at a time, so an even number of voters is allowed here, whereas
@@ -22,29 +21,28 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use crate::admin_api::{self, AdminApi};
-use crate::auth::{Credentials, Guard};
-use crate::convert::member::{self, Addition, Members, Scheme};
+use crate::auth::{AuthGuard, Credentials};
+use crate::convert::member::{self, AddAction, Members, Scheme};
 use crate::deadline;
 use crate::error::{self, RpcResult};
-use crate::gate::Gate;
+use crate::gate::CutOffGate;
 use crate::rejection::{AdminError, Denied};
 
 pub(crate) struct Cluster<R> {
     pub(crate) replica: R,
-    /// Checks the credentials and permissions of callers.
-    pub(crate) guard: Guard,
+    pub(crate) guard: AuthGuard,
     pub(crate) scheme: Scheme,
-    pub(crate) list_access: ListAccess,
+    pub(crate) list_access: MemberListAccess,
 }
 
 /// Decides which callers may list the members while authentication is on.
-pub(crate) struct ListAccess {
+pub(crate) struct MemberListAccess {
     allows_anonymous: bool,
     /// Ensures that the warning about anonymous requests is logged only once.
     warn_once: Once,
 }
 
-impl ListAccess {
+impl MemberListAccess {
     pub(crate) fn new(allows_anonymous: bool) -> Self {
         let warn_once = Once::new();
         Self {
@@ -54,10 +52,10 @@ impl ListAccess {
     }
 
     /// Returns the result of the login check, but ignores a failed login if anonymous listing is allowed.
-    fn allow(&self, checked: Result<(), Denied>) -> Result<(), Status> {
+    fn filter_login(&self, checked: Result<(), Denied>) -> Result<(), Status> {
         match checked {
-            Err(Denied::Token | Denied::Rule(_)) if self.allows_anonymous => return Ok(()),
-            Err(Denied::Rule(KvAuthRule::UserEmpty)) => self.warn_once.call_once(|| {
+            Err(Denied::InvalidToken | Denied::NotPermitted(_)) if self.allows_anonymous => return Ok(()),
+            Err(Denied::NotPermitted(KvAuthRule::UserEmpty)) => self.warn_once.call_once(|| {
                 tracing::warn!(
                     "rejected a member list request without a login. Patroni sends one before it logs in; to allow \
                      that, set auth.open_member_list (QUORATE_AUTH_OPEN_MEMBER_LIST=true)"
@@ -71,15 +69,13 @@ impl ListAccess {
 
 impl<R: AdminApi> Cluster<R> {
     async fn local_members(&self) -> Result<Members, Status> {
-        // Read the pending (added but unstarted) members first, so that none is missed if it starts
-        // meanwhile.
+        // Read the unstarted members first, so that none is missed if it starts meanwhile.
         let pending = self.replica.local_image()?.pending_members();
         let started = self.replica.membership().await.map_err(error::unavailable)?;
         Ok(Members::new(started, pending))
     }
 
-    /// Checks that the caller is root, and returns the members. The check does a linearizable read, so the
-    /// members are current.
+    /// Checks that the caller is root, with a linearizable read, and returns the current members.
     async fn members_for_root(&self, metadata: &MetadataMap, deadline: Instant) -> Result<Members, Status> {
         let credentials = Credentials::of(metadata);
         let required = self
@@ -98,12 +94,11 @@ impl<R: AdminApi> Cluster<R> {
         let mut pending = before.unstarted;
         pending.retain(|pending| !change.remove.contains(&pending.node));
         let started = self.replica.change_members(change, deadline).await;
-        let started = started.map_err(error::member)?;
-        Ok(Members::new(started, pending).listed(self.scheme))
+        let started = started.map_err(error::membership)?;
+        Ok(Members::new(started, pending).to_proto(self.scheme))
     }
 
-    /// Adds an unstarted member, or changes its peer address. Returns its node id, and whether it existed
-    /// before.
+    /// Adds an unstarted member, or changes its peer address. Returns its id, and whether it existed.
     async fn change_unstarted(&self, command: Command, deadline: Instant) -> Result<(NodeId, bool), Status> {
         match admin_api::propose_if_supported(&self.replica, command, deadline).await? {
             Reply::Kv(KvReply::PendingMemberChanged { node, existed }) => Ok((node, existed)),
@@ -122,17 +117,17 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
     async fn member_add(&self, request: Request<MemberAddRequest>) -> RpcResult<MemberAddResponse> {
         let (metadata, _, request) = request.into_parts();
         let deadline = deadline::of(&metadata);
-        let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
+        let addresses = member::parse_peer_urls(&request.peer_ur_ls).map_err(error::invalid)?;
         let before = self.members_for_root(&metadata, deadline).await?;
-        let addition = member::addition(addresses, request.is_learner, &before);
+        let addition = member::add_action(addresses, request.is_learner, &before);
         let (node, members) = match addition.map_err(error::admin)? {
-            Addition::Joined(node) => (node, before.listed(self.scheme)),
-            Addition::Promote(node) => (
+            AddAction::AlreadyLearner(node) => (node, before.to_proto(self.scheme)),
+            AddAction::Promote(node) => (
                 node,
                 self.change(before, member::promote_change(node), deadline)
                     .await?,
             ),
-            Addition::Unstarted(peer_address) => {
+            AddAction::AddUnstarted(peer_address) => {
                 let command = Command::from(NewMember {
                     name: String::new(),
                     peer_address,
@@ -142,7 +137,7 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
                 if existed {
                     return Err(error::admin(AdminError::PeerUrlTaken));
                 }
-                (node, self.local_members().await?.listed(self.scheme))
+                (node, self.local_members().await?.to_proto(self.scheme))
             }
         };
         Ok(Response::new(MemberAddResponse {
@@ -167,15 +162,15 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
         let deadline = deadline::of(&metadata);
         let before = self.members_for_root(&metadata, deadline).await?;
         let node = before.find(request.id).map_err(error::admin)?;
-        let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
-        let peer_address = member::free_address(addresses, Some(node), &before).map_err(error::admin)?;
+        let addresses = member::parse_peer_urls(&request.peer_ur_ls).map_err(error::invalid)?;
+        let peer_address = member::unused_address(addresses, Some(node), &before).map_err(error::admin)?;
         let members = if before.is_unstarted(node) {
             let command = Command::Kv(KvCommand::MovePendingMember { node, peer_address });
             let (_, existed) = self.change_unstarted(command, deadline).await?;
             if !existed {
                 return Err(error::admin(AdminError::MemberNotFound));
             }
-            self.local_members().await?.listed(self.scheme)
+            self.local_members().await?.to_proto(self.scheme)
         } else {
             self.change(before, member::relocation(node, peer_address), deadline)
                 .await?
@@ -195,10 +190,9 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
                     &KvRequirement::Authenticated,
                     deadline,
                 );
-                self.list_access.allow(checked.await)
+                self.list_access.filter_login(checked.await)
             };
-            // The gate aborts this check if the call must fail early, such as for `require-leader`.
-            Gate::of(&request).repeatable(required).await?;
+            CutOffGate::of(&request).run_unless_cut_off(required).await?;
         } else if !self.list_access.allows_anonymous {
             let required = self.guard.require_local(
                 &self.replica,
@@ -206,9 +200,9 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
                 &KvRequirement::Authenticated,
                 deadline,
             );
-            self.list_access.allow(required.await)?;
+            self.list_access.filter_login(required.await)?;
         }
-        let members = self.local_members().await?.listed(self.scheme);
+        let members = self.local_members().await?.to_proto(self.scheme);
         let header = Some(self.header());
         Ok(Response::new(MemberListResponse { header, members }))
     }

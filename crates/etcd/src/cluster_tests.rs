@@ -10,14 +10,14 @@ use crate::testing::{TestReplica, error_of, failure, header, membership};
 fn service() -> Cluster<TestReplica> {
     Cluster {
         replica: TestReplica::new(),
-        guard: Guard::new(),
+        guard: AuthGuard::new(),
         scheme: Scheme::Http,
-        list_access: ListAccess::new(false),
+        list_access: MemberListAccess::new(false),
     }
 }
 
 fn members(voters: &[u64], learners: &[u64]) -> Vec<Member> {
-    member::listed(&membership(voters, learners), Scheme::Http)
+    member::to_proto(&membership(voters, learners), Scheme::Http)
 }
 
 async fn list(service: &Cluster<TestReplica>, linearizable: bool) -> RpcResult<MemberListResponse> {

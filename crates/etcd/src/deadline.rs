@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_api::timeout_of;
+use quorate_api::grpc_timeout;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
@@ -18,12 +18,12 @@ const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The deadline of a call that arrives now.
 pub(crate) fn of(metadata: &MetadataMap) -> Instant {
-    Instant::now() + request_timeout(timeout_of(metadata))
+    Instant::now() + request_timeout(grpc_timeout(metadata))
 }
 
 /// The deadline until which a large response may queue for memory. It can be later than the request's.
 pub(crate) fn for_response(metadata: &MetadataMap) -> Instant {
-    Instant::now() + capped(timeout_of(metadata), RESPONSE_WAIT_MAX)
+    Instant::now() + capped(grpc_timeout(metadata), RESPONSE_WAIT_MAX)
 }
 
 fn request_timeout(client_timeout: Option<Duration>) -> Duration {

@@ -10,28 +10,28 @@ use quorate_machine::Rejection;
 use quorate_replica::{MemberError, TransferError, Unavailable};
 use tonic::{Code, Status};
 
-use crate::rejection::{AdminError, ConcurrencyError, Denied, Invalid, WatchRejection};
+use crate::rejection::{AdminError, BadRequest, ConcurrencyError, Denied, WatchRejection};
 
 pub(crate) type RpcResult<T> = Result<tonic::Response<T>, Status>;
 
-const ETCD: &str = "etcdserver: ";
+const ETCD_PREFIX: &str = "etcdserver: ";
 
-pub(crate) fn invalid(invalid: Invalid) -> Status {
+pub(crate) fn invalid(invalid: BadRequest) -> Status {
     let text = match invalid {
-        Invalid::KeyMissing => "etcdserver: key is not provided",
-        Invalid::ValueProvided => "etcdserver: value is provided",
-        Invalid::LeaseProvided => "etcdserver: lease is provided",
-        Invalid::SortOption => "etcdserver: invalid sort option",
-        Invalid::TooManyOps => "etcdserver: too many operations in txn request",
-        Invalid::DuplicateKey => "etcdserver: duplicate key given in txn request",
+        BadRequest::KeyMissing => "etcdserver: key is not provided",
+        BadRequest::ValueProvided => "etcdserver: value is provided",
+        BadRequest::LeaseProvided => "etcdserver: lease is provided",
+        BadRequest::SortOption => "etcdserver: invalid sort option",
+        BadRequest::TooManyOps => "etcdserver: too many operations in txn request",
+        BadRequest::DuplicateKey => "etcdserver: duplicate key given in txn request",
         // etcd has no specific message for an empty operation.
-        Invalid::OpMissing => "etcdserver: key not found",
-        Invalid::TooLarge => "etcdserver: request is too large",
-        Invalid::Compacted => return compacted(),
-        Invalid::TtlTooLarge => return Status::out_of_range("etcdserver: too large lease TTL"),
-        Invalid::MemberUrls => "etcdserver: given member URLs are invalid",
-        Invalid::DowngradeFormat => "etcdserver: wrong downgrade target version format",
-        Invalid::DowngradeTarget => "etcdserver: invalid downgrade target version",
+        BadRequest::OpMissing => "etcdserver: key not found",
+        BadRequest::TooLarge => "etcdserver: request is too large",
+        BadRequest::Compacted => return compacted(),
+        BadRequest::TtlTooLarge => return Status::out_of_range("etcdserver: too large lease TTL"),
+        BadRequest::MemberUrls => "etcdserver: given member URLs are invalid",
+        BadRequest::DowngradeFormat => "etcdserver: wrong downgrade target version format",
+        BadRequest::DowngradeTarget => "etcdserver: invalid downgrade target version",
     };
     Status::invalid_argument(text)
 }
@@ -49,9 +49,9 @@ pub(crate) fn admin(rejection: AdminError) -> Status {
             "etcdserver: can only promote a learner member which is in sync with leader"
         }
         // Not "no leader", which etcd's clients would silently retry forever.
-        AdminError::NoSnapshot => {
+        AdminError::SnapshotNeedsLeader => {
             "etcdserver: the cluster has no current leader, so a snapshot might lack acknowledged writes; wait for a leader, or see quorate \
-             recover when a majority is lost for good"
+             recover when a majority is permanently lost"
         }
         AdminError::SeveralPeerUrls => {
             return Status::unimplemented("etcdserver: a member has one peer URL; give only one");
@@ -66,7 +66,7 @@ pub(crate) fn admin(rejection: AdminError) -> Status {
     Status::failed_precondition(text)
 }
 
-pub(crate) fn member(error: MemberError) -> Status {
+pub(crate) fn membership(error: MemberError) -> Status {
     let text = match error {
         MemberError::NotMember(_) => return admin(AdminError::MemberNotFound),
         MemberError::NotLeader => return no_leader(),
@@ -82,13 +82,13 @@ pub(crate) fn member(error: MemberError) -> Status {
         | MemberError::Even { .. }
         | MemberError::RunsAlready { .. }
         | MemberError::Address(_) => {
-            return Status::failed_precondition(format!("{ETCD}{error}"));
+            return Status::failed_precondition(format!("{ETCD_PREFIX}{error}"));
         }
     };
     Status::failed_precondition(text)
 }
 
-pub(crate) fn transfer(error: TransferError) -> Status {
+pub(crate) fn leader_transfer(error: TransferError) -> Status {
     match error {
         TransferError::NotLeader => admin(AdminError::NotLeader),
         TransferError::NotVoter(_) => admin(AdminError::BadTransferee),
@@ -117,8 +117,8 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         Rejection::Kv(KvRejection::Alarm {
             kind: KvAlarmKind::Corrupt,
         }) => Status::data_loss("etcdserver: corrupt cluster"),
-        Rejection::Kv(KvRejection::Auth { rule: violated }) => rule(violated),
-        // Some member runs an earlier release that cannot apply the command.
+        Rejection::Kv(KvRejection::Auth { rule: violated }) => auth(violated),
+        // Some member runs an older version that cannot apply the command.
         Rejection::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),
         // The cached result of a forwarded write was evicted, so the outcome is unknown.
         Rejection::ClientUnknown { .. } | Rejection::SequenceTooOld { .. } => timed_out(),
@@ -131,7 +131,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
 }
 
 /// The error for a denied permission, or for a rejected change to users or roles.
-pub(crate) fn rule(rule: KvAuthRule) -> Status {
+pub(crate) fn auth(rule: KvAuthRule) -> Status {
     let (code, text) = match rule {
         KvAuthRule::RootUserNotFound => (Code::FailedPrecondition, "root user does not exist"),
         KvAuthRule::RootRoleNotGranted => (Code::FailedPrecondition, "root user does not have root role"),
@@ -152,13 +152,13 @@ pub(crate) fn rule(rule: KvAuthRule) -> Status {
         // A limit on users, roles or permissions was reached. etcd has no such limits.
         KvAuthRule::Limit => return too_many_requests(),
     };
-    Status::new(code, format!("{ETCD}{text}"))
+    Status::new(code, format!("{ETCD_PREFIX}{text}"))
 }
 
 pub(crate) fn denied(denied: Denied) -> Status {
     match denied {
-        Denied::Token => Status::unauthenticated("etcdserver: invalid auth token"),
-        Denied::Rule(violated) => rule(violated),
+        Denied::InvalidToken => Status::unauthenticated("etcdserver: invalid auth token"),
+        Denied::NotPermitted(violated) => auth(violated),
         Denied::Unavailable(why) => unavailable(why),
     }
 }
@@ -166,10 +166,10 @@ pub(crate) fn denied(denied: Denied) -> Status {
 /// Like [`denied`], for the maintenance calls in which etcd returns auth errors with the code `Unknown`.
 pub(crate) fn denied_as_unknown(why: Denied) -> Status {
     let text = match why {
-        Denied::Token => "auth: invalid auth token",
-        Denied::Rule(KvAuthRule::UserEmpty) => "auth: user name is empty",
-        Denied::Rule(KvAuthRule::PermissionDenied) => "auth: permission denied",
-        Denied::Rule(_) | Denied::Unavailable(_) => return denied(why),
+        Denied::InvalidToken => "auth: invalid auth token",
+        Denied::NotPermitted(KvAuthRule::UserEmpty) => "auth: user name is empty",
+        Denied::NotPermitted(KvAuthRule::PermissionDenied) => "auth: permission denied",
+        Denied::NotPermitted(_) | Denied::Unavailable(_) => return denied(why),
     };
     Status::unknown(text)
 }
@@ -184,14 +184,14 @@ pub(crate) fn no_password_user() -> Status {
 }
 
 /// The `hashedPassword` of a request is malformed, or its bcrypt cost is too high.
-pub(crate) fn hashed_password() -> Status {
+pub(crate) fn bad_hashed_password() -> Status {
     let max = quorate_types::limits::KV_BCRYPT_COST_MAX;
     Status::invalid_argument(format!(
         "etcdserver: hashedPassword must be a bcrypt hash in base64, with a cost of at most {max}"
     ))
 }
 
-/// A `hashedPassword` is given while some replica runs an earlier release, which cannot verify it.
+/// A `hashedPassword` is given while some replica runs an older version, which cannot verify it.
 pub(crate) fn hashed_password_needs_upgrade() -> Status {
     Status::failed_precondition(
         "etcdserver: hashedPassword needs every replica to be upgraded; send the password itself",
@@ -208,7 +208,7 @@ pub(crate) fn unavailable(unavailable: Unavailable) -> Status {
         Unavailable::NotLeader { leader: Some(_), .. } => Status::unavailable("etcdserver: leader changed"),
         Unavailable::OutcomeUnknown | Unavailable::TimedOut => timed_out(),
         Unavailable::Overloaded { .. } => too_many_requests(),
-        Unavailable::TooLarge { .. } => invalid(Invalid::TooLarge),
+        Unavailable::TooLarge { .. } => invalid(BadRequest::TooLarge),
         Unavailable::Stopped => stopped(),
     }
 }
@@ -240,7 +240,7 @@ pub(crate) fn concurrency(error: ConcurrencyError) -> Status {
         ConcurrencyError::SessionExpired => "mutex: session is expired",
         ConcurrencyError::NotLeader => "election: not leader",
         ConcurrencyError::NoLeader => "election: no leader",
-        ConcurrencyError::LeaderMissing => "\"leader\" field must be provided",
+        ConcurrencyError::LeaderKeyMissing => "\"leader\" field must be provided",
     })
 }
 
@@ -277,16 +277,16 @@ pub(crate) fn cancel_reason(rejection: WatchRejection) -> &'static str {
         WatchRejection::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
         WatchRejection::TooManyOnStream => "etcdserver: too many watches on the stream",
         WatchRejection::TooManyOnReplica => "etcdserver: too many watches at the member",
-        WatchRejection::Denied(Denied::Token) => {
+        WatchRejection::Denied(Denied::InvalidToken) => {
             "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
         }
-        WatchRejection::Denied(Denied::Rule(KvAuthRule::OldRevision)) => {
+        WatchRejection::Denied(Denied::NotPermitted(KvAuthRule::OldRevision)) => {
             "rpc error: code = InvalidArgument desc = etcdserver: revision of auth store is old"
         }
-        WatchRejection::Denied(Denied::Rule(KvAuthRule::UserEmpty)) => {
+        WatchRejection::Denied(Denied::NotPermitted(KvAuthRule::UserEmpty)) => {
             "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
         }
-        WatchRejection::Denied(Denied::Rule(_) | Denied::Unavailable(_)) => {
+        WatchRejection::Denied(Denied::NotPermitted(_) | Denied::Unavailable(_)) => {
             "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
         }
     }
@@ -296,8 +296,8 @@ pub(crate) fn stream_read_error(status: Status) -> Status {
     go_decode_error(&status).unwrap_or(status)
 }
 
-/// The state machine's result does not match the command, as can happen between different releases.
-pub(crate) fn unexpected() -> Status {
+/// The state machine's result does not match the command, as can happen between different versions.
+pub(crate) fn unexpected_reply() -> Status {
     Status::unknown("etcdserver: the response type does not match the request")
 }
 
@@ -313,7 +313,7 @@ pub(crate) fn with_go_decode_errors<B: Default>(response: Response<B>) -> Respon
 
 fn go_decode_error(status: &Status) -> Option<Status> {
     let message = status.message();
-    if message.starts_with(ETCD) {
+    if message.starts_with(ETCD_PREFIX) {
         return None;
     }
     match status.code() {

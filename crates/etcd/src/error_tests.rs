@@ -1,4 +1,4 @@
-//! Table tests of the mapping to etcd's error codes and messages.
+//! Table tests of the mapping to etcd's error codes and messages. Each case is kept on one line.
 
 use quorate_coordinator::CoordinatorRejection;
 use quorate_replica::Leader;
@@ -24,46 +24,38 @@ fn check_exact(status: Status, code: Code, text: &str) {
 #[test]
 fn invalid_request_errors() {
     let cases = [
-        (Invalid::KeyMissing, "key is not provided"),
-        (Invalid::ValueProvided, "value is provided"),
-        (Invalid::LeaseProvided, "lease is provided"),
-        (Invalid::SortOption, "invalid sort option"),
-        (Invalid::TooManyOps, "too many operations in txn request"),
-        (Invalid::DuplicateKey, "duplicate key given in txn request"),
-        (Invalid::OpMissing, "key not found"),
-        (Invalid::TooLarge, "request is too large"),
-        (Invalid::MemberUrls, "given member URLs are invalid"),
-        (Invalid::DowngradeFormat, "wrong downgrade target version format"),
-        (Invalid::DowngradeTarget, "invalid downgrade target version"),
+        (BadRequest::KeyMissing, "key is not provided"),
+        (BadRequest::ValueProvided, "value is provided"),
+        (BadRequest::LeaseProvided, "lease is provided"),
+        (BadRequest::SortOption, "invalid sort option"),
+        (BadRequest::TooManyOps, "too many operations in txn request"),
+        (BadRequest::DuplicateKey, "duplicate key given in txn request"),
+        (BadRequest::OpMissing, "key not found"),
+        (BadRequest::TooLarge, "request is too large"),
+        (BadRequest::MemberUrls, "given member URLs are invalid"),
+        (
+            BadRequest::DowngradeFormat,
+            "wrong downgrade target version format",
+        ),
+        (BadRequest::DowngradeTarget, "invalid downgrade target version"),
     ];
     for (reason, text) in cases {
         check(invalid(reason), InvalidArgument, text);
     }
     let text = "mvcc: required revision has been compacted";
-    check(invalid(Invalid::Compacted), OutOfRange, text);
+    check(invalid(BadRequest::Compacted), OutOfRange, text);
     let text = "too large lease TTL";
-    check(invalid(Invalid::TtlTooLarge), OutOfRange, text);
+    check(invalid(BadRequest::TtlTooLarge), OutOfRange, text);
 }
 
 #[test]
+#[rustfmt::skip]
 fn lock_and_election_errors() {
+    check_exact(concurrency(ConcurrencyError::SessionExpired), Unknown, "mutex: session is expired");
+    check_exact(concurrency(ConcurrencyError::NotLeader), Unknown, "election: not leader");
+    check_exact(concurrency(ConcurrencyError::NoLeader), Unknown, "election: no leader");
     check_exact(
-        concurrency(ConcurrencyError::SessionExpired),
-        Unknown,
-        "mutex: session is expired",
-    );
-    check_exact(
-        concurrency(ConcurrencyError::NotLeader),
-        Unknown,
-        "election: not leader",
-    );
-    check_exact(
-        concurrency(ConcurrencyError::NoLeader),
-        Unknown,
-        "election: no leader",
-    );
-    check_exact(
-        concurrency(ConcurrencyError::LeaderMissing),
+        concurrency(ConcurrencyError::LeaderKeyMissing),
         Unknown,
         "\"leader\" field must be provided",
     );
@@ -72,27 +64,11 @@ fn lock_and_election_errors() {
         Unknown,
         "requested lease not found",
     );
-    check(
-        from_internal_call(invalid(Invalid::KeyMissing)),
-        Unknown,
-        "key is not provided",
-    );
-    check(
-        from_internal_call(rule(KvAuthRule::PermissionDenied)),
-        Unknown,
-        "permission denied",
-    );
-    check(
-        from_internal_call(denied(Denied::Token)),
-        Unknown,
-        "invalid auth token",
-    );
+    check(from_internal_call(invalid(BadRequest::KeyMissing)), Unknown, "key is not provided");
+    check(from_internal_call(auth(KvAuthRule::PermissionDenied)), Unknown, "permission denied");
+    check(from_internal_call(denied(Denied::InvalidToken)), Unknown, "invalid auth token");
     check(from_internal_call(no_leader()), Code::Unavailable, "no leader");
-    check(
-        from_internal_call(too_many_requests()),
-        ResourceExhausted,
-        "too many requests",
-    );
+    check(from_internal_call(too_many_requests()), ResourceExhausted, "too many requests");
 }
 
 #[test]
@@ -133,20 +109,25 @@ fn admin_request_errors() {
     }
     // An error without an etcd equivalent has a one-line message that tells the user what to do.
     for (reason, code, hint) in [
-        (AdminError::NoSnapshot, FailedPrecondition, "quorate recover"),
+        (
+            AdminError::SnapshotNeedsLeader,
+            FailedPrecondition,
+            "quorate recover",
+        ),
         (AdminError::SeveralPeerUrls, Unimplemented, "give only one"),
     ] {
         let status = admin(reason);
         assert_eq!(status.code(), code, "{reason:?}");
         let line = status.message();
         assert!(
-            line.starts_with(ETCD) && line.contains(hint) && !line.contains("  "),
+            line.starts_with(ETCD_PREFIX) && line.contains(hint) && !line.contains("  "),
             "{line}"
         );
     }
 }
 
 #[test]
+#[rustfmt::skip]
 fn membership_and_transfer_errors() {
     let node = NodeId(4);
     let behind = MemberError::Behind {
@@ -161,52 +142,33 @@ fn membership_and_transfer_errors() {
     };
     let not_enough = "re-configuration failed due to not enough started members";
     let too_long = "request timed out, leader transfer took too long";
-    check(member(MemberError::NotMember(node)), NotFound, "member not found");
-    check(member(MemberError::NotLeader), Code::Unavailable, "no leader");
-    check(member(MemberError::Stopped), Code::Unavailable, "server stopped");
-    check(member(MemberError::Busy), ResourceExhausted, "too many requests");
+    check(membership(MemberError::NotMember(node)), NotFound, "member not found");
+    check(membership(MemberError::NotLeader), Code::Unavailable, "no leader");
+    check(membership(MemberError::Stopped), Code::Unavailable, "server stopped");
+    check(membership(MemberError::Busy), ResourceExhausted, "too many requests");
+    check(membership(MemberError::OutcomeUnknown), Code::Unavailable, "request timed out");
     check(
-        member(MemberError::OutcomeUnknown),
-        Code::Unavailable,
-        "request timed out",
-    );
-    check(
-        member(behind),
+        membership(behind),
         FailedPrecondition,
         "can only promote a learner member which is in sync with leader",
     );
-    check(member(at_risk), FailedPrecondition, not_enough);
-    check(member(MemberError::LastVoter), FailedPrecondition, not_enough);
+    check(membership(at_risk), FailedPrecondition, not_enough);
+    check(membership(MemberError::LastVoter), FailedPrecondition, not_enough);
     check(
-        member(MemberError::TooMany { voters: 8, max: 7 }),
+        membership(MemberError::TooMany { voters: 8, max: 7 }),
         FailedPrecondition,
         "the change would leave 8 voters; the limit is 7, because each write waits for a majority of them",
     );
-    check(
-        transfer(TransferError::NotLeader),
-        FailedPrecondition,
-        "not leader",
-    );
-    check(
-        transfer(TransferError::NotVoter(node)),
-        FailedPrecondition,
-        "bad leader transferee",
-    );
-    check(transfer(TransferError::NoOtherVoter), Unknown, too_long);
-    check(transfer(TransferError::TimedOut), Unknown, too_long);
-    check(
-        transfer(TransferError::Busy),
-        ResourceExhausted,
-        "too many requests",
-    );
-    check(
-        transfer(TransferError::Stopped),
-        Code::Unavailable,
-        "server stopped",
-    );
+    check(leader_transfer(TransferError::NotLeader), FailedPrecondition, "not leader");
+    check(leader_transfer(TransferError::NotVoter(node)), FailedPrecondition, "bad leader transferee");
+    check(leader_transfer(TransferError::NoOtherVoter), Unknown, too_long);
+    check(leader_transfer(TransferError::TimedOut), Unknown, too_long);
+    check(leader_transfer(TransferError::Busy), ResourceExhausted, "too many requests");
+    check(leader_transfer(TransferError::Stopped), Code::Unavailable, "server stopped");
 }
 
 #[test]
+#[rustfmt::skip]
 fn state_machine_rejection_errors() {
     check(
         rejected(Rejection::Kv(KvRejection::Compacted { floor: 3 })), // `floor` is the compacted revision.
@@ -218,11 +180,7 @@ fn state_machine_rejection_errors() {
         OutOfRange,
         "mvcc: required revision is a future revision",
     );
-    check(
-        rejected(Rejection::Kv(KvRejection::KeyNotFound)),
-        InvalidArgument,
-        "key not found",
-    );
+    check(rejected(Rejection::Kv(KvRejection::KeyNotFound)), InvalidArgument, "key not found");
     check(
         rejected(Rejection::Kv(KvRejection::LeaseNotFound { lease: 7 })),
         NotFound,
@@ -233,11 +191,7 @@ fn state_machine_rejection_errors() {
         FailedPrecondition,
         "lease already exists",
     );
-    check(
-        rejected(Rejection::Kv(KvRejection::LeaseLimit)),
-        ResourceExhausted,
-        "too many requests",
-    );
+    check(rejected(Rejection::Kv(KvRejection::LeaseLimit)), ResourceExhausted, "too many requests");
     check(
         rejected(Rejection::SequenceTooOld {
             sequence: 1,
@@ -246,11 +200,7 @@ fn state_machine_rejection_errors() {
         Code::Unavailable,
         "request timed out",
     );
-    check(
-        rejected(Rejection::ClientLimit),
-        ResourceExhausted,
-        "too many requests",
-    );
+    check(rejected(Rejection::ClientLimit), ResourceExhausted, "too many requests");
     assert_eq!(
         rejected(Rejection::Coordinator(CoordinatorRejection::DatabaseLimit)).code(),
         Unknown
@@ -258,47 +208,20 @@ fn state_machine_rejection_errors() {
 }
 
 #[test]
+#[rustfmt::skip]
 fn availability_errors() {
     let term = Term(3);
     let leader = Some(Leader {
         node: NodeId(2),
         client_address: "b:2379".to_owned(),
     });
-    check(
-        unavailable(Unavailable::NotLeader { term, leader: None }),
-        Code::Unavailable,
-        "no leader",
-    );
-    check(
-        unavailable(Unavailable::NotLeader { term, leader }),
-        Code::Unavailable,
-        "leader changed",
-    );
-    check(
-        unavailable(Unavailable::OutcomeUnknown),
-        Code::Unavailable,
-        "request timed out",
-    );
-    check(
-        unavailable(Unavailable::TimedOut),
-        Code::Unavailable,
-        "request timed out",
-    );
-    check(
-        unavailable(Unavailable::Overloaded { what: "reads" }),
-        ResourceExhausted,
-        "too many requests",
-    );
-    check(
-        unavailable(Unavailable::TooLarge { bytes: 2_000_000 }),
-        InvalidArgument,
-        "request is too large",
-    );
-    check(
-        unavailable(Unavailable::Stopped),
-        Code::Unavailable,
-        "server stopped",
-    );
+    check(unavailable(Unavailable::NotLeader { term, leader: None }), Code::Unavailable, "no leader");
+    check(unavailable(Unavailable::NotLeader { term, leader }), Code::Unavailable, "leader changed");
+    check(unavailable(Unavailable::OutcomeUnknown), Code::Unavailable, "request timed out");
+    check(unavailable(Unavailable::TimedOut), Code::Unavailable, "request timed out");
+    check(unavailable(Unavailable::Overloaded { what: "reads" }), ResourceExhausted, "too many requests");
+    check(unavailable(Unavailable::TooLarge { bytes: 2_000_000 }), InvalidArgument, "request is too large");
+    check(unavailable(Unavailable::Stopped), Code::Unavailable, "server stopped");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_host::Connection;
-use quorate_replica::Contact;
+use quorate_replica::ContactState;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::Status;
@@ -27,12 +27,12 @@ const GO_CLIENT_HEADER: &str = "client-api-version";
 /// the delay stretches them over ten seconds, which is how long Milvus waits for a call.
 const REJECTION_DELAY: Duration = Duration::from_millis(100);
 
-/// The class of a gRPC method, which decides when its calls may be rejected.
+/// Decides when the calls of a gRPC method may be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum RpcKind {
     /// The call addresses this particular replica, and is never rejected.
     Maintenance,
-    /// Only some requests need a leader, so the handler decides, using the [`Gate`].
+    /// Only some requests need a leader, so the handler decides, using the [`CutOffGate`].
     HandlerDecides,
     /// The call is safe to interrupt and repeat.
     Repeatable,
@@ -42,7 +42,7 @@ enum Kind {
     MayWrite,
 }
 
-impl Kind {
+impl RpcKind {
     fn of(path: &str) -> Self {
         match path.strip_prefix("/etcdserverpb.").unwrap_or_default() {
             "KV/Range" | "KV/RangeStream" | "KV/Txn" | "Cluster/MemberList" => Self::HandlerDecides,
@@ -56,39 +56,41 @@ impl Kind {
 }
 
 /// Runs `handler` unless the call is rejected. For streams, and for methods that need a leader only for some
-/// requests, the request gets a [`Gate`].
+/// requests, the request gets a [`CutOffGate`].
 pub(crate) async fn intercept<B, F: Future>(
-    contact: &watch::Receiver<Contact>,
+    contact: &watch::Receiver<ContactState>,
     mut request: http::Request<B>,
     handler: impl FnOnce(http::Request<B>) -> F,
 ) -> Result<F::Output, Status> {
-    let kind = Kind::of(request.uri().path());
+    let kind = RpcKind::of(request.uri().path());
     let is_go_client = request.headers().contains_key(GO_CLIENT_HEADER);
     let connection = request.extensions().get::<Connection>();
     if !is_go_client
-        && kind != Kind::Maintenance
-        && *contact.borrow() == Contact::Lost
+        && kind != RpcKind::Maintenance
+        && *contact.borrow() == ContactState::Lost
         && let Some(connection) = connection
     {
         connection.go_away();
     }
-    if kind == Kind::Maintenance || (!is_go_client && kind != Kind::Watch) {
+    if kind == RpcKind::Maintenance || (!is_go_client && kind != RpcKind::Watch) {
         return Ok(handler(request).await);
     }
-    let is_stream = matches!(kind, Kind::Watch | Kind::KeepAlive);
-    let gate = Gate(Some(Caller {
+    let is_stream = matches!(kind, RpcKind::Watch | RpcKind::KeepAlive);
+    let gate = CutOffGate(Some(GatedCall {
         contact: contact.clone(),
         connection: connection.cloned(),
         is_go_client,
-        requires_leader: is_stream && require_leader::is_in(request.headers()),
+        requires_leader: is_stream && require_leader::is_in_headers(request.headers()),
     }));
-    if kind == Kind::Repeatable {
-        return gate.repeatable(async { Ok(handler(request).await) }).await;
+    if kind == RpcKind::Repeatable {
+        return gate
+            .run_unless_cut_off(async { Ok(handler(request).await) })
+            .await;
     }
-    if is_go_client && kind != Kind::HandlerDecides {
-        gate.admit().await?;
+    if is_go_client && kind != RpcKind::HandlerDecides {
+        gate.wait_for_leader().await?;
     }
-    if kind != Kind::MayWrite {
+    if kind != RpcKind::MayWrite {
         request.extensions_mut().insert(gate);
     }
     Ok(handler(request).await)
@@ -97,38 +99,38 @@ pub(crate) async fn intercept<B, F: Future>(
 /// Decides when one call is rejected. The default gate never rejects; the internal calls of locks and
 /// elections use it.
 #[derive(Clone, Default)]
-pub(crate) struct Gate(Option<Caller>);
+pub(crate) struct CutOffGate(Option<GatedCall>);
 
 #[derive(Clone)]
-struct Caller {
-    contact: watch::Receiver<Contact>,
+struct GatedCall {
+    contact: watch::Receiver<ContactState>,
     connection: Option<Connection>,
     is_go_client: bool,
     requires_leader: bool,
 }
 
-impl Gate {
+impl CutOffGate {
     pub(crate) fn of<T>(request: &tonic::Request<T>) -> Self {
         request.extensions().get().cloned().unwrap_or_default()
     }
 
     /// Waits until a write may start, or rejects it. A write waits while the leader's heartbeats are missing,
     /// because it can no longer be rejected once it has been forwarded.
-    pub(crate) async fn admit(&self) -> Result<(), Status> {
-        let Some(caller) = &self.0 else {
+    pub(crate) async fn wait_for_leader(&self) -> Result<(), Status> {
+        let Some(call) = &self.0 else {
             return Ok(());
         };
-        let mut contact = caller.contact.clone();
-        let is_good = async {
+        let mut contact = call.contact.clone();
+        let contact_is_good = async {
             // If the replica has stopped, the handler reports that.
-            let _ = contact.wait_for(|contact| *contact == Contact::Good).await;
+            let _ = contact.wait_for(|contact| *contact == ContactState::Good).await;
             Ok(())
         };
-        self.repeatable(is_good).await
+        self.run_unless_cut_off(contact_is_good).await
     }
 
     /// Runs `work`, which must be safe to repeat, and abandons it if the call is rejected.
-    pub(crate) async fn repeatable<T>(
+    pub(crate) async fn run_unless_cut_off<T>(
         &self,
         work: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
@@ -142,18 +144,18 @@ impl Gate {
     /// Resolves, with the error to return, when the call is to be rejected.
     pub(crate) fn rejection(&self) -> BoxFuture<'static, Status> {
         match self.0.clone() {
-            Some(caller) => Box::pin(caller.rejection()),
+            Some(call) => Box::pin(call.rejection()),
             None => Box::pin(pending()),
         }
     }
 }
 
-impl Caller {
+impl GatedCall {
     async fn rejection(mut self) -> Status {
         if self.is_go_client {
             loop {
-                self.until(Contact::is_cut_off).await;
-                if timeout(REJECTION_DELAY, self.until(|contact| !contact.is_cut_off()))
+                self.wait_until(ContactState::is_cut_off).await;
+                if timeout(REJECTION_DELAY, self.wait_until(|contact| !contact.is_cut_off()))
                     .await
                     .is_err()
                 {
@@ -163,13 +165,13 @@ impl Caller {
         } else {
             // Reject only if the contact becomes `Lost` during the call: a client that comes
             // back to this replica may have no other endpoint, and would retry in a tight loop.
-            self.until(|contact| contact != Contact::Lost).await;
-            self.until(|contact| contact == Contact::Lost).await;
+            self.wait_until(|contact| contact != ContactState::Lost).await;
+            self.wait_until(|contact| contact == ContactState::Lost).await;
         }
         if let Some(connection) = &self.connection {
             connection.go_away();
         }
-        if self.requires_leader && *self.contact.borrow() == Contact::Lost {
+        if self.requires_leader && *self.contact.borrow() == ContactState::Lost {
             // The client sent `hasleader`. Only `no_leader` makes the Go client close a watch.
             error::no_leader()
         } else if self.is_go_client {
@@ -179,7 +181,7 @@ impl Caller {
         }
     }
 
-    async fn until(&mut self, is_reached: impl Fn(Contact) -> bool) {
+    async fn wait_until(&mut self, is_reached: impl Fn(ContactState) -> bool) {
         if self
             .contact
             .wait_for(|contact| is_reached(*contact))

@@ -13,7 +13,7 @@ const RETRY: &str = "there is no connection available";
 /// Makes a call whose handler takes five seconds. Returns the error or "done", the elapsed milliseconds,
 /// whether the handler started, and whether the connection got a GOAWAY. The contact with the leader is in
 /// each of `states` for one second, and stays in the last.
-async fn call(method: &str, headers: &[&'static str], states: &[Contact]) -> (String, u128, bool, bool) {
+async fn call(method: &str, headers: &[&'static str], states: &[ContactState]) -> (String, u128, bool, bool) {
     let (sender, contact) = watch::channel(states[0]);
     let served = ServedConnection::new(None);
     let mut request = http::Request::builder()
@@ -25,12 +25,12 @@ async fn call(method: &str, headers: &[&'static str], states: &[Contact]) -> (St
     let mut has_started = false;
     let handler = |request: http::Request<()>| {
         has_started = true;
-        let gate = Gate::of(&tonic::Request::from_http(request));
+        let gate = CutOffGate::of(&tonic::Request::from_http(request));
         let work = async {
             sleep(5 * SECOND).await;
             Ok(())
         };
-        async move { gate.repeatable(work).await }
+        async move { gate.run_unless_cut_off(work).await }
     };
     let changes = async {
         for state in &states[1..] {
@@ -54,14 +54,14 @@ async fn call(method: &str, headers: &[&'static str], states: &[Contact]) -> (St
 
 #[tokio::test(start_paused = true)]
 async fn only_calls_that_cannot_have_written_are_rejected() {
-    use Contact::{CutOff, Good, Lost, Silent};
+    use ContactState::{CutOff, Good, Lost, Silent};
     // The request headers of etcd's Go client.
     const GO: &[&str] = &[GO_CLIENT_HEADER];
     const GO_HASLEADER: &[&str] = &[GO_CLIENT_HEADER, "hasleader"];
     const NO_LEADER: &str = "etcdserver: no leader";
     const STOPPED: &str = "etcdserver: server stopped";
     #[rustfmt::skip]
-    let cases: &[(&str, &[&str], &[Contact], (&str, u128, bool, bool))] = &[
+    let cases: &[(&str, &[&str], &[ContactState], (&str, u128, bool, bool))] = &[
         ("KV/Put", GO, &[Good], ("done", 5_000, true, false)),
         ("KV/Put", GO, &[CutOff], (RETRY, 100, false, true)),
         ("KV/Put", GO_HASLEADER, &[Lost], (RETRY, 100, false, true)),

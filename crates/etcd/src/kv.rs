@@ -8,38 +8,37 @@ use quorate_api::etcdserverpb::{
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
 use quorate_kv::{KvCommand, KvRangeResult, KvReply, KvRequirement, KvTxn, KvTxnReply};
-use quorate_machine::{Command, Image, Reply};
+use quorate_machine::{Command, Reply, StateImage};
 use quorate_types::Revision;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::auth::{Credentials, Guard};
+use crate::auth::{AuthGuard, Credentials};
 use crate::convert::header::HeaderFields;
 use crate::convert::request::{self as convert, Limits};
 use crate::convert::response;
 use crate::deadline;
 use crate::error::{self, RpcResult};
-use crate::gate::Gate;
-use crate::large_response::{Budgeted, Delivery, Encoded, Responder, applied_without_response};
+use crate::gate::CutOffGate;
+use crate::large_response::{Budgeted, ChunkStream, ChunkedMessage, Responder, applied_without_response};
 use crate::limits::SHORT_READ_KEYS;
-use crate::rejection::Invalid;
+use crate::rejection::BadRequest;
 use crate::replica_api::{ReplicaApi, propose};
 
 pub(crate) struct Kv<R> {
     pub(crate) replica: R,
-    /// Checks the callers' permissions.
-    pub(crate) guard: Guard,
+    pub(crate) guard: AuthGuard,
     pub(crate) limits: Limits,
     /// Builds responses within a memory budget. A `Budgeted` result holds a share of that budget.
     pub(crate) responder: Responder,
 }
 
-/// A request's credentials and deadlines, and the gate that rejects it if this replica loses the leader.
+/// A request's credentials and deadlines, and the gate that rejects it at a cut-off replica.
 struct Call {
     credentials: Credentials,
     deadline: Instant,
     response_deadline: Instant,
-    gate: Gate,
+    gate: CutOffGate,
 }
 
 impl Call {
@@ -48,26 +47,26 @@ impl Call {
             credentials: Credentials::of(request.metadata()),
             deadline: deadline::of(request.metadata()),
             response_deadline: deadline::for_response(request.metadata()),
-            gate: Gate::of(request),
+            gate: CutOffGate::of(request),
         }
     }
 }
 
 impl<R: ReplicaApi> Kv<R> {
     /// Creates the service with etcd's default limits, for callers within the process.
-    pub(crate) fn new(replica: R, guard: Guard) -> Self {
+    pub(crate) fn new(replica: R, guard: AuthGuard) -> Self {
         Self {
             replica,
             guard,
             limits: Limits::DEFAULT,
-            responder: Responder::whole(),
+            responder: Responder::unchunked(),
         }
     }
 
     /// A read-only view of the state: a recent local one if `is_serializable`, else one after ReadIndex.
-    async fn image(&self, is_serializable: bool, deadline: Instant) -> Result<Image, Status> {
+    async fn image(&self, is_serializable: bool, deadline: Instant) -> Result<StateImage, Status> {
         let image = if is_serializable {
-            let recent = self.guard.recent(&self.replica, deadline).await;
+            let recent = self.guard.recent_state(&self.replica, deadline).await;
             recent.map(|recent| recent.image)
         } else {
             self.replica.read(deadline).await
@@ -81,13 +80,13 @@ impl<R: ReplicaApi> Kv<R> {
         call: &Call,
         is_serializable: bool,
         need: &KvRequirement<'_>,
-    ) -> Result<Image, Status> {
+    ) -> Result<StateImage, Status> {
         let image = self.image(is_serializable, call.deadline);
         // A serializable read must work without a leader, so it bypasses the gate.
         let image = if is_serializable {
             image.await?
         } else {
-            call.gate.repeatable(image).await?
+            call.gate.run_unless_cut_off(image).await?
         };
         self.guard
             .check_read(&self.replica, image, &call.credentials, need, call.deadline)
@@ -108,11 +107,11 @@ impl<R: ReplicaApi> Kv<R> {
         };
         let image = self.permitted_image(call, is_serializable, &need).await?;
         let revision = image.kv_revision();
-        let read = |image: &Image| image.kv_range(&range).map_err(error::rejected);
+        let read = |image: &StateImage| image.kv_range(&range).map_err(error::rejected);
         if image.kv_range_is_short(&range, SHORT_READ_KEYS) {
-            return Ok((revision, Budgeted::short(read(&image)?)));
+            return Ok((revision, Budgeted::small(read(&image)?)));
         }
-        let cost = |image: &Image| image.kv_range_cost(&range);
+        let cost = |image: &StateImage| image.kv_range_cost(&range);
         let budgeted = self
             .responder
             .build(image, call.response_deadline, cost, read)
@@ -129,11 +128,11 @@ impl<R: ReplicaApi> Kv<R> {
         let image = self
             .permitted_image(call, is_serializable, &KvRequirement::Txn(txn))
             .await?;
-        let read = |image: &Image| image.kv_read_txn(txn).map_err(error::rejected);
+        let read = |image: &StateImage| image.kv_read_txn(txn).map_err(error::rejected);
         if image.kv_txn_is_short(txn, SHORT_READ_KEYS) {
-            return Ok(Budgeted::short(read(&image)?));
+            return Ok(Budgeted::small(read(&image)?));
         }
-        let cost = |image: &Image| image.kv_txn_cost(txn);
+        let cost = |image: &StateImage| image.kv_txn_cost(txn);
         self.responder
             .build(image, call.response_deadline, cost, read)
             .await
@@ -146,7 +145,7 @@ impl<R: ReplicaApi> Kv<R> {
         call: &Call,
         command: Command,
         whole: fn(&HeaderFields, KvTxnReply) -> Option<M>,
-        encoded: fn(&HeaderFields, KvTxnReply) -> Option<Encoded>,
+        encoded: fn(&HeaderFields, KvTxnReply) -> Option<ChunkedMessage>,
     ) -> RpcResult<M> {
         let txn = match &command {
             Command::Kv(KvCommand::Txn(txn)) if txn.returns_rows() => Some(txn.clone()),
@@ -156,7 +155,7 @@ impl<R: ReplicaApi> Kv<R> {
             .guard
             .propose(&self.replica, &call.credentials, command, call.deadline);
         let Reply::Kv(KvReply::Txn(reply)) = result.await? else {
-            return Err(error::unexpected());
+            return Err(error::unexpected_reply());
         };
         let (fields, revision) = (self.replica.header_fields(), reply.revision);
         let without_response = |cause| applied_without_response(revision, &cause);
@@ -164,7 +163,7 @@ impl<R: ReplicaApi> Kv<R> {
             Some(txn) if reply.rows_omitted => {
                 self.add_rows(call, txn, reply).await.map_err(without_response)?
             }
-            _ => Budgeted::short(reply),
+            _ => Budgeted::small(reply),
         };
         let (whole, encoded) = (|reply| whole(&fields, reply), |reply| encoded(&fields, reply));
         let response = self
@@ -182,11 +181,12 @@ impl<R: ReplicaApi> Kv<R> {
     ) -> Result<Budgeted<KvTxnReply>, Status> {
         let image = self.replica.local_image()?;
         let (revision, command) = (reply.revision, Command::from(txn.clone()));
-        let cost = |image: &Image| image.kv_applied_txn_cost(&txn, revision);
-        let complete = |image: &Image| match image.complete(&command, Ok(Reply::Kv(KvReply::Txn(reply)))) {
-            Some(Ok(Reply::Kv(KvReply::Txn(reply)))) => Ok(reply),
-            _ => Err(error::invalid(Invalid::Compacted)),
-        };
+        let cost = |image: &StateImage| image.kv_applied_txn_cost(&txn, revision);
+        let complete =
+            |image: &StateImage| match image.fill_rows(&command, Ok(Reply::Kv(KvReply::Txn(reply)))) {
+                Some(Ok(Reply::Kv(KvReply::Txn(reply)))) => Ok(reply),
+                _ => Err(error::invalid(BadRequest::Compacted)),
+            };
         self.responder
             .build(image, call.response_deadline, cost, complete)
             .await
@@ -197,20 +197,20 @@ fn whole_txn(fields: &HeaderFields, reply: KvTxnReply) -> Option<TxnResponse> {
     Some(response::txn(fields, reply))
 }
 
-fn encoded_txn(fields: &HeaderFields, reply: KvTxnReply) -> Option<Encoded> {
-    Some(Encoded::txn(fields.header(reply.revision), reply.result))
+fn chunked_txn(fields: &HeaderFields, reply: KvTxnReply) -> Option<ChunkedMessage> {
+    Some(ChunkedMessage::txn(fields.header(reply.revision), reply.result))
 }
 
 #[tonic::async_trait]
 impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
-    type RangeStreamStream = Delivery<RangeStreamResponse>;
+    type RangeStreamStream = ChunkStream<RangeStreamResponse>;
 
     async fn range(&self, request: Request<RangeRequest>) -> RpcResult<RangeResponse> {
         let call = Call::of(&request);
         let (revision, budgeted) = self.read_range(&call, request.into_inner()).await?;
         let header = self.replica.header(revision);
         let whole = |result| Some(response::range(header, result));
-        let encoded = |result| Some(Encoded::range(header, result));
+        let encoded = |result| Some(ChunkedMessage::range(header, result));
         self.responder
             .respond(budgeted, call.response_deadline, whole, encoded)
             .await
@@ -227,13 +227,14 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
     async fn put(&self, request: Request<PutRequest>) -> RpcResult<PutResponse> {
         let call = Call::of(&request);
         let command = convert::put(request.into_inner(), self.limits).map_err(error::invalid)?;
-        self.write(&call, command, response::put, Encoded::single).await
+        self.write(&call, command, response::put, ChunkedMessage::put_or_delete)
+            .await
     }
 
     async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> RpcResult<DeleteRangeResponse> {
         let call = Call::of(&request);
         let command = convert::delete(request.into_inner(), self.limits).map_err(error::invalid)?;
-        self.write(&call, command, response::delete, Encoded::single)
+        self.write(&call, command, response::delete, ChunkedMessage::put_or_delete)
             .await
     }
 
@@ -246,15 +247,15 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
                 let fields = self.replica.header_fields();
                 let (whole, encoded) = (
                     |reply| whole_txn(&fields, reply),
-                    |reply| encoded_txn(&fields, reply),
+                    |reply| chunked_txn(&fields, reply),
                 );
                 self.responder
                     .respond(budgeted, call.response_deadline, whole, encoded)
                     .await
             }
             command => {
-                call.gate.admit().await?;
-                self.write(&call, command, whole_txn, encoded_txn).await
+                call.gate.wait_for_leader().await?;
+                self.write(&call, command, whole_txn, chunked_txn).await
             }
         }
     }
@@ -276,8 +277,7 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
         } else {
             propose(&self.replica, command, deadline).await?;
         }
-        // The header needs the current revision. This replica has applied the compaction, so its local state
-        // is enough.
+        // The header needs the current revision. The local state is enough, as it includes the compaction.
         let image = self.image(true, deadline).await?;
         let header = self.replica.header(image.kv_revision());
         Ok(Response::new(CompactionResponse { header: Some(header) }))

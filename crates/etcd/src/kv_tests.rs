@@ -12,7 +12,7 @@ use crate::testing::{
 };
 
 fn service() -> Kv<TestReplica> {
-    Kv::new(TestReplica::new(), Guard::new())
+    Kv::new(TestReplica::new(), AuthGuard::new())
 }
 
 async fn put_value(kv: &Kv<TestReplica>, key: &str, value: &str) -> PutResponse {
@@ -216,8 +216,8 @@ async fn without_a_leader_only_serializable_reads_are_served() {
 }
 
 #[tokio::test]
-async fn a_put_fails_while_a_member_runs_a_release_without_the_etcd_api() {
-    let kv = Kv::new(TestReplica::at_first_feature_level(), Guard::new());
+async fn a_put_fails_while_a_member_runs_a_version_without_the_etcd_api() {
+    let kv = Kv::new(TestReplica::at_first_feature_level(), AuthGuard::new());
     let rejected = error_of(kv.put(Request::new(put_request("a", "1"))).await);
     assert_eq!(
         rejected,
@@ -229,7 +229,7 @@ async fn a_put_fails_while_a_member_runs_a_release_without_the_etcd_api() {
 async fn a_read_only_transaction_does_not_enter_the_log() {
     let kv = service();
     put_value(&kv, "a", "1").await;
-    let position = kv.replica.image().position();
+    let position = kv.replica.image().applied_index();
     let request = |success| TxnRequest {
         compare: vec![is_absent("b")],
         success,
@@ -241,10 +241,10 @@ async fn a_read_only_transaction_does_not_enter_the_log() {
         (response.header, response.succeeded, response.responses.len()),
         (header(2), true, 2)
     );
-    assert_eq!(kv.replica.image().position(), position);
+    assert_eq!(kv.replica.image().applied_index(), position);
 
     // A transaction with a write enters the log, even if the write's nested branch is not taken.
     let may_write = request(vec![txn(&["a"], vec![put("c")], vec![])]);
     kv.txn(Request::new(may_write)).await.unwrap();
-    assert!(kv.replica.image().position() > position);
+    assert!(kv.replica.image().applied_index() > position);
 }

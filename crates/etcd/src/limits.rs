@@ -10,8 +10,7 @@ pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// The highest configurable request size, and the highest that etcd recommends. It stays below the size
 /// limits of log entries and peer messages.
 pub const REQUEST_BYTES_CEILING: usize = 10 << 20;
-/// A message may exceed the request limit by this much and still be read, so that it is rejected with etcd's
-/// own error.
+/// A message up to this much over the request limit is still read, so that it gets the same error as in etcd.
 pub const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 /// The default limit on a received message, and the size at which a watch response may be fragmented.
 pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + MESSAGE_OVERHEAD_BYTES;
@@ -58,8 +57,7 @@ pub const PASSWORDS_WAITING_MAX: usize = 256;
 pub const PASSWORDS_VERIFIED_MAX: usize = 16_384;
 /// The default lifetime of a token, from its issue or its last use at a replica, as in etcd.
 pub const TOKEN_TTL: Duration = Duration::from_secs(300);
-/// The maximum number of tokens whose last use a replica tracks. Any other token expires one TTL after it was
-/// issued.
+/// The maximum number of tokens whose last use a replica tracks. Others expire one TTL after their issue.
 pub const TOKENS_TRACKED_MAX: usize = 65_536;
 
 /// The minimum lease TTL, in seconds; a shorter one is raised to it. This is 1.5 times etcd's default
@@ -67,7 +65,7 @@ pub const TOKENS_TRACKED_MAX: usize = 65_536;
 pub const LEASE_TTL_S_MIN: u64 = 2;
 /// The maximum number of keepalives in flight on one stream. At the limit, the stream is not read.
 pub const KEEPALIVES_IN_FLIGHT_MAX: usize = 1_024;
-/// The maximum number of leases that one replica ties to client connections, to revoke them early on
+/// The maximum number of leases that one replica binds to client connections, to revoke them early on
 /// disconnect. Further leases expire only by TTL.
 pub const LEASES_BOUND_MAX: usize = 65_536;
 /// The maximum number of reports about lease holders (such as a broken connection) that one replica queues
@@ -81,12 +79,10 @@ pub const WATCH_STREAMS_MAX: usize = 65_536;
 pub const WATCHES_PER_STREAM_MAX: usize = 65_536;
 /// The maximum number of watches at one replica; more are rejected with a cancel reason.
 pub const WATCHES_MAX: usize = 262_144;
-/// The maximum total size of the watched keys at one replica; a watch that exceeds it is rejected with a
-/// cancel reason.
+/// The maximum total size of the watched keys at one replica; more are rejected with a cancel reason.
 pub const WATCH_KEY_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of revisions queued for one stream. After an overflow, the stream catches up from the
-/// history.
-pub const WATCH_QUEUE_SETS: usize = 128;
+/// The maximum number of revisions queued for one stream. After an overflow, the stream reads the history.
+pub const WATCH_QUEUE_REVISIONS: usize = 128;
 /// The maximum total size of the revisions queued for one stream. A single revision may exceed it.
 pub const WATCH_QUEUE_BYTES: usize = 1 << 20;
 /// The maximum number of revisions in one response to a watch that is catching up.

@@ -17,7 +17,7 @@ use quorate_api::etcdserverpb::{
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 use quorate_kv::{KvAlarm, KvCommand, KvHash, KvReply, KvRequirement};
-use quorate_machine::{Command, Image, Reply};
+use quorate_machine::{Command, Reply, StateImage};
 use quorate_replica::Unavailable;
 use quorate_types::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -27,8 +27,8 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use crate::admin_api::{self, AdminApi, SnapshotFile};
-use crate::auth::{Credentials, Guard};
-use crate::convert::{alarm, maintenance as convert, signed, unsigned};
+use crate::auth::{AuthGuard, Credentials};
+use crate::convert::{alarm, maintenance as convert, to_i64, to_u64};
 use crate::deadline;
 use crate::error::{self, RpcResult};
 use crate::limits::{HASHES_MAX, SNAPSHOTS_MAX};
@@ -36,18 +36,18 @@ use crate::rejection::{AdminError, Denied};
 
 pub(crate) struct Maintenance<R> {
     replica: R,
-    guard: Guard,
-    hashes: Arc<Semaphore>,
-    snapshots: Arc<Semaphore>,
+    guard: AuthGuard,
+    hash_permits: Arc<Semaphore>,
+    snapshot_permits: Arc<Semaphore>,
 }
 
 impl<R: AdminApi> Maintenance<R> {
-    pub(crate) fn new(replica: R, guard: Guard) -> Self {
+    pub(crate) fn new(replica: R, guard: AuthGuard) -> Self {
         Self {
             replica,
             guard,
-            hashes: Arc::new(Semaphore::new(HASHES_MAX)),
-            snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
+            hash_permits: Arc::new(Semaphore::new(HASHES_MAX)),
+            snapshot_permits: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
         }
     }
 
@@ -68,20 +68,20 @@ impl<R: AdminApi> Maintenance<R> {
 
     /// Returns a view of this replica's state, if the caller is root. Without authentication this needs no
     /// leader, so that an operator can compare replicas after a loss of quorum.
-    async fn image_for_root(&self, metadata: &MetadataMap) -> Result<Image, Status> {
+    async fn image_for_root(&self, metadata: &MetadataMap) -> Result<StateImage, Status> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         // Get the state that a serializable read would use, and check the permission against it.
-        let recent = self.guard.recent(&self.replica, deadline).await;
+        let recent = self.guard.recent_state(&self.replica, deadline).await;
         let image = recent.map_err(error::unavailable)?.image;
         let admitted = self
             .guard
-            .admit(&self.replica, image, &credentials, &KvRequirement::Root, deadline)
+            .check_or_recheck(&self.replica, image, &credentials, &KvRequirement::Root, deadline)
             .await;
         admitted.map(|(image, _)| image).map_err(error::denied_as_unknown)
     }
 
-    fn active_alarms(&self, image: &Image) -> Vec<KvAlarm> {
-        alarm::active(image, self.replica.header_fields().node, &self.replica.space())
+    fn active_alarms(&self, image: &StateImage) -> Vec<KvAlarm> {
+        alarm::active_alarms(image, self.replica.header_fields().node, &self.replica.space())
     }
 
     /// Raises or clears an alarm. Returns the alarm, unless there was nothing to clear.
@@ -92,7 +92,7 @@ impl<R: AdminApi> Maintenance<R> {
         deadline: Instant,
     ) -> Result<Option<KvAlarm>, Status> {
         // Clearing an alarm that is not raised proposes nothing, so that `etcdctl alarm disarm` also works
-        // while some member runs a release without the alarm command.
+        // while some member runs a version without the alarm command.
         if !active && !self.replica.local_image()?.kv_alarms().contains(&alarm) {
             return Ok(None);
         }
@@ -113,16 +113,19 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
         };
         let required = self.require(request.metadata(), need).await;
         required.map_err(error::denied)?;
-        // `require` did a linearizable read, so a replica without a leader fails instead of listing no
-        // alarms.
+        // `require` did a linearizable read, so a replica without a leader has failed by now.
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let has_type = request.alarm != i32::from(AlarmType::None);
-        // `alarm::named` returns the alarm in the request, or `None` if its type is `NONE` or unknown.
-        let alarms = match (AlarmAction::try_from(request.action), alarm::named(&request)) {
+        let alarms = match (
+            AlarmAction::try_from(request.action),
+            alarm::from_request(&request),
+        ) {
             (Err(_), _) => return Err(error::admin(AdminError::UnknownMethod)),
-            (Ok(AlarmAction::Get), named) => {
+            (Ok(AlarmAction::Get), requested) => {
                 let mut alarms = self.active_alarms(&self.replica.local_image()?);
-                alarms.retain(|alarm| !has_type || named.is_some_and(|named| named.kind == alarm.kind));
+                alarms.retain(|alarm| {
+                    !has_type || requested.is_some_and(|requested| requested.kind == alarm.kind)
+                });
                 alarms
             }
             (Ok(AlarmAction::Activate), None) if has_type => {
@@ -134,7 +137,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
                     .await?,
             ),
         };
-        let alarms = alarms.into_iter().map(alarm::message).collect();
+        let alarms = alarms.into_iter().map(alarm::to_proto).collect();
         let header = Some(self.replica.header(self.replica.local_image()?.kv_revision()));
         Ok(Response::new(AlarmResponse { header, alarms }))
     }
@@ -168,10 +171,10 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> RpcResult<HashKvResponse> {
         let image = self.image_for_root(request.metadata()).await?;
-        let hash = image.kv_hash(unsigned(request.get_ref().revision));
+        let hash = image.kv_hash(to_u64(request.get_ref().revision));
         let hash = hash.map_err(error::rejected)?;
         let _permit = self
-            .hashes
+            .hash_permits
             .try_acquire()
             .map_err(|_| error::too_many_requests())?;
         let (compacted, revision) = (hash.compacted(), hash.revision());
@@ -179,8 +182,8 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
             hash: compute_hash(hash).await,
             header: Some(self.replica.header(image.kv_revision())),
             // etcd reports -1 before the first compaction.
-            compact_revision: if compacted.0 == 0 { -1 } else { signed(compacted.0) },
-            hash_revision: signed(revision.0),
+            compact_revision: if compacted.0 == 0 { -1 } else { to_i64(compacted.0) },
+            hash_revision: to_i64(revision.0),
         }))
     }
 
@@ -190,12 +193,12 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
         let deadline = deadline::of(request.metadata());
         let required = self.require(request.metadata(), KvRequirement::Root).await;
         required.map_err(snapshot_error)?;
-        let permit = Arc::clone(&self.snapshots).try_acquire_owned();
+        let permit = Arc::clone(&self.snapshot_permits).try_acquire_owned();
         let permit = permit.map_err(|_| error::too_many_requests())?;
         let file = self.replica.snapshot(deadline).await;
         let file = file.map_err(Denied::Unavailable).map_err(snapshot_error)?;
         // Authentication may have been enabled since the first check, and the file would then contain the
-        // secret that signs tokens.
+        // key that signs auth tokens.
         let required = self.require_local(request.metadata(), KvRequirement::Root).await;
         required.map_err(snapshot_error)?;
         let chunks = stream::unfold(
@@ -225,7 +228,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
             .replica
             .transfer_leadership(to, deadline)
             .await
-            .map_err(error::transfer)?;
+            .map_err(error::leader_transfer)?;
         // If the target does not take over promptly, leadership goes to another voter, which is better than
         // having no leader.
         if new_leader != Some(to) {
@@ -237,8 +240,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
     async fn downgrade(&self, request: Request<DowngradeRequest>) -> RpcResult<DowngradeResponse> {
         let required = self.require(request.metadata(), KvRequirement::Root).await;
         required.map_err(error::denied)?;
-        // Every downgrade request fails. The request only determines which error is returned.
-        let rejection = convert::downgrade(request.get_ref()).map_err(error::invalid)?;
+        let rejection = convert::downgrade_error(request.get_ref()).map_err(error::invalid)?;
         Err(error::admin(rejection))
     }
 }
@@ -246,7 +248,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
 fn snapshot_error(why: Denied) -> Status {
     match why {
         Denied::Unavailable(Unavailable::NotLeader { leader: None, .. }) => {
-            error::admin(AdminError::NoSnapshot)
+            error::admin(AdminError::SnapshotNeedsLeader)
         }
         other => error::denied_as_unknown(other),
     }

@@ -20,8 +20,8 @@ use crate::testing::{
 fn services() -> (Kv<TestReplica>, Maintenance<TestReplica>) {
     let replica = TestReplica::new();
     (
-        Kv::new(replica.clone(), Guard::new()),
-        Maintenance::new(replica, Guard::new()),
+        Kv::new(replica.clone(), AuthGuard::new()),
+        Maintenance::new(replica, AuthGuard::new()),
     )
 }
 
@@ -93,7 +93,7 @@ async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
     assert_eq!(error_of(run_txn(vec![], vec![nested]).await), full);
     let lease = Lease::new(
         service.replica.clone(),
-        Guard::new(),
+        AuthGuard::new(),
         CancellationToken::new(),
         &LeasePolicy::default(),
     );
@@ -183,7 +183,7 @@ async fn hash_depends_only_on_the_state() {
 async fn concurrent_hashes_and_snapshots_are_limited() {
     let (_, service) = services();
     let busy = failure(Code::ResourceExhausted, "etcdserver: too many requests");
-    let permits = service.hashes.try_acquire_many(2).unwrap();
+    let permits = service.hash_permits.try_acquire_many(2).unwrap();
     assert_eq!(error_of(hash_kv(&service, 0).await), busy);
     drop(permits);
     assert!(hash_kv(&service, 0).await.is_ok());
@@ -328,10 +328,10 @@ async fn an_alarm_is_listed_and_blocks_puts_until_it_is_cleared() {
 }
 
 #[tokio::test]
-async fn no_alarm_enters_the_log_while_a_member_runs_an_earlier_release() {
+async fn no_alarm_enters_the_log_while_a_member_runs_an_older_version() {
     let replica = TestReplica::at_first_feature_level();
-    let service = Maintenance::new(replica.clone(), Guard::new());
-    let position = replica.image().position();
+    let service = Maintenance::new(replica.clone(), AuthGuard::new());
+    let position = replica.image().applied_index();
     let raised = alarm_call(&service, AlarmAction::Activate, 1).await;
     assert_eq!(
         error_of(raised),
@@ -340,5 +340,5 @@ async fn no_alarm_enters_the_log_while_a_member_runs_an_earlier_release() {
     alarm_call(&service, AlarmAction::Deactivate, 1)
         .await
         .expect("nothing to clear");
-    assert_eq!(replica.image().position(), position);
+    assert_eq!(replica.image().applied_index(), position);
 }

@@ -5,7 +5,7 @@ use quorate_replica::Unavailable;
 
 /// Why a request is malformed. Nothing was executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Invalid {
+pub(crate) enum BadRequest {
     KeyMissing,
     ValueProvided,
     LeaseProvided,
@@ -29,9 +29,9 @@ pub(crate) enum Invalid {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Denied {
     /// The request's token is invalid or has expired.
-    Token,
+    InvalidToken,
     /// The request has no token, or its user lacks the permission.
-    Rule(KvAuthRule),
+    NotPermitted(KvAuthRule),
     /// There is no current state to check the request against.
     Unavailable(Unavailable),
 }
@@ -50,8 +50,8 @@ pub(crate) enum AdminError {
     BadTransferee,
     /// The target of a leadership transfer did not become leader in time.
     TransferTooLong,
-    /// There is no leader, so a snapshot might miss acknowledged writes.
-    NoSnapshot,
+    /// Without a leader, a snapshot might miss acknowledged writes.
+    SnapshotNeedsLeader,
     NoDowngrade,
     UnknownAlarm,
     /// The request's action is unknown.
@@ -66,8 +66,7 @@ pub(crate) enum ConcurrencyError {
     /// The caller is not the election's leader.
     NotLeader,
     NoLeader,
-    /// A `Proclaim` or `Resign` request has no leader key.
-    LeaderMissing,
+    LeaderKeyMissing,
 }
 
 /// Why a watch was not created. Its stream stays open.

@@ -4,7 +4,7 @@
 
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_kv::KvCommand;
-use quorate_machine::{Command, Image, Outcome, Reply, RequestId};
+use quorate_machine::{Command, Outcome, Reply, RequestId, StateImage};
 use quorate_replica::{HolderEvent, KvLeaseTime, KvSpace, Leadership, Replica, Unavailable};
 use quorate_types::Revision;
 use tokio::sync::watch;
@@ -17,7 +17,7 @@ use crate::error;
 /// The replica operations that the etcd services use. Cheap to clone.
 pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// Proposes a command through the leader, and waits until this replica has applied it. A large result
-    /// comes without its key-value pairs, which the caller then reads with [`Image::complete`].
+    /// comes without its key-value pairs, which the caller then reads with [`StateImage::fill_rows`].
     fn propose(
         &self,
         command: Command,
@@ -34,10 +34,10 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Outcome, Unavailable>> + Send;
 
     /// A linearizable read: a view of the state with every write acknowledged anywhere before this call.
-    fn read(&self, deadline: Instant) -> impl Future<Output = Result<Image, Unavailable>> + Send;
+    fn read(&self, deadline: Instant) -> impl Future<Output = Result<StateImage, Unavailable>> + Send;
 
     /// The local state, which may be stale.
-    fn read_stale(&self) -> Result<Image, Unavailable>;
+    fn read_stale(&self) -> Result<StateImage, Unavailable>;
 
     /// Whether authentication is on in the local state. Every request checks this, so it must be cheap.
     fn auth_is_on(&self) -> bool;
@@ -49,7 +49,7 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     fn space(&self) -> KvSpace;
 
     /// Renews a lease at the leader. Returns `None` if the lease does not exist. `connection` is the id of
-    /// the client's connection, or 0.
+    /// the client's connection, or 0 if the renewal is not tied to one.
     fn renew_lease(
         &self,
         connection: u64,
@@ -90,7 +90,7 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     }
 
     /// [`Self::read_stale`], with etcd's error.
-    fn local_image(&self) -> Result<Image, Status> {
+    fn local_image(&self) -> Result<StateImage, Status> {
         self.read_stale().map_err(error::unavailable)
     }
 }
@@ -123,11 +123,11 @@ impl ReplicaApi for Replica {
         Replica::propose_proxied(self, &command, request, deadline).await
     }
 
-    async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
+    async fn read(&self, deadline: Instant) -> Result<StateImage, Unavailable> {
         self.read_anywhere(deadline).await
     }
 
-    fn read_stale(&self) -> Result<Image, Unavailable> {
+    fn read_stale(&self) -> Result<StateImage, Unavailable> {
         self.stale_image()
     }
 

@@ -12,16 +12,16 @@ use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
 
 pub(crate) fn is_required(metadata: &MetadataMap) -> bool {
-    is_in(metadata.as_ref())
+    is_in_headers(metadata.as_ref())
 }
 
 /// Whether `headers` contain `hasleader: true`.
-pub(crate) fn is_in(headers: &http::HeaderMap) -> bool {
+pub(crate) fn is_in_headers(headers: &http::HeaderMap) -> bool {
     headers.get("hasleader").is_some_and(|value| value == "true")
 }
 
 /// Waits until the leader is lost. Never returns for `None`, a stream that does not require a leader.
-pub(crate) async fn lost(leader_lost: &mut Option<watch::Receiver<bool>>) {
+pub(crate) async fn wait_until_lost(leader_lost: &mut Option<watch::Receiver<bool>>) {
     if let Some(is_lost) = leader_lost
         && is_lost.wait_for(|is_lost| *is_lost).await.is_ok()
     {

@@ -23,9 +23,9 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 
-use crate::auth::{Credentials, Guard, TokenChecker};
+use crate::auth::{AuthGuard, Credentials, TokenChecker};
 use crate::convert::member::Scheme;
-use crate::proxy::{HELLO, RENEW_TOKEN, TOKEN, TOKEN_TTL_MS};
+use crate::proxy::{HELLO_PATH, RENEW_TOKEN_PATH, TOKEN_HEADER, TOKEN_TTL_MS_HEADER};
 use crate::replica_api::ReplicaApi;
 use crate::settings::Settings;
 use crate::{
@@ -35,7 +35,7 @@ use crate::{
 
 /// Builds the routes of all etcd services on `replica`. Member URLs are listed with `scheme`. Background
 /// tasks are spawned on `tasks`; they and all streams end when `shutdown` is cancelled. Passwords are hashed
-/// on blocking threads of `hashing`. Must be called in a tokio runtime.
+/// on blocking threads of the runtime `hashing`. Must be called in a tokio runtime.
 pub fn routes(
     replica: Replica,
     scheme: Scheme,
@@ -76,7 +76,7 @@ pub fn routes(
         replica: replica.clone(),
         guard: guard.clone(),
         scheme,
-        list_access: cluster::ListAccess::new(settings.open_member_list),
+        list_access: cluster::MemberListAccess::new(settings.open_member_list),
     };
     let maintenance = maintenance::Maintenance::new(replica.clone(), guard.clone());
     let auth = auth::Auth::new(replica.clone(), guard.clone(), tasks.clone(), hashing.clone());
@@ -94,22 +94,22 @@ pub fn routes(
     // The gate rejects calls while this replica has lost contact with the leader.
     let contact = replica.contact();
     let shared = Arc::new((replica, shutdown.clone(), contact));
-    let every_call = middleware::from_fn(move |request: Request, next: Next| {
+    let call_layer = middleware::from_fn(move |request: Request, next: Next| {
         let shared = Arc::clone(&shared);
         async move {
             let (replica, shutdown, contact) = &*shared;
             wait_until_loaded(replica, shutdown, request.headers()).await;
             match gate::intercept(contact, request, |request| next.run(request)).await {
-                Ok(response) => large_response::with_chunks(error::with_go_decode_errors(response)),
+                Ok(response) => large_response::with_chunked_body(error::with_go_decode_errors(response)),
                 Err(status) => status.into_http(),
             }
         }
     });
-    Routes::from(routes.into_axum_router().layer(every_call))
+    Routes::from(routes.into_axum_router().layer(call_layer))
 }
 
-/// Adds the calls that only `quorate proxy` uses: [`HELLO`], a no-op probe, and [`RENEW_TOKEN`].
-fn with_proxy_routes(routes: Routes, replica: Replica, guard: Guard) -> Routes {
+/// Adds the calls that only `quorate proxy` uses: [`HELLO_PATH`], a no-op probe, and [`RENEW_TOKEN_PATH`].
+fn with_proxy_routes(routes: Routes, replica: Replica, guard: AuthGuard) -> Routes {
     let hello = || async { Status::ok("").into_http::<Body>() };
     let renew = move |request: Request| {
         let (replica, guard) = (replica.clone(), guard.clone());
@@ -121,8 +121,8 @@ fn with_proxy_routes(routes: Routes, replica: Replica, guard: Guard) -> Routes {
                 Ok(Some((token, ttl))) => {
                     let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
                     let token = token.parse().expect("a token is hexadecimal");
-                    status.metadata_mut().insert(TOKEN, token);
-                    status.metadata_mut().insert(TOKEN_TTL_MS, ttl_ms.into());
+                    status.metadata_mut().insert(TOKEN_HEADER, token);
+                    status.metadata_mut().insert(TOKEN_TTL_MS_HEADER, ttl_ms.into());
                 }
                 Ok(None) => {}
                 Err(denied) => status = error::denied(denied),
@@ -131,7 +131,11 @@ fn with_proxy_routes(routes: Routes, replica: Replica, guard: Guard) -> Routes {
         }
     };
     let router = routes.into_axum_router();
-    Routes::from(router.route(HELLO, post(hello)).route(RENEW_TOKEN, post(renew)))
+    Routes::from(
+        router
+            .route(HELLO_PATH, post(hello))
+            .route(RENEW_TOKEN_PATH, post(renew)),
+    )
 }
 
 /// Delays a call while a restarted replica loads its state. The client port is already open, so gRPC clients

@@ -15,7 +15,7 @@ use quorate_api::etcdserverpb::{
     TxnRequest,
 };
 use quorate_kv::KvCommand;
-use quorate_machine::{Command, Image, Machine, Outcome, RequestId};
+use quorate_machine::{Command, Machine, Outcome, RequestId, StateImage};
 use quorate_replica::{HolderEvent, KvLeaseTime, KvSpace, Leader, Leadership, Unavailable};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClusterId, Index, NodeId, Revision, Term};
@@ -28,7 +28,7 @@ use crate::convert::request::{self as convert, Limits};
 use crate::replica_api::ReplicaApi;
 
 pub(crate) use admin_api::membership;
-pub(crate) use concurrency::Fixture;
+pub(crate) use concurrency::LockFixture;
 
 pub(crate) fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -146,10 +146,10 @@ pub(crate) struct TestReplica {
 
 struct Inner {
     machine: Machine,
-    next: Index,
+    next_index: Index,
     failure: Option<Unavailable>,
     /// The stale state that local reads see until the next linearizable read, if the replica lags.
-    lagging: Option<Image>,
+    lagging: Option<StateImage>,
     is_behind: bool,
     /// The reports about lease holders that the leader has received.
     holder_events: Vec<HolderEvent>,
@@ -173,7 +173,7 @@ impl TestReplica {
     pub(crate) fn at_first_feature_level() -> Self {
         let inner = Inner {
             machine: Machine::genesis(),
-            next: Index(0),
+            next_index: Index(0),
             failure: None,
             lagging: None,
             is_behind: false,
@@ -218,17 +218,17 @@ impl TestReplica {
             .send_modify(|current| current.term = Term(term + 1));
     }
 
-    pub(crate) fn image(&self) -> Image {
+    pub(crate) fn image(&self) -> StateImage {
         self.with(|inner| inner.machine.image())
     }
 
     /// A new replica that is restored from a snapshot of this one.
-    pub(crate) fn restored(&self) -> Self {
+    pub(crate) fn via_snapshot(&self) -> Self {
         let records = self.image().snapshot_records().map(Ok::<_, Infallible>);
         let machine = Machine::restore(records).expect("the snapshot decodes");
-        let next = self.with(|inner| inner.next);
+        let next = self.with(|inner| inner.next_index);
         let restored = Self::at_first_feature_level();
-        restored.with(|inner| (inner.machine, inner.next) = (machine, next));
+        restored.with(|inner| (inner.machine, inner.next_index) = (machine, next));
         restored.revision.send_replace(restored.image().kv_revision());
         restored
     }
@@ -239,7 +239,7 @@ impl TestReplica {
             let outcome = self.execute(&command).expect("the replica is available");
             outcome.expect("the command is accepted");
         }
-        self.announce();
+        self.publish_revision();
     }
 
     /// Writes keys, each in a revision of its own.
@@ -262,11 +262,11 @@ impl TestReplica {
     /// Executes a command, and notifies the subscribers of the new revision.
     pub(crate) fn apply(&self, command: &Command) -> Result<Outcome, Unavailable> {
         let outcome = self.execute(command);
-        self.announce();
+        self.publish_revision();
         outcome
     }
 
-    pub(crate) fn announce(&self) {
+    pub(crate) fn publish_revision(&self) {
         self.revision.send_replace(self.image().kv_revision());
     }
 
@@ -279,19 +279,18 @@ impl TestReplica {
         self.fail_with(Unavailable::NotLeader { term, leader });
     }
 
-    /// Freezes what local reads see until the next linearizable read. `is_known` is the result of
-    /// `is_behind`.
-    pub(crate) fn start_lagging(&self, is_known: bool) {
+    /// Freezes what local reads see until the next linearizable read.
+    pub(crate) fn start_lagging(&self, knows_it_lags: bool) {
         let image = self.image();
-        self.with(|inner| (inner.lagging, inner.is_behind) = (Some(image), is_known));
+        self.with(|inner| (inner.lagging, inner.is_behind) = (Some(image), knows_it_lags));
     }
 
-    fn lagging_image(&self) -> Image {
+    fn lagging_image(&self) -> StateImage {
         self.with(|inner| inner.lagging.clone())
             .unwrap_or_else(|| self.image())
     }
 
-    pub(crate) fn recover(&self) {
+    pub(crate) fn stop_failing(&self) {
         self.with(|inner| inner.failure = None);
     }
 
@@ -325,7 +324,7 @@ impl TestReplica {
         })
     }
 
-    /// Executes a command without announcing the new revision.
+    /// Executes a command without publishing the new revision.
     pub(crate) fn execute(&self, command: &Command) -> Result<Outcome, Unavailable> {
         self.execute_with(command, None)
     }
@@ -333,8 +332,8 @@ impl TestReplica {
     fn execute_with(&self, command: &Command, request: Option<RequestId>) -> Result<Outcome, Unavailable> {
         self.with_available(|inner| {
             let entry = command.encode(1, request);
-            let applied = inner.machine.apply(inner.next, &entry);
-            inner.next = Index(inner.next.0 + 1);
+            let applied = inner.machine.apply(inner.next_index, &entry);
+            inner.next_index = Index(inner.next_index.0 + 1);
             applied.expect("the entry decodes").outcome
         })
     }
@@ -355,11 +354,11 @@ impl ReplicaApi for TestReplica {
             return Ok(Err(rejection));
         }
         let outcome = self.execute_with(&command, Some(id));
-        self.announce();
+        self.publish_revision();
         outcome
     }
 
-    async fn read(&self, _: Instant) -> Result<Image, Unavailable> {
+    async fn read(&self, _: Instant) -> Result<StateImage, Unavailable> {
         self.with_available(|inner| {
             (inner.lagging, inner.is_behind) = (None, false);
             inner.machine.image()
@@ -385,7 +384,7 @@ impl ReplicaApi for TestReplica {
         self.time_left(lease)
     }
 
-    fn read_stale(&self) -> Result<Image, Unavailable> {
+    fn read_stale(&self) -> Result<StateImage, Unavailable> {
         Ok(self.lagging_image())
     }
 

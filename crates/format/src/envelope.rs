@@ -11,7 +11,7 @@ pub const VERSION: u8 = 1;
 
 /// Why bytes cannot be decoded as an envelope with the expected message.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum DecodeError {
     /// The input is empty, so it has no format byte.
     #[error("a stored value is empty")]
     Empty,
@@ -37,7 +37,7 @@ pub enum OpenError {
 
 /// Encodes a message in an envelope.
 #[must_use]
-pub fn seal(message: &impl Message) -> Bytes {
+pub fn encode(message: &impl Message) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + message.encoded_len());
     out.put_u8(VERSION);
     message.encode(&mut out).expect("the buffer grows as needed");
@@ -45,16 +45,16 @@ pub fn seal(message: &impl Message) -> Bytes {
 }
 
 /// Decodes the message in an envelope.
-pub fn open<M: Message + Default>(bytes: &[u8]) -> Result<M, OpenError> {
-    M::decode(body(bytes)?).map_err(OpenError::Message)
+pub fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, DecodeError> {
+    M::decode(body(bytes)?).map_err(DecodeError::Message)
 }
 
 /// Checks the format byte, and returns the bytes after it.
-pub(crate) fn body(bytes: &[u8]) -> Result<&[u8], OpenError> {
+pub(crate) fn body(bytes: &[u8]) -> Result<&[u8], DecodeError> {
     match bytes.split_first() {
-        None => Err(OpenError::Empty),
+        None => Err(DecodeError::Empty),
         Some((&VERSION, body)) => Ok(body),
-        Some((&found, _)) => Err(OpenError::Version { found }),
+        Some((&found, _)) => Err(DecodeError::Version { found }),
     }
 }
 
@@ -64,11 +64,11 @@ mod tests {
     use crate::v1;
 
     #[test]
-    fn a_sealed_message_round_trips() {
+    fn an_encoded_message_round_trips() {
         let row = v1::IdRow { id: 300 };
-        let sealed = seal(&row);
-        assert_eq!(&sealed[..], &[1, 8, 0xac, 2]);
-        assert_eq!(open::<v1::IdRow>(&sealed).expect("just sealed"), row);
+        let encoded = encode(&row);
+        assert_eq!(&encoded[..], &[1, 8, 0xac, 2]);
+        assert_eq!(decode::<v1::IdRow>(&encoded).expect("just encoded"), row);
     }
 
     #[test]
@@ -83,7 +83,7 @@ mod tests {
             (&[1, 0xff], "a stored message is truncated or damaged"),
         ];
         for (bytes, want) in cases {
-            let error = open::<v1::IdRow>(bytes).expect_err("the envelope is malformed");
+            let error = decode::<v1::IdRow>(bytes).expect_err("the envelope is malformed");
             assert_eq!(error.to_string(), *want, "{bytes:?}");
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! The bytes depend only on the private structs in this module, so neither a new openraft nor a new field in
 //! `quorate-types` can silently change what is on disk. Callers convert to and from openraft's types.
-//! Decoding is bounded by [`SMALL_BYTES_MAX`].
+//! Decoding is bounded by [`METADATA_BYTES_MAX`].
 //!
 //! The layout is bincode 1.3 with fixed-width little-endian integers. bincode writes no field names, so
 //! fields must never be reordered, and any change to a struct needs a new format byte.
@@ -14,10 +14,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_types::{Incarnation, Index, Member, MemberName, NodeId, Position, Term};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::envelope::{OpenError, VERSION, body};
+use crate::envelope::{DecodeError, VERSION, body};
 
 /// The maximum size of an encoded value without its envelope, far above that of any real membership.
-pub const SMALL_BYTES_MAX: u64 = 65_536;
+pub const METADATA_BYTES_MAX: u64 = 65_536;
 
 /// A replica's vote.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,28 +51,28 @@ impl Membership {
 }
 
 /// A small piece of Raft metadata that can be stored.
-pub trait Small: Sized {
+pub trait RaftMetadata: Sized {
     /// Encodes the value in an envelope.
     ///
     /// # Panics
-    /// If the encoding is longer than [`SMALL_BYTES_MAX`]. No real membership is that large.
-    fn seal(&self) -> Bytes;
+    /// If the encoding is longer than [`METADATA_BYTES_MAX`]. No real membership is that large.
+    fn encode(&self) -> Bytes;
 
     /// Decodes the value in an envelope.
-    fn open(bytes: &[u8]) -> Result<Self, OpenError>;
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeError>;
 }
 
-impl Small for Vote {
-    fn seal(&self) -> Bytes {
-        seal(&WireVote {
+impl RaftMetadata for Vote {
+    fn encode(&self) -> Bytes {
+        encode(&WireVote {
             term: self.term.0,
             node: self.node.0,
             committed: self.committed,
         })
     }
 
-    fn open(bytes: &[u8]) -> Result<Self, OpenError> {
-        let wire: WireVote = open(bytes)?;
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let wire: WireVote = decode(bytes)?;
         Ok(Self {
             term: Term(wire.term),
             node: NodeId(wire.node),
@@ -81,17 +81,17 @@ impl Small for Vote {
     }
 }
 
-impl Small for Position {
-    fn seal(&self) -> Bytes {
-        seal(&WirePosition {
+impl RaftMetadata for Position {
+    fn encode(&self) -> Bytes {
+        encode(&WirePosition {
             term: self.term.0,
             leader: self.leader.0,
             index: self.index.0,
         })
     }
 
-    fn open(bytes: &[u8]) -> Result<Self, OpenError> {
-        let wire: WirePosition = open(bytes)?;
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let wire: WirePosition = decode(bytes)?;
         Ok(Self {
             term: Term(wire.term),
             leader: NodeId(wire.leader),
@@ -100,17 +100,17 @@ impl Small for Position {
     }
 }
 
-impl Small for Membership {
-    fn seal(&self) -> Bytes {
+impl RaftMetadata for Membership {
+    fn encode(&self) -> Bytes {
         let ids = |config: &BTreeSet<NodeId>| config.iter().map(|node| node.0).collect();
-        seal(&WireMembership {
+        encode(&WireMembership {
             configs: self.configs.iter().map(ids).collect(),
             members: self.members.iter().map(WireMember::from).collect(),
         })
     }
 
-    fn open(bytes: &[u8]) -> Result<Self, OpenError> {
-        let wire: WireMembership = open(bytes)?;
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let wire: WireMembership = decode(bytes)?;
         let nodes = |config: BTreeSet<u64>| config.into_iter().map(NodeId).collect();
         let members: Result<_, _> = wire.members.into_iter().map(WireMember::into_member).collect();
         Ok(Self {
@@ -164,12 +164,12 @@ impl From<&Member> for WireMember {
 }
 
 impl WireMember {
-    fn into_member(self) -> Result<Member, OpenError> {
+    fn into_member(self) -> Result<Member, DecodeError> {
         // openraft inserts a default node when it knows only an id, and that node has no name.
         let name = if self.name.is_empty() {
             MemberName::default()
         } else {
-            MemberName::new(self.name).map_err(|error| OpenError::Invalid(Box::new(error)))?
+            MemberName::new(self.name).map_err(|error| DecodeError::Invalid(Box::new(error)))?
         };
         Ok(Member {
             node: NodeId(self.node),
@@ -185,19 +185,19 @@ impl WireMember {
 fn options() -> impl Options {
     bincode::DefaultOptions::new()
         .with_fixint_encoding()
-        .with_limit(SMALL_BYTES_MAX)
+        .with_limit(METADATA_BYTES_MAX)
 }
 
-fn seal(value: &impl Serialize) -> Bytes {
+fn encode(value: &impl Serialize) -> Bytes {
     let body = options()
         .serialize(value)
-        .expect("a small value is shorter than its limit");
+        .expect("the metadata is shorter than its limit");
     let mut out = BytesMut::with_capacity(1 + body.len());
     out.put_u8(VERSION);
     out.put_slice(&body);
     out.freeze()
 }
 
-fn open<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, OpenError> {
-    options().deserialize(body(bytes)?).map_err(OpenError::Value)
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    options().deserialize(body(bytes)?).map_err(DecodeError::Value)
 }

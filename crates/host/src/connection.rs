@@ -2,7 +2,7 @@
 //!
 //! Each subscriber is notified once of how the connection ended, even if it subscribes afterwards. The server
 //! that owns the connection detects the end. If it drops the connection without reporting one, that counts as
-//! [`Ended::Closed`].
+//! [`EndReason::ClosedByServer`].
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -15,13 +15,13 @@ use crate::entropy;
 
 /// How a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
+pub enum EndReason {
     /// The client, or something on the path to it, closed or reset the connection.
-    Broken,
+    ClosedByClient,
     /// The client sent nothing for too long.
-    Silent,
+    TimedOut,
     /// The server closed the connection, because it is stopping or rejects what the client sent.
-    Closed,
+    ClosedByServer,
 }
 
 /// A cheaply cloneable handle to a client's connection, found in the extensions of its requests.
@@ -35,20 +35,20 @@ pub struct ServedConnection(Connection);
 struct Inner {
     id: u64,
     remote: Option<SocketAddr>,
-    needs_prompt_pongs: AtomicBool,
+    has_short_ping_timeout: AtomicBool,
     go_away: Notify,
     state: Mutex<State>,
     /// Notifies async waiters. A cancelled waiter frees its memory, whereas a callback stays registered.
-    ended: watch::Sender<Option<Ended>>,
+    ended: watch::Sender<Option<EndReason>>,
 }
 
 enum State {
-    /// The callbacks to run when the connection ends. Each subscriber registers only one per connection.
+    /// The callbacks to run when the connection ends. The list is short, as each subscriber registers once.
     Open(Vec<EndCallback>),
-    Ended(Ended),
+    Ended(EndReason),
 }
 
-type EndCallback = Box<dyn FnOnce(Ended) + Send>;
+type EndCallback = Box<dyn FnOnce(EndReason) + Send>;
 
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -67,7 +67,7 @@ impl Connection {
 
     /// Returns a number derived from the client's IP address, without the port; 0 if it is unknown.
     #[must_use]
-    pub fn host(&self) -> u64 {
+    pub fn host_id(&self) -> u64 {
         match self.0.remote.map(|remote| remote.ip().to_canonical()) {
             None => 0,
             // Set bit 32, so that 0.0.0.0 differs from an unknown host.
@@ -81,15 +81,15 @@ impl Connection {
         }
     }
 
-    /// Makes the server end the connection as [`Ended::Silent`] within seconds of an unanswered ping.
-    pub fn require_prompt_pongs(&self) {
-        self.0.needs_prompt_pongs.store(true, Ordering::Relaxed);
+    /// Makes the server time the connection out within seconds of an unanswered ping.
+    pub fn use_short_ping_timeout(&self) {
+        self.0.has_short_ping_timeout.store(true, Ordering::Relaxed);
     }
 
-    /// Whether [`Self::require_prompt_pongs`] was called.
+    /// Whether [`Self::use_short_ping_timeout`] was called.
     #[must_use]
-    pub fn needs_prompt_pongs(&self) -> bool {
-        self.0.needs_prompt_pongs.load(Ordering::Relaxed)
+    pub fn has_short_ping_timeout(&self) -> bool {
+        self.0.has_short_ping_timeout.load(Ordering::Relaxed)
     }
 
     /// Makes the server ask the client to use a new connection for further calls. Calls in flight continue.
@@ -103,7 +103,7 @@ impl Connection {
     }
 
     /// Calls `callback` once when the connection ends, or at once if it has ended already. It must not block.
-    pub fn when_ended(&self, callback: impl FnOnce(Ended) + Send + 'static) {
+    pub fn when_ended(&self, callback: impl FnOnce(EndReason) + Send + 'static) {
         let ended = match &mut *self.state() {
             State::Open(callbacks) => {
                 callbacks.push(Box::new(callback));
@@ -115,18 +115,18 @@ impl Connection {
     }
 
     /// Waits until the connection has ended, and returns how.
-    pub async fn ended(&self) -> Ended {
+    pub async fn wait_for_end(&self) -> EndReason {
         let mut ended = self.0.ended.subscribe();
-        let ended = ended.wait_for(Option::is_some).await;
+        let ended = ended.wait_for(Option::is_some).await.ok();
         // The wait cannot fail, because `self` holds the sender.
-        ended.ok().and_then(|ended| *ended).unwrap_or(Ended::Closed)
+        ended.and_then(|r| *r).unwrap_or(EndReason::ClosedByServer)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn end(&self, ended: Ended) {
+    fn end(&self, ended: EndReason) {
         let before = match &mut *self.state() {
             State::Ended(_) => return,
             open @ State::Open(_) => std::mem::replace(open, State::Ended(ended)),
@@ -147,7 +147,7 @@ impl ServedConnection {
         Self(Connection(Arc::new(Inner {
             id: entropy::random_u64().max(1),
             remote,
-            needs_prompt_pongs: AtomicBool::new(false),
+            has_short_ping_timeout: AtomicBool::new(false),
             go_away: Notify::new(),
             state: Mutex::new(State::Open(Vec::new())),
             ended: watch::Sender::default(),
@@ -161,22 +161,23 @@ impl ServedConnection {
     }
 
     /// Reports how the connection ended.
-    pub fn ended(self, ended: Ended) {
+    pub fn report_end(self, ended: EndReason) {
         self.0.end(ended);
     }
 }
 
 impl Drop for ServedConnection {
     fn drop(&mut self) {
-        self.0.end(Ended::Closed);
+        self.0.end(EndReason::ClosedByServer);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::EndReason::{ClosedByClient, ClosedByServer, TimedOut};
     use super::*;
 
-    fn record_ends(connection: &Connection) -> Arc<Mutex<Vec<Ended>>> {
+    fn record_ends(connection: &Connection) -> Arc<Mutex<Vec<EndReason>>> {
         let observed = Arc::new(Mutex::new(Vec::new()));
         let recorder = Arc::clone(&observed);
         connection.when_ended(move |ended| recorder.lock().expect("unpoisoned").push(ended));
@@ -188,21 +189,19 @@ mod tests {
         let served = ServedConnection::new(None);
         let connection = served.connection();
         let waiter = connection.clone();
-        let (observed, ()) = tokio::join!(biased; waiter.ended(), async { served.ended(Ended::Silent) });
-        assert_eq!(
-            (observed, connection.ended().await),
-            (Ended::Silent, Ended::Silent)
-        );
+        let (observed, ()) =
+            tokio::join!(biased; waiter.wait_for_end(), async { served.report_end(TimedOut) });
+        assert_eq!((observed, connection.wait_for_end().await), (TimedOut, TimedOut));
     }
 
     #[test]
     fn callbacks_registered_before_or_after_the_end_run_once() {
-        for want in [Ended::Broken, Ended::Silent, Ended::Closed] {
+        for want in [ClosedByClient, TimedOut, ClosedByServer] {
             let served = ServedConnection::new(None);
             let connection = served.connection();
             let before = record_ends(&connection);
             assert!(before.lock().expect("unpoisoned").is_empty());
-            served.ended(want);
+            served.report_end(want);
             let after = record_ends(&connection);
             for observed in [before, after] {
                 assert_eq!(*observed.lock().expect("unpoisoned"), [want]);
@@ -215,14 +214,14 @@ mod tests {
         let served = ServedConnection::new(None);
         let observed = record_ends(&served.connection());
         drop(served);
-        assert_eq!(*observed.lock().expect("unpoisoned"), [Ended::Closed]);
+        assert_eq!(*observed.lock().expect("unpoisoned"), [ClosedByServer]);
     }
 
     #[test]
     fn the_host_id_depends_on_the_address_and_not_on_the_port() {
         let host = |address: Option<&str>| {
             let address = address.map(|address| address.parse().expect("an address"));
-            ServedConnection::new(address).connection().host()
+            ServedConnection::new(address).connection().host_id()
         };
         assert_eq!(host(None), 0);
         assert_eq!(host(Some("10.0.0.1:1")), host(Some("10.0.0.1:2")));

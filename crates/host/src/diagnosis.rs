@@ -39,13 +39,13 @@ impl LastReadError {
 }
 
 /// An outgoing connection that detects a TLS server and records read errors.
-pub(crate) struct Diagnosed {
+pub(crate) struct DiagnosticStream {
     stream: Stream,
     has_read: bool,
     last_error: LastReadError,
 }
 
-impl Diagnosed {
+impl DiagnosticStream {
     pub(crate) fn new(stream: Stream, last_error: LastReadError) -> Self {
         Self {
             stream,
@@ -70,7 +70,7 @@ impl Diagnosed {
     }
 }
 
-impl AsyncRead for Diagnosed {
+impl AsyncRead for DiagnosticStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -81,7 +81,7 @@ impl AsyncRead for Diagnosed {
     }
 }
 
-impl AsyncWrite for Diagnosed {
+impl AsyncWrite for DiagnosticStream {
     forward_writes!(stream);
 }
 
@@ -111,7 +111,7 @@ mod tests {
         for (case, chunks, want) in cases {
             let (client, mut server) = duplex(64);
             let last_error = LastReadError::default();
-            let mut client = Diagnosed::new(Stream::new(client), last_error.clone());
+            let mut client = DiagnosticStream::new(Stream::new(client), last_error.clone());
             let reading = async {
                 let mut all = Vec::new();
                 client.read_to_end(&mut all).await.map(|_| all)

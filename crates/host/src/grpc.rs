@@ -11,8 +11,8 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use crate::diagnosis::{Diagnosed, LastReadError};
-use crate::keepalive::{Monitored, NO_PING_TIMEOUT, Traffic};
+use crate::diagnosis::{DiagnosticStream, LastReadError};
+use crate::keepalive::{KeepaliveStream, NO_PING_TIMEOUT, TrafficCounter};
 use crate::network::{Listener, Network, Stream};
 
 /// The endpoint for `host:port`, with the settings that all Quorate channels share.
@@ -46,40 +46,30 @@ pub async fn connect(
 /// Returns a channel that dials through `network` on first use, and after each lost connection.
 #[must_use]
 pub fn connect_lazy(endpoint: &Endpoint, network: Arc<dyn Network>) -> Channel {
-    connect_lazy_recording(endpoint, network, &LastReadError::default())
-}
-
-/// Like [`connect_lazy`], and records connection errors in `last_error`.
-#[must_use]
-pub fn connect_lazy_recording(
-    endpoint: &Endpoint,
-    network: Arc<dyn Network>,
-    last_error: &LastReadError,
-) -> Channel {
-    let last_error = last_error.clone();
+    let last_error = LastReadError::default();
     let connector = service_fn(move |uri| dial(Arc::clone(&network), uri, last_error.clone()));
     endpoint.connect_with_connector_lazy(connector)
 }
 
-/// Like [`connect_lazy_recording`], for links that may be slow: a ping that waits behind data does not end
-/// the connection. [`Monitored`] replaces the ping timeout, and [`Traffic`] counts the bytes transferred.
+/// Like [`connect_lazy`], for links that may be slow: [`KeepaliveStream`] replaces hyper's ping timeout, so a
+/// ping that waits behind data does not end the connection. Read errors are recorded in `last_error`.
 #[must_use]
-pub fn connect_lazy_monitored(
+pub fn connect_lazy_with_keepalive(
     endpoint: Endpoint,
     network: Arc<dyn Network>,
     last_error: &LastReadError,
     ping_after: Duration,
     ping_timeout: Duration,
-) -> (Channel, Traffic) {
-    let traffic = Traffic::default();
+) -> (Channel, TrafficCounter) {
+    let traffic = TrafficCounter::default();
     let (last_error, counted) = (last_error.clone(), traffic.clone());
     let connector = service_fn(move |uri| {
         let (network, last_error, traffic) = (Arc::clone(&network), last_error.clone(), counted.clone());
         async move {
             let stream = dial_uri(&*network, &uri).await?;
             let socket = stream.socket();
-            let stream = Diagnosed::new(stream, last_error);
-            let stream = Monitored::new(stream, socket, ping_after, move || ping_timeout);
+            let stream = DiagnosticStream::new(stream, last_error);
+            let stream = KeepaliveStream::new(stream, socket, ping_after, move || ping_timeout);
             Ok::<_, io::Error>(TokioIo::new(stream.with_traffic(traffic)))
         }
     });
@@ -89,14 +79,13 @@ pub fn connect_lazy_monitored(
     (endpoint.connect_with_connector_lazy(connector), traffic)
 }
 
-/// Dials `uri`. The [`Diagnosed`] wrapper records read errors, and detects an unexpected TLS server.
 async fn dial(
     network: Arc<dyn Network>,
     uri: Uri,
     last_error: LastReadError,
-) -> io::Result<TokioIo<Diagnosed>> {
+) -> io::Result<TokioIo<DiagnosticStream>> {
     let stream = dial_uri(&*network, &uri).await?;
-    Ok(TokioIo::new(Diagnosed::new(stream, last_error)))
+    Ok(TokioIo::new(DiagnosticStream::new(stream, last_error)))
 }
 
 async fn dial_uri(network: &dyn Network, uri: &Uri) -> io::Result<Stream> {

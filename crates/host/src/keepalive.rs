@@ -1,7 +1,7 @@
 //! Distinguishes a dead HTTP/2 peer from one on a slow link.
 //!
 //! hyper sends the pings, but its timeout ends a connection whose ping or pong merely waits behind other
-//! data. So that timeout is set to [`NO_PING_TIMEOUT`], and [`Monitored`] detects dead peers instead.
+//! data. So that timeout is set to [`NO_PING_TIMEOUT`], and [`KeepaliveStream`] detects dead peers.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-use crate::socket::{Counters, Socket};
+use crate::socket::{Socket, TcpCounters};
 
 /// A timeout that in practice never fires, but is small enough not to overflow the clock.
 pub const NO_PING_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
@@ -22,12 +22,12 @@ const BYTES_PER_SECOND_MIN: f64 = 1_024.0;
 
 /// A connection that fails with [`io::ErrorKind::TimedOut`] once a ping is due and no data is transferred for
 /// the ping timeout.
-pub struct Monitored<S> {
+pub struct KeepaliveStream<S> {
     stream: S,
     socket: Socket,
     ping_after: Duration,
     ping_timeout: Box<dyn Fn() -> Duration + Send>,
-    traffic: Option<Traffic>,
+    traffic: Option<TrafficCounter>,
     state: State,
     timer: Pin<Box<Sleep>>,
 }
@@ -38,12 +38,12 @@ enum State {
     /// `waited` adds up the timer's steps, so that a pause of this process does not count against the peer.
     Pinged {
         waited: Duration,
-        counters: Counters, // The kernel's TCP statistics at the last check.
+        counters: TcpCounters, // At the last check.
     },
     TimedOut,
 }
 
-impl<S> Monitored<S> {
+impl<S> KeepaliveStream<S> {
     /// `ping_after` must be hyper's keepalive interval. `ping_timeout` may change while the connection lives.
     pub fn new(
         stream: S,
@@ -62,7 +62,7 @@ impl<S> Monitored<S> {
         }
     }
 
-    pub(crate) fn with_traffic(mut self, traffic: Traffic) -> Self {
+    pub(crate) fn with_traffic(mut self, traffic: TrafficCounter) -> Self {
         self.traffic = Some(traffic);
         self
     }
@@ -98,7 +98,7 @@ impl<S> Monitored<S> {
             }
             State::LastRead(_) => (Duration::ZERO, self.socket.counters()),
             State::Pinged { waited, counters } => match self.socket.counters() {
-                later if later.show_progress_since(counters) => (Duration::ZERO, later),
+                later if later.shows_progress_since(counters) => (Duration::ZERO, later),
                 later => (waited, later),
             },
             State::TimedOut => return,
@@ -124,7 +124,7 @@ impl<S> Monitored<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Monitored<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for KeepaliveStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -141,7 +141,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Monitored<S> {
 }
 
 // Writes can time out too, because h2 stops reading while it cannot write a ping.
-impl<S: AsyncWrite + Unpin> AsyncWrite for Monitored<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for KeepaliveStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.on_write(cx, polled)
@@ -173,9 +173,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Monitored<S> {
 
 /// The bytes that a channel has read and written. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Traffic(Arc<AtomicU64>);
+pub struct TrafficCounter(Arc<AtomicU64>);
 
-impl Traffic {
+impl TrafficCounter {
     /// Waits for a message on the channel. Returns `None` after a `period` in which the channel's traffic did
     /// not exceed `BYTES_PER_SECOND_MIN`.
     pub async fn unless_stalled<T>(&self, period: Duration, message: impl Future<Output = T>) -> Option<T> {
@@ -205,17 +205,17 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn pair() -> (Monitored<DuplexStream>, DuplexStream) {
+    fn connected_pair() -> (KeepaliveStream<DuplexStream>, DuplexStream) {
         let (local, peer) = duplex(64);
         (
-            Monitored::new(local, Socket::default(), 2 * SECOND, || 5 * SECOND),
+            KeepaliveStream::new(local, Socket::default(), 2 * SECOND, || 5 * SECOND),
             peer,
         )
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silence_is_counted_from_the_last_byte() {
-        let (mut local, mut peer) = pair();
+    async fn the_timeout_is_counted_from_the_last_byte_read() {
+        let (mut local, mut peer) = connected_pair();
         let began = Instant::now();
         let send = async {
             for _ in 0..10 {
@@ -231,7 +231,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_blocked_write_times_out() {
-        let (mut local, _peer) = pair();
+        let (mut local, _peer) = connected_pair();
         let began = Instant::now();
         let error = local.write_all(&[0; 128]).await.unwrap_err();
         assert_eq!(
@@ -242,7 +242,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_pause_of_this_process_does_not_count_against_the_peer() {
-        let (mut local, _peer) = pair();
+        let (mut local, _peer) = connected_pair();
         tokio::time::advance(600 * SECOND).await;
         let resumed = Instant::now();
         local.read_u8().await.unwrap_err();
@@ -252,7 +252,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn data_extends_the_wait_for_a_message_but_ping_traffic_does_not() {
         for (bytes_per_second, want) in [(8_000, Some(())), (100, None)] {
-            let traffic = Traffic::default();
+            let traffic = TrafficCounter::default();
             let message = async {
                 for _ in 0..60 {
                     sleep(SECOND).await;

@@ -25,14 +25,12 @@ mod tcp;
 
 pub use certificate::CertificateName;
 pub use clock::{Clock, SystemClock};
-pub use connection::{Connection, Ended, ServedConnection};
+pub use connection::{Connection, EndReason, ServedConnection};
 pub use diagnosis::LastReadError;
 pub use files::open_files_max;
-pub use grpc::{
-    channel_endpoint, connect, connect_lazy, connect_lazy_monitored, connect_lazy_recording, incoming,
-};
-pub use keepalive::{Monitored, NO_PING_TIMEOUT, Traffic};
-pub use memory::memory_bytes;
+pub use grpc::{channel_endpoint, connect, connect_lazy, connect_lazy_with_keepalive, incoming};
+pub use keepalive::{KeepaliveStream, NO_PING_TIMEOUT, TrafficCounter};
+pub use memory::memory_limit_bytes;
 pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream};
 pub use priority::lower_thread_priority;
 pub use socket::Socket;

@@ -8,10 +8,10 @@ const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 /// The bytes of memory that the process may use: the limit of its container or service, or else the machine's
 /// physical memory.
 #[must_use]
-pub fn memory_bytes() -> u64 {
+pub fn memory_limit_bytes() -> u64 {
     let machine = physical_memory_bytes();
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    match limit(Path::new(CONTROL_GROUPS), &groups) {
+    match cgroup_limit(Path::new(CONTROL_GROUPS), &groups) {
         Some(limit) => limit.min(machine),
         None => machine,
     }
@@ -29,7 +29,7 @@ fn physical_memory_bytes() -> u64 {
 
 /// The lowest memory limit of the cgroups that `/proc/self/cgroup` lists, and of their ancestors. Supports
 /// cgroup v1 and v2.
-fn limit(root: &Path, groups: &str) -> Option<u64> {
+fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     let limits = groups.lines().flat_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
@@ -95,7 +95,7 @@ mod tests {
             ("a malformed cgroup list", "\n:\n::\nabc", None),
         ];
         for (name, groups, want) in cases {
-            assert_eq!(limit(&root, groups), want, "{name}");
+            assert_eq!(cgroup_limit(&root, groups), want, "{name}");
         }
         fs::remove_dir_all(&root).expect("removed");
     }
@@ -109,6 +109,6 @@ mod tests {
 
     #[test]
     fn the_memory_limit_is_plausible() {
-        assert!(memory_bytes() > 1 << 20);
+        assert!(memory_limit_bytes() > 1 << 20);
     }
 }

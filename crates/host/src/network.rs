@@ -107,7 +107,7 @@ impl Stream {
 
     /// Sets the TCP socket of a stream that wraps another one, such as a TLS stream.
     #[must_use]
-    pub fn over(self, socket: Socket) -> Self {
+    pub fn with_socket(self, socket: Socket) -> Self {
         Self { socket, ..self }
     }
 

@@ -15,7 +15,7 @@ const SEGMENTS_WITHOUT_BACKLOG_MAX: u32 = 4;
 pub struct Socket(Weak<RawFd>);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Counters {
+pub(crate) struct TcpCounters {
     /// Bytes from the peer, whether or not this process has read them.
     pub(crate) received: u64,
     /// Bytes that the peer's host has acknowledged.
@@ -26,10 +26,10 @@ pub(crate) struct Counters {
     pub(crate) retransmission_timeout: Duration,
 }
 
-impl Counters {
+impl TcpCounters {
     /// Whether the peer has sent something since `earlier`, or has acknowledged part of a backlog. Other
     /// acknowledgements do not count, because the host of a frozen process sends them too.
-    pub(crate) fn show_progress_since(self, earlier: Self) -> bool {
+    pub(crate) fn shows_progress_since(self, earlier: Self) -> bool {
         self.received > earlier.received || (earlier.has_backlog && self.acknowledged > earlier.acknowledged)
     }
 }
@@ -40,7 +40,7 @@ impl Socket {
     }
 
     /// Reads the socket's counters. They are all zero if they cannot be read.
-    pub(crate) fn counters(&self) -> Counters {
+    pub(crate) fn counters(&self) -> TcpCounters {
         let counters = self.0.upgrade().and_then(|descriptor| read_counters(*descriptor));
         counters.unwrap_or_default()
     }
@@ -48,7 +48,7 @@ impl Socket {
 
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "neither rustix nor socket2 reads TCP_INFO")]
-fn read_counters(descriptor: RawFd) -> Option<Counters> {
+fn read_counters(descriptor: RawFd) -> Option<TcpCounters> {
     let mut length = libc::socklen_t::try_from(size_of::<libc::tcp_info>()).ok()?;
     // SAFETY: `tcp_info` consists of integers, for which all zeros are valid.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
@@ -63,7 +63,7 @@ fn read_counters(descriptor: RawFd) -> Option<Counters> {
             &raw mut length,
         )
     };
-    (result == 0).then_some(Counters {
+    (result == 0).then_some(TcpCounters {
         received: info.tcpi_bytes_received,
         acknowledged: info.tcpi_bytes_acked,
         has_backlog: info.tcpi_notsent_bytes > 0 || info.tcpi_unacked > SEGMENTS_WITHOUT_BACKLOG_MAX,
@@ -74,7 +74,7 @@ fn read_counters(descriptor: RawFd) -> Option<Counters> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn read_counters(_: RawFd) -> Option<Counters> {
+fn read_counters(_: RawFd) -> Option<TcpCounters> {
     None
 }
 
@@ -84,11 +84,11 @@ mod tests {
 
     #[test]
     fn acknowledgements_count_as_progress_only_with_a_send_backlog() {
-        let counters = |received, acknowledged, has_backlog| Counters {
+        let counters = |received, acknowledged, has_backlog| TcpCounters {
             received,
             acknowledged,
             has_backlog,
-            ..Counters::default()
+            ..TcpCounters::default()
         };
         for (name, earlier, later, want) in [
             ("a slow link", counters(5, 5, true), counters(5, 9, true), true),
@@ -112,7 +112,7 @@ mod tests {
             ),
             ("a dead host", counters(5, 5, true), counters(5, 5, true), false),
         ] {
-            assert_eq!(later.show_progress_since(earlier), want, "{name}");
+            assert_eq!(later.shows_progress_since(earlier), want, "{name}");
         }
     }
 }

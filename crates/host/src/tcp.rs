@@ -44,7 +44,7 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(120);
 /// How long the peer may leave sent data unread. Without this limit, a client that stops reading would keep a
 /// large response in the server's memory forever.
 #[cfg(target_os = "linux")]
-const UNREAD_MAX: Duration = Duration::from_secs(60);
+const USER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Listen for TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
@@ -53,7 +53,7 @@ impl Listen for TcpListener {
             stream.set_nodelay(true)?;
             SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
             #[cfg(target_os = "linux")]
-            SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_MAX))?;
+            SockRef::from(&stream).set_tcp_user_timeout(Some(USER_TIMEOUT))?;
             Ok(Stream::tcp(stream).coming_from(remote))
         })
     }

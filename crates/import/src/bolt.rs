@@ -111,17 +111,17 @@ impl<'a> Node<'a> {
     }
 }
 
-pub(crate) struct Bolt<R> {
+pub(crate) struct BoltReader<R> {
     file: R,
     meta: Meta,
     visited: HashSet<u64>,
 }
 
-impl<R: Read + Seek> Bolt<R> {
+impl<R: Read + Seek> BoltReader<R> {
     /// Reads the meta pages of a file of `bytes` bytes.
     ///
-    /// bbolt falls back to the older meta page if the newer one is invalid. That would lose a transaction without notice,
-    /// so both must be valid here.
+    /// bbolt falls back to the older meta page if the newer one is invalid. That would lose a transaction
+    /// without notice, so both must be valid here.
     pub(crate) fn open(mut file: R, bytes: u64) -> Result<Self, ImportError> {
         let require_size = |expected: u64| match bytes < expected {
             true => Err(ImportError::Truncated { bytes, expected }),

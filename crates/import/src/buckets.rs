@@ -1,19 +1,19 @@
-//! Builds Quorate's state (an `Image`) from the bbolt buckets of an etcd database.
+//! Builds Quorate's state from the bbolt buckets of an etcd database.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 
 use quorate_kv::{KV_ROOT, KvImport};
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_types::Revision;
 
-use crate::bolt::{Bolt, Bucket};
+use crate::bolt::{BoltReader, Bucket};
 use crate::error::{ImportError, damaged};
 use crate::records;
 
 /// What an etcd database contains, besides its state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct ImportSummary {
     /// The version of the storage format, which etcd records from 3.6 on.
     pub storage_version: Option<String>,
     /// The keys that exist at the last revision.
@@ -22,13 +22,13 @@ pub struct Summary {
     pub alarms: u64,
     /// The size of the largest key with its value, in any revision.
     pub largest_put_bytes: usize,
-    /// Leases that keys refer to and that do not exist. etcd keeps such keys forever, so the state has these leases with
-    /// the longest TTL.
+    /// Leases that keys refer to, but that do not exist. etcd keeps such keys forever, so the import creates
+    /// these leases with the longest TTL.
     pub missing_leases: Vec<i64>,
 }
 
 struct Database<R> {
-    bolt: Bolt<R>,
+    bolt: BoltReader<R>,
     buckets: BTreeMap<Vec<u8>, Bucket>,
 }
 
@@ -47,12 +47,12 @@ impl<R: Read + Seek> Database<R> {
 
 /// Reads all buckets. `progress` is called with the number of key revisions read so far.
 pub(crate) fn read<R: Read + Seek>(
-    mut bolt: Bolt<R>,
+    mut bolt: BoltReader<R>,
     mut progress: impl FnMut(u64),
-) -> Result<(Image, Summary), ImportError> {
+) -> Result<(StateImage, ImportSummary), ImportError> {
     let buckets = bolt.buckets()?;
     let mut database = Database { bolt, buckets };
-    let mut summary = Summary::default();
+    let mut summary = ImportSummary::default();
 
     let (mut scheduled, mut finished) = (Revision(0), Revision(0));
     database.walk("meta", |key, value| {
@@ -110,7 +110,7 @@ pub(crate) fn read<R: Read + Seek>(
         summary.alarms += 1;
         Ok(())
     })?;
-    Ok((Image::imported(import), summary))
+    Ok((StateImage::imported(import), summary))
 }
 
 fn read_auth<R: Read + Seek>(database: &mut Database<R>, import: &mut KvImport) -> Result<(), ImportError> {
@@ -118,7 +118,7 @@ fn read_auth<R: Read + Seek>(database: &mut Database<R>, import: &mut KvImport) 
     database.walk("auth", |key, value| {
         match (key, value) {
             (b"authEnabled", [flag @ (0 | 1)]) => is_on = *flag == 1,
-            (b"authRevision", _) => revision = records::counter(value)?,
+            (b"authRevision", _) => revision = records::revision_number(value)?,
             _ => return Err(damaged("the authentication settings are invalid")),
         }
         Ok(())

@@ -1,11 +1,11 @@
-//! Writes Quorate's state (an `Image`) as a snapshot of etcd 3.5.
+//! Writes Quorate's state as a snapshot of etcd 3.5.
 
 use std::io::{self, Read, Seek, Write};
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_kv::{KeyRow, KvAccess, KvPasswordKind, KvPermission, KvRange, KvUser};
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_state::Row;
 use quorate_types::Revision;
 
@@ -15,7 +15,7 @@ use crate::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
 
 /// What an export has written.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Exported {
+pub struct ExportSummary {
     /// The size of the file.
     pub bytes: u64,
     /// The puts and deletions in its history.
@@ -24,16 +24,16 @@ pub struct Exported {
     pub lost_passwords: Vec<String>,
 }
 
-/// Writes the keys, history, leases, users and roles of `image` to the empty `file`, followed by the checksum that
-/// `etcdutl snapshot restore` expects. `progress` is called with the number of key revisions written so far.
+/// Writes the keys, history, leases, users and roles of `image` to the empty `file`, followed by the
+/// checksum that `etcdutl snapshot restore` expects. `progress` gets the number of key revisions written.
 pub fn export(
-    image: &Image,
+    image: &StateImage,
     mut file: impl Read + Write + Seek,
     progress: &mut dyn FnMut(u64),
-) -> io::Result<Exported> {
-    let mut exported = Exported::default();
+) -> io::Result<ExportSummary> {
+    let mut exported = ExportSummary::default();
     let mut bolt = BoltWriter::new(&mut file)?;
-    let versions = versions(image)?.inspect(|_| {
+    let versions = key_records(image)?.inspect(|_| {
         exported.versions += 1;
         progress(exported.versions);
     });
@@ -71,7 +71,7 @@ pub fn export(
 }
 
 /// Every version that etcd would have after the same compaction, in the order of revisions.
-fn versions(image: &Image) -> io::Result<impl Iterator<Item = Entry>> {
+fn key_records(image: &StateImage) -> io::Result<impl Iterator<Item = Entry>> {
     // The history floor is the oldest revision whose changes are known. Include the compacted revision's
     // changes if possible, because a watch may start there.
     let from = image.kv_history_floor().max(image.kv_compacted());
@@ -81,19 +81,19 @@ fn versions(image: &Image) -> io::Result<impl Iterator<Item = Entry>> {
     // etcd's sub-revisions only have to ascend within a revision, so one counter serves all these rows.
     let older = (0..)
         .zip(older)
-        .map(|(index, found)| version(found.row.mod_revision, index, &found.key, Some(&found.row)));
+        .map(|(index, found)| key_record(found.row.mod_revision, index, &found.key, Some(&found.row)));
     let history = image
         .kv_history(from)
         .map_err(|_| io::Error::other("the history is incomplete"))?;
     Ok(older.chain(history.flat_map(|set| {
         (0..set.changes.len()).map(move |index| {
             let change = &set.changes[index];
-            version(set.revision, index as u64, &change.key, change.after.as_deref())
+            key_record(set.revision, index as u64, &change.key, change.after.as_deref())
         })
     })))
 }
 
-fn rows_at_compaction(image: &Image) -> io::Result<Vec<KeyRow>> {
+fn rows_at_compaction(image: &StateImage) -> io::Result<Vec<KeyRow>> {
     let Revision(revision @ 1..) = image.kv_compacted() else {
         return Ok(Vec::new());
     };
@@ -107,7 +107,7 @@ fn rows_at_compaction(image: &Image) -> io::Result<Vec<KeyRow>> {
 }
 
 /// Encodes one record of etcd's `key` bucket: a put, or a deletion if `row` is `None`.
-fn version(revision: Revision, index: u64, key: &[u8], row: Option<&Row>) -> Entry {
+fn key_record(revision: Revision, index: u64, key: &[u8], row: Option<&Row>) -> Entry {
     let mut bolt_key = revision_key(revision, index);
     let mut record = KeyValue {
         key: key.to_vec(),
@@ -142,7 +142,7 @@ fn meta(compacted: Revision) -> Vec<Entry> {
     sorted(entries)
 }
 
-fn leases(image: &Image) -> Vec<Entry> {
+fn leases(image: &StateImage) -> Vec<Entry> {
     sorted(image.kv_leases().iter().map(|lease| {
         let (id, ttl_s) = (lease.grant.lease, lease.ttl_s.cast_signed());
         (id.to_be_bytes().into(), Lease { id, ttl_s }.encode_to_vec())

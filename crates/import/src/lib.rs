@@ -1,7 +1,7 @@
-//! Converts an etcd 3.4 to 3.7 snapshot to Quorate's state (an `Image`): keys, history, leases, users, roles.
+//! Converts an etcd 3.4 to 3.7 snapshot to Quorate's state: keys, history, leases, users, roles.
 //!
-//! The state depends only on the file, so replicas that import the same file agree. Members and alarms are not imported.
-//! [`export()`] writes such a snapshot from a state.
+//! The state depends only on the file, so replicas that import the same file agree. Members and alarms are
+//! not imported. [`export()`] writes such a snapshot from a state.
 
 mod bolt;
 mod bolt_writer;
@@ -16,12 +16,12 @@ use std::fs::{File, TryLockError};
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 
-use bolt::Bolt;
-pub use buckets::Summary;
+use bolt::BoltReader;
+pub use buckets::ImportSummary;
 pub use error::ImportError;
-pub use export::{Exported, export};
+pub use export::{ExportSummary, export};
 
 const CHECKSUM_BYTES: u64 = 32;
 /// A database is a multiple of this size, so the remainder shows whether a checksum follows it.
@@ -29,7 +29,7 @@ const SECTOR_BYTES: u64 = 512;
 
 /// Whether the file must end with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Checksum {
+pub enum ChecksumPolicy {
     /// For a file from `etcdctl snapshot save`.
     Verify,
     /// For the `member/snap/db` of a stopped etcd. Damage inside a key or a value goes unnoticed.
@@ -57,9 +57,9 @@ pub enum Progress {
 #[derive(Debug)]
 pub struct EtcdSnapshot {
     /// The state that a new cluster starts with.
-    pub image: Image,
+    pub image: StateImage,
     /// What else the file contains.
-    pub summary: Summary,
+    pub summary: ImportSummary,
     /// The size of the file.
     pub bytes: u64,
     /// The SHA-256 of the database, without the checksum at the file's end.
@@ -77,7 +77,7 @@ pub fn is_etcd_file(path: &Path) -> bool {
 /// Reads and checks a whole file. Blocks the calling thread, and needs as much memory as the state.
 pub fn read_file(
     path: &Path,
-    checksum: Checksum,
+    checksum: ChecksumPolicy,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<EtcdSnapshot, ImportError> {
     let file = File::open(path)?;
@@ -91,14 +91,14 @@ pub fn read_file(
 /// Like [`read_file`], from any source.
 pub fn read(
     mut file: impl Read + Seek,
-    checksum: Checksum,
+    checksum: ChecksumPolicy,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<EtcdSnapshot, ImportError> {
     let bytes = file.seek(SeekFrom::End(0))?;
     // Check the header first, so that a truncated file is not reported as lacking a checksum.
-    Bolt::open(&mut file, bytes)?;
+    BoltReader::open(&mut file, bytes)?;
     let has_checksum = bytes % SECTOR_BYTES == CHECKSUM_BYTES;
-    if checksum == Checksum::Verify && !has_checksum {
+    if checksum == ChecksumPolicy::Verify && !has_checksum {
         return Err(ImportError::NoChecksum);
     }
     let database_bytes = bytes - if has_checksum { CHECKSUM_BYTES } else { 0 };
@@ -106,14 +106,14 @@ pub fn read(
     let sha256 = checksum::hash(&mut file, total, &mut |done| {
         progress(Progress::Hashing { done, total })
     })?;
-    if checksum == Checksum::Verify {
+    if checksum == ChecksumPolicy::Verify {
         let mut stored = [0; 32];
         file.read_exact(&mut stored)?;
         if stored != sha256 {
             return Err(ImportError::WrongChecksum);
         }
     }
-    let bolt = Bolt::open(file, database_bytes)?;
+    let bolt = BoltReader::open(file, database_bytes)?;
     let (image, summary) = buckets::read(bolt, |versions| progress(Progress::Reading { versions }))?;
     Ok(EtcdSnapshot {
         image,

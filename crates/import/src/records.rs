@@ -11,7 +11,7 @@ use crate::error::{ImportError, damaged};
 use crate::messages::{KeyValue, Lease, Permission, Role, User};
 
 /// Parses a big-endian revision number of 8 bytes, and checks its upper limit.
-pub(crate) fn counter(bytes: &[u8]) -> Result<u64, ImportError> {
+pub(crate) fn revision_number(bytes: &[u8]) -> Result<u64, ImportError> {
     let number = bytes.try_into().ok().map(u64::from_be_bytes);
     number
         .filter(|number| *number <= KV_RESTORED_REVISION_MAX)
@@ -21,7 +21,9 @@ pub(crate) fn counter(bytes: &[u8]) -> Result<u64, ImportError> {
 /// Parses etcd's `REVISION_SUBREVISION[t]`. Returns the revision, and whether `t` marks a deletion.
 pub(crate) fn revision(bytes: &[u8]) -> Result<(Revision, bool), ImportError> {
     match (bytes.get(8), bytes.get(17..)) {
-        (Some(b'_'), Some(mark @ ([] | [b't']))) => Ok((Revision(counter(&bytes[..8])?), !mark.is_empty())),
+        (Some(b'_'), Some(mark @ ([] | [b't']))) => {
+            Ok((Revision(revision_number(&bytes[..8])?), !mark.is_empty()))
+        }
         _ => Err(damaged("a revision is invalid")),
     }
 }

@@ -6,11 +6,11 @@ use std::convert::Infallible;
 use std::io::Cursor;
 
 use bytes::Bytes;
-use quorate_import::{Checksum, EtcdSnapshot, ImportError, export, read};
+use quorate_import::{ChecksumPolicy, EtcdSnapshot, ImportError, export, read};
 use quorate_kv::{
     KvAccess, KvAuthChange, KvImport, KvPassword, KvPasswordKind, KvRange, KvRejection, KvSecret, KvUser,
 };
-use quorate_machine::{Command, Image, Machine, Rejection};
+use quorate_machine::{Command, Machine, Rejection, StateImage};
 use quorate_state::Row;
 use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 use quorate_types::{Index, Revision};
@@ -18,16 +18,16 @@ use quorate_types::{Index, Revision};
 const ETCD_3_4: &[u8] = include_bytes!("snapshots/etcd-3.4.db");
 const ETCD_3_5: &[u8] = include_bytes!("snapshots/etcd-3.5.db");
 
-fn import(file: &[u8], checksum: Checksum) -> Result<EtcdSnapshot, ImportError> {
+fn import(file: &[u8], checksum: ChecksumPolicy) -> Result<EtcdSnapshot, ImportError> {
     read(Cursor::new(file), checksum, &mut |_| {})
 }
 
-fn image(file: &[u8]) -> Image {
-    import(file, Checksum::Verify).unwrap().image
+fn image(file: &[u8]) -> StateImage {
+    import(file, ChecksumPolicy::Verify).unwrap().image
 }
 
 /// Restores a state machine from a snapshot of `image`, as a starting replica does.
-fn restarted(image: &Image) -> Machine {
+fn restore_machine(image: &StateImage) -> Machine {
     image.audit().unwrap();
     let machine = Machine::restore(image.snapshot_records().map(Ok::<_, Infallible>)).unwrap();
     assert_eq!(machine.digest(), image.digest());
@@ -35,7 +35,11 @@ fn restarted(image: &Image) -> Machine {
 }
 
 /// Reads a key at `revision`, and returns its value, create revision, mod revision and version.
-fn get(image: &Image, key: &'static str, revision: u64) -> Result<Option<(Bytes, u64, u64, u64)>, Rejection> {
+fn get(
+    image: &StateImage,
+    key: &'static str,
+    revision: u64,
+) -> Result<Option<(Bytes, u64, u64, u64)>, Rejection> {
     let range = KvRange {
         key: Bytes::from(key),
         revision,
@@ -70,12 +74,12 @@ fn patched(file: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
 #[test]
 fn keys_and_history_carry_over() {
     for file in [ETCD_3_4, ETCD_3_5] {
-        let snapshot = import(file, Checksum::Verify).unwrap();
+        let snapshot = import(file, ChecksumPolicy::Verify).unwrap();
         assert_eq!(
             (snapshot.summary.keys, snapshot.summary.largest_put_bytes),
             (104, 6_005)
         );
-        let image = restarted(&snapshot.image).image();
+        let image = restore_machine(&snapshot.image).image();
         assert_eq!((image.kv_revision().0, image.kv_compacted().0), (11, 6));
         for (key, revision, want) in [
             ("old", 6, Some(("second", 2, 3, 2))),
@@ -109,13 +113,13 @@ fn keys_and_history_carry_over() {
 #[test]
 fn the_compacted_revision_can_be_watched_only_if_the_file_shows_its_deletions() {
     // The compacted revision, 6, shows only a put, so etcd may have dropped deletions from it.
-    let image = restarted(&image(ETCD_3_5)).image();
+    let image = restore_machine(&image(ETCD_3_5)).image();
     let oldest_watchable = image.kv_history_floor();
     assert_eq!(oldest_watchable, Revision(7));
 
     let compacted_at = |revision: u64| [&b"CompactRev"[..], &revision.to_be_bytes()].concat();
     let file = patched(ETCD_3_5, &compacted_at(6), &compacted_at(11));
-    let image = restarted(&import(&file, Checksum::Skip).unwrap().image).image();
+    let image = restore_machine(&import(&file, ChecksumPolicy::Skip).unwrap().image).image();
     assert_eq!(image.kv_compacted(), Revision(11));
     let history: Vec<_> = image.kv_history(Revision(11)).unwrap().collect();
     let deletions = history[0].changes.iter().filter(|change| change.after.is_none());
@@ -125,7 +129,7 @@ fn the_compacted_revision_can_be_watched_only_if_the_file_shows_its_deletions() 
 #[test]
 fn leases_users_and_roles_carry_over() {
     for file in [ETCD_3_4, ETCD_3_5] {
-        let image = restarted(&image(file)).image();
+        let image = restore_machine(&image(file)).image();
         let leases: Vec<_> = image.kv_leases().iter().collect();
         assert_eq!((leases.len(), leases[0].ttl_s), (1, 600));
         assert!(image.kv_lease_keys(leases[0].grant.lease).eq(["leased"]));
@@ -162,7 +166,7 @@ fn the_same_file_gives_the_same_state() {
 
 #[test]
 fn the_token_signing_secret_is_not_imported_and_can_be_set_only_once() {
-    let mut machine = restarted(&image(ETCD_3_5));
+    let mut machine = restore_machine(&image(ETCD_3_5));
     assert_eq!(machine.image().kv_auth().secret(), None);
     let secret = |byte| KvSecret(Bytes::from(vec![byte; 32]));
     for (index, byte) in [(2, 1), (3, 2)] {
@@ -183,7 +187,7 @@ fn a_revision_bump_compacts_all_history_and_keeps_keys_leases_and_users() {
             .with_bumped_revisions(i64::MAX.cast_unsigned() - 20)
             .is_none()
     );
-    let after = restarted(&before.clone().with_bumped_revisions(1_000).unwrap()).image();
+    let after = restore_machine(&before.clone().with_bumped_revisions(1_000).unwrap()).image();
     assert_eq!((after.kv_revision().0, after.kv_compacted().0), (1_011, 1_011));
     assert_eq!(get(&after, "edited", 0), get(&before, "edited", 0));
     assert!(after.kv_history(Revision(12)).is_err());
@@ -198,12 +202,12 @@ fn a_revision_bump_compacts_all_history_and_keeps_keys_leases_and_users() {
 fn a_file_without_a_checksum_imports_only_if_the_check_is_skipped() {
     let database = &ETCD_3_5[..ETCD_3_5.len() - 32];
     assert!(matches!(
-        import(database, Checksum::Verify),
+        import(database, ChecksumPolicy::Verify),
         Err(ImportError::NoChecksum)
     ));
     let (unchecked, checked) = (
-        import(database, Checksum::Skip),
-        import(ETCD_3_5, Checksum::Verify),
+        import(database, ChecksumPolicy::Skip),
+        import(ETCD_3_5, ChecksumPolicy::Verify),
     );
     let identity = |snapshot: EtcdSnapshot| (snapshot.image.digest(), snapshot.sha256);
     assert_eq!(identity(unchecked.unwrap()), identity(checked.unwrap()));
@@ -219,9 +223,9 @@ fn a_key_whose_lease_is_missing_is_kept() {
         record
     };
     let file = patched(ETCD_3_5, &record(lease), &record(lease ^ 1));
-    let snapshot = import(&file, Checksum::Skip).unwrap();
+    let snapshot = import(&file, ChecksumPolicy::Skip).unwrap();
     assert_eq!(snapshot.summary.missing_leases, [lease ^ 1]);
-    let image = restarted(&snapshot.image).image();
+    let image = restore_machine(&snapshot.image).image();
     assert_eq!(image.kv_lease(lease ^ 1).unwrap().ttl_s, KV_LEASE_TTL_S_MAX);
     assert!(image.kv_lease_keys(lease ^ 1).eq(["leased"]));
 }
@@ -236,7 +240,7 @@ fn auth_data_that_would_disable_auth_or_lock_users_out_is_rejected() {
         ("root", "roou", "no root user"),
     ] {
         let file = patched(ETCD_3_5, from.as_bytes(), to.as_bytes());
-        let error = import(&file, Checksum::Skip).unwrap_err().to_string();
+        let error = import(&file, ChecksumPolicy::Skip).unwrap_err().to_string();
         assert!(error.contains(want), "{to:?}: {error}");
     }
 }
@@ -244,14 +248,14 @@ fn auth_data_that_would_disable_auth_or_lock_users_out_is_rejected() {
 #[test]
 fn a_truncated_file_is_rejected_even_without_the_checksum() {
     for length in (0..ETCD_3_5.len() - 32).step_by(509).chain([4_096 + 32]) {
-        for checksum in [Checksum::Verify, Checksum::Skip] {
+        for checksum in [ChecksumPolicy::Verify, ChecksumPolicy::Skip] {
             let result = import(&ETCD_3_5[..length], checksum);
             assert!(matches!(result, Err(ImportError::Truncated { .. })), "{length}");
         }
     }
 }
 
-/// Without the checksum, damage to a value or to a free page goes unnoticed. The state must still be one that a replica can run.
+/// Without the checksum, damage to a value or a free page goes unnoticed, but the state must still be usable.
 #[test]
 fn a_changed_byte_is_rejected_or_gives_a_usable_state() {
     let is_page_header = |at: &usize| at % 4_096 < 32;
@@ -260,10 +264,10 @@ fn a_changed_byte_is_rejected_or_gives_a_usable_state() {
     for at in positions {
         let mut file = ETCD_3_5.to_vec();
         file[at] ^= 1 << (at % 8);
-        assert!(import(&file, Checksum::Verify).is_err(), "byte {at}");
-        match import(&file, Checksum::Skip) {
+        assert!(import(&file, ChecksumPolicy::Verify).is_err(), "byte {at}");
+        match import(&file, ChecksumPolicy::Skip) {
             Ok(snapshot) => {
-                restarted(&snapshot.image);
+                restore_machine(&snapshot.image);
                 accepted += 1;
             }
             Err(error) => {
@@ -285,12 +289,12 @@ fn a_cycle_of_pages_is_rejected() {
         // A branch page's first child becomes the page itself.
         page.copy_within(..8, 24);
     }
-    let error = import(&file, Checksum::Skip).unwrap_err().to_string();
+    let error = import(&file, ChecksumPolicy::Skip).unwrap_err().to_string();
     assert!(error.contains("is used twice"), "{error}");
 }
 
 /// The state after an export and an import, and the users who lost their passwords.
-fn round_trip(before: &Image) -> (Image, Vec<String>) {
+fn round_trip(before: &StateImage) -> (StateImage, Vec<String>) {
     let mut file = Cursor::new(Vec::new());
     let exported = export(before, &mut file, &mut |_| {}).unwrap();
     assert_eq!(exported.bytes, file.get_ref().len() as u64);
@@ -298,7 +302,7 @@ fn round_trip(before: &Image) -> (Image, Vec<String>) {
 }
 
 /// Everything in `image` that an etcd client can read.
-fn contents(image: &Image) -> impl PartialEq {
+fn contents(image: &StateImage) -> impl PartialEq {
     let all = |revision| KvRange {
         key: "\0".into(),
         range_end: "\0".into(),
@@ -320,7 +324,7 @@ fn contents(image: &Image) -> impl PartialEq {
 }
 
 /// Builds a state from puts of `keys` keys, two in each revision, followed by one deletion.
-fn generated(keys: u64, value_bytes: usize, compacted: u64) -> Image {
+fn generate_state(keys: u64, value_bytes: usize, compacted: u64) -> StateImage {
     let mut import = KvImport::new(Revision(compacted));
     for number in 0..keys {
         let revision = Revision(2 + number / 2);
@@ -338,7 +342,7 @@ fn generated(keys: u64, value_bytes: usize, compacted: u64) -> Image {
     import.lease(-5, 60);
     import.lease(5, 9);
     import.auth(false, 1);
-    Image::imported(import)
+    StateImage::imported(import)
 }
 
 #[test]
@@ -350,10 +354,10 @@ fn an_export_imports_as_the_same_state() {
             "bumped revisions",
             image(ETCD_3_5).with_bumped_revisions(1_000).unwrap(),
         ),
-        ("two levels of branch pages", generated(300, 5_000, 0)),
-        ("leaves overflow one branch page", generated(123, 5_000, 0)),
-        ("compacted in the middle", generated(1_000, 0, 200)),
-        ("compacted at the deletion", generated(10, 1, 7)),
+        ("two levels of branch pages", generate_state(300, 5_000, 0)),
+        ("leaves overflow one branch page", generate_state(123, 5_000, 0)),
+        ("compacted in the middle", generate_state(1_000, 0, 200)),
+        ("compacted at the deletion", generate_state(10, 1, 7)),
     ];
     for (case, before) in cases {
         let (after, lost_passwords) = round_trip(&before);
@@ -378,7 +382,7 @@ fn a_password_that_is_not_bcrypt_is_reported_and_matches_nothing() {
     };
     let mut import = KvImport::new(Revision(0));
     import.user("alice".to_owned(), user);
-    let (after, lost_passwords) = round_trip(&Image::imported(import));
+    let (after, lost_passwords) = round_trip(&StateImage::imported(import));
     assert_eq!(lost_passwords, ["alice"]);
     assert_eq!(after.kv_auth().user("alice"), Some(&KvUser::default()));
 }

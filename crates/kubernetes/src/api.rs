@@ -12,7 +12,7 @@ use hyper::client::conn::http2;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate_host::Tcp;
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -22,13 +22,13 @@ use crate::stateful_set::{Pod, StatefulSet, VOTERS_MAX};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A client for one namespace. A failed request is an [`Error::Retry`].
-pub(crate) struct Api {
+pub(crate) struct KubeClient {
     address: String,
     account: PathBuf,
     namespace: String,
 }
 
-impl Api {
+impl KubeClient {
     pub(crate) fn in_pod(account: &Path) -> Result<Self, Error> {
         let not_in_pod = |what: &str| {
             Error::Usage(format!(
@@ -142,7 +142,7 @@ impl Api {
                 Ok(error) => format!("{status}: {}", error["message"].as_str().unwrap_or_default()),
                 Err(_) => format!("{status}, and the response is not JSON"),
             },
-            Ok(Err(error)) => chain(&*error),
+            Ok(Err(error)) => format_error_chain(&*error),
             Err(_) => "no response".to_owned(),
         };
         Err(Error::Retry(format!("Kubernetes API: {method} {path}: {why}")))

@@ -9,26 +9,26 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_host::{Network, Tcp, channel_endpoint, connect_lazy};
 use quorate_tls::ClientTls;
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use tonic::{Code, Status};
 
-use crate::connection::Connection;
+use crate::connection::ClientSettings;
 use crate::error::Error;
-use crate::log::note;
+use crate::log::log_line;
 
 const ROOT: &str = "root";
 
 /// Sets root's password to `connection.root_password()` and enables authentication, unless it is already on.
-pub(crate) async fn enable(connection: &dyn Connection, address: &str) -> Result<(), Error> {
+pub(crate) async fn enable(connection: &dyn ClientSettings, address: &str) -> Result<(), Error> {
     let password = connection.root_password()?;
     let network: Arc<dyn Network> = match connection.tls()? {
         Some(files) => ClientTls::load(&files)
-            .map_err(|error| Error::Usage(chain(&error)))?
+            .map_err(|error| Error::Usage(format_error_chain(&error)))?
             .network(Arc::new(Tcp)),
         None => Arc::new(Tcp),
     };
-    let endpoint =
-        channel_endpoint(address, connection.timeout()).map_err(|error| Error::Failed(chain(&error)))?;
+    let endpoint = channel_endpoint(address, connection.timeout())
+        .map_err(|error| Error::Failed(format_error_chain(&error)))?;
     let mut auth = AuthClient::new(connect_lazy(&endpoint.timeout(connection.timeout()), network));
     let failed = |status: Status| Error::Retry(format!("cannot enable authentication: {}", status.message()));
 
@@ -69,6 +69,6 @@ pub(crate) async fn enable(connection: &dyn Connection, address: &str) -> Result
     };
     auth.user_grant_role(grant).await.map_err(failed)?;
     auth.auth_enable(AuthEnableRequest {}).await.map_err(failed)?;
-    note("created the user root and enabled authentication");
+    log_line("created the user root and enabled authentication");
     Ok(())
 }

@@ -4,9 +4,9 @@ use quorate_client::{Client, Error as ClientError};
 use quorate_types::NodeId;
 
 use crate::cluster::Cluster;
-use crate::connection::Connection;
-use crate::error::{Error, waiting};
-use crate::log::note;
+use crate::connection::ClientSettings;
+use crate::error::{Error, retry_later};
+use crate::log::log_line;
 use crate::plan::{self, Step};
 use crate::stateful_set::StatefulSet;
 
@@ -14,39 +14,39 @@ use crate::stateful_set::StatefulSet;
 const PUTS_REJECTED_PREFIX: &str = "puts are rejected";
 
 pub(crate) async fn run(
-    connection: &dyn Connection,
+    connection: &dyn ClientSettings,
     client: &Client,
     set: &StatefulSet,
 ) -> Result<(), Error> {
     let cluster = match Cluster::read(connection, client, set).await {
-        Err(Error::Retry(why)) => return Err(Error::Retry(set.explain(&why))),
+        Err(Error::Retry(why)) => return Err(Error::Retry(set.with_pod_problem(&why))),
         cluster => cluster?,
     };
-    let why = match plan::next(set, Ok(&cluster.members)) {
+    let why = match plan::next_step(set, Ok(&cluster.members)) {
         Step::Done => None,
         Step::Wait(why) => Some(why),
         Step::Delete(pod) | Step::Evict(pod) => Some(format!("{} is outdated", pod.name)),
-        Step::Approve(_) | Step::Change { .. } => Some("the members do not match the pods".to_owned()),
+        Step::AllowJoin(_) | Step::ChangeMembers { .. } => Some("the members do not match the pods".into()),
     };
     if let Some(why) = why {
-        return Err(Error::Failed(set.explain(&why)));
+        return Err(Error::Failed(set.with_pod_problem(&why)));
     }
     for member in cluster.members.iter().filter(|member| member.voter) {
         let status = client.cluster().status(NodeId(member.node_id)).await;
-        let status = status.map_err(|error| connection.explain(error))?;
+        let status = status.map_err(|error| connection.convert_error(error))?;
         let mut warnings = status.warnings.iter();
         if let Some(warning) = warnings.find(|text| text.starts_with(PUTS_REJECTED_PREFIX)) {
             return Err(Error::Failed(format!("{}: {warning}", member.name)));
         }
     }
-    backups(client, set).await?;
-    note(&format!("all {} pods are ready, up-to-date voters", set.replicas));
+    check_backup_permission(client, set).await?;
+    log_line(&format!("all {} pods are ready, up-to-date voters", set.replicas));
     Ok(())
 }
 
 /// Fails if the backup CronJob, which has this process's credentials, would be denied. That can happen
 /// because authentication stays on after the Helm value that enabled it is removed.
-pub(crate) async fn backups(client: &Client, set: &StatefulSet) -> Result<(), Error> {
+pub(crate) async fn check_backup_permission(client: &Client, set: &StatefulSet) -> Result<(), Error> {
     if !set.has_backups {
         return Ok(());
     }
@@ -57,6 +57,6 @@ pub(crate) async fn backups(client: &Client, set: &StatefulSet) -> Result<(), Er
             "every backup will fail, because authentication is on: {error}; set auth.rootSecretName to a Secret \
              with root's password"
         ))),
-        Err(error) => Err(waiting(&error.to_string())),
+        Err(error) => Err(retry_later(&error.to_string())),
     }
 }

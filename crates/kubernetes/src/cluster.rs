@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use quorate_client::{Client, Error as ClientError};
 
-use crate::connection::Connection;
+use crate::connection::ClientSettings;
 use crate::error::Error;
 use crate::stateful_set::StatefulSet;
 
@@ -32,7 +32,7 @@ pub(crate) struct Member {
 
 impl Cluster {
     pub(crate) async fn read(
-        connection: &dyn Connection,
+        connection: &dyn ClientSettings,
         client: &Client,
         set: &StatefulSet,
     ) -> Result<Self, Error> {
@@ -44,7 +44,7 @@ impl Cluster {
             ));
         }
         let cluster = Self::from_leader(client).boxed_local().await;
-        cluster.map_err(|error| connection.explain(error))
+        cluster.map_err(|error| connection.convert_error(error))
     }
 
     async fn from_leader(client: &Client) -> Result<Self, ClientError> {
@@ -85,8 +85,7 @@ impl Cluster {
         Ok(Self { id, members })
     }
 
-    /// Whether a replica of this name has joined, and has not been removed.
-    pub(crate) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has_joined(&self, name: &str) -> bool {
         self.members
             .iter()
             .any(|member| member.started && member.name == name)

@@ -7,7 +7,7 @@ use quorate_client::{Client, TlsFiles};
 use crate::error::Error;
 
 /// The caller's connection settings. Each is read only when it is needed, and again at every use.
-pub trait Connection {
+pub trait ClientSettings {
     /// A new client of the cluster.
     fn client(&self) -> Result<Client, Error>;
     /// The client's TLS files, if TLS is on.
@@ -17,5 +17,5 @@ pub trait Connection {
     /// The password of root. Fails if the client does not log in as root.
     fn root_password(&self) -> Result<String, Error>;
     /// Converts a client error, adding a hint about which setting to check.
-    fn explain(&self, error: quorate_client::Error) -> Error;
+    fn convert_error(&self, error: quorate_client::Error) -> Error;
 }

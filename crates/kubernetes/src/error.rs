@@ -15,6 +15,6 @@ pub enum Error {
 }
 
 /// The error that ends a reconcile iteration which must wait and try again.
-pub(crate) fn waiting(why: &str) -> Error {
+pub(crate) fn retry_later(why: &str) -> Error {
     Error::Retry(format!("waiting: {why}"))
 }

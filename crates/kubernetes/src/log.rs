@@ -1,19 +1,19 @@
 //! Progress messages on standard error, which is the container's log.
 
-use quorate_types::text::plain;
+use quorate_types::text::escape_control_chars;
 
-pub(crate) fn note(line: &str) {
-    eprintln!("quorate: {}", plain(line));
+pub(crate) fn log_line(line: &str) {
+    eprintln!("quorate: {}", escape_control_chars(line));
 }
 
 /// A log that does not repeat its last line.
 #[derive(Default)]
-pub(crate) struct Log(String);
+pub(crate) struct DedupLog(String);
 
-impl Log {
+impl DedupLog {
     pub(crate) fn report(&mut self, line: String) {
         if line != self.0 {
-            note(&line);
+            log_line(&line);
             self.0 = line;
         }
     }

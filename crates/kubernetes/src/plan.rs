@@ -16,15 +16,15 @@ pub(crate) enum Step {
     /// Replace an outdated pod, if the disruption budget allows it.
     Evict(Pod),
     /// Add these pods as pending members, which allows them to join.
-    Approve(Vec<String>),
-    Change {
+    AllowJoin(Vec<String>),
+    ChangeMembers {
         promote: Vec<Member>,
         remove: Vec<Member>,
     },
 }
 
 /// Chooses the next step. `members` is the leader's member list, or the reason why it is unavailable.
-pub(crate) fn next(set: &StatefulSet, members: Result<&[Member], String>) -> Step {
+pub(crate) fn next_step(set: &StatefulSet, members: Result<&[Member], String>) -> Step {
     if let Some(pod) = replaceable_while_down(set, members.as_deref().unwrap_or_default()) {
         return Step::Delete(pod.clone());
     }
@@ -33,8 +33,8 @@ pub(crate) fn next(set: &StatefulSet, members: Result<&[Member], String>) -> Ste
         Err(why) => return Step::Wait(why),
     };
     // Change the membership first: after scaling from five voters to three pods, the quorum needs every pod.
-    match membership(set, members) {
-        Step::Done => update(set, members),
+    match membership_step(set, members) {
+        Step::Done => rolling_update_step(set, members),
         step => step,
     }
 }
@@ -58,13 +58,13 @@ fn replaceable_while_down<'a>(set: &'a StatefulSet, members: &[Member]) -> Optio
 }
 
 /// Chooses the next step towards having one voter per pod. Members not named like a pod are left alone.
-pub(crate) fn membership(set: &StatefulSet, members: &[Member]) -> Step {
+pub(crate) fn membership_step(set: &StatefulSet, members: &[Member]) -> Step {
     let desired = set.desired_pods();
     let named =
         |name: &str| -> Vec<&Member> { members.iter().filter(|member| member.name == name).collect() };
     let unknown = Vec::from_iter(desired.iter().filter(|name| named(name).is_empty()).cloned());
     if !unknown.is_empty() {
-        return Step::Approve(unknown);
+        return Step::AllowJoin(unknown);
     }
     let mut promote = Vec::new();
     for name in &desired {
@@ -85,11 +85,11 @@ pub(crate) fn membership(set: &StatefulSet, members: &[Member]) -> Step {
         .find(|member| !member.connected && desired.contains(&member.name))
     {
         Some(member) => Step::Wait(format!("{} is not connected to the leader", member.name)),
-        None => Step::Change { promote, remove },
+        None => Step::ChangeMembers { promote, remove },
     }
 }
 
-fn update(set: &StatefulSet, members: &[Member]) -> Step {
+fn rolling_update_step(set: &StatefulSet, members: &[Member]) -> Step {
     if let Some(name) = set.desired_pods().iter().find(|name| !set.is_ready(name)) {
         return Step::Wait(format!("{name} is not ready"));
     }

@@ -1,20 +1,20 @@
-//! A Helm pre-upgrade Job: rejects a release that cannot work, and removes members before a scale-down.
+//! A Helm pre-upgrade Job: rejects a chart upgrade that cannot work, and removes members before a scale-down.
 
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
-use crate::api::Api;
+use crate::api::KubeClient;
 use crate::cluster::Cluster;
-use crate::connection::Connection;
+use crate::connection::ClientSettings;
 use crate::error::Error;
-use crate::log::Log;
-use crate::pass::{Pass, Planner};
+use crate::iteration::{Iteration, Planner};
+use crate::log::DedupLog;
 use crate::plan::{self, Step};
 use crate::rebuild::{self, RebuildRequest};
 use crate::rebuild_plan::reason_not_to_recover;
-use crate::records::Records;
+use crate::records::StateConfigMap;
 use crate::stateful_set::StatefulSet;
 use crate::target::Target;
 
@@ -27,18 +27,18 @@ pub struct Options {
     pub target: Target,
     /// The StatefulSet's new size.
     pub replicas: usize,
-    /// The name of the recovery from quorum loss that the release will configure, if any.
+    /// The name of the recovery from quorum loss that the Helm release will configure, if any.
     pub recovery: Option<String>,
     /// How long to wait for a cluster that cannot be scaled down yet.
     pub timeout: Duration,
-    /// The rebuild that the release asks for: a restore from a backup, or a recovery from quorum loss.
+    /// The rebuild that the Helm release asks for: a restore from a backup, or a recovery from quorum loss.
     pub request: RebuildRequest,
 }
 
 /// Returns once the change can be applied safely.
-pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), Error> {
+pub async fn run(options: &Options, connection: &dyn ClientSettings) -> Result<(), Error> {
     let api = options.target.api()?;
-    let mut log = Log::default();
+    let mut log = DedupLog::default();
     // Set a deadline: the Job outlives Helm's timeout, and must not remove members after the upgrade failed.
     let deadline = Instant::now() + options.timeout;
     loop {
@@ -53,12 +53,12 @@ pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), E
     }
 }
 
-async fn attempt(api: &Api, options: &Options, connection: &dyn Connection) -> Result<(), Error> {
+async fn attempt(api: &KubeClient, options: &Options, connection: &dyn ClientSettings) -> Result<(), Error> {
     let target = &options.target;
     let Some(mut set) = api.stateful_set(&target.statefulset).await? else {
         return target.check_settings();
     };
-    let mut records = Records::read(api, &set).await?;
+    let mut records = StateConfigMap::read(api, &set).await?;
     let checked = match check(&mut records, &set, options).await {
         Err(error @ Error::Retry(_)) => return Err(error),
         checked => checked,
@@ -67,8 +67,8 @@ async fn attempt(api: &Api, options: &Options, connection: &dyn Connection) -> R
     // requests it again.
     let requested_again = match (&options.request.rebuild, &set.rebuild) {
         (Some(requested), _) => Some(requested.as_str()),
-        // Chart 0.2.0, whose rebuild names have no dot, passes no request, so assume it is unchanged.
-        (None, Some(live)) if !live.name.contains('.') => Some(live.name.as_str()),
+        // Chart 0.2.0 passes no request, so assume that its request is unchanged.
+        (None, Some(live)) if live.is_from_chart_0_2() => Some(live.name.as_str()),
         (None, _) => None,
     };
     records
@@ -82,8 +82,7 @@ async fn attempt(api: &Api, options: &Options, connection: &dyn Connection) -> R
     set.replicas = options.replicas;
     let client = connection.client()?;
     let cluster = Cluster::read(connection, &client, &set).await;
-    // A `Pass` is one round of reconciliation, which here removes the surplus members.
-    let pass = Pass {
+    let iteration = Iteration {
         api,
         target,
         set: &set,
@@ -91,15 +90,15 @@ async fn attempt(api: &Api, options: &Options, connection: &dyn Connection) -> R
         connection,
         client: &client,
     };
-    let shrink: Planner =
-        |set, members| members.map_or_else(Step::Wait, |members| plan::membership(set, members));
-    let result = pass.advance(&cluster, shrink).boxed_local().await;
+    let scale_down: Planner =
+        |set, members| members.map_or_else(Step::Wait, |members| plan::membership_step(set, members));
+    let result = iteration.advance(&cluster, scale_down).boxed_local().await;
     client.close().await;
     result
 }
 
 /// Rejects invalid settings, and a requested rebuild that has already failed or cannot start.
-async fn check(records: &mut Records<'_>, set: &StatefulSet, options: &Options) -> Result<(), Error> {
+async fn check(records: &mut StateConfigMap<'_>, set: &StatefulSet, options: &Options) -> Result<(), Error> {
     options.target.check_settings()?;
     let Some(name) = options.request.rebuild.as_ref().or(options.recovery.as_ref()) else {
         return Ok(());
@@ -107,7 +106,7 @@ async fn check(records: &mut Records<'_>, set: &StatefulSet, options: &Options) 
     match records.progress(set, name).await? {
         Some(progress) => progress
             .failure
-            .map_or(Ok(()), |why| Err(rebuild::failure(name, &why))),
+            .map_or(Ok(()), |why| Err(rebuild::already_failed(name, &why))),
         None if options.recovery.is_some() => {
             reason_not_to_recover(set, name).map_or(Ok(()), |why| Err(Error::Failed(why)))
         }

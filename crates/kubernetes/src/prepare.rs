@@ -6,7 +6,7 @@
 //! data/             the data directory
 //! restoring/data/   a restore that is being written
 //! replaced/KEY/     the data directory as it was before
-//! KEY.done          this volume has been prepared
+//! KEY.done          the rebuild has finished with this volume
 //! KEY-TIME.failed   why the attempt that started at this time failed
 //! ```
 
@@ -17,12 +17,12 @@ use std::path::{Path, PathBuf};
 use futures_util::future::LocalBoxFuture;
 use quorate::MemberName;
 use quorate::recovery::Recovery;
-use quorate_config::parse_list;
-use quorate_types::chain;
+use quorate_config::parse_replicas;
+use quorate_types::format_error_chain;
 
 use crate::error::Error;
-use crate::log::note;
-use crate::progress::Progress;
+use crate::log::log_line;
+use crate::progress::RebuildProgress;
 
 /// A rebuild, as one pod's init container sees it.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub struct Options {
     /// Identifies the rebuild in the names of marker files.
     pub key: String,
     /// The rebuild's record in the ConfigMap.
-    pub progress: Progress,
+    pub progress: RebuildProgress,
     /// For a restore, the backup.
     pub restore: Option<PathBuf>,
     /// How far above every earlier revision a restored cluster starts; 0 keeps the revision.
@@ -71,7 +71,7 @@ pub async fn run(options: &Options) -> Result<(), Error> {
     let Options {
         key, name, progress, ..
     } = options;
-    let data_dir = std::path::absolute(&options.data_dir).map_err(cannot("find", &options.data_dir))?;
+    let data_dir = std::path::absolute(&options.data_dir).map_err(io_error("find", &options.data_dir))?;
     let volume = data_dir
         .parent()
         .ok_or_else(|| Error::Usage("--data-dir: name a directory in the volume".to_owned()))?;
@@ -82,20 +82,20 @@ pub async fn run(options: &Options) -> Result<(), Error> {
                 "this pod has no data, and the restore has failed: {why}"
             )));
         }
-        note(&format!("{key} has failed; the data directory stays as it is"));
+        log_line(&format!("{key} has failed; the data directory stays as it is"));
         return Ok(());
     }
     let done = volume.join(format!("{key}.done"));
     let is_pending = progress.pending.contains(name);
     // On a copied volume, the `.done` marker is from a recovery of the original cluster, so remove it.
-    if is_pending && options.survivor.is_some() && exists(&done)? && is_copy(options, &data_dir) {
-        remove(&done, volume)?;
+    if is_pending && options.survivor.is_some() && exists(&done)? && is_copied_volume(options, &data_dir) {
+        remove_marker(&done, volume)?;
     }
     if !is_pending || exists(&done)? {
-        note(&format!(
+        log_line(&format!(
             "{key} has been done before; the data directory stays as it is"
         ));
-        return write(&done, "", volume);
+        return write_marker(&done, "", volume);
     }
     // One pod goes first, and the others keep their data until it has succeeded.
     let first = options.survivor.as_ref().or(progress.pods.first());
@@ -109,21 +109,21 @@ pub async fn run(options: &Options) -> Result<(), Error> {
             let failed = volume.join(format!("{key}-{}.failed", progress.started_us.unwrap_or(0)));
             if exists(&failed)? {
                 return Err(Error::Failed(
-                    fs::read_to_string(&failed).map_err(cannot("read", &failed))?,
+                    fs::read_to_string(&failed).map_err(io_error("read", &failed))?,
                 ));
             }
-            write(&failed, "it was interrupted, or ran out of memory", volume)?;
+            write_marker(&failed, "it was interrupted, or ran out of memory", volume)?;
             if let Err(error) = Box::pin(replace_data(options, &data_dir, volume)).await {
                 // The marker exists already. Ignore a failure to update it, which would hide the real error.
-                let _ = write(&failed, &error.to_string(), volume);
+                let _ = write_marker(&failed, &error.to_string(), volume);
                 return Err(error);
             }
-            write(&done, "", volume)?;
-            remove(&failed, volume)
+            write_marker(&done, "", volume)?;
+            remove_marker(&failed, volume)
         }
         None => {
             Box::pin(replace_data(options, &data_dir, volume)).await?;
-            write(&done, "", volume)
+            write_marker(&done, "", volume)
         }
     }
 }
@@ -133,13 +133,13 @@ async fn replace_data(options: &Options, data_dir: &Path, volume: &Path) -> Resu
         return if options.survivor.as_ref() == Some(&options.name) {
             recover(options, data_dir).await
         } else {
-            set_aside(data_dir, volume, &options.key)
+            archive_data_dir(data_dir, volume, &options.key)
         };
     };
     // The old data is moved only after the restore has succeeded.
     let staging = volume.join("restoring");
     if staging.exists() {
-        fs::remove_dir_all(&staging).map_err(cannot("remove", &staging))?;
+        fs::remove_dir_all(&staging).map_err(io_error("remove", &staging))?;
     }
     let restored = staging.join("data");
     if let Err(error) = (options.restore_backup)(restore_request(options, file, &restored)).await {
@@ -147,11 +147,11 @@ async fn replace_data(options: &Options, data_dir: &Path, volume: &Path) -> Resu
         let _ = fs::remove_dir_all(&staging);
         return Err(error);
     }
-    set_aside(data_dir, volume, &options.key)?;
-    fs::rename(&restored, data_dir).map_err(cannot("create", data_dir))?;
+    archive_data_dir(data_dir, volume, &options.key)?;
+    fs::rename(&restored, data_dir).map_err(io_error("create", data_dir))?;
     sync(volume)
         .and_then(|()| fs::remove_dir(&staging))
-        .map_err(cannot("remove", &staging))
+        .map_err(io_error("remove", &staging))
 }
 
 impl Options {
@@ -166,7 +166,7 @@ impl Options {
 }
 
 /// Whether the volume was copied from another namespace: its stored peer address is not this pod's.
-fn is_copy(options: &Options, data_dir: &Path) -> bool {
+fn is_copied_volume(options: &Options, data_dir: &Path) -> bool {
     let (Some(host), Ok(recovery)) = (options.host(&options.name), open_recovery(options, data_dir)) else {
         return false;
     };
@@ -196,19 +196,19 @@ fn restore_request(options: &Options, file: &Path, data_dir: &Path) -> Restore {
 
 fn open_recovery(options: &Options, data_dir: &Path) -> Result<Recovery, Error> {
     let name = MemberName::new(&options.name).map_err(|error| Error::Usage(error.to_string()))?;
-    Recovery::open(data_dir, &name).map_err(|error| Error::Failed(chain(&error)))
+    Recovery::open(data_dir, &name).map_err(|error| Error::Failed(format_error_chain(&error)))
 }
 
 async fn recover(options: &Options, data_dir: &Path) -> Result<(), Error> {
     let name = &options.name;
     // The volume may be a copy from another namespace, so the member gets this pod's address.
-    let listed = options.entry(name).map(|entry| parse_list(&entry, None));
+    let listed = options.entry(name).map(|entry| parse_replicas(&entry, None));
     let listed = listed.transpose().map_err(Error::Usage)?.unwrap_or_default();
     let recovery = open_recovery(options, data_dir)?;
     let last = recovery.last();
     let recovered = recovery.run(listed.first()).await;
-    let recovered = recovered.map_err(|error| Error::Failed(chain(&error)))?;
-    note(&format!(
+    let recovered = recovered.map_err(|error| Error::Failed(format_error_chain(&error)))?;
+    log_line(&format!(
         "{name} is the new cluster {}, with everything up to index {} of term {}",
         recovered.cluster, last.index, last.term
     ));
@@ -216,7 +216,7 @@ async fn recover(options: &Options, data_dir: &Path) -> Result<(), Error> {
 }
 
 /// Moves the data directory to `replaced/KEY`.
-fn set_aside(data_dir: &Path, volume: &Path, key: &str) -> Result<(), Error> {
+fn archive_data_dir(data_dir: &Path, volume: &Path, key: &str) -> Result<(), Error> {
     if !exists(data_dir)? {
         return Ok(());
     }
@@ -230,8 +230,8 @@ fn set_aside(data_dir: &Path, volume: &Path, key: &str) -> Result<(), Error> {
         .and_then(|()| fs::rename(data_dir, &target))
         .and_then(|()| sync(&replaced))
         .and_then(|()| sync(volume))
-        .map_err(cannot("move", data_dir))?;
-    note(&format!(
+        .map_err(io_error("move", data_dir))?;
+    log_line(&format!(
         "the old data is kept in {}; remove it once the cluster works",
         target.display()
     ));
@@ -239,26 +239,26 @@ fn set_aside(data_dir: &Path, volume: &Path, key: &str) -> Result<(), Error> {
 }
 
 fn exists(path: &Path) -> Result<bool, Error> {
-    path.try_exists().map_err(cannot("read", path))
+    path.try_exists().map_err(io_error("read", path))
 }
 
-fn write(marker: &Path, text: &str, volume: &Path) -> Result<(), Error> {
+fn write_marker(marker: &Path, text: &str, volume: &Path) -> Result<(), Error> {
     fs::write(marker, text)
         .and_then(|()| sync(volume))
-        .map_err(cannot("create", marker))
+        .map_err(io_error("create", marker))
 }
 
-fn remove(marker: &Path, volume: &Path) -> Result<(), Error> {
+fn remove_marker(marker: &Path, volume: &Path) -> Result<(), Error> {
     fs::remove_file(marker)
         .and_then(|()| sync(volume))
-        .map_err(cannot("remove", marker))
+        .map_err(io_error("remove", marker))
 }
 
 fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+fn io_error(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let what = format!("cannot {verb} {}", path.display());
     move |error| Error::Failed(format!("{what}: {error}"))
 }

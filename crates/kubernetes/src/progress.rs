@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// A rebuild's record in the ConfigMap. Release 0.2.0 reads and writes the first three fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+pub struct RebuildProgress {
     /// The uid of the StatefulSet. It makes the id of a restored cluster differ between installations.
     pub(crate) token: String,
     /// The members of a restored cluster.
@@ -23,7 +23,7 @@ pub struct Progress {
     pub(crate) failure: Option<String>,
 }
 
-impl Progress {
+impl RebuildProgress {
     /// Parses the JSON that the reconciler stores in the ConfigMap.
     pub fn parse(text: &str) -> Result<Self, String> {
         serde_json::from_str(text)

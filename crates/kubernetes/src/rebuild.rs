@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::api::Api;
-use crate::error::{Error, waiting};
-use crate::log::note;
-use crate::progress::Progress;
+use crate::api::KubeClient;
+use crate::error::{Error, retry_later};
+use crate::log::log_line;
+use crate::progress::RebuildProgress;
 use crate::rebuild_plan::{self, Step};
-use crate::records::Records;
+use crate::records::StateConfigMap;
 use crate::stateful_set::{Rebuild, StatefulSet};
 
 /// The rebuild that this process's Helm release asks for.
@@ -18,7 +18,7 @@ pub struct RebuildRequest {
     pub rebuild: Option<String>,
     /// The backup, if that rebuild is a restore.
     pub restore: Option<PathBuf>,
-    /// The release is a rollback: start no rebuild, and cancel a running one.
+    /// The Helm release is a rollback: start no rebuild, and cancel a running one.
     pub rollback: bool,
     /// Checks that a backup can be restored. May block.
     pub verify_backup: fn(&Path) -> Result<(), Error>,
@@ -30,7 +30,7 @@ impl RebuildRequest {
         let Some(file) = self.restore.clone() else {
             return Ok(());
         };
-        note(&format!("verifying {}", file.display()));
+        log_line(&format!("verifying {}", file.display()));
         // Verify on another thread, so that a signal can end this process before it records anything.
         let verify = self.verify_backup;
         let verified = tokio::task::spawn_blocking(move || verify(&file)).await;
@@ -38,8 +38,7 @@ impl RebuildRequest {
     }
 }
 
-/// The error of a request for a rebuild that has failed before.
-pub(crate) fn failure(rebuild: &str, why: &str) -> Error {
+pub(crate) fn already_failed(rebuild: &str, why: &str) -> Error {
     let values = if rebuild.starts_with("recover") {
         "recover.id and recover.from"
     } else {
@@ -53,8 +52,8 @@ pub(crate) fn failure(rebuild: &str, why: &str) -> Error {
 /// Takes one step of the StatefulSet's rebuild, and returns [`Error::Retry`] while it is running. Once it has
 /// ended, returns its failure, if any.
 pub(crate) async fn advance(
-    api: &Api,
-    records: &mut Records<'_>,
+    api: &KubeClient,
+    records: &mut StateConfigMap<'_>,
     set: &StatefulSet,
     request: &RebuildRequest,
 ) -> Result<Option<Error>, Error> {
@@ -68,18 +67,18 @@ pub(crate) async fn advance(
     let name = &rebuild.name;
     let Some(progress) = records.progress(set, name).await? else {
         let progress = start(set, rebuild, request).await?;
-        records.set_progress(name, progress).await?;
+        records.set_rebuild(name, progress).await?;
         return Err(Error::Retry(format!("{name} is requested")));
     };
-    let message = match rebuild_plan::next(set, rebuild, &progress) {
-        Step::Done => return Ok(progress.failure.map(|why| failure(name, &why))),
-        Step::Wait(why) => return Err(waiting(&set.explain(&why))),
-        Step::Record(progress) => {
+    let message = match rebuild_plan::next_step(set, rebuild, &progress) {
+        Step::Done => return Ok(progress.failure.map(|why| already_failed(name, &why))),
+        Step::Wait(why) => return Err(retry_later(&set.with_pod_problem(&why))),
+        Step::SaveProgress(progress) => {
             let message = match &progress.failure {
                 Some(why) => why.clone(),
                 None => format!("{} pods are left", progress.pending.len()),
             };
-            records.set_progress(name, progress).await?;
+            records.set_rebuild(name, progress).await?;
             message
         }
         Step::Delete(pods) => {
@@ -95,9 +94,13 @@ pub(crate) async fn advance(
 
 /// The initial progress record of a rebuild. A rebuild that must not run is recorded as failed, because its
 /// pods cannot start without a record.
-async fn start(set: &StatefulSet, rebuild: &Rebuild, request: &RebuildRequest) -> Result<Progress, Error> {
+async fn start(
+    set: &StatefulSet,
+    rebuild: &Rebuild,
+    request: &RebuildRequest,
+) -> Result<RebuildProgress, Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let progress = Progress {
+    let progress = RebuildProgress {
         token: set.uid.clone(),
         pods: set.desired_pods(),
         pending: set.desired_pods(),
@@ -107,12 +110,11 @@ async fn start(set: &StatefulSet, rebuild: &Rebuild, request: &RebuildRequest) -
     if request.rollback {
         return Ok(progress.failed("a rollback never starts a restore or a recovery"));
     }
-    // Each Helm release runs this code in its own reconciler process. Only the reconciler of the requesting
-    // release has the backup file, so any other reconciler waits. Chart 0.2.0, whose rebuild names have no
-    // dot, does not identify that reconciler, so skip the check.
-    if request.rebuild.as_ref() != Some(&rebuild.name) && rebuild.name.contains('.') {
+    // Each Helm release has its own reconciler, and only the requesting release's has the backup file, so any
+    // other reconciler waits. Chart 0.2.0 does not identify the requester, so it skips this check.
+    if request.rebuild.as_ref() != Some(&rebuild.name) && !rebuild.is_from_chart_0_2() {
         let name = &rebuild.name;
-        return Err(waiting(&format!("a newer reconciler must start {name}")));
+        return Err(retry_later(&format!("a newer reconciler must start {name}")));
     }
     Ok(match request.check_file().await {
         Ok(()) => progress,

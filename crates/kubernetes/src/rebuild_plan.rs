@@ -1,7 +1,7 @@
-//! Chooses the next step of a rebuild, in which each pod's init container replaces (prepares) its data: from
-//! a backup (a restore), or from the `survivor` pod after quorum loss (a recovery). No I/O.
+//! Chooses the next step of a rebuild, in which each pod's init container replaces its data: from a backup
+//! (a restore), or from the `survivor` pod after quorum loss (a recovery). No I/O.
 
-use crate::progress::Progress;
+use crate::progress::RebuildProgress;
 use crate::stateful_set::{InitState, Pod, Rebuild, StatefulSet};
 
 #[derive(Debug, PartialEq, Eq)]
@@ -9,15 +9,14 @@ pub(crate) enum Step {
     /// The rebuild has finished, or failed.
     Done,
     Wait(String),
-    /// Store this progress.
-    Record(Progress),
+    SaveProgress(RebuildProgress),
     /// Delete these pods, so that their replacements run the init container.
     Delete(Vec<Pod>),
 }
 
 /// Returns why a recovery must not start: while a majority still works, it would create a second cluster.
 pub(crate) fn reason_not_to_recover(set: &StatefulSet, rebuild: &str) -> Option<String> {
-    let mut unchanged = set.pods.iter().filter(|pod| !pod.is_prepared(rebuild));
+    let mut unchanged = set.pods.iter().filter(|pod| !pod.is_rebuilt(rebuild));
     let ready = unchanged.find(|pod| pod.is_ready)?;
     Some(format!(
         "{} is ready, so the cluster has a quorum and needs no recovery",
@@ -25,20 +24,20 @@ pub(crate) fn reason_not_to_recover(set: &StatefulSet, rebuild: &str) -> Option<
     ))
 }
 
-pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) -> Step {
+pub(crate) fn next_step(set: &StatefulSet, rebuild: &Rebuild, progress: &RebuildProgress) -> Step {
     if rebuild.survivor.is_some()
         && progress.is_at_start()
         && let Some(why) = reason_not_to_recover(set, &rebuild.name)
     {
-        return Step::Record(progress.clone().failed(why));
+        return Step::SaveProgress(progress.clone().failed(why));
     }
     let desired = set.desired_pods();
     let mut pending = progress.pending.clone();
     pending.retain(|name| {
-        desired.contains(name) && !set.pod(name).is_some_and(|pod| pod.is_prepared(&rebuild.name))
+        desired.contains(name) && !set.pod(name).is_some_and(|pod| pod.is_rebuilt(&rebuild.name))
     });
     if pending != progress.pending {
-        return Step::Record(Progress {
+        return Step::SaveProgress(RebuildProgress {
             pending,
             ..progress.clone()
         });
@@ -51,9 +50,9 @@ pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) ->
         let existing = next_pods.iter().filter_map(|name| set.pod(name));
         existing.filter(|pod| !pod.is_terminating)
     };
-    // Restart the pods with an outdated spec. Also restart those whose init container gave up (`Postponed`)
-    // because the first pod was not prepared yet: the kubelet's own retry takes minutes.
-    let is_stale = |pod: &&Pod| pod.is_outdated || pod.init == InitState::Postponed;
+    // Restart the pods with an outdated spec. Also restart those whose init container exited to wait for
+    // the first pod: the kubelet's own retry takes minutes.
+    let is_stale = |pod: &&Pod| pod.is_outdated || pod.init == InitState::WaitingForFirstPod;
     let stale: Vec<Pod> = pods().filter(is_stale).cloned().collect();
     if !stale.is_empty() {
         return Step::Delete(stale);
@@ -63,7 +62,7 @@ pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) ->
         _ => None,
     });
     match failure {
-        Some(why) if first.is_some() => Step::Record(progress.clone().failed(why)),
+        Some(why) if first.is_some() => Step::SaveProgress(progress.clone().failed(why)),
         // A later pod failed. The old cluster is gone by now, so let the kubelet retry the init container.
         Some(why) => Step::Wait(why),
         None if next_pods.is_empty() => Step::Done,
@@ -78,7 +77,7 @@ pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) ->
 mod tests {
     use super::*;
 
-    fn started(survivor: Option<&str>) -> (StatefulSet, Rebuild, Progress) {
+    fn started(survivor: Option<&str>) -> (StatefulSet, Rebuild, RebuildProgress) {
         let mut set = StatefulSet::healthy(3);
         for pod in &mut set.pods {
             pod.is_outdated = true;
@@ -88,26 +87,26 @@ mod tests {
             name: "k".to_owned(),
             survivor: survivor.map(str::to_owned),
         };
-        let progress = Progress {
+        let progress = RebuildProgress {
             pods: set.desired_pods(),
             pending: set.desired_pods(),
-            ..Progress::default()
+            ..RebuildProgress::default()
         };
         (set, rebuild, progress)
     }
 
     /// Runs a rebuild to its end, and returns the groups of pods that it deleted.
-    fn run(set: &mut StatefulSet, rebuild: &Rebuild, progress: &mut Progress) -> Vec<String> {
+    fn run(set: &mut StatefulSet, rebuild: &Rebuild, progress: &mut RebuildProgress) -> Vec<String> {
         let mut deleted = Vec::new();
         loop {
-            match next(set, rebuild, progress) {
+            match next_step(set, rebuild, progress) {
                 Step::Done => return deleted,
-                Step::Record(new) => *progress = new,
+                Step::SaveProgress(new) => *progress = new,
                 Step::Delete(pods) => {
                     let names: Vec<String> = pods.into_iter().map(|pod| pod.name).collect();
                     for pod in set.pods.iter_mut().filter(|pod| names.contains(&pod.name)) {
                         pod.is_outdated = false;
-                        pod.init = InitState::Prepared("k".to_owned());
+                        pod.init = InitState::Succeeded("k".to_owned());
                     }
                     deleted.push(names.join(" "));
                 }
@@ -122,16 +121,16 @@ mod tests {
             let (mut set, rebuild, mut progress) = started(survivor);
             assert_eq!(run(&mut set, &rebuild, &mut progress), want);
             assert_eq!(progress.failure, None);
-            assert_eq!(next(&started(survivor).0, &rebuild, &progress), Step::Done);
+            assert_eq!(next_step(&started(survivor).0, &rebuild, &progress), Step::Done);
         }
     }
 
     #[test]
-    fn postponed_pods_are_restarted_after_the_first() {
+    fn waiting_pods_are_restarted_after_the_first_pod() {
         let (mut set, rebuild, mut progress) = started(None);
         for pod in &mut set.pods {
             pod.is_outdated = false;
-            pod.init = InitState::Postponed;
+            pod.init = InitState::WaitingForFirstPod;
         }
         assert_eq!(run(&mut set, &rebuild, &mut progress), ["q-0", "q-1 q-2"]);
     }
@@ -140,12 +139,12 @@ mod tests {
     fn a_failure_of_the_first_pod_ends_the_rebuild() {
         let (mut set, rebuild, mut progress) = started(None);
         set.pods[0].is_outdated = false;
-        set.pods[0].init = InitState::Prepared("an earlier rebuild".to_owned());
-        assert!(matches!(next(&set, &rebuild, &progress), Step::Wait(_)));
+        set.pods[0].init = InitState::Succeeded("an earlier rebuild".to_owned());
+        assert!(matches!(next_step(&set, &rebuild, &progress), Step::Wait(_)));
         set.pods[0].init = InitState::Failed("no such file".to_owned());
         assert!(run(&mut set, &rebuild, &mut progress).is_empty());
         assert!(progress.failure.as_ref().unwrap().contains("no such file"));
-        assert_eq!(next(&started(None).0, &rebuild, &progress), Step::Done);
+        assert_eq!(next_step(&started(None).0, &rebuild, &progress), Step::Done);
     }
 
     #[test]
@@ -154,6 +153,7 @@ mod tests {
         set.pods[0].is_ready = true;
         assert!(run(&mut set, &rebuild, &mut progress).is_empty());
         assert!(progress.failure.as_ref().unwrap().contains("needs no recovery"));
-        assert_eq!(next(&started(Some("q-2")).0, &rebuild, &progress), Step::Done);
+        let (fresh_set, ..) = started(Some("q-2"));
+        assert_eq!(next_step(&fresh_set, &rebuild, &progress), Step::Done);
     }
 }

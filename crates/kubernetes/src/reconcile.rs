@@ -6,14 +6,14 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
-use crate::api::Api;
+use crate::api::KubeClient;
 use crate::cluster::Cluster;
-use crate::connection::Connection;
+use crate::connection::ClientSettings;
 use crate::error::Error;
-use crate::log::Log;
-use crate::pass::Pass;
+use crate::iteration::Iteration;
+use crate::log::DedupLog;
 use crate::rebuild::{self, RebuildRequest};
-use crate::records::Records;
+use crate::records::StateConfigMap;
 use crate::stateful_set::StatefulSet;
 use crate::target::Target;
 use crate::{auth, check, claims, plan};
@@ -37,7 +37,7 @@ pub struct Options {
 }
 
 /// Makes the members match the StatefulSet's size, and replaces outdated pods without losing the quorum.
-pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), Error> {
+pub async fn run(options: &Options, connection: &dyn ClientSettings) -> Result<(), Error> {
     if options.enable_auth {
         connection.root_password()?;
     }
@@ -57,9 +57,9 @@ pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), E
         auth_enabled_in: None,
         protected: BTreeSet::new(),
     };
-    let mut log = Log::default();
+    let mut log = DedupLog::default();
     loop {
-        let (line, pause) = match reconciler.pass().boxed_local().await {
+        let (line, pause) = match reconciler.run_once().boxed_local().await {
             Ok(line) if options.watch => (line, IDLE_POLL_EVERY),
             Ok(line) => {
                 log.report(line);
@@ -75,9 +75,9 @@ pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), E
 }
 
 struct Reconciler<'a> {
-    api: &'a Api,
+    api: &'a KubeClient,
     options: &'a Options,
-    connection: &'a dyn Connection,
+    connection: &'a dyn ClientSettings,
     /// The id of the cluster in which authentication has been enabled. A restore creates a new cluster, with
     /// the backup's users.
     auth_enabled_in: Option<String>,
@@ -87,7 +87,7 @@ struct Reconciler<'a> {
 
 impl Reconciler<'_> {
     /// Executes at most one step. Returns a summary, or [`Error::Retry`] if more steps remain.
-    async fn pass(&mut self) -> Result<String, Error> {
+    async fn run_once(&mut self) -> Result<String, Error> {
         let Options {
             target,
             request,
@@ -95,7 +95,7 @@ impl Reconciler<'_> {
             ..
         } = self.options;
         let set = target.observe(self.api).await?;
-        let mut records = Records::read(self.api, &set).await?;
+        let mut records = StateConfigMap::read(self.api, &set).await?;
         let failed_rebuild = match rebuild::advance(self.api, &mut records, &set, request).await? {
             Some(failure) if !watch && !request.rollback => return Err(failure),
             // Continue after a failed rebuild, because the pods must still be updated and scaled.
@@ -104,7 +104,7 @@ impl Reconciler<'_> {
         self.protect_claims(&set).await?;
         // A client is tied to one cluster id, which a rebuild changes, so each iteration creates a client.
         let client = self.connection.client()?;
-        let pass = Pass {
+        let iteration = Iteration {
             api: self.api,
             target,
             set: &set,
@@ -112,7 +112,7 @@ impl Reconciler<'_> {
             connection: self.connection,
             client: &client,
         };
-        let result = self.converge(pass).boxed_local().await;
+        let result = self.converge(iteration).boxed_local().await;
         client.close().await;
         match (result, failed_rebuild) {
             (Ok(()), None) => Ok("every pod is a ready, up-to-date voter".to_owned()),
@@ -122,8 +122,8 @@ impl Reconciler<'_> {
         }
     }
 
-    async fn converge(&mut self, pass: Pass<'_>) -> Result<(), Error> {
-        let (client, set) = (pass.client, pass.set);
+    async fn converge(&mut self, iteration: Iteration<'_>) -> Result<(), Error> {
+        let (client, set) = (iteration.client, iteration.set);
         let cluster = Cluster::read(self.connection, client, set).await;
         if let Ok(cluster) = &cluster
             && self.options.enable_auth
@@ -135,9 +135,8 @@ impl Reconciler<'_> {
                 .await?;
             self.auth_enabled_in = Some(cluster.id.clone());
         }
-        // Execute the step that `plan::next` chooses, if any remains.
-        pass.advance(&cluster, plan::next).boxed_local().await?;
-        check::backups(client, set).await
+        iteration.advance(&cluster, plan::next_step).boxed_local().await?;
+        check::check_backup_permission(client, set).await
     }
 
     async fn protect_claims(&mut self, set: &StatefulSet) -> Result<(), Error> {
@@ -146,7 +145,7 @@ impl Reconciler<'_> {
         // The claim of a pod exists once the pod has been scheduled.
         for pod in set.pods.iter().filter(|pod| pod.is_scheduled) {
             if !self.protected.contains(&pod.uid) {
-                claims::protect(self.api, &pod.name).await?;
+                claims::protect_from_argo_cd(self.api, &pod.name).await?;
                 self.protected.insert(pod.uid.clone());
             }
         }

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::api::Api;
+use crate::api::KubeClient;
 use crate::error::Error;
-use crate::log::note;
-use crate::progress::Progress;
+use crate::log::log_line;
+use crate::progress::RebuildProgress;
 use crate::stateful_set::StatefulSet;
 
 const REMOVAL_PREFIX: &str = "removal.";
@@ -24,19 +24,19 @@ pub(crate) struct Removal {
     pub(crate) claim: Option<String>,
 }
 
-pub(crate) struct Records<'a> {
-    api: &'a Api,
+pub(crate) struct StateConfigMap<'a> {
+    api: &'a KubeClient,
     name: String,
     /// The `resourceVersion` last seen. A write fails if the ConfigMap has changed since, so that an outgoing
     /// reconciler cannot overwrite the records of its replacement.
     version: Value,
-    rebuilds: BTreeMap<String, Progress>,
+    rebuilds: BTreeMap<String, RebuildProgress>,
     /// Keyed by pod name.
     pub(crate) removals: BTreeMap<String, Removal>,
 }
 
-impl<'a> Records<'a> {
-    pub(crate) async fn read(api: &'a Api, set: &StatefulSet) -> Result<Self, Error> {
+impl<'a> StateConfigMap<'a> {
+    pub(crate) async fn read(api: &'a KubeClient, set: &StatefulSet) -> Result<Self, Error> {
         let name = format!("{}-rebuilds", set.name);
         let map = api.config_map(&name).await?.unwrap_or_default();
         let (mut rebuilds, mut removals) = (BTreeMap::new(), BTreeMap::new());
@@ -66,7 +66,7 @@ impl<'a> Records<'a> {
         &mut self,
         set: &StatefulSet,
         rebuild: &str,
-    ) -> Result<Option<Progress>, Error> {
+    ) -> Result<Option<RebuildProgress>, Error> {
         // A record's `token` is the uid of the StatefulSet that it was written for.
         if !self.rebuilds.contains_key(rebuild)
             && let Some((key, _)) = rebuild.split_once('.')
@@ -77,12 +77,16 @@ impl<'a> Records<'a> {
             } else {
                 earlier.clone()
             };
-            self.set_progress(rebuild, progress).await?;
+            self.set_rebuild(rebuild, progress).await?;
         }
         Ok(self.rebuilds.get(rebuild).cloned())
     }
 
-    pub(crate) async fn set_progress(&mut self, rebuild: &str, progress: Progress) -> Result<(), Error> {
+    pub(crate) async fn set_rebuild(
+        &mut self,
+        rebuild: &str,
+        progress: RebuildProgress,
+    ) -> Result<(), Error> {
         self.write(rebuild, Some(json!(progress))).await?;
         self.rebuilds.insert(rebuild.to_owned(), progress);
         Ok(())
@@ -94,8 +98,8 @@ impl<'a> Records<'a> {
             if progress.is_running() && Some(name.as_str()) != except {
                 let pending = progress.pending.join(", ");
                 let why = format!("it was cancelled before it reached {pending}");
-                self.set_progress(&name, progress.failed(&why)).await?;
-                note(&format!("{name}: {why}"));
+                self.set_rebuild(&name, progress.failed(&why)).await?;
+                log_line(&format!("{name}: {why}"));
             }
         }
         Ok(())

@@ -10,16 +10,14 @@ const REBUILD_ANNOTATIONS: [&str; 2] = ["quorate/rebuild-name", "quorate/rebuild
 const SURVIVOR_ANNOTATION: &str = "quorate/survivor";
 /// This annotation is on the StatefulSet while a CronJob is configured to back it up.
 const BACKUPS_ANNOTATION: &str = "quorate/backups";
-/// The exit code of an init container that waits for another pod.
-const EXIT_POSTPONED: i64 = 3;
+const EXIT_CODE_WAITING: i64 = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StatefulSet {
     pub(crate) name: String,
     pub(crate) uid: String,
     pub(crate) replicas: usize,
-    /// The status describes the current spec.
-    pub(crate) is_observed: bool,
+    pub(crate) is_observed: bool, // `observedGeneration` is current, so the status describes the spec.
     /// Pods that have been ready for `minReadySeconds`.
     pub(crate) available: usize,
     pub(crate) rebuild: Option<Rebuild>,
@@ -33,6 +31,13 @@ pub(crate) struct StatefulSet {
 pub(crate) struct Rebuild {
     pub(crate) name: String,
     pub(crate) survivor: Option<String>,
+}
+
+impl Rebuild {
+    /// Later charts append `.NAMESPACE` to the name.
+    pub(crate) fn is_from_chart_0_2(&self) -> bool {
+        !self.name.contains('.')
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,12 +64,12 @@ pub(crate) enum InitState {
     /// The pod has no init container, or the container has not exited yet.
     #[default]
     Unfinished,
-    /// The container exited because another pod must go first.
-    Postponed,
+    /// The container exited, because the data of another pod must be replaced first.
+    WaitingForFirstPod,
     /// The container has failed with this error, and not succeeded since.
     Failed(String),
     /// The container has succeeded for the rebuild of this name.
-    Prepared(String),
+    Succeeded(String),
 }
 
 impl StatefulSet {
@@ -108,19 +113,19 @@ impl StatefulSet {
         self.pod(name).is_some_and(|pod| pod.is_ready)
     }
 
-    /// Prefixes an error message (`symptom`) with Kubernetes' reason why a pod does not start, if any.
-    pub(crate) fn explain(&self, symptom: &str) -> String {
+    /// Prefixes `message` with Kubernetes' reason why a pod does not start, if any.
+    pub(crate) fn with_pod_problem(&self, message: &str) -> String {
         let blocked_reason = |pod: &Pod| Some(format!("{} {}", pod.name, pod.blocked_reason.as_ref()?));
         match self.pods.iter().find_map(blocked_reason) {
-            Some(cause) => format!("{cause}; {symptom}"),
-            None => symptom.to_owned(),
+            Some(cause) => format!("{cause}; {message}"),
+            None => message.to_owned(),
         }
     }
 }
 
 impl Pod {
-    pub(crate) fn is_prepared(&self, rebuild: &str) -> bool {
-        matches!(&self.init, InitState::Prepared(name) if name == rebuild)
+    pub(crate) fn is_rebuilt(&self, rebuild: &str) -> bool {
+        matches!(&self.init, InitState::Succeeded(name) if name == rebuild)
     }
 
     fn parse(pod: &Value, revision: &Value) -> Self {
@@ -141,7 +146,7 @@ impl Pod {
             has_restarted: replica.is_some_and(|item| item["restartCount"].as_u64() > Some(0)),
             is_ready: is_true("Ready") && !is_terminating,
             init: if is_true("Initialized") {
-                rebuild_name(&metadata["annotations"]).map_or(InitState::Unfinished, InitState::Prepared)
+                rebuild_name(&metadata["annotations"]).map_or(InitState::Unfinished, InitState::Succeeded)
             } else {
                 unfinished_init(&status["initContainerStatuses"][0])
             },
@@ -164,8 +169,8 @@ fn unfinished_init(container: &Value) -> InitState {
     };
     match exit["exitCode"].as_i64() {
         None | Some(0) => InitState::Unfinished,
-        Some(EXIT_POSTPONED) if container["state"]["running"].is_object() => InitState::Unfinished,
-        Some(EXIT_POSTPONED) => InitState::Postponed,
+        Some(EXIT_CODE_WAITING) if container["state"]["running"].is_object() => InitState::Unfinished,
+        Some(EXIT_CODE_WAITING) => InitState::WaitingForFirstPod,
         Some(_) => {
             let output = text(&exit["message"])
                 .or(text(&exit["reason"]))
@@ -246,14 +251,14 @@ mod tests {
             Pod::parse(&pod, &json!("new")).init
         };
         assert_eq!(parse("False"), InitState::Failed("no file".to_owned()));
-        assert_eq!(parse("True"), InitState::Prepared("k".to_owned()));
+        assert_eq!(parse("True"), InitState::Succeeded("k".to_owned()));
     }
 
     #[test]
     fn a_pod_that_does_not_start_is_named_as_the_cause() {
         let explain = |status: Value| {
             let pod = json!({"metadata": {"name": "q-1"}, "status": status});
-            StatefulSet::parse(&json!({}), &[pod]).explain("no leader")
+            StatefulSet::parse(&json!({}), &[pod]).with_pod_problem("no leader")
         };
         let unscheduled =
             json!({"type": "PodScheduled", "status": "False", "message": "0/1 nodes are available"});

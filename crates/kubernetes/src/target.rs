@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use quorate::Builder;
 use quorate_config::Settings;
 use quorate_config::environment::Environment;
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use serde_json::{Map, Value};
 
-use crate::api::Api;
-use crate::error::{Error, waiting};
+use crate::api::KubeClient;
+use crate::error::{Error, retry_later};
 use crate::stateful_set::{StatefulSet, VOTERS_MAX};
 
 /// A StatefulSet in this pod's namespace.
@@ -26,17 +26,19 @@ pub struct Target {
 }
 
 impl Target {
-    pub(crate) fn api(&self) -> Result<Api, Error> {
-        Api::in_pod(&self.service_account_dir)
+    pub(crate) fn api(&self) -> Result<KubeClient, Error> {
+        KubeClient::in_pod(&self.service_account_dir)
     }
 
     /// Reads the StatefulSet, if it is in a state that the reconciler can work with.
-    pub(crate) async fn observe(&self, api: &Api) -> Result<StatefulSet, Error> {
+    pub(crate) async fn observe(&self, api: &KubeClient) -> Result<StatefulSet, Error> {
         let name = &self.statefulset;
         match api.stateful_set(name).await? {
-            None => Err(waiting(&format!("the StatefulSet {name} does not exist"))),
-            Some(set) if !set.is_observed => Err(waiting("Kubernetes has not processed the last change yet")),
-            Some(set) if !is_supported_size(set.replicas) => Err(waiting(&format!(
+            None => Err(retry_later(&format!("the StatefulSet {name} does not exist"))),
+            Some(set) if !set.is_observed => {
+                Err(retry_later("Kubernetes has not processed the last change yet"))
+            }
+            Some(set) if !is_supported_size(set.replicas) => Err(retry_later(&format!(
                 "{name} has {} replicas; nothing is changed unless it has 3 or 5",
                 set.replicas
             ))),
@@ -58,7 +60,7 @@ impl Target {
         let check = |settings| {
             Builder::from_settings(&settings)
                 .check()
-                .map_err(|error| chain(&error))
+                .map_err(|error| format_error_chain(&error))
         };
         let checked = Settings::from_pod_variables(&Environment::new(variables)).and_then(check);
         checked.map_err(|why| Error::Usage(format!("settings: {why}")))

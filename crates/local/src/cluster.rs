@@ -7,10 +7,10 @@ use quorate_client::{Client, Leader};
 use quorate_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::config::ClusterConfig;
 use crate::error::LocalError;
-use crate::plan::Plan;
 use crate::ports;
-use crate::process::{Ports, Process, State};
+use crate::process::{Ports, Process, ProcessState};
 
 /// The replicas' names. Their alphabetical order matches the order of node ids.
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -22,7 +22,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Cluster {
     processes: Vec<Process>,
-    plan: Plan,
+    config: ClusterConfig,
 }
 
 impl Cluster {
@@ -33,18 +33,18 @@ impl Cluster {
     /// After an error, the replicas that were already started are killed.
     ///
     /// # Panics
-    /// When the plan has more than five replicas, or outside a tokio runtime.
+    /// When `config` has more than five replicas, or outside a tokio runtime.
     #[allow(
         clippy::unused_async,
         reason = "`async` shows callers that this needs a tokio runtime"
     )]
-    pub async fn start(plan: Plan) -> Result<Self, LocalError> {
+    pub async fn start(config: ClusterConfig) -> Result<Self, LocalError> {
         assert!(
-            plan.replicas <= NAMES.len(),
+            config.replicas <= NAMES.len(),
             "a local cluster has at most {} replicas",
             NAMES.len()
         );
-        let ports = cluster_ports(&plan.directory, plan.replicas, plan.client_port)?;
+        let ports = cluster_ports(&config.directory, config.replicas, config.client_port)?;
         let list: Vec<String> = NAMES
             .iter()
             .zip(&ports)
@@ -53,9 +53,9 @@ impl Cluster {
         let list = list.join(",");
         let numbered = (1..).zip(NAMES.iter().zip(ports));
         let processes = numbered
-            .map(|(number, (name, ports))| replica(&plan, name, NodeId(number), ports, &list))
+            .map(|(number, (name, ports))| replica_process(&config, name, NodeId(number), ports, &list))
             .collect();
-        let cluster = Self { processes, plan };
+        let cluster = Self { processes, config };
         for process in &cluster.processes {
             process.start()?;
         }
@@ -70,7 +70,7 @@ impl Cluster {
         let name = NAMES
             .get(self.processes.len())
             .expect("a local cluster has at most five replicas");
-        let directory = self.plan.directory.join(name);
+        let directory = self.config.directory.join(name);
         let ports = cluster_ports(&directory, 1, None)?[0];
         let others = self
             .processes
@@ -80,8 +80,8 @@ impl Cluster {
             .chain([(*name, &ports)])
             .map(|(name, ports)| replica_spec(name, ports))
             .collect();
-        let plan = self.plan.clone().argument("--join");
-        let process = replica(&plan, name, NodeId(0), ports, &list.join(","));
+        let config = self.config.clone().argument("--join");
+        let process = replica_process(&config, name, NodeId(0), ports, &list.join(","));
         process.start()?;
         self.processes.push(process);
         Ok(&self.processes[self.processes.len() - 1])
@@ -93,15 +93,15 @@ impl Cluster {
         &self.processes
     }
 
-    /// The replica with this node id.
+    /// The initial member with this node id.
     #[must_use]
-    pub fn process_of(&self, node: NodeId) -> Option<&Process> {
+    pub fn process_by_node(&self, node: NodeId) -> Option<&Process> {
         self.processes.iter().find(|process| process.node == node)
     }
 
     /// The replica that clients reach at this address, whatever its node id.
     #[must_use]
-    pub fn process_at(&self, client_address: &str) -> Option<&Process> {
+    pub fn process_by_address(&self, client_address: &str) -> Option<&Process> {
         let mut processes = self.processes.iter();
         processes.find(|process| process.client_address() == client_address)
     }
@@ -144,9 +144,9 @@ impl Cluster {
                 },
             };
             for process in &were_running {
-                if let State::Exited(how) = process.state() {
+                if let ProcessState::Exited(how) = process.state() {
                     let (name, log, tail) = (process.name.clone(), process.log_path(), process.log_tail());
-                    return Err(LocalError::Ended { name, how, log, tail });
+                    return Err(LocalError::Exited { name, how, log, tail });
                 }
             }
             if began.elapsed() >= max_wait {
@@ -165,7 +165,7 @@ impl Cluster {
             // Errors are ignored, because a replica may already have exited. A paused one must be resumed to
             // handle the signal.
             let _ = process.terminate();
-            if process.state() == State::Paused {
+            if process.state() == ProcessState::Paused {
                 let _ = process.resume();
             }
         }
@@ -192,7 +192,7 @@ impl Drop for Cluster {
 }
 
 fn is_running(process: &Process) -> bool {
-    process.state() == State::Running
+    process.state() == ProcessState::Running
 }
 
 /// Returns why one of the running `processes` does not know `leader` yet, or `None` if all do.
@@ -218,8 +218,8 @@ async fn why_not_ready(client: &Client, processes: &[&Process], leader: &Leader)
 }
 
 /// Configures a replica's process without starting it.
-fn replica(plan: &Plan, name: &str, node: NodeId, ports: Ports, list: &str) -> Process {
-    let directory = plan.directory.join(name);
+fn replica_process(config: &ClusterConfig, name: &str, node: NodeId, ports: Ports, list: &str) -> Process {
+    let directory = config.directory.join(name);
     let mut arguments: Vec<String> = [
         "serve",
         "--name",
@@ -237,12 +237,12 @@ fn replica(plan: &Plan, name: &str, node: NodeId, ports: Ports, list: &str) -> P
     ]
     .map(str::to_owned)
     .to_vec();
-    arguments.extend(plan.arguments.iter().cloned());
+    arguments.extend(config.arguments.iter().cloned());
     Process::new(
         name.to_owned(),
         node,
         ports,
-        plan.program.clone(),
+        config.program.clone(),
         arguments,
         directory,
     )
@@ -338,7 +338,7 @@ mod tests {
                 .expect("mkfifo runs")
                 .success()
         );
-        let cluster = Cluster::start(Plan::new(&program, directory.path()).replicas(1))
+        let cluster = Cluster::start(ClusterConfig::new(&program, directory.path()).replicas(1))
             .await
             .expect("starts");
         let ready = cluster.ready(Duration::from_secs(60));
@@ -346,7 +346,7 @@ mod tests {
         let release = tokio::task::spawn_blocking(move || std::fs::write(go, "go\n"));
         let error = ready.await.expect_err("the replica exits");
         assert!(
-            matches!(&error, LocalError::Ended { name, tail, .. } if name == "a" && tail == "it is broken"),
+            matches!(&error, LocalError::Exited { name, tail, .. } if name == "a" && tail == "it is broken"),
             "{error}"
         );
         release

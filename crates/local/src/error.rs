@@ -49,7 +49,7 @@ pub enum LocalError {
     },
     /// A replica exited before the cluster was ready.
     #[error("replica {name} exited ({how}); the end of its log {}:\n{tail}", .log.display())]
-    Ended {
+    Exited {
         /// The replica's name.
         name: String,
         /// Its exit status.

@@ -6,16 +6,16 @@
 //! - No replica outlives its owner, even if it is paused. Replicas die when the [`Cluster`] is dropped, and
 //!   when the owning process is killed.
 //!
-//! Replicas are configured only through the flags in [`Plan`]. Checking their behaviour is up to the caller.
+//! Only the flags in [`ClusterConfig`] configure the replicas. Checking their behaviour is up to the caller.
 
 mod cluster;
+mod config;
 mod error;
-mod plan;
 mod ports;
 mod process;
 
 pub use cluster::Cluster;
+pub use config::ClusterConfig;
 pub use error::LocalError;
-pub use plan::Plan;
 pub use ports::free as free_ports;
-pub use process::{Process, State};
+pub use process::{Process, ProcessState};

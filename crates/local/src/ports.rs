@@ -10,8 +10,8 @@ use rand::RngExt;
 
 use crate::error::LocalError;
 
-const FIRST: u16 = 15_000;
-const LAST: u16 = 31_999;
+const FIRST_PORT: u16 = 15_000;
+const LAST_PORT: u16 = 31_999;
 const ATTEMPTS: usize = 200;
 
 /// Finds `count` consecutive free ports on 127.0.0.1. They are not reserved against other processes.
@@ -19,12 +19,12 @@ pub fn free(count: usize) -> Result<Vec<u16>, LocalError> {
     let error = LocalError::Ports { wanted: count };
     let Some(last_start) = u16::try_from(count)
         .ok()
-        .and_then(|count| LAST.checked_sub(count))
+        .and_then(|count| LAST_PORT.checked_sub(count))
     else {
         return Err(error);
     };
     for _ in 0..ATTEMPTS {
-        let start = rand::rng().random_range(FIRST..=last_start);
+        let start = rand::rng().random_range(FIRST_PORT..=last_start);
         let ports: Vec<u16> = (start..).take(count).collect();
         let listeners: Result<Vec<_>, _> = ports
             .iter()
@@ -50,7 +50,7 @@ mod tests {
     fn ports_are_free_and_below_the_ephemeral_ones() {
         let ports = free(20).expect("free ports");
         assert_eq!(ports.len(), 20);
-        assert!(ports.iter().all(|port| (FIRST..=LAST).contains(port)));
+        assert!(ports.iter().all(|port| (FIRST_PORT..=LAST_PORT).contains(port)));
         for port in ports {
             // Another test may have just forked a child, which holds copies of this process's sockets until
             // it calls exec.

@@ -23,7 +23,7 @@ const LOG_TAIL_LINES: usize = 12;
 
 /// The state of a replica's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum State {
+pub enum ProcessState {
     /// The process is running.
     Running,
     /// The process is paused.
@@ -42,7 +42,7 @@ pub struct Process {
     pub(crate) arguments: Vec<String>,
     pub(crate) directory: PathBuf,
     instance: Mutex<Option<Instance>>,
-    state: Arc<watch::Sender<State>>,
+    state: Arc<watch::Sender<ProcessState>>,
 }
 
 /// The four ports of a replica on 127.0.0.1.
@@ -73,7 +73,7 @@ impl Process {
         arguments: Vec<String>,
         directory: PathBuf,
     ) -> Self {
-        let state = Arc::new(watch::Sender::new(State::Exited("not started".to_owned())));
+        let state = Arc::new(watch::Sender::new(ProcessState::Exited("not started".to_owned())));
         Self {
             name,
             node,
@@ -141,12 +141,12 @@ impl Process {
         let pid = instance
             .as_ref()
             .map(|instance| instance.pid.as_raw_nonzero().get().unsigned_abs());
-        pid.filter(|_| !matches!(*self.state.borrow(), State::Exited(_)))
+        pid.filter(|_| !matches!(*self.state.borrow(), ProcessState::Exited(_)))
     }
 
     /// The current state of the process.
     #[must_use]
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> ProcessState {
         self.state.borrow().clone()
     }
 
@@ -160,10 +160,10 @@ impl Process {
     /// Outside a tokio runtime.
     pub fn start(&self) -> Result<(), LocalError> {
         let mut instance = self.instance();
-        if !matches!(*self.state.borrow(), State::Exited(_)) {
+        if !matches!(*self.state.borrow(), ProcessState::Exited(_)) {
             return Err(LocalError::Running(self.name.clone()));
         }
-        let log = self.log()?;
+        let log = self.open_log()?;
         let spawn_error = |cause| LocalError::Spawn {
             program: self.program.clone(),
             cause,
@@ -194,7 +194,7 @@ impl Process {
             child: Arc::downgrade(&child),
             is_killed: false,
         });
-        self.state.send_replace(State::Running);
+        self.state.send_replace(ProcessState::Running);
         let state = Arc::clone(&self.state);
         // This task ends when the process exits. If the runtime drops the task first, the process is killed.
         tokio::spawn(async move {
@@ -207,7 +207,7 @@ impl Process {
                 Ok(status) => status.to_string(),
                 Err(error) => format!("waiting for it failed: {error}"),
             };
-            state.send_replace(State::Exited(how));
+            state.send_replace(ProcessState::Exited(how));
         });
         Ok(())
     }
@@ -224,19 +224,19 @@ impl Process {
 
     /// Pauses the process with SIGSTOP.
     pub fn pause(&self) -> Result<(), LocalError> {
-        self.signal(Signal::STOP, Some(State::Paused))
+        self.signal(Signal::STOP, Some(ProcessState::Paused))
     }
 
     /// Resumes the process with SIGCONT after [`Self::pause`].
     pub fn resume(&self) -> Result<(), LocalError> {
-        self.signal(Signal::CONT, Some(State::Running))
+        self.signal(Signal::CONT, Some(ProcessState::Running))
     }
 
     /// Waits until the process has exited.
     pub async fn exited(&self) {
-        let mut states = self.state.subscribe();
+        let has_exited = |state: &ProcessState| matches!(state, ProcessState::Exited(_));
         // Cannot fail, because `self` owns the sender.
-        let _ = states.wait_for(|state| matches!(state, State::Exited(_))).await;
+        let _ = self.state.subscribe().wait_for(has_exited).await;
     }
 
     /// The last lines of the replica's log.
@@ -245,12 +245,14 @@ impl Process {
         tail(&self.log_path()).unwrap_or_else(|error| format!("(the log cannot be read: {error})"))
     }
 
-    fn signal(&self, signal: Signal, next_state: Option<State>) -> Result<(), LocalError> {
+    fn signal(&self, signal: Signal, next_state: Option<ProcessState>) -> Result<(), LocalError> {
         let mut instance = self.instance();
         let not_running = || LocalError::NotRunning(self.name.clone());
         let instance = instance
             .as_mut()
-            .filter(|instance| !instance.is_killed && !matches!(*self.state.borrow(), State::Exited(_)))
+            .filter(|instance| {
+                !instance.is_killed && !matches!(*self.state.borrow(), ProcessState::Exited(_))
+            })
             .ok_or_else(not_running)?;
         let child = instance.child.upgrade().ok_or_else(not_running)?;
         let child = lock(&child);
@@ -269,7 +271,7 @@ impl Process {
         if let Some(next_state) = next_state {
             // Never overwrite an exit that was observed in the meantime.
             self.state.send_if_modified(|state| {
-                let alive = !matches!(state, State::Exited(_));
+                let alive = !matches!(state, ProcessState::Exited(_));
                 if alive {
                     *state = next_state;
                 }
@@ -279,7 +281,7 @@ impl Process {
         Ok(())
     }
 
-    fn log(&self) -> Result<File, LocalError> {
+    fn open_log(&self) -> Result<File, LocalError> {
         let path = self.log_path();
         let failed = |cause| LocalError::File {
             path: path.clone(),
@@ -349,15 +351,15 @@ mod tests {
             assert!(matches!(process.start(), Err(LocalError::Running(_))));
             assert!(process.pid().is_some());
             process.pause().expect("pauses");
-            assert_eq!(process.state(), State::Paused);
+            assert_eq!(process.state(), ProcessState::Paused);
             process.resume().expect("resumes");
-            assert_eq!(process.state(), State::Running);
+            assert_eq!(process.state(), ProcessState::Running);
             process.pause().expect("pauses");
             process.kill().expect("a paused process can be killed");
             // Resuming fails whether or not the exit has been observed yet.
             assert!(matches!(process.resume(), Err(LocalError::NotRunning(_))));
             process.exited().await;
-            assert!(matches!(process.state(), State::Exited(how) if how.contains("signal")));
+            assert!(matches!(process.state(), ProcessState::Exited(how) if how.contains("signal")));
             assert_eq!(process.pid(), None);
             assert!(matches!(process.resume(), Err(LocalError::NotRunning(_))));
         }
@@ -382,7 +384,7 @@ mod tests {
         let process = process(directory.path(), "sh", &["-c", "seq 1 20 >&2; exit 3"]);
         process.start().expect("starts");
         process.exited().await;
-        assert!(matches!(process.state(), State::Exited(how) if how.contains('3')));
+        assert!(matches!(process.state(), ProcessState::Exited(how) if how.contains('3')));
         assert_eq!(process.log_tail().lines().next(), Some("9"));
         assert_eq!(process.log_tail().lines().last(), Some("20"));
     }

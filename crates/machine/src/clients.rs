@@ -68,11 +68,10 @@ pub(crate) enum Admission {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Clients {
     clients: OrdMap<ClientId, Arc<Client>>,
-    /// Recently evicted (retired) clients, by order of eviction and by id.
-    retired: OrdMap<u64, ClientId>,
-    retired_ids: OrdMap<ClientId, u64>,
-    /// The number of cached results of all clients.
-    results: usize,
+    /// Recently evicted clients, by order of eviction and by id.
+    evicted: OrdMap<u64, ClientId>,
+    evicted_ids: OrdMap<ClientId, u64>,
+    result_count: usize,
     /// The wrapping sum of the digests of clients, cached results and evicted ids.
     digest: u128,
 }
@@ -82,8 +81,8 @@ impl Clients {
         self.clients.len()
     }
 
-    pub(crate) fn results(&self) -> usize {
-        self.results
+    pub(crate) fn result_count(&self) -> usize {
+        self.result_count
     }
 
     pub(crate) fn digest(&self) -> u128 {
@@ -110,8 +109,8 @@ impl Clients {
     }
 
     /// Recently evicted clients, oldest first.
-    pub(crate) fn retired(&self) -> impl Iterator<Item = ClientId> {
-        self.retired.values().copied()
+    pub(crate) fn evicted(&self) -> impl Iterator<Item = ClientId> {
+        self.evicted.values().copied()
     }
 
     /// Registers a client. Idempotent.
@@ -119,7 +118,7 @@ impl Clients {
         if self.clients.contains_key(&id) {
             return Ok(Reply::ClientRegistered);
         }
-        if self.retired_ids.contains_key(&id) {
+        if self.evicted_ids.contains_key(&id) {
             return Err(Rejection::ClientUnknown { client: id });
         }
         if self.clients.len() >= CLIENTS_MAX + CLIENTS_OVERSHOOT_MAX {
@@ -142,12 +141,12 @@ impl Clients {
                 continue;
             };
             self.clients.remove(&id);
-            self.results -= client.results.len();
-            self.subtract(digest_of(id, &client));
+            self.result_count -= client.results.len();
+            self.subtract_digest(digest_of(id, &client));
             for (sequence, result) in &client.results {
-                self.subtract(result_digest(id, *sequence, result));
+                self.subtract_digest(result_digest(id, *sequence, result));
             }
-            self.retire(id);
+            self.record_eviction(id);
             count += 1;
         }
         Ok(Reply::ClientsEvicted { count })
@@ -234,10 +233,10 @@ impl Clients {
             }
             removed_digest = removed_digest.wrapping_add(result_digest(id, oldest, &result));
             client.results.remove(&oldest);
-            self.results -= 1;
+            self.result_count -= 1;
         }
-        self.subtract(removed_digest);
-        self.add(new_digest);
+        self.subtract_digest(removed_digest);
+        self.add_digest(new_digest);
     }
 
     /// Adds a client without cached results.
@@ -247,7 +246,7 @@ impl Clients {
             last_used,
             results: OrdMap::new(),
         };
-        self.add(digest_of(id, &client));
+        self.add_digest(digest_of(id, &client));
         self.clients.insert(id, Arc::new(client));
     }
 
@@ -258,24 +257,24 @@ impl Clients {
             return false;
         };
         Arc::make_mut(client).results.insert(sequence, result);
-        self.results += 1;
-        self.add(sum);
+        self.result_count += 1;
+        self.add_digest(sum);
         true
     }
 
-    /// Records an eviction, and drops the oldest record if there are too many.
-    pub(crate) fn retire(&mut self, id: ClientId) {
-        let order = self.retired.get_max().map_or(0, |(last, _)| last + 1);
-        self.retired.insert(order, id);
-        self.retired_ids.insert(id, order);
-        self.add(retired_digest(id));
-        if self.retired.len() <= CLIENTS_MAX {
+    /// Remembers an evicted client, and drops the oldest one if there are too many.
+    pub(crate) fn record_eviction(&mut self, id: ClientId) {
+        let order = self.evicted.get_max().map_or(0, |(last, _)| last + 1);
+        self.evicted.insert(order, id);
+        self.evicted_ids.insert(id, order);
+        self.add_digest(evicted_digest(id));
+        if self.evicted.len() <= CLIENTS_MAX {
             return;
         }
-        if let Some(&(oldest, oldest_id)) = self.retired.get_min() {
-            self.retired.remove(&oldest);
-            self.retired_ids.remove(&oldest_id);
-            self.subtract(retired_digest(oldest_id));
+        if let Some(&(oldest, oldest_id)) = self.evicted.get_min() {
+            self.evicted.remove(&oldest);
+            self.evicted_ids.remove(&oldest_id);
+            self.subtract_digest(evicted_digest(oldest_id));
         }
     }
 
@@ -285,15 +284,15 @@ impl Clients {
             let results = results.map(move |(sequence, result)| result_digest(id, *sequence, result));
             results.chain([digest_of(id, client)])
         });
-        let retired = self.retired().map(retired_digest);
-        clients.chain(retired).fold(0, u128::wrapping_add)
+        let evicted = self.evicted().map(evicted_digest);
+        clients.chain(evicted).fold(0, u128::wrapping_add)
     }
 
-    fn add(&mut self, digest: u128) {
+    fn add_digest(&mut self, digest: u128) {
         self.digest = self.digest.wrapping_add(digest);
     }
 
-    fn subtract(&mut self, digest: u128) {
+    fn subtract_digest(&mut self, digest: u128) {
         self.digest = self.digest.wrapping_sub(digest);
     }
 }
@@ -330,7 +329,7 @@ fn result_digest(id: ClientId, sequence: u64, result: &[u8]) -> u128 {
         .digest()
 }
 
-fn retired_digest(id: ClientId) -> u128 {
+fn evicted_digest(id: ClientId) -> u128 {
     DigestInput::new(b'e', 16).wide(id.0).digest()
 }
 
@@ -345,7 +344,7 @@ mod tests {
 
     use super::*;
     use crate::command::Command;
-    use crate::fixture::{TestMachine, create, create_with, drop_named, format_outcome};
+    use crate::fixture::{TestMachine, create, create_with, drop_collection, format_outcome};
     use crate::machine::Machine;
     use crate::reply::Outcome;
 
@@ -413,7 +412,7 @@ mod tests {
         let other = create_with("books", |create| create.shards = 2);
         let (rejection, replayed) = send(&mut node, 1, 1, &other);
         assert!(rejection.contains("already") && !replayed);
-        assert!(node.apply(&drop_named("books")).is_ok());
+        assert!(node.apply(&drop_collection("books")).is_ok());
         assert_eq!(send(&mut node, 1, 1, &other), (rejection, true));
         assert!(!node.machine.image().has_collection("", "books"));
     }
@@ -607,10 +606,10 @@ mod tests {
     fn list_of_evicted_clients_is_bounded() {
         let mut clients = Clients::default();
         for number in 0..(CLIENTS_MAX as u128 + 3) {
-            clients.retire(ClientId(number));
+            clients.record_eviction(ClientId(number));
         }
-        assert_eq!(clients.retired().count(), CLIENTS_MAX);
-        assert_eq!(clients.retired().next(), Some(ClientId(3)));
+        assert_eq!(clients.evicted().count(), CLIENTS_MAX);
+        assert_eq!(clients.evicted().next(), Some(ClientId(3)));
         assert_eq!(clients.digest(), clients.recomputed_digest());
         assert!(clients.register(ClientId(2), LogTime(0)).is_ok());
         assert!(clients.register(ClientId(3), LogTime(0)).is_err());

@@ -67,7 +67,7 @@ impl Command {
 }
 
 /// Implements `From` for [`Command`], from an etcd or coordinator command and from its variants' payloads.
-macro_rules! from_arguments {
+macro_rules! impl_from_payloads {
     ($outer:ident($inner:ident): $($variant:ident($arguments:ident)),+) => {
         impl From<$inner> for Command {
             fn from(command: $inner) -> Self {
@@ -83,8 +83,8 @@ macro_rules! from_arguments {
     };
 }
 
-from_arguments!(Kv(KvCommand): Txn(KvTxn), Auth(KvAuthChange), AddPendingMember(NewMember));
-from_arguments!(Coordinator(CoordinatorCommand):
+impl_from_payloads!(Kv(KvCommand): Txn(KvTxn), Auth(KvAuthChange), AddPendingMember(NewMember));
+impl_from_payloads!(Coordinator(CoordinatorCommand):
     CreateDatabase(CreateDatabase), DropDatabase(DropDatabase), AlterDatabase(AlterDatabase),
     CreateCollection(CreateCollection), DropCollection(DropCollection), AlterCollection(AlterCollection),
     RenameCollection(RenameCollection), CreatePartition(CreatePartition), DropPartition(DropPartition),

@@ -28,8 +28,8 @@ pub(crate) fn state(state: &State) -> u128 {
     let input = with_rows(DigestInput::new(b's', 160), state.metadata())
         .number(u64::from(state.metadata().counters.feature_level))
         .number(state.metadata().log_time.0)
-        .number(u64::from(state.position.is_some()))
-        .number(state.position.map_or(0, |index| index.0))
+        .number(u64::from(state.applied_index.is_some()))
+        .number(state.applied_index.map_or(0, |index| index.0))
         .wide(state.clients.digest());
     with_kv(input, state).digest()
 }

@@ -29,7 +29,7 @@ pub(crate) fn execute(
         Command::RegisterClient { client } => (state.clients.register(*client, metadata.log_time)?, None),
         Command::EvictClients { clients } => (state.clients.evict(clients)?, None),
         &Command::RaiseFeatureLevel { level } => {
-            // Raising to the current level (`has`) succeeds, because two leaders may propose the same level.
+            // Raising to the current level succeeds, because two leaders may propose the same level.
             let has = metadata.counters.feature_level;
             if level < has {
                 return Err(Rejection::FeatureLevel { needs: level, has });
@@ -51,7 +51,7 @@ mod tests {
     use quorate_types::Index;
 
     use super::*;
-    use crate::error::check_known;
+    use crate::error::check_feature_level;
     use crate::fixture::TestMachine;
     use crate::state::State;
 
@@ -98,8 +98,8 @@ mod tests {
 
     #[test]
     fn an_entry_of_an_unknown_level_stops_the_replica() {
-        assert!(check_known(Index(7), 1, 1).is_ok());
-        let error = check_known(Index(7), 2, 1).expect_err("unsupported level");
+        assert!(check_feature_level(Index(7), 1, 1).is_ok());
+        let error = check_feature_level(Index(7), 2, 1).expect_err("unsupported level");
         assert_eq!(
             error.to_string(),
             "entry 7 needs feature level 2, but this build supports up to 1; install the release that the other replicas run"

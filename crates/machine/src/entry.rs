@@ -10,7 +10,7 @@ use quorate_types::Index;
 
 use crate::clients::RequestId;
 use crate::command::Command;
-use crate::error::{ApplyError, check_known};
+use crate::error::{ApplyError, check_feature_level};
 
 pub(crate) struct Entry {
     pub(crate) stamp_ms: u64,
@@ -23,7 +23,7 @@ impl Command {
     /// Encodes a log entry: the command, the proposer's clock and an optional request id. The proposer must
     /// check that the entry is not too large for the log.
     pub fn encode(&self, stamp_ms: u64, request: Option<RequestId>) -> Bytes {
-        envelope::seal(&v1::Entry {
+        envelope::encode(&v1::Entry {
             stamp_ms,
             feature_level: self.feature_level(),
             by: match self {
@@ -48,8 +48,8 @@ impl Command {
 /// Decodes an entry. Its feature level is checked first, because a newer command may not decode at all.
 pub(crate) fn decode(index: Index, bytes: &[u8], supported_level: u32) -> Result<Entry, ApplyError> {
     let entry: v1::Entry =
-        envelope::open(bytes).map_err(|source| ApplyError::Unreadable { index, source })?;
-    check_known(index, entry.feature_level, supported_level)?;
+        envelope::decode(bytes).map_err(|source| ApplyError::Unreadable { index, source })?;
+    check_feature_level(index, entry.feature_level, supported_level)?;
     let unknown = |what| ApplyError::Unknown { index, what };
     let request = Stored::from_stored(entry.request).map_err(unknown)?;
     let command = entry.command.ok_or(unknown("a command"))?;
@@ -88,7 +88,7 @@ mod tests {
             command: Some(StoredCommand::AllocId(v1::AllocId { count: 1 })),
         };
         change(&mut entry);
-        envelope::seal(&entry)
+        envelope::encode(&entry)
     }
 
     #[test]

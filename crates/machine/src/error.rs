@@ -1,6 +1,6 @@
 //! Fatal errors in applying an entry. The replica stops, so that it cannot diverge.
 
-use quorate_format::envelope::OpenError;
+use quorate_format::envelope::DecodeError;
 use quorate_types::Index;
 
 /// Why an entry cannot be applied. The state is unchanged.
@@ -21,7 +21,7 @@ pub enum ApplyError {
         index: Index,
         /// The decoding error.
         #[source]
-        source: OpenError,
+        source: DecodeError,
     },
     /// The entry decodes, but has a part that is invalid or unknown to this build.
     #[error("entry {index} has {what} that this build does not know; a newer release may have written it")]
@@ -48,7 +48,7 @@ pub enum ApplyError {
 
 /// Fails if an entry needs a level that this binary does not support. The replica must then stop, because it
 /// cannot reproduce the result of the other replicas.
-pub(crate) fn check_known(index: Index, needs: u32, known: u32) -> Result<(), ApplyError> {
+pub(crate) fn check_feature_level(index: Index, needs: u32, known: u32) -> Result<(), ApplyError> {
     if needs > known {
         return Err(ApplyError::FeatureLevel { index, needs, known });
     }

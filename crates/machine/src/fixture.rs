@@ -67,7 +67,7 @@ pub(crate) fn create_with(name: &str, change: impl Fn(&mut CreateCollection)) ->
     Command::from(command)
 }
 
-pub(crate) fn drop_named(name: &str) -> Command {
+pub(crate) fn drop_collection(name: &str) -> Command {
     Command::from(DropCollection {
         name: name.into(),
         ..DropCollection::default()

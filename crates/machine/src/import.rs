@@ -9,12 +9,12 @@ use quorate_types::limits::KV_RESTORED_REVISION_MAX;
 use quorate_types::{Index, Revision};
 
 use crate::command::Command;
-use crate::image::Image;
+use crate::image::StateImage;
 use crate::machine::Machine;
 
-impl Image {
-    /// The state (`Image`) of a new cluster with an imported etcd store. Its feature level (cluster version)
-    /// is fixed, so that later releases build the same state from the same file.
+impl StateImage {
+    /// The state of a new cluster with an imported etcd store. Its feature level (cluster version) is fixed,
+    /// so that later versions build the same state from the same file.
     pub fn imported(import: KvImport) -> Self {
         let level = feature::ETCD_OPERATIONS;
         let raise = Command::RaiseFeatureLevel { level }.encode(0, None);

@@ -35,7 +35,7 @@ mod tests;
 pub use clients::{IdleClient, RequestId};
 pub use command::Command;
 pub use error::ApplyError;
-pub use image::{Counts, Image};
+pub use image::{Counts, StateImage};
 pub use machine::{ApplyResult, DecodedEntry, Machine, Restorer};
 pub use outcome::{decode_outcome, encode_outcome};
 pub use rejection::Rejection;

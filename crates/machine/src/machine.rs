@@ -17,14 +17,14 @@ use crate::clients::Admission;
 use crate::command::Command;
 use crate::dispatch;
 use crate::entry::{self, Entry};
-use crate::error::{ApplyError, check_known};
-use crate::image::Image;
+use crate::error::{ApplyError, check_feature_level};
+use crate::image::StateImage;
 use crate::outcome::{decode_outcome, encode_outcome};
 use crate::rejection::Rejection;
 use crate::reply::Outcome;
 
 use crate::digest;
-use crate::snapshot::read::{Records, RestoreError, Trust, read};
+use crate::snapshot::read::{RecordDecoder, RestoreError, Trust, read};
 use crate::state::State;
 
 /// The state machine of one replica.
@@ -63,9 +63,9 @@ impl DecodedEntry {
     }
 }
 
-/// Restores like [`Machine::restore_own`], one record at a time, without buffering the whole snapshot.
+/// Restores like [`Machine::restore_trusted`], one record at a time, without buffering the whole snapshot.
 #[derive(Default)]
-pub struct Restorer(Box<Records>);
+pub struct Restorer(Box<RecordDecoder>);
 
 impl Restorer {
     /// Adds the next snapshot record.
@@ -90,8 +90,7 @@ impl Machine {
         Self { state }
     }
 
-    /// Applies the command of the committed entry at `index`. An [`ApplyError`] stops the replica: the entry is
-    /// not the next one, cannot be read, or is too new.
+    /// Applies the committed entry at `index`. Fails if it is out of order, unreadable or too new.
     pub fn apply(&mut self, index: Index, entry: &[u8]) -> Result<ApplyResult, ApplyError> {
         self.check_next(index)?;
         self.apply_decoded(DecodedEntry::new(index, entry)?)
@@ -104,9 +103,9 @@ impl Machine {
     ) -> Result<ApplyResult, ApplyError> {
         self.check_next(index)?;
         if let Command::RaiseFeatureLevel { level } = entry.command {
-            check_known(index, level, FEATURE_LEVEL_MAX)?;
+            check_feature_level(index, level, FEATURE_LEVEL_MAX)?;
         }
-        self.state.position = Some(index);
+        self.state.applied_index = Some(index);
         let metadata = &mut self.state.coordinator.metadata;
         metadata.log_time = metadata.log_time.max(LogTime(entry.stamp_ms));
         Ok(self.execute_once(&entry))
@@ -116,12 +115,12 @@ impl Machine {
     /// entry. Fails if the entry is not the next one.
     pub fn skip(&mut self, index: Index) -> Result<(), ApplyError> {
         self.check_next(index)?;
-        self.state.position = Some(index);
+        self.state.applied_index = Some(index);
         Ok(())
     }
 
     /// Whether compacted history of etcd's keys is still in memory; see [`Self::free_compacted`].
-    pub fn has_compacted(&self) -> bool {
+    pub fn has_compacted_history(&self) -> bool {
         self.state.kv.has_compacted()
     }
 
@@ -133,8 +132,8 @@ impl Machine {
     }
 
     /// A read-only view of the current state, for readers and watchers. O(1).
-    pub fn image(&self) -> Image {
-        Image::new(self.state.clone())
+    pub fn image(&self) -> StateImage {
+        StateImage::new(self.state.clone())
     }
 
     /// Revision of the metadata.
@@ -142,12 +141,12 @@ impl Machine {
         self.state.metadata().rows.revision()
     }
 
-    /// See [`Image::digest`].
+    /// See [`StateImage::digest`].
     pub fn digest(&self) -> u128 {
         digest::state(&self.state)
     }
 
-    /// Restores a machine from the records of [`Image::snapshot_records`], and audits its rows. On an error,
+    /// Restores a machine from the records of [`StateImage::snapshot_records`], and audits its rows. On an error,
     /// nothing is restored.
     pub fn restore<E>(records: impl Iterator<Item = Result<Bytes, E>>) -> Result<Self, RestoreError<E>> {
         let state = read(records, Trust::Untrusted)?;
@@ -156,7 +155,9 @@ impl Machine {
 
     /// Like [`Machine::restore`], for records that a replica of this cluster wrote. Their digest proves that
     /// this is the writer's state, so the audit is skipped, which halves the startup time.
-    pub fn restore_own<E>(records: impl Iterator<Item = Result<Bytes, E>>) -> Result<Self, RestoreError<E>> {
+    pub fn restore_trusted<E>(
+        records: impl Iterator<Item = Result<Bytes, E>>,
+    ) -> Result<Self, RestoreError<E>> {
         let state = read(records, Trust::Trusted)?;
         Ok(Self { state })
     }
@@ -210,11 +211,11 @@ impl Machine {
     }
 }
 
-quorate_types::when_sabotage! {
+quorate_types::if_bugs_are_planted! {
     impl Machine {
         /// Executes a command a second time. This is a deliberate bug, which the simulation must detect.
         pub fn apply_again(&mut self, entry: &[u8]) {
-            if let Some(Ok(entry)) = self.state.position.map(|at| entry::decode(at, entry, FEATURE_LEVEL_MAX)) {
+            if let Some(Ok(entry)) = self.state.applied_index.map(|at| entry::decode(at, entry, FEATURE_LEVEL_MAX)) {
                 self.execute(&entry);
             }
         }
@@ -239,7 +240,7 @@ mod tests {
     #[test]
     fn genesis_has_the_default_database_and_revision_one() {
         let image = Machine::genesis().image();
-        assert_eq!(image.position(), None);
+        assert_eq!(image.applied_index(), None);
         assert_eq!(
             (image.revision().0, image.feature_level(), image.log_time().0),
             (1, 1, 0)
@@ -275,7 +276,7 @@ mod tests {
         assert!(errors.iter().all(Result::is_err));
         let after = machine.image();
         assert_eq!(
-            (after.position(), after.digest()),
+            (after.applied_index(), after.digest()),
             (Some(Index(1)), before.digest())
         );
     }
@@ -336,7 +337,7 @@ mod tests {
     #[test]
     fn images_are_send_and_sync() {
         fn is_shared<T: Send + Sync + Clone + 'static>() {}
-        is_shared::<Image>();
+        is_shared::<StateImage>();
         is_shared::<ChangeSet>();
     }
 }

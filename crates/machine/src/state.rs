@@ -17,8 +17,8 @@ pub(crate) struct State {
     /// The registered clients and their cached results.
     pub(crate) clients: Clients,
 
-    /// The index of the last applied log entry; `None` before the first.
-    pub(crate) position: Option<Index>,
+    /// `None` before the first log entry.
+    pub(crate) applied_index: Option<Index>,
 }
 
 impl State {
@@ -28,6 +28,6 @@ impl State {
 
     /// The index that the next entry must have.
     pub(crate) fn next_index(&self) -> Index {
-        self.position.map_or(Index(0), |last| Index(last.0 + 1))
+        self.applied_index.map_or(Index(0), |last| Index(last.0 + 1))
     }
 }

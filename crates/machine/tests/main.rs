@@ -2,5 +2,5 @@
 #![allow(clippy::unwrap_used)]
 
 mod golden;
-mod laws;
+mod properties;
 mod scripts;

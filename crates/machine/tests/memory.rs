@@ -14,10 +14,10 @@ use quorate_types::Index;
 /// The bytes currently allocated. No other test runs in this process.
 static ALLOCATED: AtomicU64 = AtomicU64::new(0);
 
-struct Counting;
+struct CountingAllocator;
 
 // Safety: every call is forwarded unchanged to the system allocator.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED.fetch_add(layout.size() as u64, Ordering::Relaxed);
         unsafe { System.alloc(layout) }
@@ -30,7 +30,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const VERSIONS: u64 = 50_000;
 
@@ -45,11 +45,11 @@ fn reported_memory_is_close_to_allocated_memory() {
         ("large values", 1_000, 22, 4_096),
     ] {
         let mut machine = Machine::genesis();
-        let mut next = 0;
+        let mut next_index = 0;
         let mut apply = |command: &Command| {
-            let applied = machine.apply(Index(next), &command.encode(next, None));
+            let applied = machine.apply(Index(next_index), &command.encode(next_index, None));
             assert!(applied.expect("the next entry").outcome.is_ok(), "{name}");
-            next += 1;
+            next_index += 1;
         };
         for level in 2..=4 {
             apply(&Command::RaiseFeatureLevel { level });
@@ -68,17 +68,17 @@ fn reported_memory_is_close_to_allocated_memory() {
                 ..KvTxn::default()
             }));
         }
-        check(name, &machine, before);
+        check_reported_memory(name, &machine, before);
 
         let before = ALLOCATED.load(Ordering::Relaxed);
         let records = machine.image().snapshot_records().map(Ok::<_, Infallible>);
-        let restored = Machine::restore_own(records).expect("its own snapshot");
-        check(&format!("{name}, restored"), &restored, before);
+        let restored = Machine::restore_trusted(records).expect("its own snapshot");
+        check_reported_memory(&format!("{name}, restored"), &restored, before);
     }
 }
 
 /// Checks that the memory allocated since `before` is about what the machine reports.
-fn check(name: &str, machine: &Machine, before: u64) {
+fn check_reported_memory(name: &str, machine: &Machine, before: u64) {
     let allocated = ALLOCATED.load(Ordering::Relaxed) - before;
     let reported = machine.image().kv_bytes();
     // A real allocator rounds sizes up, so the reported figure is a little higher.

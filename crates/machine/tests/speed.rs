@@ -11,21 +11,21 @@ use quorate_coordinator::{
     AllocId, AlterCollection, Binlog, BinlogFile, BinlogKind, CollectionId, CompactedSegment,
     CompleteCompaction, CreateCollection, CreatePartition, DataCommand, DataType, DropCollection, Field, Job,
     JobKind, LeaseId, OpenSession, PartitionId, RowRequest, SaveBinlogPaths, Schema, SegmentFilter,
-    SegmentId, SegmentReport, SegmentState, Work, WorkCommand, WorkMove, Worker, WorkerId, WorkerKind,
+    SegmentId, SegmentReport, SegmentState, WorkCommand, WorkItemId, WorkMove, Worker, WorkerId, WorkerKind,
 };
-use quorate_machine::{Command, Image, Machine, RequestId};
+use quorate_machine::{Command, Machine, RequestId, StateImage};
 use quorate_state::PageRequest;
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClientId, Epoch, Index};
 
 /// The CPU time of this thread in nanoseconds, which other processes on a busy machine do not affect.
-fn on_cpu_ns() -> u64 {
+fn thread_cpu_ns() -> u64 {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     stat.split(' ').next().unwrap().parse().unwrap()
 }
 
-fn show(name: &str, start: u64, count: usize) {
-    let each = (on_cpu_ns() - start) as f64 / 1e3 / count as f64;
+fn print_mean_time(name: &str, start: u64, count: usize) {
+    let each = (thread_cpu_ns() - start) as f64 / 1e3 / count as f64;
     println!("{name:<44} {each:>8.2} us each");
 }
 
@@ -52,25 +52,25 @@ fn schema() -> Schema {
 
 struct Bench {
     machine: Machine,
-    next: u64,
+    next_index: u64,
 }
 
 impl Bench {
-    /// Applies entries and prints the mean time of each. With `publish`, keeps an `Image` (a read-only view
+    /// Applies entries and prints the mean time of each. With `publish`, keeps an `StateImage` (a read-only view
     /// of the state) after each entry, as a replica that publishes after every entry would.
     fn run(&mut self, name: &str, publish: bool, entries: Vec<Bytes>) {
-        let mut image: Option<Image> = None;
+        let mut image: Option<StateImage> = None;
         let count = entries.len();
-        let start = on_cpu_ns();
+        let start = thread_cpu_ns();
         for entry in entries {
-            let applied = self.machine.apply(Index(self.next), &entry).unwrap();
+            let applied = self.machine.apply(Index(self.next_index), &entry).unwrap();
             assert!(applied.outcome.is_ok(), "{:?}", applied.outcome);
-            self.next += 1;
+            self.next_index += 1;
             if publish {
                 image = Some(self.machine.image());
             }
         }
-        show(name, start, count);
+        print_mean_time(name, start, count);
         drop(image);
     }
 }
@@ -91,11 +91,11 @@ fn with_request_ids(count: u64, from: u64, command: impl Fn(u64) -> Command) -> 
 }
 
 fn time<T>(name: &str, count: usize, mut run: impl FnMut(usize) -> T) {
-    let start = on_cpu_ns();
+    let start = thread_cpu_ns();
     for n in 0..count {
         std::hint::black_box(run(n));
     }
-    show(name, start, count);
+    print_mean_time(name, start, count);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn time<T>(name: &str, count: usize, mut run: impl FnMut(usize) -> T) {
 fn catalog_session_and_snapshot_costs() {
     let mut bench = Bench {
         machine: Machine::genesis(),
-        next: 0,
+        next_index: 0,
     };
     let collection = |n| Command::from(CreateCollection::new(format!("collection_{n:06}"), schema()));
     let partition = |n: u64| {
@@ -200,8 +200,8 @@ fn catalog_session_and_snapshot_costs() {
     time("snapshot, restored", 1, |_| {
         Machine::restore(records.iter().cloned().map(Ok::<_, Infallible>)).unwrap()
     });
-    time("snapshot, restored by restore_own", 1, |_| {
-        Machine::restore_own(records.iter().cloned().map(Ok::<_, Infallible>)).unwrap()
+    time("snapshot, restored by restore_trusted", 1, |_| {
+        Machine::restore_trusted(records.iter().cloned().map(Ok::<_, Infallible>)).unwrap()
     });
     time("audit", 1, |_| image.audit().unwrap());
 }
@@ -211,7 +211,7 @@ fn catalog_session_and_snapshot_costs() {
 fn largest_command_costs() {
     let mut bench = Bench {
         machine: Machine::genesis(),
-        next: 0,
+        next_index: 0,
     };
     let keyed = || {
         let mut create = CreateCollection::new("keyed", schema());
@@ -258,11 +258,11 @@ fn segment_costs() {
     const FAN_OUT: u64 = 256;
     let mut bench = Bench {
         machine: Machine::genesis(),
-        next: 0,
+        next_index: 0,
     };
     let (collection, shard) = (CollectionId(2), 0);
-    let mut run = |name: &str, stamp, commands: Vec<Command>| {
-        let entries = commands.iter().map(|command| command.encode(stamp, None));
+    let mut run = |name: &str, timestamp_ms, commands: Vec<Command>| {
+        let entries = commands.iter().map(|command| command.encode(timestamp_ms, None));
         bench.run(name, false, entries.collect());
         bench.machine.image()
     };
@@ -274,11 +274,12 @@ fn segment_costs() {
         resource_group: String::new(),
         capacity: [].into(),
     };
-    let planned = WorkMove {
-        work: Work::DataChannel { collection, shard },
+    let work_move = WorkMove {
+        work: WorkItemId::DataChannel { collection, shard },
         from: None,
         to: WorkerId(4),
     };
+    let moves = vec![work_move];
     let wanted = RowRequest {
         collection,
         partition: PartitionId(3),
@@ -297,7 +298,7 @@ fn segment_costs() {
                 worker,
                 ttl_ms: 10_000,
             }),
-            Command::from(WorkCommand::Assign { moves: vec![planned] }),
+            Command::from(WorkCommand::Assign { moves }),
             assign(),
             Command::from(DataCommand::Flush {
                 collection,
@@ -305,7 +306,7 @@ fn segment_costs() {
             }),
         ],
     );
-    let first = image.open_segments(collection, shard).next().unwrap().id;
+    let first = image.unflushed_segments(collection, shard).next().unwrap().id;
     let saved = SegmentReport {
         segment: first,
         checkpoint: 9,

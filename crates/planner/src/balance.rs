@@ -11,9 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_coordinator::{Work, WorkKind, WorkerId};
+use quorate_coordinator::{WorkItemId, WorkKind, WorkerId};
 
-use crate::backoff::{BalanceBackoff, Extremes};
+use crate::backoff::{BalanceBackoff, UtilizationRanges};
 use crate::context::Context;
 use crate::profile::Utilization;
 use crate::state::PlannerState;
@@ -25,7 +25,7 @@ const SOURCES_MAX: usize = 3;
 
 pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
     if context.image.balance().paused {
-        state.balance = BalanceBackoff::default();
+        state.backoff = BalanceBackoff::default();
         return;
     }
     let kinds = [
@@ -33,40 +33,39 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
         WorkKind::QueryChannel,
         WorkKind::QuerySegment,
     ];
-    let uneven = kinds.into_iter().filter_map(|kind| {
-        let (least, most) = context.pool.extremes(kind)?;
-        // `placed` lists the kinds for which this plan has assigned unassigned items.
-        let needs_balancing = !context.placed.contains(&kind) && is_uneven(most, least);
+    let unbalanced = kinds.into_iter().filter_map(|kind| {
+        let (least, most) = context.pool.utilization_range(kind)?;
+        let needs_balancing = !context.placed_kinds.contains(&kind) && is_unbalanced(most, least);
         needs_balancing.then_some((kind, (least, most)))
     });
-    let uneven: Extremes = uneven.collect();
-    if !state.balance.should_search(context.now, &uneven) {
+    let unbalanced: UtilizationRanges = unbalanced.collect();
+    if !state.backoff.should_search(context.now, &unbalanced) {
         return;
     }
     let mut found = false;
-    for kind in uneven.keys() {
+    for kind in unbalanced.keys() {
         found |= balance_kind(context, state, *kind);
     }
     if !found {
-        state.balance.found_nothing(context.now, uneven);
+        state.backoff.back_off(context.now, unbalanced);
     }
 }
 
-pub(crate) fn is_uneven(high: Utilization, low: Utilization) -> bool {
+pub(crate) fn is_unbalanced(high: Utilization, low: Utilization) -> bool {
     high.0.saturating_sub(low.0) > high.0 / TOLERANCE_DIVISOR
 }
 
 /// Whether moving an assignment of this weight improves the balance.
 pub(crate) fn is_worth_moving(
     context: &mut Context<'_>,
-    work: Work,
+    work: WorkItemId,
     from: usize,
     to: usize,
     weight: u64,
 ) -> bool {
     let kind = work.kind();
     let (source, target) = (&context.pool.live[from], &context.pool.live[to]);
-    is_uneven(source.utilization(kind), target.utilization(kind))
+    is_unbalanced(source.utilization(kind), target.utilization(kind))
         && target.utilization_with(kind, weight) <= source.utilization_without(kind, weight)
         && context.keeps_channels_spread(work, from, to)
 }
@@ -75,33 +74,33 @@ pub(crate) fn is_worth_moving(
 fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) -> bool {
     let image = context.image;
     let mut arriving: BTreeMap<WorkerId, usize> = BTreeMap::new();
-    for moving in state.in_flight.values() {
+    for moving in state.active_moves.values() {
         *arriving.entry(moving.to).or_default() += 1;
     }
-    context.pool.sort_by_utilization(kind);
+    context.pool.sort_by_load(kind);
     let mut found = false;
-    let fullest: Vec<_> = context.pool.in_order(kind).rev().take(SOURCES_MAX).collect();
+    let fullest: Vec<_> = context.pool.by_load(kind).rev().take(SOURCES_MAX).collect();
     for from in fullest {
         let worker = context.pool.live[from].id;
         let assignments = image.assignments_of_kind(worker, kind, None);
         for assignment in assignments.take(context.limits.balance_scan_max) {
             let work = assignment.work;
-            if state.in_flight.len() >= context.limits.in_flight || !context.has_capacity() {
+            if state.active_moves.len() >= context.limits.moves_in_flight || !context.can_add_move() {
                 return true;
             }
-            if assignment.release || state.is_moving_or_cooling_down(work) {
+            if assignment.must_release || state.is_moving_or_cooling_down(work) {
                 continue;
             }
             let work_state = image
                 .work_state(work)
                 .filter(|work_state| !work_state.is_moving());
             let Some(work_state) = work_state else { continue };
-            if work_state.stays_until > context.now {
-                context.wake_at(work_state.stays_until);
+            if work_state.pinned_until > context.now {
+                context.run_again_at(work_state.pinned_until);
                 continue;
             }
-            // Choose the best target worker. `from` and `to` are indexes into `pool.live`.
-            let Some(to) = context.choose(work, /* failures */ 0) else {
+            // `from` and `to` are indexes into `pool.live`.
+            let Some(to) = context.choose_worker(work, /* failures */ 0) else {
                 continue;
             };
             if !is_worth_moving(context, work, from, to, work_state.weight) {
@@ -125,8 +124,7 @@ mod tests {
     use quorate_types::limits::MANUAL_MOVE_PIN_MS;
 
     use super::*;
-    use crate::fixture::World;
-    use crate::plan;
+    use crate::fixture::TestCluster;
 
     #[test]
     fn workers_are_balanced_and_then_left_alone() {
@@ -138,21 +136,18 @@ mod tests {
             ("a single assignment does not move", 1, &["d2"], "d1:1"),
         ];
         for (name, channels, joining, want) in cases {
-            let mut world = World::new();
-            world.join("d1", "", &[]);
+            let mut cluster = TestCluster::new();
+            cluster.add_worker("d1", "", &[]);
             for collection in 0..*channels {
-                world.create(&format!("c{collection}"), 1);
+                cluster.create_collection(&format!("c{collection}"), 1);
             }
-            world.run_until_idle();
-            joining.iter().for_each(|name| world.join(name, "", &[]));
-            world.run_until_idle();
-            assert_eq!(
-                world.assignments_per_worker(WorkKind::DataChannel),
-                *want,
-                "{name}"
-            );
-            world.now_ms += 10_000;
-            assert_eq!(world.run_until_idle(), 0, "{name}: no moves remain once balanced");
+            cluster.run_until_idle();
+            joining.iter().for_each(|name| cluster.add_worker(name, "", &[]));
+            cluster.run_until_idle();
+            let counts = cluster.assignments_per_worker(WorkKind::DataChannel);
+            assert_eq!(counts, *want, "{name}");
+            cluster.now_ms += 10_000;
+            assert_eq!(cluster.run_until_idle(), 0, "{name}: stays balanced");
         }
     }
 
@@ -168,7 +163,7 @@ mod tests {
         ];
         for (high, low, want) in cases {
             assert_eq!(
-                is_uneven(Utilization(high), Utilization(low)),
+                is_unbalanced(Utilization(high), Utilization(low)),
                 want,
                 "{high} and {low}"
             );
@@ -177,75 +172,75 @@ mod tests {
 
     #[test]
     fn backoff_deadline_is_not_left_in_the_past_once_balanced() {
-        let mut world = World::new();
-        world.join("d1", "", &[]);
-        world.join("d2", "", &[]);
+        let mut cluster = TestCluster::new();
+        cluster.add_worker("d1", "", &[]);
+        cluster.add_worker("d2", "", &[]);
         for collection in 0..3 {
-            world.create(&format!("c{collection}"), 1);
+            cluster.create_collection(&format!("c{collection}"), 1);
         }
         // Three assignments cannot be balanced on two workers, so the next run is skipped by the backoff.
-        world.run_until_idle();
-        assert_eq!(world.run(), 0);
-        assert!(world.state.balance.due.is_some());
-        world.create("c3", 1);
-        world.run_until_idle();
-        assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d1:2 d2:2");
-        world.now_ms += 10_000;
-        let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
-        assert!(plan.due.is_none_or(|due| due > world.now()), "{plan:?}");
+        cluster.run_until_idle();
+        assert_eq!(cluster.plan_once(), 0);
+        assert!(cluster.state.backoff.ends_at.is_some());
+        cluster.create_collection("c3", 1);
+        cluster.run_until_idle();
+        assert_eq!(cluster.assignments_per_worker(WorkKind::DataChannel), "d1:2 d2:2");
+        cluster.now_ms += 10_000;
+        let plan = cluster.dry_run();
+        assert!(plan.next_run_at.is_none_or(|due| due > cluster.now()), "{plan:?}");
     }
 
     #[test]
     fn moves_to_one_worker_are_limited() {
-        let mut world = World::new();
-        world.limits.moves_per_worker = 2;
-        world.join("d1", "", &[]);
+        let mut cluster = TestCluster::new();
+        cluster.limits.moves_per_worker = 2;
+        cluster.add_worker("d1", "", &[]);
         for collection in 0..12 {
-            world.create(&format!("c{collection}"), 1);
+            cluster.create_collection(&format!("c{collection}"), 1);
         }
-        world.run_until_idle();
-        world.join("d2", "", &[]);
-        assert_eq!([world.run(), world.run()], [2, 0]);
-        world.confirm_assignments();
-        assert_eq!(world.run(), 2);
+        cluster.run_until_idle();
+        cluster.add_worker("d2", "", &[]);
+        assert_eq!([cluster.plan_once(), cluster.plan_once()], [2, 0]);
+        cluster.confirm_assignments();
+        assert_eq!(cluster.plan_once(), 2);
     }
 
     #[test]
     fn a_manually_moved_assignment_stays_until_its_pin_expires() {
-        let mut world = World::new();
-        world.join("d1", "", &[]);
+        let mut cluster = TestCluster::new();
+        cluster.add_worker("d1", "", &[]);
         let channels: Vec<_> = (0..4)
-            .map(|number| Work::DataChannel {
-                collection: world.create(&format!("c{number}"), 1),
+            .map(|number| WorkItemId::DataChannel {
+                collection: cluster.create_collection(&format!("c{number}"), 1),
                 shard: 0,
             })
             .collect();
-        world.run_until_idle();
-        world.join("d2", "", &[]);
-        let (from, to) = (Some(world.ids["d1"]), world.ids["d2"]);
+        cluster.run_until_idle();
+        cluster.add_worker("d2", "", &[]);
+        let (from, to) = (Some(cluster.worker_ids["d1"]), cluster.worker_ids["d2"]);
         for work in channels {
-            world.apply(&Command::from(WorkCommand::Move(WorkMove { work, from, to })));
+            cluster.apply(&Command::from(WorkCommand::Move(WorkMove { work, from, to })));
         }
-        assert_eq!(world.run_until_idle(), 0);
-        assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d2:4");
-        world.now_ms += MANUAL_MOVE_PIN_MS;
-        world.run_until_idle();
-        assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d1:2 d2:2");
+        assert_eq!(cluster.run_until_idle(), 0);
+        assert_eq!(cluster.assignments_per_worker(WorkKind::DataChannel), "d2:4");
+        cluster.now_ms += MANUAL_MOVE_PIN_MS;
+        cluster.run_until_idle();
+        assert_eq!(cluster.assignments_per_worker(WorkKind::DataChannel), "d1:2 d2:2");
     }
 
     #[test]
     fn nothing_moves_while_balancing_is_paused() {
-        let mut world = World::new();
-        world.join("d1", "", &[]);
+        let mut cluster = TestCluster::new();
+        cluster.add_worker("d1", "", &[]);
         for collection in 0..4 {
-            world.create(&format!("c{collection}"), 1);
+            cluster.create_collection(&format!("c{collection}"), 1);
         }
-        world.run_until_idle();
+        cluster.run_until_idle();
         let pause = |paused| Command::from(QueryCommand::PauseBalance { paused });
-        world.apply(&pause(true));
-        world.join("d2", "", &[]);
-        assert_eq!(world.run_until_idle(), 0);
-        world.apply(&pause(false));
-        assert_eq!(world.run_until_idle(), 2);
+        cluster.apply(&pause(true));
+        cluster.add_worker("d2", "", &[]);
+        assert_eq!(cluster.run_until_idle(), 0);
+        cluster.apply(&pause(false));
+        assert_eq!(cluster.run_until_idle(), 2);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use quorate_coordinator::{
-    CollectionId, CoordinatorState, QueryReplica, QueryReplicaId, Work, WorkKind, WorkMove, WorkerId,
+    CollectionId, CoordinatorState, QueryReplica, QueryReplicaId, WorkItemId, WorkKind, WorkMove, WorkerId,
     WorkerKind,
 };
 use quorate_types::LogTime;
@@ -22,14 +22,13 @@ pub(crate) struct Context<'a> {
     pub(crate) limits: &'a Limits,
     pub(crate) pool: WorkerPool,
     pub(crate) moves: Vec<WorkMove>,
-    /// A limit stopped a rule, so the planner should run again at once.
-    pub(crate) more: bool,
+    /// Set when a limit has stopped a rule.
+    pub(crate) must_run_again: bool,
     /// When to run again even if the state does not change.
-    pub(crate) due: Option<LogTime>,
+    pub(crate) next_run_at: Option<LogTime>,
     /// Each worker (by index) that still serves a replica to which it no longer belongs, with the collection.
-    pub(crate) misplaced: Vec<(usize, CollectionId)>,
-    /// The kinds of assignment for which this plan assigns unassigned items.
-    pub(crate) placed: Vec<WorkKind>,
+    pub(crate) misplaced_workers: Vec<(usize, CollectionId)>,
+    pub(crate) placed_kinds: Vec<WorkKind>,
     /// The resource group of each query node, by worker index. Empty while there is only one group.
     groups: Vec<String>,
     splits: BTreeMap<CollectionId, Rc<ReplicaSplit>>,
@@ -44,16 +43,15 @@ pub(crate) enum ReplicaSplit {
     /// There is one replica. A worker may serve it if it serves no other replica and is in this resource
     /// group, if one is given.
     Single(Option<String>),
-    /// There are several replicas. Holds the role of each worker, by worker index.
-    Multiple(Vec<ReplicaRole>),
-    /// This run has reached `Limits::splits`, so a later run divides the workers for this collection.
+    /// There are several replicas. Holds the membership of each worker, by worker index.
+    Multiple(Vec<ReplicaMembership>),
+    /// This run has reached `Limits::splits_per_plan`, so a later run divides the workers.
     Deferred,
 }
 
-/// The replica that a worker belongs to, and the one that it currently serves.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct ReplicaRole {
-    /// `None` if the worker is in none of the replicas' resource groups.
+pub(crate) struct ReplicaMembership {
+    /// The replica that the worker should serve; `None` if it is in none of the replicas' resource groups.
     pub(crate) replica: Option<QueryReplicaId>,
     pub(crate) serves: Option<QueryReplicaId>,
 }
@@ -71,8 +69,8 @@ impl<'a> Context<'a> {
             WorkerKind::QueryNode => image.resource_group_of(worker.id).unwrap_or_default(),
             _ => String::new(),
         };
-        let is_grouped = image.resource_groups().nth(1).is_some();
-        let grouped = if is_grouped { &pool.live[..] } else { &[] };
+        let has_several_groups = image.resource_groups().nth(1).is_some();
+        let grouped = if has_several_groups { &pool.live[..] } else { &[] };
         let groups = grouped.iter().map(group).collect();
         Self {
             image,
@@ -80,10 +78,10 @@ impl<'a> Context<'a> {
             limits,
             pool,
             moves: Vec::new(),
-            more: false,
-            due: None,
-            misplaced: Vec::new(),
-            placed: Vec::new(),
+            must_run_again: false,
+            next_run_at: None,
+            misplaced_workers: Vec::new(),
+            placed_kinds: Vec::new(),
             groups,
             splits: BTreeMap::new(),
             split_count: 0,
@@ -91,25 +89,24 @@ impl<'a> Context<'a> {
         }
     }
 
-    pub(crate) fn wake_at(&mut self, time: LogTime) {
-        self.due = Some(self.due.map_or(time, |due| due.min(time)));
+    pub(crate) fn run_again_at(&mut self, time: LogTime) {
+        self.next_run_at = Some(self.next_run_at.map_or(time, |next| next.min(time)));
     }
 
-    /// Whether this plan can take another move. If not, it sets `more`.
-    pub(crate) fn has_capacity(&mut self) -> bool {
-        let has_capacity = self.moves.len() < self.limits.moves;
-        self.more |= !has_capacity;
-        has_capacity
+    pub(crate) fn can_add_move(&mut self) -> bool {
+        let can_add_move = self.moves.len() < self.limits.moves_per_plan;
+        self.must_run_again |= !can_add_move;
+        can_add_move
     }
 
-    pub(crate) fn assign(&mut self, work: Work, from: Option<WorkerId>, to: usize, weight: u64) {
+    pub(crate) fn assign(&mut self, work: WorkItemId, from: Option<WorkerId>, to: usize, weight: u64) {
         let kind = work.kind();
-        let before = from.and_then(|from| self.pool.find(from));
+        let before = from.and_then(|from| self.pool.index_of(from));
         self.pool.add_load(to, kind, weight);
         if let Some(before) = before {
             self.pool.remove_load(before, kind, weight);
         }
-        if let Some(channel_workers) = self.channel_workers.get_mut(&channel_group(work)) {
+        if let Some(channel_workers) = self.channel_workers.get_mut(&channel_group_key(work)) {
             let position = channel_workers.iter().position(|index| Some(*index) == before);
             position.map(|position| channel_workers.swap_remove(position));
             channel_workers.push(to);
@@ -122,17 +119,17 @@ impl<'a> Context<'a> {
     pub(crate) fn start_move(
         &mut self,
         state: &mut PlannerState,
-        work: Work,
+        work: WorkItemId,
         from: WorkerId,
         to: usize,
         weight: u64,
     ) {
         self.assign(work, Some(from), to, weight);
         let to = self.pool.live[to].id;
-        state.in_flight.insert(work, InFlightMove { from, to, weight });
+        state.active_moves.insert(work, InFlightMove { from, to, weight });
     }
 
-    pub(crate) fn split(&mut self, collection: CollectionId) -> Rc<ReplicaSplit> {
+    pub(crate) fn replica_split(&mut self, collection: CollectionId) -> Rc<ReplicaSplit> {
         if let Some(split) = self.splits.get(&collection) {
             return Rc::clone(split);
         }
@@ -144,14 +141,14 @@ impl<'a> Context<'a> {
     }
 
     pub(crate) fn is_split_limit_reached(&self) -> bool {
-        self.split_count >= self.limits.splits
+        self.split_count >= self.limits.splits_per_plan
     }
 
     pub(crate) fn is_in_group(&self, index: usize, group: &str) -> bool {
         self.groups.get(index).is_none_or(|own| own == group)
     }
 
-    pub(crate) fn is_grouped(&self) -> bool {
+    pub(crate) fn has_several_groups(&self) -> bool {
         !self.groups.is_empty()
     }
 
@@ -160,28 +157,28 @@ impl<'a> Context<'a> {
         let replicas = load.map_or_else(Vec::new, |load| load.replicas);
         if let [] | [_] = &replicas[..] {
             let group = replicas.into_iter().next().map(|replica| replica.resource_group);
-            return ReplicaSplit::Single(group.filter(|_| self.is_grouped()));
+            return ReplicaSplit::Single(group.filter(|_| self.has_several_groups()));
         }
         if self.is_split_limit_reached() {
-            self.more = true;
+            self.must_run_again = true;
             return ReplicaSplit::Deferred;
         }
         self.split_count += 1;
-        let serving = self.serving(collection);
-        let mut roles = vec![ReplicaRole::default(); self.pool.live.len()];
+        let serving = self.served_replicas(collection);
+        let mut memberships = vec![ReplicaMembership::default(); self.pool.live.len()];
         let mut groups: BTreeMap<&str, Vec<QueryReplicaId>> = BTreeMap::new();
         for QueryReplica { id, resource_group } in &replicas {
             groups.entry(resource_group).or_default().push(*id);
         }
         for (group, replicas) in groups {
-            self.divide_group(group, &replicas, collection, &serving, &mut roles);
+            self.divide_group(group, &replicas, collection, &serving, &mut memberships);
         }
-        for (index, role) in roles.iter().enumerate() {
-            if role.serves.is_some() && role.serves != role.replica {
-                self.misplaced.push((index, collection));
+        for (index, member) in memberships.iter().enumerate() {
+            if member.serves.is_some() && member.serves != member.replica {
+                self.misplaced_workers.push((index, collection));
             }
         }
-        ReplicaSplit::Multiple(roles)
+        ReplicaSplit::Multiple(memberships)
     }
 
     fn divide_group(
@@ -190,7 +187,7 @@ impl<'a> Context<'a> {
         replicas: &[QueryReplicaId],
         collection: CollectionId,
         serving: &BTreeMap<WorkerId, QueryReplicaId>,
-        roles: &mut [ReplicaRole],
+        memberships: &mut [ReplicaMembership],
     ) {
         let live = self.pool.live.iter().enumerate();
         let query_nodes = live.filter(|(_, worker)| worker.kind == WorkerKind::QueryNode && !worker.draining);
@@ -207,13 +204,13 @@ impl<'a> Context<'a> {
         let split = split_workers(&candidates, replicas, collection.0);
         for (((index, _), candidate), replica) in in_group.iter().zip(&candidates).zip(split) {
             let serves = candidate.serves;
-            roles[*index] = ReplicaRole { replica, serves };
+            memberships[*index] = ReplicaMembership { replica, serves };
         }
     }
 
     /// Returns the replica of a collection that each worker serves. Scans the assignments of a small
     /// collection; for a large one, looks up each worker instead.
-    pub(crate) fn serving(&self, collection: CollectionId) -> BTreeMap<WorkerId, QueryReplicaId> {
+    pub(crate) fn served_replicas(&self, collection: CollectionId) -> BTreeMap<WorkerId, QueryReplicaId> {
         let live = &self.pool.live;
         let scan_max = 2 * live.len();
         let kinds = [WorkKind::QueryChannel, WorkKind::QuerySegment];
@@ -223,13 +220,18 @@ impl<'a> Context<'a> {
         let mut serving = BTreeMap::new();
         for (scanned, (work, work_state)) in works.enumerate() {
             if scanned == scan_max {
-                let served =
-                    |worker: &LiveWorker| Some((worker.id, self.image.replica_at(worker.id, collection)?));
+                let served = |worker: &LiveWorker| {
+                    Some((worker.id, self.image.replica_served_by(worker.id, collection)?))
+                };
                 return live.iter().filter_map(served).collect();
             }
             let replica = QueryReplicaId(work.parts().1); // The second part of the item's key.
             // The current worker, the target of a move, and the previous worker that has yet to release it.
-            let workers = [work_state.holder, work_state.next, work_state.former];
+            let workers = [
+                work_state.holder,
+                work_state.next_holder,
+                work_state.former_holder,
+            ];
             serving.extend(workers.into_iter().flatten().map(|worker| (worker, replica)));
         }
         serving
@@ -237,7 +239,7 @@ impl<'a> Context<'a> {
 
     /// Whether moving a channel keeps the channels of its collection or replica at least as spread out as
     /// they are.
-    pub(crate) fn keeps_channels_spread(&mut self, work: Work, from: usize, to: usize) -> bool {
+    pub(crate) fn keeps_channels_spread(&mut self, work: WorkItemId, from: usize, to: usize) -> bool {
         if matches!(work.kind(), WorkKind::QuerySegment | WorkKind::IndexTask) {
             return true;
         }
@@ -247,22 +249,22 @@ impl<'a> Context<'a> {
     }
 
     /// The workers that have a channel of the same collection or replica as `work`, listed once per channel.
-    pub(crate) fn channel_workers(&mut self, work: Work) -> &[usize] {
-        let key = channel_group(work);
+    pub(crate) fn channel_workers(&mut self, work: WorkItemId) -> &[usize] {
+        let key = channel_group_key(work);
         let (image, pool) = (self.image, &self.pool);
         self.channel_workers.entry(key).or_insert_with(|| {
             let (kind, collection, scope) = key;
             image
                 .work_items_of_scope(kind, collection, scope)
-                .flat_map(|(_, work_state)| [work_state.holder, work_state.next])
-                .filter_map(|worker| pool.find(worker?))
+                .flat_map(|(_, work_state)| [work_state.holder, work_state.next_holder])
+                .filter_map(|worker| pool.index_of(worker?))
                 .collect()
         })
     }
 }
 
 /// The key that the channels of one collection or replica share. `scope` is the replica id, or 0 if none.
-fn channel_group(work: Work) -> (WorkKind, CollectionId, u64) {
+fn channel_group_key(work: WorkItemId) -> (WorkKind, CollectionId, u64) {
     let (collection, scope, _) = work.parts();
     (work.kind(), collection, scope)
 }

@@ -54,10 +54,10 @@ pub(crate) fn move_away(
     assignment: &Assignment,
 ) -> MoveOutcome {
     let work = assignment.work;
-    if assignment.release || state.is_moving_or_cooling_down(work) {
+    if assignment.must_release || state.is_moving_or_cooling_down(work) {
         return MoveOutcome::Handled;
     }
-    if state.in_flight.len() >= context.limits.in_flight || !context.has_capacity() {
+    if state.active_moves.len() >= context.limits.moves_in_flight || !context.can_add_move() {
         return MoveOutcome::LimitReached;
     }
     let worker = context.pool.live[from].id;
@@ -66,13 +66,13 @@ pub(crate) fn move_away(
     };
     if work_state.is_moving() || work_state.holder != Some(worker) {
         // An earlier leader started this move, or the assignment is moving to this worker.
-        if let (Some(from), Some(to)) = (work_state.holder, work_state.next) {
+        if let (Some(from), Some(to)) = (work_state.holder, work_state.next_holder) {
             let weight = work_state.weight;
-            state.in_flight.insert(work, InFlightMove { from, to, weight });
+            state.active_moves.insert(work, InFlightMove { from, to, weight });
         }
         return MoveOutcome::Handled;
     }
-    match context.choose(work, work_state.failures) {
+    match context.choose_worker(work, work_state.failures) {
         Some(to) if to != from => {
             context.start_move(state, work, worker, to, work_state.weight);
             MoveOutcome::Handled
@@ -83,7 +83,7 @@ pub(crate) fn move_away(
 
 #[cfg(test)]
 mod tests {
-    use crate::fixture::World;
+    use crate::fixture::TestCluster;
 
     use super::*;
 
@@ -106,42 +106,39 @@ mod tests {
             ("no other worker", &["d1"], &["d1"], "d1:12"),
         ];
         for (name, workers, drained, want) in cases {
-            let mut world = World::new();
-            workers.iter().for_each(|name| world.join(name, "", &[]));
+            let mut cluster = TestCluster::new();
+            workers.iter().for_each(|name| cluster.add_worker(name, "", &[]));
             for collection in 0..12 {
-                world.create(&format!("c{collection}"), 1);
+                cluster.create_collection(&format!("c{collection}"), 1);
             }
-            world.run_until_idle();
-            drained.iter().for_each(|name| world.drain(name));
-            world.run_until_idle();
-            assert_eq!(
-                world.assignments_per_worker(WorkKind::DataChannel),
-                *want,
-                "{name}"
-            );
+            cluster.run_until_idle();
+            drained.iter().for_each(|name| cluster.drain(name));
+            cluster.run_until_idle();
+            let counts = cluster.assignments_per_worker(WorkKind::DataChannel);
+            assert_eq!(counts, *want, "{name}");
         }
     }
 
     #[test]
     fn moves_in_flight_are_limited() {
-        let mut world = World::new();
-        world.limits.in_flight = 5;
-        world.join("d1", "", &[]);
+        let mut cluster = TestCluster::new();
+        cluster.limits.moves_in_flight = 5;
+        cluster.add_worker("d1", "", &[]);
         for collection in 0..12 {
-            world.create(&format!("c{collection}"), 1);
+            cluster.create_collection(&format!("c{collection}"), 1);
         }
-        world.run_until_idle();
-        world.join("d2", "", &[]);
-        world.drain("d1");
+        cluster.run_until_idle();
+        cluster.add_worker("d2", "", &[]);
+        cluster.drain("d1");
         let mut moves = Vec::new();
         for _ in 0..3 {
-            moves.push(world.run());
-            assert_eq!(world.run(), 0, "the moves are still in flight");
-            world.confirm_assignments();
+            moves.push(cluster.plan_once());
+            assert_eq!(cluster.plan_once(), 0, "the moves are still in flight");
+            cluster.confirm_assignments();
         }
         assert_eq!(moves, [5, 5, 2]);
         // A new leader has no record of the moves, but does not repeat them.
-        world.state = PlannerState::default();
-        assert_eq!(world.run(), 0);
+        cluster.state = PlannerState::default();
+        assert_eq!(cluster.plan_once(), 0);
     }
 }

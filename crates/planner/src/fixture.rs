@@ -6,45 +6,44 @@ use quorate_coordinator::{
     Binlog, BinlogFile, BinlogKind, CloseSession, CollectionId, CoordinatorReply, CreateCollection,
     CreateIndex, DataCommand, DataReply, DataType, Field, IndexCommand, IndexType, LoadCollection,
     OpenSession, QueryCommand, RowRequest, SaveBinlogPaths, Schema, SegmentId, SegmentReport, SegmentState,
-    Session, Work, WorkCommand, WorkKind, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
+    Session, WorkCommand, WorkItemId, WorkKind, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
 };
-use quorate_machine::{Command, Image, Machine, Reply};
+use quorate_machine::{Command, Machine, Reply, StateImage};
 use quorate_state::PageRequest;
-use quorate_types::limits::ASSIGNMENT_MS;
+use quorate_types::limits::ROW_ASSIGNMENT_TTL_MS;
 use quorate_types::{Index, LogTime};
 
-use crate::{Limits, PlannerState, plan};
+use crate::{Limits, Plan, PlannerState, plan};
 
-/// A state machine, a clock and the planner's state.
-pub(crate) struct World {
+pub(crate) struct TestCluster {
     machine: Machine,
     next_index: u64,
     pub(crate) now_ms: u64,
     pub(crate) state: PlannerState,
     pub(crate) limits: Limits,
-    pub(crate) ids: BTreeMap<String, WorkerId>,
+    pub(crate) worker_ids: BTreeMap<String, WorkerId>,
     /// The size of the rows that are written from now on.
     pub(crate) row_bytes: u64,
 }
 
-impl World {
+impl TestCluster {
     pub(crate) fn new() -> Self {
-        let mut world = Self {
+        let mut cluster = Self {
             machine: Machine::genesis(),
             next_index: 0,
             now_ms: 1_000,
             state: PlannerState::default(),
             limits: Limits::default(),
-            ids: BTreeMap::new(),
+            worker_ids: BTreeMap::new(),
             row_bytes: 0,
         };
         let level = quorate_state::feature::FEATURE_LEVEL_MAX;
-        world.apply(&Command::RaiseFeatureLevel { level });
-        world.run_until_idle();
-        world
+        cluster.apply(&Command::RaiseFeatureLevel { level });
+        cluster.run_until_idle();
+        cluster
     }
 
-    pub(crate) fn image(&self) -> Image {
+    pub(crate) fn image(&self) -> StateImage {
         self.machine.image()
     }
 
@@ -64,7 +63,7 @@ impl World {
 
     /// Opens a session for a worker. The first letter of `name` gives its kind: `q` for query, `d` for data,
     /// and otherwise index.
-    pub(crate) fn join(&mut self, name: &str, zone: &str, capacity: &[(&str, u64)]) {
+    pub(crate) fn add_worker(&mut self, name: &str, zone: &str, capacity: &[(&str, u64)]) {
         let kind = match name.as_bytes()[0] {
             b'q' => WorkerKind::QueryNode,
             b'd' => WorkerKind::DataNode,
@@ -86,19 +85,18 @@ impl World {
             ttl_ms: 10_000,
         }));
         let session = self.image().session_of(kind, name).expect("the session is open");
-        let worker_id = session.work_as.expect("the worker accepts assignments");
-        self.ids.insert(name.to_owned(), worker_id);
+        let worker_id = session.worker_id.expect("the worker accepts assignments");
+        self.worker_ids.insert(name.to_owned(), worker_id);
     }
 
     pub(crate) fn end_session(&mut self, name: &str) {
-        let worker = self.image().worker(self.ids[name]).expect("the worker exists");
-        let session = worker.session.expect("the session is live");
-        let epoch = self.image().session(session).expect("the session is live").epoch;
+        let session = self.session(self.worker_ids[name]);
+        let (session, epoch) = (session.id, session.epoch);
         self.apply(&Command::from(CloseSession { session, epoch }));
     }
 
     pub(crate) fn drain(&mut self, name: &str) {
-        let (worker, draining) = (self.ids[name], true);
+        let (worker, draining) = (self.worker_ids[name], true);
         self.apply(&Command::from(WorkCommand::Drain { worker, draining }));
     }
 
@@ -123,12 +121,16 @@ impl World {
             Some(char::from(b'a' + index as u8))
         };
         let served = |(name, id): (&String, &WorkerId)| {
-            Some(format!("{name}:{}", letter(image.replica_at(*id, collection)?)?))
+            Some(format!(
+                "{name}:{}",
+                letter(image.replica_served_by(*id, collection)?)?
+            ))
         };
-        self.ids.iter().filter_map(served).collect::<Vec<_>>().join(" ")
+        let labels: Vec<_> = self.worker_ids.iter().filter_map(served).collect();
+        labels.join(" ")
     }
 
-    pub(crate) fn create(&mut self, name: &str, shards: u32) -> CollectionId {
+    pub(crate) fn create_collection(&mut self, name: &str, shards: u32) -> CollectionId {
         let mut id = Field::new("id", DataType::Int64);
         id.primary_key = true;
         let mut vector = Field::new("vector", DataType::FloatVector);
@@ -157,7 +159,7 @@ impl World {
     pub(crate) fn flush(&mut self, collection: CollectionId, rows: u64) -> SegmentId {
         let segment = self.growing_segment(collection);
         self.seal(collection, segment);
-        self.save(collection, segment, SegmentState::Flushed, rows);
+        self.report_segment(collection, segment, SegmentState::Flushed, rows);
         segment
     }
 
@@ -186,11 +188,11 @@ impl World {
         let segments = vec![segment];
         self.apply(&Command::from(DataCommand::Flush { collection, segments }));
         // Advance the clock until the segment's row allocations have expired.
-        self.now_ms += ASSIGNMENT_MS;
+        self.now_ms += ROW_ASSIGNMENT_TTL_MS;
     }
 
     /// Reports, as the data node, that a segment has `rows` rows written and is in `state`.
-    pub(crate) fn save(
+    pub(crate) fn report_segment(
         &mut self,
         collection: CollectionId,
         segment: SegmentId,
@@ -198,7 +200,9 @@ impl World {
         rows: u64,
     ) {
         let shard = 0;
-        let work_state = self.image().work_state(Work::DataChannel { collection, shard });
+        let work_state = self
+            .image()
+            .work_state(WorkItemId::DataChannel { collection, shard });
         let node = work_state
             .and_then(|work_state| work_state.holder)
             .expect("a data node");
@@ -240,10 +244,14 @@ impl World {
         })));
     }
 
-    /// Plans once and applies the commands. Returns the number of moves.
-    pub(crate) fn run(&mut self) -> usize {
-        let image = self.image();
-        let plan = plan(&image, self.now(), &mut self.state, &self.limits);
+    /// Plans without applying the commands.
+    pub(crate) fn dry_run(&mut self) -> Plan {
+        plan(&self.image(), self.now(), &mut self.state, &self.limits)
+    }
+
+    /// Plans and applies the commands. Returns the number of moves.
+    pub(crate) fn plan_once(&mut self) -> usize {
+        let plan = self.dry_run();
         for command in &plan.commands {
             self.apply(&command.clone().into());
         }
@@ -260,7 +268,7 @@ impl World {
             let epoch = image.session(session).expect("the session is live").epoch;
             let reports = image.assignments(worker.id).map(|assignment| WorkReport {
                 work: assignment.work,
-                status: if assignment.release {
+                status: if assignment.must_release {
                     WorkStatus::Released
                 } else {
                     WorkStatus::Held {
@@ -282,7 +290,7 @@ impl World {
         let mut moves = 0;
         for _ in 0..1_000 {
             let before = self.image().revision();
-            moves += self.run();
+            moves += self.plan_once();
             self.confirm_assignments();
             if self.image().revision() == before {
                 return moves;
@@ -298,13 +306,13 @@ impl World {
             let count = image.worker(*id)?.load(kind).count;
             (count > 0).then(|| format!("{name}:{count}"))
         };
-        let counts: Vec<_> = self.ids.iter().filter_map(count).collect();
+        let counts: Vec<_> = self.worker_ids.iter().filter_map(count).collect();
         counts.join(" ")
     }
 
-    pub(crate) fn holder(&self, work: Work) -> Option<&str> {
+    pub(crate) fn holder(&self, work: WorkItemId) -> Option<&str> {
         let holder = self.image().work_state(work)?.holder?;
-        let (name, _) = self.ids.iter().find(|(_, id)| **id == holder)?;
+        let (name, _) = self.worker_ids.iter().find(|(_, id)| **id == holder)?;
         Some(name)
     }
 }

@@ -1,5 +1,4 @@
-//! The planner decides which worker gets which assignment (a [`Work`](quorate_machine::Work)), and explains
-//! why.
+//! The planner decides which worker gets which work item (a channel, segment or index task), and says why.
 //!
 //! [`plan`] is a pure function of the replicated state, a time and a [`PlannerState`]. It only returns
 //! commands. Each move names the worker that had the assignment when the planner ran, so the state machine
@@ -10,7 +9,7 @@
 //! A run reads every worker, the unassigned work items (up to the [`Limits`]) and its own moves in flight. It
 //! never scans all assignments.
 //!
-//! The caller decides when to plan. The planner enforces no memory limit: a worker without capacity rejects
+//! The caller decides when to plan. The planner enforces no memory limit: a worker that is full rejects
 //! the assignment, and the next worker is tried.
 //!
 //! The rules run in this order: `maintenance`, `placement`, `resource_groups`, `misplaced`, `drain`,
@@ -53,17 +52,17 @@ pub struct Plan {
     /// The number of moves in the commands.
     pub moves: usize,
     /// A limit was reached, so plan again once the commands are applied.
-    pub more: bool,
+    pub must_run_again: bool,
     /// When to plan again even if the state does not change; `None` to wait for a change.
-    pub due: Option<LogTime>,
+    pub next_run_at: Option<LogTime>,
 }
 
 /// Plans the next commands. `now` is the proposing leader's clock, as log time.
 #[must_use]
 pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, limits: &Limits) -> Plan {
     let mut context = Context::new(image, now, state, limits);
-    let mut commands = maintenance::reclaim(&mut context);
-    commands.extend(maintenance::step(&mut context));
+    let mut commands = maintenance::reclaim_from_lost_workers(&mut context);
+    commands.extend(maintenance::advance_jobs(&mut context));
     commands.extend(maintenance::seal_and_purge(&mut context, state));
     for kind in WorkKind::ALL {
         placement::place(&mut context, state, *kind);
@@ -82,7 +81,7 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     Plan {
         commands,
         moves,
-        more: context.more,
-        due: context.due.into_iter().chain(state.due()).min(),
+        must_run_again: context.must_run_again,
+        next_run_at: context.next_run_at.into_iter().chain(state.next_deadline()).min(),
     }
 }

@@ -6,17 +6,17 @@ pub struct Limits {
     /// The maximum number of moves in one command, so that applying it takes only a few milliseconds.
     pub moves_per_command: usize,
     /// The maximum number of moves in one plan.
-    pub moves: usize,
+    pub moves_per_plan: usize,
     /// The maximum number of commands in one plan that reclaim the assignments of lost workers.
-    pub reclaims: usize,
+    pub reclaims_per_plan: usize,
     /// The maximum number of background job steps in one plan.
-    pub steps: usize,
+    pub job_steps_per_plan: usize,
     /// The maximum number of unassigned work items of each kind that a plan examines.
-    pub scanned: usize,
+    pub unassigned_scan_max: usize,
     /// The maximum number of collections whose query nodes one plan divides among their replicas.
-    pub splits: usize,
+    pub splits_per_plan: usize,
     /// The maximum number of moves in flight between live workers.
-    pub in_flight: usize,
+    pub moves_in_flight: usize,
     /// The balancer starts no move to a worker that already has this many moves in flight to it.
     pub moves_per_worker: usize,
     /// How many assignments of one worker the balancer examines before it tries the next worker.
@@ -27,12 +27,12 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             moves_per_command: 512,
-            moves: 2_048,
-            reclaims: 4,
-            steps: 8,
-            scanned: 16_384,
-            splits: 512,
-            in_flight: 256,
+            moves_per_plan: 2_048,
+            reclaims_per_plan: 4,
+            job_steps_per_plan: 8,
+            unassigned_scan_max: 16_384,
+            splits_per_plan: 512,
+            moves_in_flight: 256,
             moves_per_worker: 16,
             balance_scan_max: 256,
         }

@@ -14,18 +14,18 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
     let mut last = state.placement_cursors.remove(&kind);
     let mut unplaceable: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
     for (examined, item) in image.unassigned_work_after(kind, last).enumerate() {
-        if !context.has_capacity() {
+        if !context.can_add_move() {
             return;
         }
-        if examined >= context.limits.scanned || context.is_split_limit_reached() {
+        if examined >= context.limits.unassigned_scan_max || context.is_split_limit_reached() {
             state.placement_cursors.extend(last.map(|last| (kind, last)));
-            context.more = true; // Requests another run, which continues at the cursor.
+            context.must_run_again = true; // The next run continues at the cursor.
             return;
         }
         last = Some(item);
-        // An item that has failed backs off until `free_at`.
-        if item.free_at > context.now {
-            context.wake_at(item.free_at);
+        // An item that has failed backs off.
+        if item.assignable_at > context.now {
+            context.run_again_at(item.assignable_at);
             continue;
         }
         let (collection, replica, _) = item.work.parts();
@@ -36,11 +36,11 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         let Some(work_state) = image.work_state(item.work) else {
             continue;
         };
-        match context.choose(item.work, work_state.failures) {
+        match context.choose_worker(item.work, work_state.failures) {
             Some(to) => {
                 context.assign(item.work, None, to, work_state.weight);
-                if !context.placed.contains(&kind) {
-                    context.placed.push(kind);
+                if !context.placed_kinds.contains(&kind) {
+                    context.placed_kinds.push(kind);
                 }
             }
             None if is_per_replica => {
@@ -54,12 +54,12 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
 
 #[cfg(test)]
 mod tests {
-    use quorate_coordinator::{QueryCommand, TransferNode, Work, WorkCommand, WorkReport, WorkStatus};
+    use quorate_coordinator::{QueryCommand, TransferNode, WorkCommand, WorkItemId, WorkReport, WorkStatus};
     use quorate_machine::Command;
     use quorate_types::LogTime;
 
     use super::*;
-    use crate::fixture::World;
+    use crate::fixture::TestCluster;
 
     #[test]
     fn channels_are_spread_by_capacity() {
@@ -93,69 +93,65 @@ mod tests {
             ),
         ];
         for (name, workers, collections, shards, want) in cases {
-            let mut world = World::new();
-            workers.iter().for_each(|(name, size)| world.join(name, "", size));
+            let mut cluster = TestCluster::new();
+            workers
+                .iter()
+                .for_each(|(name, size)| cluster.add_worker(name, "", size));
             for collection in 0..*collections {
-                world.create(&format!("c{collection}"), *shards);
+                cluster.create_collection(&format!("c{collection}"), *shards);
             }
-            world.run();
-            assert_eq!(
-                world.assignments_per_worker(WorkKind::DataChannel),
-                *want,
-                "{name}"
-            );
-            assert_eq!(world.run(), 0, "{name}: one run places everything");
+            cluster.plan_once();
+            let counts = cluster.assignments_per_worker(WorkKind::DataChannel);
+            assert_eq!(counts, *want, "{name}");
+            assert_eq!(cluster.plan_once(), 0, "{name}: one run places everything");
         }
     }
 
     #[test]
     fn a_waiting_assignment_is_placed_when_a_worker_joins() {
-        let mut world = World::new();
-        world.create("a", 3);
-        assert_eq!(world.run(), 0);
-        world.join("d1", "", &[]);
-        assert_eq!(world.run(), 3);
+        let mut cluster = TestCluster::new();
+        cluster.create_collection("a", 3);
+        assert_eq!(cluster.plan_once(), 0);
+        cluster.add_worker("d1", "", &[]);
+        assert_eq!(cluster.plan_once(), 3);
     }
 
     #[test]
     fn a_limit_on_moves_spreads_placement_over_several_plans() {
-        let mut world = World::new();
-        (world.limits.moves, world.limits.moves_per_command) = (3, 2);
-        world.join("d1", "", &[]);
+        let mut cluster = TestCluster::new();
+        (cluster.limits.moves_per_plan, cluster.limits.moves_per_command) = (3, 2);
+        cluster.add_worker("d1", "", &[]);
         for collection in 0..5 {
-            world.create(&format!("c{collection}"), 2);
+            cluster.create_collection(&format!("c{collection}"), 2);
         }
-        let moves: Vec<_> = (0..5).map(|_| world.run()).collect();
+        let moves: Vec<_> = (0..5).map(|_| cluster.plan_once()).collect();
         assert_eq!(moves, [3, 3, 3, 1, 0]);
     }
 
     #[test]
     fn a_failed_assignment_waits_and_then_goes_to_another_worker() {
-        let mut world = World::new();
-        world.join("d1", "", &[]);
-        world.join("d2", "", &[]);
-        let collection = world.create("a", 1);
-        let work = Work::DataChannel { collection, shard: 0 };
-        assert_eq!(world.run(), 1);
-        let first = world.holder(work).expect("the channel is placed").to_owned();
-        let worker = world
-            .image()
-            .worker(world.ids[&first])
-            .expect("the worker exists");
-        let session = worker.session.expect("the session is live");
-        let epoch = world.image().session(session).expect("the session is live").epoch;
+        let mut cluster = TestCluster::new();
+        cluster.add_worker("d1", "", &[]);
+        cluster.add_worker("d2", "", &[]);
+        let collection = cluster.create_collection("a", 1);
+        let work = WorkItemId::DataChannel { collection, shard: 0 };
+        assert_eq!(cluster.plan_once(), 1);
+        let first = cluster.holder(work).expect("the channel is placed").to_owned();
+        let session = cluster.session(cluster.worker_ids[&first]);
+        let (session, epoch) = (session.id, session.epoch);
         let status = WorkStatus::Failed { why: "full".into() };
         let reports = vec![WorkReport { work, status }];
-        world.apply(&Command::from(WorkCommand::Report {
+        cluster.apply(&Command::from(WorkCommand::Report {
             session,
             epoch,
             reports,
         }));
-        let plan = crate::plan(&world.image(), world.now(), &mut world.state, &world.limits);
-        assert_eq!((plan.moves, plan.due), (0, Some(LogTime(world.now_ms + 250))));
-        world.now_ms += 250;
-        assert_eq!(world.run(), 1);
-        assert_ne!(world.holder(work).expect("the channel is placed"), first);
+        let plan = cluster.dry_run();
+        let retry_at = LogTime(cluster.now_ms + 250);
+        assert_eq!((plan.moves, plan.next_run_at), (0, Some(retry_at)));
+        cluster.now_ms += 250;
+        assert_eq!(cluster.plan_once(), 1);
+        assert_ne!(cluster.holder(work).expect("the channel is placed"), first);
     }
     #[test]
     fn replicas_do_not_share_workers() {
@@ -177,50 +173,50 @@ mod tests {
             ),
         ];
         for (name, workers, replicas, want) in cases {
-            let mut world = World::new();
+            let mut cluster = TestCluster::new();
             workers
                 .iter()
-                .for_each(|(name, zone)| world.join(name, zone, &[]));
+                .for_each(|(name, zone)| cluster.add_worker(name, zone, &[]));
             // With an even collection id, ties go to the first replica.
-            let mut collection = world.create("a", 2);
+            let mut collection = cluster.create_collection("a", 2);
             while !collection.0.is_multiple_of(2) {
-                world.apply(&Command::from(quorate_coordinator::AllocId { count: 1 }));
-                collection = world.create(&format!("a{collection}"), 2);
+                cluster.apply(&Command::from(quorate_coordinator::AllocId { count: 1 }));
+                collection = cluster.create_collection(&format!("a{collection}"), 2);
             }
-            let created = world
+            let created = cluster
                 .image()
                 .describe_collection_by_id(collection)
                 .expect("the collection exists");
-            world.load(&created.name, *replicas, &[]);
-            world.run_until_idle();
-            assert_eq!(world.node_replicas(collection), *want, "{name}");
+            cluster.load(&created.name, *replicas, &[]);
+            cluster.run_until_idle();
+            assert_eq!(cluster.node_replicas(collection), *want, "{name}");
         }
     }
 
     #[test]
     fn a_replica_is_served_only_by_workers_in_its_resource_group() {
-        let mut world = World::new();
-        world.join("q1", "", &[]);
-        world.join("q2", "", &[]);
+        let mut cluster = TestCluster::new();
+        cluster.add_worker("q1", "", &[]);
+        cluster.add_worker("q2", "", &[]);
         let name = "west".to_owned();
-        world.apply(&Command::from(QueryCommand::CreateResourceGroup { name }));
-        let collection = world.create("a", 2);
-        world.load("a", 1, &["west"]);
-        world.run_until_idle();
-        assert_eq!(world.node_replicas(collection), "", "no worker is in the group");
+        cluster.apply(&Command::from(QueryCommand::CreateResourceGroup { name }));
+        let collection = cluster.create_collection("a", 2);
+        cluster.load("a", 1, &["west"]);
+        cluster.run_until_idle();
+        assert_eq!(cluster.node_replicas(collection), "", "no worker is in the group");
         let transfer = |node: &str, group: &str| {
             let (node, resource_group) = (node.to_owned(), group.to_owned());
             Command::from(QueryCommand::TransferNode(TransferNode { node, resource_group }))
         };
-        world.apply(&transfer("q2", "west"));
-        world.run_until_idle();
-        assert_eq!(world.node_replicas(collection), "q2:a");
-        world.apply(&transfer("q1", "west"));
-        world.apply(&transfer("q2", ""));
-        world.now_ms += 1_000;
-        world.run_until_idle();
+        cluster.apply(&transfer("q2", "west"));
+        cluster.run_until_idle();
+        assert_eq!(cluster.node_replicas(collection), "q2:a");
+        cluster.apply(&transfer("q1", "west"));
+        cluster.apply(&transfer("q2", ""));
+        cluster.now_ms += 1_000;
+        cluster.run_until_idle();
         assert_eq!(
-            world.node_replicas(collection),
+            cluster.node_replicas(collection),
             "q1:a",
             "the replica moves to the group's new worker"
         );

@@ -31,7 +31,7 @@ impl WorkerProfile {
         }
     }
 
-    pub(crate) fn size(&self, kind: WorkKind) -> u64 {
+    pub(crate) fn capacity(&self, kind: WorkKind) -> u64 {
         match kind {
             WorkKind::IndexTask => self.slots,
             WorkKind::DataChannel | WorkKind::QueryChannel | WorkKind::QuerySegment => self.memory_mb,
@@ -44,8 +44,8 @@ impl WorkerProfile {
 pub(crate) struct Utilization(pub(crate) u64);
 
 impl Utilization {
-    pub(crate) fn new(weight: u64, size: u64) -> Self {
-        let utilization = (u128::from(weight) << 32) / u128::from(size);
+    pub(crate) fn new(weight: u64, capacity: u64) -> Self {
+        let utilization = (u128::from(weight) << 32) / u128::from(capacity);
         Self(u64::try_from(utilization).unwrap_or(u64::MAX))
     }
 }

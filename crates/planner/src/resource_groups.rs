@@ -17,11 +17,11 @@ const INTERVAL_MS: u64 = 100;
 
 /// Checks the next few collections, if the scan is due.
 pub(crate) fn scan(context: &mut Context<'_>, state: &mut PlannerState) {
-    if !context.is_grouped() {
+    if !context.has_several_groups() {
         return;
     }
     if context.now < state.group_scan_at {
-        context.wake_at(state.group_scan_at);
+        context.run_again_at(state.group_scan_at);
         return;
     }
     let image = context.image;
@@ -32,12 +32,12 @@ pub(crate) fn scan(context: &mut Context<'_>, state: &mut PlannerState) {
         let groups: BTreeMap<_, _> = replicas
             .map(|replica| (replica.id, &replica.resource_group))
             .collect();
-        for (worker, replica) in context.serving(load.collection) {
-            let (Some(index), Some(group)) = (context.pool.find(worker), groups.get(&replica)) else {
+        for (worker, replica) in context.served_replicas(load.collection) {
+            let (Some(index), Some(group)) = (context.pool.index_of(worker), groups.get(&replica)) else {
                 continue;
             };
             if !context.is_in_group(index, group) {
-                context.misplaced.push((index, load.collection));
+                context.misplaced_workers.push((index, load.collection));
             }
         }
     }
@@ -45,5 +45,5 @@ pub(crate) fn scan(context: &mut Context<'_>, state: &mut PlannerState) {
         state.group_scan_cursor = 0.into();
     }
     state.group_scan_at = LogTime(context.now.0.saturating_add(INTERVAL_MS));
-    context.wake_at(state.group_scan_at);
+    context.run_again_at(state.group_scan_at);
 }

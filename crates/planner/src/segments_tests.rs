@@ -3,35 +3,35 @@
 use quorate_coordinator::{BuiltIndex, CollectionId, WorkCommand, WorkKind, WorkReport, WorkStatus};
 use quorate_machine::Command;
 
-use crate::fixture::World;
+use crate::fixture::TestCluster;
 
 /// Workers with their capacities: slots for index nodes, and memory for the others.
 type Workers<'a> = &'a [(&'a str, u64)];
 
-impl World {
-    /// A world with a data node, a collection and these other workers.
-    fn with(workers: Workers<'_>) -> (Self, CollectionId) {
-        let mut world = Self::new();
-        world.join("d1", "", &[]);
-        let collection = world.create("a", 1);
-        world.run_until_idle();
-        world.join_all(workers);
-        (world, collection)
+impl TestCluster {
+    /// Also adds a data node and a collection.
+    fn with_workers(workers: Workers<'_>) -> (Self, CollectionId) {
+        let mut cluster = Self::new();
+        cluster.add_worker("d1", "", &[]);
+        let collection = cluster.create_collection("a", 1);
+        cluster.run_until_idle();
+        cluster.add_workers(workers);
+        (cluster, collection)
     }
 
-    fn join_all(&mut self, workers: Workers<'_>) {
+    fn add_workers(&mut self, workers: Workers<'_>) {
         for (name, size) in workers {
             let unit = if name.starts_with('i') {
                 "slots"
             } else {
                 "memory_mb"
             };
-            self.join(name, "", &[(unit, *size)]);
+            self.add_worker(name, "", &[(unit, *size)]);
         }
     }
 
     fn report_all_built(&mut self, name: &str) {
-        let worker = self.ids[name];
+        let worker = self.worker_ids[name];
         let session = self.session(worker);
         let built = || WorkStatus::Built(BuiltIndex::default());
         let image = self.image();
@@ -64,32 +64,33 @@ fn index_nodes_build_as_many_at_once_as_they_have_slots() {
         ("more tasks than slots", &[("i1", 1), ("i2", 3)], 9, "i1:1 i2:3"),
     ];
     for (name, workers, segments, want) in cases {
-        let (mut world, collection) = World::with(workers);
-        world.create_index();
+        let (mut cluster, collection) = TestCluster::with_workers(workers);
+        cluster.create_index();
         for _ in 0..*segments {
-            world.flush(collection, 5_000);
+            cluster.flush(collection, 5_000);
         }
-        world.run_until_idle();
-        assert_eq!(world.assignments_per_worker(WorkKind::IndexTask), *want, "{name}");
+        cluster.run_until_idle();
+        let counts = cluster.assignments_per_worker(WorkKind::IndexTask);
+        assert_eq!(counts, *want, "{name}");
     }
 }
 
 #[test]
 fn an_index_node_gets_the_next_task_when_it_finishes_unless_it_is_draining() {
-    let (mut world, collection) = World::with(&[("i1", 2), ("i2", 2)]);
-    world.create_index();
+    let (mut cluster, collection) = TestCluster::with_workers(&[("i1", 2), ("i2", 2)]);
+    cluster.create_index();
     for _ in 0..7 {
-        world.flush(collection, 5_000);
+        cluster.flush(collection, 5_000);
     }
     let mut tasks_per_node = Vec::new();
-    world.run_until_idle();
-    world.drain("i2");
-    world.run_until_idle();
-    tasks_per_node.push(world.assignments_per_worker(WorkKind::IndexTask));
+    cluster.run_until_idle();
+    cluster.drain("i2");
+    cluster.run_until_idle();
+    tasks_per_node.push(cluster.assignments_per_worker(WorkKind::IndexTask));
     for index_node in ["i2", "i1", "i1"] {
-        world.report_all_built(index_node);
-        world.run_until_idle();
-        tasks_per_node.push(world.assignments_per_worker(WorkKind::IndexTask));
+        cluster.report_all_built(index_node);
+        cluster.run_until_idle();
+        tasks_per_node.push(cluster.assignments_per_worker(WorkKind::IndexTask));
     }
     assert_eq!(tasks_per_node, ["i1:2 i2:2", "i1:2", "i1:2", "i1:1"]);
 }
@@ -143,34 +144,32 @@ fn segments_go_to_the_least_utilized_node_and_are_balanced_by_rows() {
         ),
     ];
     for (name, workers, joining, segments, want) in cases {
-        let (mut world, collection) = World::with(workers);
-        world.load("a", 1, &[]);
+        let (mut cluster, collection) = TestCluster::with_workers(workers);
+        cluster.load("a", 1, &[]);
         for rows in *segments {
-            world.flush(collection, *rows);
+            cluster.flush(collection, *rows);
         }
-        world.run_until_idle();
-        world.join_all(joining);
-        world.run_until_idle();
-        assert_eq!(
-            world.assignments_per_worker(WorkKind::QuerySegment),
-            *want,
-            "{name}"
-        );
-        world.now_ms += 10_000;
-        assert_eq!(world.run_until_idle(), 0, "{name}: no moves remain once balanced");
+        cluster.run_until_idle();
+        cluster.add_workers(joining);
+        cluster.run_until_idle();
+        let counts = cluster.assignments_per_worker(WorkKind::QuerySegment);
+        assert_eq!(counts, *want, "{name}");
+        cluster.now_ms += 10_000;
+        assert_eq!(cluster.run_until_idle(), 0, "{name}: stays balanced");
     }
 }
 
 #[test]
 fn a_segment_of_large_rows_outweighs_others_with_the_same_row_count() {
-    let (mut world, collection) = World::with(&[("q1", 8)]);
-    world.load("a", 1, &[]);
+    let (mut cluster, collection) = TestCluster::with_workers(&[("q1", 8)]);
+    cluster.load("a", 1, &[]);
     for row_bytes in [4_096, 32, 32, 32] {
-        world.row_bytes = row_bytes;
-        world.flush(collection, 1_000);
+        cluster.row_bytes = row_bytes;
+        cluster.flush(collection, 1_000);
     }
-    world.run_until_idle();
-    world.join_all(&[("q2", 8)]);
-    world.run_until_idle();
-    assert_eq!(world.assignments_per_worker(WorkKind::QuerySegment), "q1:1 q2:3");
+    cluster.run_until_idle();
+    cluster.add_workers(&[("q2", 8)]);
+    cluster.run_until_idle();
+    let counts = cluster.assignments_per_worker(WorkKind::QuerySegment);
+    assert_eq!(counts, "q1:1 q2:3");
 }

@@ -6,90 +6,96 @@
 
 use std::rc::Rc;
 
-use quorate_coordinator::{QueryReplicaId, Work};
+use quorate_coordinator::{QueryReplicaId, WorkItemId};
 
-use crate::context::{Context, ReplicaRole, ReplicaSplit};
+use crate::context::{Context, ReplicaMembership, ReplicaSplit};
 
-/// A failing assignment rotates among this many workers.
-const TRIED_MAX: usize = 4;
+/// An assignment that keeps failing rotates among this many workers.
+const RETRY_WORKERS_MAX: usize = 4;
 
 /// Why a worker of the right kind is not eligible for an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Obstacle {
+pub(crate) enum Ineligible {
     Draining,
     NoFreeSlot,
-    /// The worker already serves this other query replica of the collection.
-    Serves(QueryReplicaId),
-    /// The worker is set aside for this other query replica of the collection.
+    ServesReplica(QueryReplicaId),
     ReservedFor(QueryReplicaId),
-    /// The worker is not in the replica's resource group.
-    OtherGroup,
+    InOtherGroup,
     /// This planner run has not yet divided the workers among the collection's replicas.
-    Deferred,
+    NotYetConsidered,
 }
 
 impl Context<'_> {
     /// Returns the index of the worker that should take an assignment that has failed `failures` times, or
     /// `None` if no worker can.
-    pub(crate) fn choose(&mut self, work: Work, failures: u32) -> Option<usize> {
+    pub(crate) fn choose_worker(&mut self, work: WorkItemId, failures: u32) -> Option<usize> {
         let kind = work.kind();
-        let split = self.split_for(work);
+        let split = self.replica_split_for(work);
         let channel_workers = match work {
-            Work::DataChannel { .. } | Work::QueryChannel { .. } => self.channel_workers(work).to_vec(),
-            Work::QuerySegment { .. } | Work::IndexTask { .. } => Vec::new(),
+            WorkItemId::DataChannel { .. } | WorkItemId::QueryChannel { .. } => {
+                self.channel_workers(work).to_vec()
+            }
+            WorkItemId::QuerySegment { .. } | WorkItemId::IndexTask { .. } => Vec::new(),
         };
-        self.pool.sort_by_utilization(kind);
-        let is_eligible = |index: &usize| self.obstacle(*index, work, &split).is_none();
-        let tries = failures as usize % TRIED_MAX + 1;
+        self.pool.sort_by_load(kind);
+        let is_eligible = |index: &usize| self.why_ineligible(*index, work, &split).is_none();
+        let tries = failures as usize % RETRY_WORKERS_MAX + 1;
         let is_preferred = |index: &usize| !channel_workers.contains(index) && is_eligible(index);
-        let best = self.pool.in_order(kind).filter(is_preferred).take(tries).last();
-        best.or_else(|| self.pool.in_order(kind).filter(is_eligible).take(tries).last())
+        let best = self.pool.by_load(kind).filter(is_preferred).take(tries).last();
+        best.or_else(|| self.pool.by_load(kind).filter(is_eligible).take(tries).last())
     }
 
     /// How the workers are divided among the query replicas of the assignment's collection.
-    pub(crate) fn split_for(&mut self, work: Work) -> Rc<ReplicaSplit> {
+    pub(crate) fn replica_split_for(&mut self, work: WorkItemId) -> Rc<ReplicaSplit> {
         match work {
-            Work::QueryChannel { collection, .. } | Work::QuerySegment { collection, .. } => {
-                self.split(collection)
+            WorkItemId::QueryChannel { collection, .. } | WorkItemId::QuerySegment { collection, .. } => {
+                self.replica_split(collection)
             }
-            Work::DataChannel { .. } | Work::IndexTask { .. } => Rc::new(ReplicaSplit::Single(None)),
+            WorkItemId::DataChannel { .. } | WorkItemId::IndexTask { .. } => {
+                Rc::new(ReplicaSplit::Single(None))
+            }
         }
     }
 
-    /// Why the worker at `index`, which is of the right kind, cannot take an assignment.
-    pub(crate) fn obstacle(&self, index: usize, work: Work, split: &ReplicaSplit) -> Option<Obstacle> {
+    /// The worker at `index` must be of the right kind for `work`.
+    pub(crate) fn why_ineligible(
+        &self,
+        index: usize,
+        work: WorkItemId,
+        split: &ReplicaSplit,
+    ) -> Option<Ineligible> {
         let worker = &self.pool.live[index];
         if worker.draining {
-            return Some(Obstacle::Draining);
+            return Some(Ineligible::Draining);
         }
         let replica = match work {
-            Work::DataChannel { .. } => return None,
-            Work::IndexTask { .. } => {
-                return (worker.count(work.kind()) >= worker.profile.slots).then_some(Obstacle::NoFreeSlot);
+            WorkItemId::DataChannel { .. } => return None,
+            WorkItemId::IndexTask { .. } => {
+                return (worker.count(work.kind()) >= worker.profile.slots).then_some(Ineligible::NoFreeSlot);
             }
-            Work::QueryChannel { replica, .. } | Work::QuerySegment { replica, .. } => replica,
+            WorkItemId::QueryChannel { replica, .. } | WorkItemId::QuerySegment { replica, .. } => replica,
         };
         let is_other_replica = |id: &QueryReplicaId| *id != replica;
         match split {
             // `Single`: the collection has one replica, which may be confined to a resource group.
             ReplicaSplit::Single(Some(group)) if !self.is_in_group(index, group) => {
-                Some(Obstacle::OtherGroup)
+                Some(Ineligible::InOtherGroup)
             }
             ReplicaSplit::Single(_) => {
-                let served = self.image.replica_at(worker.id, work.collection());
-                served.filter(is_other_replica).map(Obstacle::Serves)
+                let served = self.image.replica_served_by(worker.id, work.collection());
+                served.filter(is_other_replica).map(Ineligible::ServesReplica)
             }
-            ReplicaSplit::Multiple(roles) => {
-                let ReplicaRole { replica, serves } = roles[index];
+            ReplicaSplit::Multiple(memberships) => {
+                let ReplicaMembership { replica, serves } = memberships[index];
                 match (serves.filter(is_other_replica), replica) {
-                    (Some(serves), _) => Some(Obstacle::Serves(serves)),
-                    (None, None) => Some(Obstacle::OtherGroup),
-                    (None, Some(replica)) => {
-                        Some(replica).filter(is_other_replica).map(Obstacle::ReservedFor)
-                    }
+                    (Some(serves), _) => Some(Ineligible::ServesReplica(serves)),
+                    (None, None) => Some(Ineligible::InOtherGroup),
+                    (None, Some(replica)) => Some(replica)
+                        .filter(is_other_replica)
+                        .map(Ineligible::ReservedFor),
                 }
             }
-            ReplicaSplit::Deferred => Some(Obstacle::Deferred),
+            ReplicaSplit::Deferred => Some(Ineligible::NotYetConsidered),
         }
     }
 }

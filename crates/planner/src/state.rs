@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_coordinator::{CollectionId, CoordinatorState, UnassignedWork, Work, WorkKind, WorkerId};
+use quorate_coordinator::{CollectionId, CoordinatorState, UnassignedWork, WorkItemId, WorkKind, WorkerId};
 use quorate_types::LogTime;
 
 use crate::backoff::BalanceBackoff;
@@ -21,9 +21,9 @@ const COOLDOWN_MS: u64 = 2_000;
 pub struct PlannerState {
     /// The name, zone and capacity that each worker reported when it opened its current session.
     pub(crate) profiles: BTreeMap<WorkerId, Arc<WorkerProfile>>,
-    pub(crate) in_flight: BTreeMap<Work, InFlightMove>,
+    pub(crate) active_moves: BTreeMap<WorkItemId, InFlightMove>,
     /// Assignments whose move failed, and when they may move again.
-    cooldowns: BTreeMap<Work, LogTime>,
+    cooldowns: BTreeMap<WorkItemId, LogTime>,
     /// Where the next run continues among the unassigned work items of each kind, if the last run did not
     /// finish.
     pub(crate) placement_cursors: BTreeMap<WorkKind, UnassignedWork>,
@@ -31,7 +31,7 @@ pub struct PlannerState {
     pub(crate) group_scan_cursor: CollectionId,
     pub(crate) group_scan_at: LogTime,
     pub(crate) segment_scan_at: LogTime,
-    pub(crate) balance: BalanceBackoff,
+    pub(crate) backoff: BalanceBackoff,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,15 +44,15 @@ pub(crate) struct InFlightMove {
 impl PlannerState {
     /// Drops the moves that have ended since the last run, and starts a cooldown for those that failed.
     pub(crate) fn update_moves(&mut self, image: &CoordinatorState, now: LogTime) {
-        self.cooldowns.retain(|_, until| *until > now);
+        self.cooldowns.retain(|_, ends_at| *ends_at > now);
         let cooldowns = &mut self.cooldowns;
-        self.in_flight.retain(|work, moving| {
+        self.active_moves.retain(|work, moving| {
             let Some(work_state) = image.work_state(*work) else {
                 return false;
             };
             // The move is in flight until the previous holder has released the assignment, because until then
             // it counts in the load of both workers.
-            if work_state.next == Some(moving.to) || work_state.former == Some(moving.from) {
+            if work_state.next_holder == Some(moving.to) || work_state.former_holder == Some(moving.from) {
                 return true;
             }
             if work_state.holder == Some(moving.from) {
@@ -63,12 +63,12 @@ impl PlannerState {
         });
     }
 
-    pub(crate) fn is_moving_or_cooling_down(&self, work: Work) -> bool {
-        self.in_flight.contains_key(&work) || self.cooldowns.contains_key(&work)
+    pub(crate) fn is_moving_or_cooling_down(&self, work: WorkItemId) -> bool {
+        self.active_moves.contains_key(&work) || self.cooldowns.contains_key(&work)
     }
 
     /// When the next cooldown or the balancer's delay ends.
-    pub(crate) fn due(&self) -> Option<LogTime> {
-        self.cooldowns.values().copied().chain(self.balance.due).min()
+    pub(crate) fn next_deadline(&self) -> Option<LogTime> {
+        self.cooldowns.values().copied().chain(self.backoff.ends_at).min()
     }
 }

@@ -52,14 +52,14 @@ impl LiveWorker {
 
     pub(crate) fn utilization(&self, kind: WorkKind) -> Utilization {
         let weight = self.loads.get(&kind).map_or(0, |load| load.weight);
-        Utilization::new(weight, self.profile.size(kind))
+        Utilization::new(weight, self.profile.capacity(kind))
     }
 
     pub(crate) fn utilization_with(&self, kind: WorkKind, weight: u64) -> Utilization {
         let current = self.loads.get(&kind).map_or(0, |load| load.weight);
         Utilization::new(
             current.saturating_add(effective_weight(weight)),
-            self.profile.size(kind),
+            self.profile.capacity(kind),
         )
     }
 
@@ -67,12 +67,12 @@ impl LiveWorker {
         let current = self.loads.get(&kind).map_or(0, |load| load.weight);
         Utilization::new(
             current.saturating_sub(effective_weight(weight)),
-            self.profile.size(kind),
+            self.profile.capacity(kind),
         )
     }
 
     fn accepts(&self, kind: WorkKind) -> bool {
-        self.kind == kind.worker() && !self.draining
+        self.kind == kind.worker_kind() && !self.draining
     }
 }
 
@@ -81,19 +81,19 @@ pub(crate) struct WorkerPool {
     /// The live workers, sorted by id.
     pub(crate) live: Vec<LiveWorker>,
     /// The workers whose session has ended, and how many assignments each still has.
-    pub(crate) gone: Vec<(WorkerId, u64)>,
+    pub(crate) lost: Vec<(WorkerId, u64)>,
     /// For each kind of work, the indexes in `live` of the workers that accept it, least utilized first.
     /// Built on first use.
-    orders: BTreeMap<WorkKind, BTreeSet<(Utilization, usize)>>,
+    rankings: BTreeMap<WorkKind, BTreeSet<(Utilization, usize)>>,
 }
 
 impl WorkerPool {
     pub(crate) fn new(image: &CoordinatorState, state: &mut PlannerState) -> Self {
-        let (mut live, mut gone) = (Vec::new(), Vec::new());
+        let (mut live, mut lost) = (Vec::new(), Vec::new());
         let mut profiles = std::mem::take(&mut state.profiles);
         for worker in image.workers() {
             let Some(session) = worker.session else {
-                gone.push((worker.id, worker.loads.iter().map(|load| load.count).sum()));
+                lost.push((worker.id, worker.loads.iter().map(|load| load.count).sum()));
                 continue;
             };
             let cached = profiles
@@ -110,10 +110,10 @@ impl WorkerPool {
         }
         let mut pool = Self {
             live,
-            gone,
-            orders: BTreeMap::new(),
+            lost,
+            rankings: BTreeMap::new(),
         };
-        for (work, moving) in &state.in_flight {
+        for (work, moving) in &state.active_moves {
             pool.count_move(work.kind(), moving);
         }
         pool
@@ -121,26 +121,26 @@ impl WorkerPool {
 
     /// Counts a move in flight as if it had completed.
     fn count_move(&mut self, kind: WorkKind, moving: &InFlightMove) {
-        if let Some(from) = self.find(moving.from) {
+        if let Some(from) = self.index_of(moving.from) {
             self.remove_load(from, kind, moving.weight);
         }
         // An exclusive assignment (one that two workers must never serve at once) reaches the target only
         // after the source has released it, so the stored load of the target does not include it yet.
         if kind.is_exclusive()
-            && let Some(to) = self.find(moving.to)
+            && let Some(to) = self.index_of(moving.to)
         {
             self.add_load(to, kind, moving.weight);
         }
     }
 
-    pub(crate) fn find(&self, id: WorkerId) -> Option<usize> {
+    pub(crate) fn index_of(&self, id: WorkerId) -> Option<usize> {
         self.live.binary_search_by_key(&id, |worker| worker.id).ok()
     }
 
-    /// Builds the order that [`Self::in_order`] returns for a kind. Later changes of load keep it sorted.
-    pub(crate) fn sort_by_utilization(&mut self, kind: WorkKind) {
+    /// Builds the ranking that [`Self::by_load`] returns for a kind. Later changes of load keep it sorted.
+    pub(crate) fn sort_by_load(&mut self, kind: WorkKind) {
         let live = &self.live;
-        self.orders.entry(kind).or_insert_with(|| {
+        self.rankings.entry(kind).or_insert_with(|| {
             let eligible = live.iter().enumerate().filter(|(_, worker)| worker.accepts(kind));
             eligible
                 .map(|(index, worker)| (worker.utilization(kind), index))
@@ -149,17 +149,16 @@ impl WorkerPool {
     }
 
     /// The indexes of the workers that accept a kind, least utilized first. Empty until
-    /// [`Self::sort_by_utilization`] is called.
-    pub(crate) fn in_order(&self, kind: WorkKind) -> impl DoubleEndedIterator<Item = usize> + use<'_> {
-        self.orders
+    /// [`Self::sort_by_load`] is called.
+    pub(crate) fn by_load(&self, kind: WorkKind) -> impl DoubleEndedIterator<Item = usize> + use<'_> {
+        self.rankings
             .get(&kind)
             .into_iter()
             .flatten()
             .map(|(_, index)| *index)
     }
 
-    /// The lowest and highest utilization among the workers that accept a kind.
-    pub(crate) fn extremes(&self, kind: WorkKind) -> Option<(Utilization, Utilization)> {
+    pub(crate) fn utilization_range(&self, kind: WorkKind) -> Option<(Utilization, Utilization)> {
         let eligible = self.live.iter().filter(|worker| worker.accepts(kind));
         let mut utilizations = eligible.map(|worker| worker.utilization(kind));
         let first = utilizations.next()?;
@@ -169,28 +168,28 @@ impl WorkerPool {
     }
 
     pub(crate) fn add_load(&mut self, index: usize, kind: WorkKind, weight: u64) {
-        self.change(index, kind, |load| {
+        self.update_load(index, kind, |load| {
             load.count += 1;
             load.weight = load.weight.saturating_add(effective_weight(weight));
         });
     }
 
     pub(crate) fn remove_load(&mut self, index: usize, kind: WorkKind, weight: u64) {
-        self.change(index, kind, |load| {
+        self.update_load(index, kind, |load| {
             load.count = load.count.saturating_sub(1);
             load.weight = load.weight.saturating_sub(effective_weight(weight));
         });
     }
 
-    fn change(&mut self, index: usize, kind: WorkKind, change: impl Fn(&mut Load)) {
+    fn update_load(&mut self, index: usize, kind: WorkKind, change: impl Fn(&mut Load)) {
         let worker = &mut self.live[index];
         let before = worker.utilization(kind);
         change(worker.loads.entry(kind).or_default());
         let after = worker.utilization(kind);
-        if let Some(order) = self.orders.get_mut(&kind)
-            && order.remove(&(before, index))
+        if let Some(ranking) = self.rankings.get_mut(&kind)
+            && ranking.remove(&(before, index))
         {
-            order.insert((after, index));
+            ranking.insert((after, index));
         }
     }
 }

@@ -20,16 +20,16 @@ const COLLECTIONS: u64 = 10_000;
 const SEGMENTS_PER_COLLECTION: u64 = 100;
 
 /// The CPU time of this thread, which other load on the machine does not affect.
-fn on_cpu_ns() -> u64 {
+fn thread_cpu_ns() -> u64 {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     stat.split(' ').next().unwrap().parse().unwrap()
 }
 
-fn since_ms(start: u64) -> f64 {
-    (on_cpu_ns() - start) as f64 / 1e6
+fn cpu_ms_since(start: u64) -> f64 {
+    (thread_cpu_ns() - start) as f64 / 1e6
 }
 
-struct World {
+struct TestCluster {
     machine: Machine,
     next_index: u64,
     now_ms: u64,
@@ -46,7 +46,7 @@ struct Totals {
     applying_ms: f64,
 }
 
-impl World {
+impl TestCluster {
     fn apply(&mut self, command: &Command) -> Reply {
         let entry = command.encode(self.now_ms, None);
         let applied = self.machine.apply(Index(self.next_index), &entry).unwrap();
@@ -54,7 +54,7 @@ impl World {
         applied.outcome.unwrap_or_else(|rejection| panic!("{rejection}"))
     }
 
-    fn join(&mut self, kind: WorkerKind, number: usize) -> (LeaseId, Epoch) {
+    fn add_worker(&mut self, kind: WorkerKind, number: usize) -> (LeaseId, Epoch) {
         let worker = Worker {
             kind,
             name: format!("w{number}"),
@@ -75,22 +75,22 @@ impl World {
         let mut totals = Totals::default();
         loop {
             let image = self.machine.image();
-            let started = on_cpu_ns();
+            let started = thread_cpu_ns();
             let plan = plan(&image, LogTime(self.now_ms), &mut self.state, &self.limits);
-            let took = since_ms(started);
+            let took = cpu_ms_since(started);
             drop(image);
             totals.plans += 1;
             totals.moves += plan.moves;
             totals.planning_ms += took;
             totals.longest_ms = totals.longest_ms.max(took);
-            if plan.commands.is_empty() && !plan.more {
+            if plan.commands.is_empty() && !plan.must_run_again {
                 return totals;
             }
-            let started = on_cpu_ns();
+            let started = thread_cpu_ns();
             for command in &plan.commands {
                 self.apply(command);
             }
-            totals.applying_ms += since_ms(started);
+            totals.applying_ms += cpu_ms_since(started);
         }
     }
 
@@ -183,40 +183,40 @@ fn create(name: String) -> Command {
 #[ignore = "a measurement; run it in release"]
 fn planning_cost_on_a_large_state() {
     let (collections, segments, replicas) = (COLLECTIONS, SEGMENTS_PER_COLLECTION, 1);
-    let mut world = World {
+    let mut cluster = TestCluster {
         machine: Machine::genesis(),
         next_index: 0,
         now_ms: 0,
         state: PlannerState::default(),
         limits: Limits::default(),
     };
-    world.apply(&Command::RaiseFeatureLevel {
+    cluster.apply(&Command::RaiseFeatureLevel {
         level: FEATURE_LEVEL_MAX,
     });
-    let writer = world.join(WorkerKind::DataNode, 0);
+    let writer = cluster.add_worker(WorkerKind::DataNode, 0);
     let mut collection_ids = Vec::new();
     for _ in 0..collections {
         // The collection is named after the id that it will get.
         let Reply::Coordinator(CoordinatorReply::IdsAllocated { first, .. }) =
-            world.apply(&Command::from(AllocId { count: 1 }))
+            cluster.apply(&Command::from(AllocId { count: 1 }))
         else {
             panic!("no ids")
         };
         let collection = CollectionId(first + 1);
-        world.apply(&create(name(collection)));
+        cluster.apply(&create(name(collection)));
         collection_ids.push(collection);
     }
-    println!("channels: {:.0?}", world.run_until_idle());
+    println!("channels: {:.0?}", cluster.run_until_idle());
     for collection in &collection_ids {
-        world.add_segments(*collection, writer, segments);
+        cluster.add_segments(*collection, writer, segments);
     }
-    println!("{:?}", world.machine.image().counts());
+    println!("{:?}", cluster.machine.image().counts());
     for node in 1..400 {
-        world.join(WorkerKind::DataNode, node);
-        world.join(WorkerKind::IndexNode, node);
+        cluster.add_worker(WorkerKind::DataNode, node);
+        cluster.add_worker(WorkerKind::IndexNode, node);
     }
     let nodes: Vec<_> = (0..200)
-        .map(|node| world.join(WorkerKind::QueryNode, node))
+        .map(|node| cluster.add_worker(WorkerKind::QueryNode, node))
         .collect();
     for collection in &collection_ids {
         let load = LoadCollection {
@@ -224,29 +224,29 @@ fn planning_cost_on_a_large_state() {
             replicas,
             ..LoadCollection::default()
         };
-        world.apply(&Command::from(QueryCommand::Load(load)));
+        cluster.apply(&Command::from(QueryCommand::Load(load)));
     }
-    println!("all loaded: {:.0?}", world.run_until_idle());
+    println!("all loaded: {:.0?}", cluster.run_until_idle());
     for (session, epoch) in &nodes {
-        report(&mut world, *session, *epoch);
+        confirm_assignments(&mut cluster, *session, *epoch);
     }
-    println!("settled: {:.1?}", world.run_until_idle());
-    println!("idle: {:.3?}", world.run_until_idle());
-    world.state = PlannerState::default();
-    println!("a new leader: {:.3?}", world.run_until_idle());
+    println!("settled: {:.1?}", cluster.run_until_idle());
+    println!("idle: {:.3?}", cluster.run_until_idle());
+    cluster.state = PlannerState::default();
+    println!("a new leader: {:.3?}", cluster.run_until_idle());
 
     let (session, epoch) = nodes[7];
-    let image = world.machine.image();
-    let dying = image.session(session).unwrap().work_as.unwrap();
+    let image = cluster.machine.image();
+    let dying = image.session(session).unwrap().worker_id.unwrap();
     let segment_count = image.worker(dying).unwrap().load(WorkKind::QuerySegment).count;
     drop(image);
-    world.apply(&Command::from(CloseSession { session, epoch }));
+    cluster.apply(&Command::from(CloseSession { session, epoch }));
     println!(
         "a node with {segment_count} segments dies: {:.1?}",
-        world.run_until_idle()
+        cluster.run_until_idle()
     );
     assert_eq!(
-        world
+        cluster
             .machine
             .image()
             .unassigned_work(WorkKind::QuerySegment)
@@ -255,9 +255,9 @@ fn planning_cost_on_a_large_state() {
     );
 }
 
-fn report(world: &mut World, session: LeaseId, epoch: Epoch) {
-    let image = world.machine.image();
-    let worker = image.session(session).unwrap().work_as.unwrap();
+fn confirm_assignments(cluster: &mut TestCluster, session: LeaseId, epoch: Epoch) {
+    let image = cluster.machine.image();
+    let worker = image.session(session).unwrap().worker_id.unwrap();
     let reports: Vec<_> = image
         .assignments(worker)
         .map(|assignment| WorkReport {
@@ -269,7 +269,7 @@ fn report(world: &mut World, session: LeaseId, epoch: Epoch) {
         .collect();
     for reports in reports.chunks(1_000) {
         let reports = reports.to_vec();
-        world.apply(&Command::from(WorkCommand::Report {
+        cluster.apply(&Command::from(WorkCommand::Report {
             session,
             epoch,
             reports,

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 #[derive(Clone)]
-pub(crate) struct Budget(Arc<Semaphore>);
+pub(crate) struct MemoryBudget(Arc<Semaphore>);
 
-/// Bytes reserved from a [`Budget`]; dropping this releases them.
+/// Bytes reserved from a [`MemoryBudget`]; dropping this releases them.
 pub(crate) struct Reservation {
-    budget: Budget,
+    budget: MemoryBudget,
     bytes: usize,
 }
 
-impl Budget {
+impl MemoryBudget {
     pub(crate) fn new(bytes: usize) -> Self {
         Self(Arc::new(Semaphore::new(bytes)))
     }
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn reservations_never_exceed_the_budget_and_are_released_on_drop() {
-        let budget = Budget::new(10);
+        let budget = MemoryBudget::new(10);
         let (mut first, mut second) = (budget.reservation(), budget.reservation());
         assert!(first.resize(7));
         assert!(!second.resize(4));

@@ -14,71 +14,70 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use prost::Message;
 use quorate_api::etcdserverpb::{LeaseRevokeRequest, LeaseRevokeResponse};
-use quorate_etcd::proxy::{EXPIRED, OUTCOME, REJECTED, REJECTED_STALE, REQUEST_ID};
+use quorate_etcd::proxy::{OUTCOME_HEADER, PROXY_EVICTED, REJECTED, REQUEST_ID_HEADER, STALE_LOGIN};
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::caller::Caller;
-use crate::grpc::{self, Messages, REVOKE};
-use crate::upstream::{Link, Upstream};
+use crate::grpc::{self, LEASE_REVOKE, Messages};
+use crate::upstream::{ReplicaConnection, Upstream};
 
 /// How long a call without a deadline is retried. A replica waits equally long for a leader.
-const RETRY_FOR: Duration = Duration::from_secs(7);
-const RETRY_FOR_MAX: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(7);
+const RETRY_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// Retries stop up to this long before the caller's deadline, so that the caller receives the last error.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(100);
 /// A write that was certainly not applied may be retried under a new request id, up to this many ids.
-const IDS_MAX: u32 = 4;
+const REQUEST_IDS_MAX: u32 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum CallKind {
     /// Repeating the call does no harm.
     Read,
     /// A replica executes the call once for each request id.
     Write,
     /// The call is resent only if it was certainly not executed.
-    Once,
+    NonRetryable,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Next {
+enum RetryAction {
     Return,
     Retry,
     RetryWithNewId,
 }
 
-/// The retry state of a call, updated after each failed attempt.
-struct Attempts {
-    kind: Kind,
+struct RetryState {
+    kind: CallKind,
     may_be_applied: bool,
     ids_used: u32,
 }
 
-impl Attempts {
-    fn failed(&mut self, status: &Status, had_id: bool) -> Next {
-        let outcome = outcome(status).filter(|_| had_id);
-        if matches!(outcome, Some(REJECTED | REJECTED_STALE)) {
+impl RetryState {
+    fn on_failure(&mut self, status: &Status, had_id: bool) -> RetryAction {
+        let outcome = outcome_trailer(status).filter(|_| had_id);
+        if matches!(outcome, Some(REJECTED | STALE_LOGIN)) {
             self.may_be_applied = false;
         }
         match outcome {
-            Some(REJECTED_STALE | EXPIRED) if !self.may_be_applied && self.ids_used < IDS_MAX => {
+            Some(STALE_LOGIN | PROXY_EVICTED) if !self.may_be_applied && self.ids_used < REQUEST_IDS_MAX => {
                 self.ids_used += 1;
-                Next::RetryWithNewId
+                RetryAction::RetryWithNewId
             }
-            Some(_) => Next::Return,
+            Some(_) => RetryAction::Return,
             // Return other errors, including an overloaded replica's rejection, so that the client backs off.
-            None if status.code() != Code::Unavailable && !self.may_be_applied => Next::Return,
-            None if grpc::was_not_executed(status) => Next::Retry,
-            None if status.code() != Code::Unavailable => Next::Return,
+            None if status.code() != Code::Unavailable && !self.may_be_applied => RetryAction::Return,
+            None if grpc::was_not_executed(status) => RetryAction::Retry,
+            None if status.code() != Code::Unavailable => RetryAction::Return,
             None => {
-                self.may_be_applied = self.kind != Kind::Read;
-                if had_id || self.kind == Kind::Read {
-                    Next::Retry
+                self.may_be_applied = self.kind != CallKind::Read;
+                if had_id || self.kind == CallKind::Read {
+                    RetryAction::Retry
                 } else {
-                    Next::Return
+                    RetryAction::Return
                 }
             }
         }
@@ -86,17 +85,17 @@ impl Attempts {
 }
 
 /// The replica's report on a failed write with a request id. `REJECTED`: the state machine rejected it.
-/// `REJECTED_STALE`: likewise, because of an outdated login. `EXPIRED`: the cluster dropped the proxy's
+/// `STALE_LOGIN`: likewise, because of an outdated login. `PROXY_EVICTED`: the cluster dropped the proxy's
 /// deduplication state.
-fn outcome(status: &Status) -> Option<&str> {
-    status.metadata().get(OUTCOME)?.to_str().ok()
+fn outcome_trailer(status: &Status) -> Option<&str> {
+    status.metadata().get(OUTCOME_HEADER)?.to_str().ok()
 }
 
-fn retry_until(deadline: Option<Instant>) -> Instant {
+fn retry_deadline(deadline: Option<Instant>) -> Instant {
     let now = Instant::now();
     let left = deadline.map(|deadline| deadline.saturating_duration_since(now));
-    now + left.map_or(RETRY_FOR, |left| {
-        (left - RESPONSE_MARGIN.min(left / 10)).min(RETRY_FOR_MAX)
+    now + left.map_or(RETRY_TIMEOUT, |left| {
+        (left - RESPONSE_MARGIN.min(left / 10)).min(RETRY_TIMEOUT_MAX)
     })
 }
 
@@ -105,31 +104,31 @@ impl Upstream {
     pub(crate) async fn call(
         &self,
         caller: &Caller,
-        kind: Kind,
+        kind: CallKind,
         path: &str,
         request: Bytes,
     ) -> Result<Messages, Status> {
-        let (until, cluster) = (retry_until(caller.deadline), &self.cluster);
-        let mut attempts = Attempts {
+        let (give_up_at, cluster) = (retry_deadline(caller.deadline), &self.cluster);
+        let mut attempts = RetryState {
             kind,
             may_be_applied: false,
             ids_used: 1,
         };
-        let (mut id, mut error, mut pause) = (None, None, PAUSE_MIN);
-        while let Ok(link) = timeout_at(until, self.link()).await {
-            let has_id = kind == Kind::Write && link.connection.supports_request_ids;
+        let (mut id, mut error, mut backoff) = (None, None, BACKOFF_MIN);
+        while let Ok(connection) = timeout_at(give_up_at, self.connection()).await {
+            let has_id = kind == CallKind::Write && connection.http2.supports_request_ids;
             // This replica cannot deduplicate the write, so wait until the proxy switches to another replica.
             if attempts.may_be_applied && !has_id {
-                match timeout_at(until, link.replaced()).await {
+                match timeout_at(give_up_at, connection.wait_for_switch()).await {
                     Ok(()) => continue,
                     Err(_) => break,
                 }
             }
             let mut headers = caller.headers();
             if has_id {
-                id = id.or_else(|| cluster.write_ids.take());
+                id = id.or_else(|| cluster.request_ids.allocate());
                 headers.insert(
-                    REQUEST_ID,
+                    REQUEST_ID_HEADER,
                     id.as_ref().ok_or_else(grpc::too_many_requests)?.header(),
                 );
             }
@@ -138,48 +137,53 @@ impl Upstream {
             }
             let status = tokio::select! {
                 biased;
-                result = self.attempt(&link, path, headers, request.clone()) => match result {
+                result = self.attempt(&connection, path, headers, request.clone()) => match result {
                     Ok(chunks) => return Ok(chunks),
                     Err(status) => status,
                 },
                 // A call that cannot be resent keeps waiting for the old replica, which may only be slow.
-                () = link.replaced(), if has_id || kind == Kind::Read => grpc::timed_out(),
+                () = connection.wait_for_switch(), if has_id || kind == CallKind::Read => grpc::timed_out(),
             };
-            if let Some(id) = id.as_ref().filter(|_| outcome(&status) == Some(EXPIRED)) {
-                cluster.write_ids.expired(id);
+            if let Some(id) = id
+                .as_ref()
+                .filter(|_| outcome_trailer(&status) == Some(PROXY_EVICTED))
+            {
+                cluster.request_ids.on_client_evicted(id);
             }
-            let next = attempts.failed(&status, has_id);
+            let action = attempts.on_failure(&status, has_id);
             error = Some(status);
-            match next {
-                Next::Return => break,
-                Next::RetryWithNewId => id = None,
-                Next::Retry if Instant::now() + pause >= until => break,
-                Next::Retry => link.pause(pause).await,
+            match action {
+                RetryAction::Return => break,
+                RetryAction::RetryWithNewId => id = None,
+                RetryAction::Retry if Instant::now() + backoff >= give_up_at => break,
+                RetryAction::Retry => connection.sleep_unless_switched(backoff).await,
             }
-            pause = PAUSE_MAX.min(pause * 2);
+            backoff = BACKOFF_MAX.min(backoff * 2);
         }
         if attempts.may_be_applied {
             cluster.metrics.unknown_outcomes.inc();
             return Err(grpc::timed_out());
         }
         let mut error = error.unwrap_or_else(grpc::no_leader);
-        error.metadata_mut().remove(OUTCOME);
+        error.metadata_mut().remove(OUTCOME_HEADER);
         Err(error)
     }
 
     pub(crate) async fn unary<M: Message + Default>(
         &self,
         caller: &Caller,
-        kind: Kind,
+        kind: CallKind,
         path: &str,
         request: &impl Message,
     ) -> Result<M, Status> {
-        grpc::collect(self.call(caller, kind, path, grpc::encode(request)).await?).await
+        grpc::decode_unary(self.call(caller, kind, path, grpc::encode(request)).await?).await
     }
 
     pub(crate) async fn revoke(&self, caller: &Caller, id: i64) -> Result<(), Status> {
         let request = LeaseRevokeRequest { id };
-        let _: LeaseRevokeResponse = self.unary(caller, Kind::Write, REVOKE, &request).await?;
+        let _: LeaseRevokeResponse = self
+            .unary(caller, CallKind::Write, LEASE_REVOKE, &request)
+            .await?;
         Ok(())
     }
 
@@ -187,26 +191,26 @@ impl Upstream {
     /// that exceeds the memory budget.
     async fn attempt(
         &self,
-        link: &Link,
+        connection: &ReplicaConnection,
         path: &str,
         headers: HeaderMap,
         request: Bytes,
     ) -> Result<Messages, Status> {
-        let response = link
-            .connection
+        let response = connection
+            .http2
             .call(path, headers, Body::new(Full::new(request)))
             .await?;
         grpc::check_status(response.headers())?;
         let mut body = response.into_body();
         let (mut buffered, mut bytes, mut reservation) =
-            (Vec::new(), 0, self.cluster.responses.reservation());
+            (Vec::new(), 0, self.cluster.response_budget.reservation());
         let mut rest = None;
         while let Some(chunk) = next_chunk(&mut body).await? {
             bytes += chunk.len();
             // Copy the chunk, because it would keep the connection's whole read buffer alive.
             buffered.push(Bytes::copy_from_slice(&chunk));
             if !reservation.resize(bytes) {
-                rest = Some((body, link.clone()));
+                rest = Some((body, connection.clone()));
                 break;
             }
         }
@@ -215,13 +219,13 @@ impl Upstream {
             reservation.resize(bytes);
             Ok(chunk)
         });
-        let rest = stream::try_unfold(rest, |rest: Option<(Incoming, Link)>| async move {
-            let Some((mut body, link)) = rest else {
+        let rest = stream::try_unfold(rest, |rest: Option<(Incoming, ReplicaConnection)>| async move {
+            let Some((mut body, connection)) = rest else {
                 return Ok(None);
             };
             Ok(next_chunk(&mut body)
                 .await?
-                .map(|chunk| (chunk, Some((body, link)))))
+                .map(|chunk| (chunk, Some((body, connection)))))
         });
         Ok(buffered.chain(rest).boxed())
     }
@@ -246,11 +250,13 @@ mod tests {
 
     #[test]
     fn a_write_is_repeated_only_if_that_cannot_apply_it_twice() {
-        use Kind::{Once, Read, Write};
-        use Next::{Retry, RetryWithNewId, Return};
+        use CallKind::{NonRetryable, Read, Write};
+        use RetryAction::{Retry, RetryWithNewId, Return};
         let tagged = |outcome: &'static str| {
             let mut status = Status::not_found("");
-            status.metadata_mut().insert(OUTCOME, outcome.parse().unwrap());
+            status
+                .metadata_mut()
+                .insert(OUTCOME_HEADER, outcome.parse().unwrap());
             status
         };
         let (timeout, no_leader, busy) = (grpc::timed_out, grpc::no_leader, grpc::too_many_requests);
@@ -259,8 +265,8 @@ mod tests {
         let cases = [
             (Read, false, vec![timeout()], Retry, false),
             (Read, false, vec![timeout(), denied()], Return, false),
-            (Once, false, vec![no_leader()], Retry, false),
-            (Once, false, vec![timeout()], Return, true),
+            (NonRetryable, false, vec![no_leader()], Retry, false),
+            (NonRetryable, false, vec![timeout()], Return, true),
             (Write, false, vec![no_leader()], Retry, false),
             (Write, false, vec![timeout()], Return, true),
             (Write, true, vec![timeout()], Retry, true),
@@ -273,23 +279,23 @@ mod tests {
             (
                 Write,
                 true,
-                vec![timeout(), tagged(REJECTED_STALE)],
+                vec![timeout(), tagged(STALE_LOGIN)],
                 RetryWithNewId,
                 false,
             ),
-            (Write, true, vec![tagged(EXPIRED)], RetryWithNewId, false),
-            (Write, true, vec![timeout(), tagged(EXPIRED)], Return, true),
-            (Write, true, vec![tagged(REJECTED_STALE); 4], Return, false),
+            (Write, true, vec![tagged(PROXY_EVICTED)], RetryWithNewId, false),
+            (Write, true, vec![timeout(), tagged(PROXY_EVICTED)], Return, true),
+            (Write, true, vec![tagged(STALE_LOGIN); 4], Return, false),
         ];
         for (kind, has_id, errors, want, is_unknown) in cases {
-            let mut attempts = Attempts {
+            let mut attempts = RetryState {
                 kind,
                 may_be_applied: false,
                 ids_used: 1,
             };
             let steps: Vec<_> = errors
                 .iter()
-                .map(|error| attempts.failed(error, has_id))
+                .map(|error| attempts.on_failure(error, has_id))
                 .collect();
             let got = (steps.last(), attempts.may_be_applied);
             assert_eq!(got, (Some(&want), is_unknown), "{kind:?} {has_id} {errors:?}");

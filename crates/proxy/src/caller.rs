@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use quorate_api::timeout_of;
+use quorate_api::grpc_timeout;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
@@ -16,14 +16,13 @@ const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// the proxy's TLS certificate. This non-text value makes it treat the request as anonymous instead.
 const ANONYMOUS: &[u8] = b"\xff";
 
-/// The latest renewal of a client's auth token.
-pub(crate) struct Token {
+pub(crate) struct RenewedToken {
     newest: Mutex<HeaderValue>,
     /// Whether a call has used the token since its last renewal.
     pub(crate) was_used: AtomicBool,
 }
 
-impl Token {
+impl RenewedToken {
     pub(crate) fn new(token: HeaderValue) -> Self {
         Self {
             newest: Mutex::new(token),
@@ -44,8 +43,8 @@ impl Token {
 #[derive(Clone)]
 pub(crate) struct Caller {
     headers: HeaderMap,
-    /// The renewed token, which is sent in place of the original token in `headers`.
-    pub(crate) renewed: Option<Arc<Token>>,
+    /// Sent in place of the original token in `headers`.
+    pub(crate) renewed_token: Option<Arc<RenewedToken>>,
     pub(crate) deadline: Option<Instant>,
     /// The client wants its streams to end while the cluster has no leader.
     pub(crate) requires_leader: bool,
@@ -54,7 +53,7 @@ pub(crate) struct Caller {
 impl Caller {
     pub(crate) fn new(headers: HeaderMap) -> Self {
         let metadata = MetadataMap::from_headers(headers);
-        let deadline = timeout_of(&metadata).and_then(|timeout| Instant::now().checked_add(timeout));
+        let deadline = grpc_timeout(&metadata).and_then(|timeout| Instant::now().checked_add(timeout));
         let mut headers = metadata.into_headers();
         // Do not forward `hasleader`: a stream must not end just because one replica has lost the leader.
         let requires_leader = headers.remove(HAS_LEADER).is_some_and(|value| value == "true");
@@ -72,7 +71,7 @@ impl Caller {
         }
         Self {
             headers,
-            renewed: None,
+            renewed_token: None,
             deadline,
             requires_leader,
         }
@@ -99,7 +98,7 @@ impl Caller {
     /// The headers for an attempt that is sent now.
     pub(crate) fn headers(&self) -> HeaderMap {
         let mut headers = self.headers.clone();
-        if let Some(token) = &self.renewed {
+        if let Some(token) = &self.renewed_token {
             token.was_used.store(true, Ordering::Relaxed);
             headers.insert(self.token_header(), token.get());
         }

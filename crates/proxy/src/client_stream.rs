@@ -34,11 +34,12 @@ impl ClientStream {
             responses: responses.clone(),
         });
         shared.tasks.clone().spawn(async move {
+            let replicas = &shared.upstream.cluster.replicas;
             let error = tokio::select! {
                 result = serving => result.err(),
                 () = responses.closed() => None,
-                () = shared.stopping.cancelled() => Some(grpc::stopped()),
-                () = shared.upstream.cluster.replicas.lost(), if requires_leader => Some(grpc::no_leader()),
+                () = shared.stopping.cancelled() => Some(grpc::server_stopped()),
+                () = replicas.cluster_lost(), if requires_leader => Some(grpc::no_leader()),
             };
             if let Some(error) = error {
                 let _ = responses.send(Err(error)).await;

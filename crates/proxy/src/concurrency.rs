@@ -25,10 +25,10 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
-use crate::call::Kind;
+use crate::call::CallKind;
 use crate::caller::Caller;
-use crate::client::Shared;
-use crate::grpc::{self, GRANT};
+use crate::client::ProxyState;
+use crate::grpc::{self, LEASE_GRANT};
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::replica_stream::ReplicaStream;
 use crate::watch::WATCH;
@@ -36,7 +36,7 @@ use crate::watch::WATCH;
 const TXN: &str = "/etcdserverpb.KV/Txn";
 /// The TTL of the lease that is granted for a request that names no lease, as in etcd.
 const LEASE_TTL_S: i64 = 60;
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Returns a random lease id. The proxy chooses the id so that a resent grant names the same lease.
 pub(crate) fn new_lease_id() -> i64 {
@@ -44,7 +44,7 @@ pub(crate) fn new_lease_id() -> i64 {
 }
 
 pub(crate) async fn lock(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyState>,
     caller: Caller,
     request: LockRequest,
 ) -> Result<LockResponse, Status> {
@@ -56,7 +56,7 @@ pub(crate) async fn lock(
 }
 
 pub(crate) async fn campaign(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyState>,
     caller: Caller,
     CampaignRequest { name, lease, value }: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
@@ -72,7 +72,7 @@ pub(crate) async fn campaign(
     })
 }
 
-struct Acquired {
+struct AcquiredLock {
     entry: QueueEntry,
     lease: i64,
     /// The header of the write that created the key.
@@ -81,10 +81,10 @@ struct Acquired {
     header: ResponseHeader,
 }
 
-type Outcome = oneshot::Sender<Result<Acquired, Status>>;
+type ResultSender = oneshot::Sender<Result<AcquiredLock, Status>>;
 
 struct Waiter {
-    shared: Arc<Shared>,
+    shared: Arc<ProxyState>,
     /// The client's call context, without its deadline: the waiter must learn whether a write succeeded, so
     /// that it can undo the write.
     caller: Caller,
@@ -97,12 +97,12 @@ struct Waiter {
 impl Waiter {
     /// Waits in a spawned task, so that the waiter's key is deleted even if the client disconnects.
     async fn run(
-        shared: &Arc<Shared>,
+        shared: &Arc<ProxyState>,
         mut caller: Caller,
         name: &[u8],
         lease: i64,
         value: Option<Bytes>,
-    ) -> Result<Acquired, Status> {
+    ) -> Result<AcquiredLock, Status> {
         let queue = Queue::of(name);
         let mut waiter = Self {
             shared: Arc::clone(shared),
@@ -112,24 +112,24 @@ impl Waiter {
             owns_lease: false,
             entry: None,
         };
-        let (mut outcome, result) = oneshot::channel();
+        let (mut sender, result) = oneshot::channel();
         shared.tasks.spawn(Box::pin(async move {
-            match waiter.enqueue_and_wait(queue, value, &mut outcome).await {
+            match waiter.enqueue_and_wait(queue, value, &mut sender).await {
                 Ok(acquired) => {
-                    if outcome.send(Ok(acquired)).is_err() {
+                    if sender.send(Ok(acquired)).is_err() {
                         waiter.clean_up().await;
                     }
                 }
                 Err(status) => {
                     waiter.clean_up().await;
-                    let _ = outcome.send(Err(status));
+                    let _ = sender.send(Err(status));
                 }
             }
         }));
-        result.await.unwrap_or_else(|_| Err(grpc::stopped()))
+        result.await.unwrap_or_else(|_| Err(grpc::server_stopped()))
     }
 
-    async fn txn(&self, kind: Kind, request: &TxnRequest) -> Result<TxnResponse, Status> {
+    async fn txn(&self, kind: CallKind, request: &TxnRequest) -> Result<TxnResponse, Status> {
         // The transaction repeats the name, so it can exceed a size limit that the original request met.
         let too_large = || Status::unknown("etcdserver: request is too large");
         if request.encoded_len() > REQUEST_BYTES_MAX {
@@ -149,21 +149,21 @@ impl Waiter {
         &mut self,
         queue: Queue,
         value: Option<Bytes>,
-        outcome: &mut Outcome,
-    ) -> Result<Acquired, Status> {
+        sender: &mut ResultSender,
+    ) -> Result<AcquiredLock, Status> {
         if self.lease == 0 {
             let (id, ttl) = (new_lease_id(), LEASE_TTL_S);
             let request = LeaseGrantRequest { id, ttl };
             let granted = self
                 .shared
                 .upstream
-                .unary(&self.caller, Kind::Write, GRANT, &request);
+                .unary(&self.caller, CallKind::Write, LEASE_GRANT, &request);
             let _: LeaseGrantResponse = granted.await.map_err(from_internal_call)?;
             (self.lease, self.owns_lease) = (id, true);
         }
         let (key, lease) = (queue.key(self.lease), self.lease);
         let request = queue.enqueue(&key, &value.clone().unwrap_or_default(), lease);
-        let enqueued = Enqueued::of(self.txn(Kind::Write, &request).await?).ok_or_else(unexpected)?;
+        let enqueued = Enqueued::of(self.txn(CallKind::Write, &request).await?).ok_or_else(wrong_response)?;
         let create_revision = enqueued.create_revision;
         let entry = self
             .entry
@@ -176,7 +176,7 @@ impl Waiter {
         // If the candidate's key already existed with another value, update the value, as `Proclaim` does.
         if let Some(value) = value.filter(|value| enqueued.has_other_value(value))
             && !self
-                .txn(Kind::Write, &entry.proclaim(&value, lease))
+                .txn(CallKind::Write, &entry.proclaim(&value, lease))
                 .await?
                 .succeeded
         {
@@ -192,13 +192,13 @@ impl Waiter {
             enqueued.header
         } else {
             tokio::select! {
-                header = self.wait(&entry) => header?,
-                () = outcome.closed() => return Err(grpc::client_gone()),
-                () = self.shared.stopping.cancelled() => return Err(grpc::stopped()),
+                header = self.wait_until_first(&entry) => header?,
+                () = sender.closed() => return Err(grpc::client_gone()),
+                () = self.shared.stopping.cancelled() => return Err(grpc::server_stopped()),
                 () = timed_out => return Err(Status::deadline_exceeded("context deadline exceeded")),
             }
         };
-        Ok(Acquired {
+        Ok(AcquiredLock {
             entry,
             lease,
             enqueue_header: enqueued.header,
@@ -206,12 +206,11 @@ impl Waiter {
         })
     }
 
-    /// Waits until the waiter is the first in its queue.
-    async fn wait(&self, entry: &QueueEntry) -> Result<ResponseHeader, Status> {
+    async fn wait_until_first(&self, entry: &QueueEntry) -> Result<ResponseHeader, Status> {
         loop {
-            let response = match self.txn(Kind::Read, &entry.read_with_predecessor()).await {
+            let response = match self.txn(CallKind::Read, &entry.read_with_predecessor()).await {
                 Err(status) if status.code() == Code::Unavailable || grpc::was_not_executed(&status) => {
-                    sleep(RETRY_AFTER).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
                 response => response?,
@@ -223,7 +222,7 @@ impl Waiter {
                 Some(header),
             ) = (ranges.next(), ranges.next(), response.header)
             else {
-                return Err(unexpected());
+                return Err(wrong_response());
             };
             if own
                 .kvs
@@ -244,8 +243,8 @@ impl Waiter {
 
     /// Returns when one of the keys is deleted after `revision`, or the watch fails.
     async fn wait_for_deletion(&self, keys: [&Bytes; 2], revision: i64) {
-        let link = self.shared.upstream.link().await; // The connection to the replica in use.
-        let mut stream = ReplicaStream::open(link.clone(), WATCH, self.caller.headers());
+        let connection = self.shared.upstream.connection().await;
+        let mut stream = ReplicaStream::open(connection.clone(), WATCH, self.caller.headers());
         for key in keys {
             let request = WatchCreateRequest {
                 key: key.clone(),
@@ -265,14 +264,14 @@ impl Waiter {
                 return;
             }
         }
-        link.pause(RETRY_AFTER).await;
+        connection.sleep_unless_switched(RETRY_DELAY).await;
     }
 
     /// Deletes the key. If that fails, the key stays until its lease ends.
     async fn clean_up(&self) {
         let result = match &self.entry {
             _ if self.owns_lease => self.shared.upstream.revoke(&self.caller, self.lease).await,
-            Some(entry) => self.txn(Kind::Write, &entry.dequeue()).await.map(drop),
+            Some(entry) => self.txn(CallKind::Write, &entry.dequeue()).await.map(drop),
             None => Ok(()),
         };
         if let Err(status) = result {
@@ -281,6 +280,6 @@ impl Waiter {
     }
 }
 
-fn unexpected() -> Status {
+fn wrong_response() -> Status {
     Status::unknown("etcdserver: the response type does not match the request")
 }

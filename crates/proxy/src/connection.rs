@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use quorate_etcd::proxy::HELLO;
+use quorate_etcd::proxy::HELLO_PATH;
 use quorate_host::Network;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -26,40 +26,40 @@ use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The ping interval and ping timeout. They are long, so that a brief freeze of a replica does not close the
 /// connection: the replica would take that for a dead client, and expire its leases.
-const PING_EVERY: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// How long to keep a connection open but unresponsive. This exceeds the ping timeout of a replica.
-const SILENT_FOR: Duration = Duration::from_secs(45);
+const SILENCE_DURATION: Duration = Duration::from_secs(45);
 
 /// Mirrors a client's failure onto its connections to replicas: they close if the client disconnected, and go
 /// silent if it stopped responding. A replica then expires the client's leases as it would without a proxy.
 #[derive(Clone, Default)]
-pub(crate) struct Lifetime {
-    ended: CancellationToken,
+pub(crate) struct DisconnectSignal {
+    token: CancellationToken,
     is_silent: Arc<AtomicBool>,
 }
 
-impl Lifetime {
+impl DisconnectSignal {
     /// Closes the connections, or if `is_silent` leaves them open and stops responding.
-    pub(crate) fn end(&self, is_silent: bool) {
+    pub(crate) fn trigger(&self, is_silent: bool) {
         self.is_silent.store(is_silent, Ordering::SeqCst);
-        self.ended.cancel();
+        self.token.cancel();
     }
 
-    pub(crate) async fn ended(&self) {
-        self.ended.cancelled().await;
+    pub(crate) async fn triggered(&self) {
+        self.token.cancelled().await;
     }
 }
 
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Lifetime {
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for DisconnectSignal {
     fn execute(&self, task: F) {
-        let lifetime = self.clone();
+        let disconnect = self.clone();
         tokio::spawn(async move {
             let mut task = pin!(task);
             tokio::select! {
                 biased;
-                () = lifetime.ended() => if lifetime.is_silent.load(Ordering::SeqCst) {
+                () = disconnect.triggered() => if disconnect.is_silent.load(Ordering::SeqCst) {
                     // The task owns the socket, and is neither polled nor dropped meanwhile.
-                    sleep(SILENT_FOR).await;
+                    sleep(SILENCE_DURATION).await;
                 },
                 () = &mut task => {}
             }
@@ -68,7 +68,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Lifetime {
 }
 
 /// A connection to a replica. Dropping it closes the socket, even if streams are open.
-pub(crate) struct Connection {
+pub(crate) struct Http2Connection {
     sender: SendRequest<Body>,
     address: String,
     /// Whether the replica supports the proxy's request id header. Older releases do not.
@@ -76,41 +76,41 @@ pub(crate) struct Connection {
     _close: DropGuard,
 }
 
-impl Connection {
+impl Http2Connection {
     /// Dials the resolved `socket`. TLS verifies the replica's certificate against the name in `address`.
     pub(crate) async fn open(
         network: &dyn Network,
         address: &str,
         socket: SocketAddr,
-        client: &Lifetime,
+        client: &DisconnectSignal,
     ) -> io::Result<Self> {
-        let lifetime = Lifetime {
-            ended: client.ended.child_token(),
+        let disconnect = DisconnectSignal {
+            token: client.token.child_token(),
             is_silent: Arc::clone(&client.is_silent),
         };
-        let close = lifetime.ended.clone().drop_guard();
+        let close = disconnect.token.clone().drop_guard();
         let open = async {
             let stream = network.dial_place(socket, address).await?;
-            let (sender, driver) = Builder::new(lifetime.clone())
+            let (sender, driver) = Builder::new(disconnect.clone())
                 .timer(TokioTimer::new())
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-                .keep_alive_interval(PING_EVERY)
-                .keep_alive_timeout(PING_EVERY)
+                .keep_alive_interval(PING_INTERVAL)
+                .keep_alive_timeout(PING_INTERVAL)
                 .keep_alive_while_idle(true)
                 .handshake(TokioIo::new(stream))
                 .await
                 .map_err(io::Error::other)?;
             // Ignore the connection's error, because each call on the connection reports it.
-            lifetime.execute(async { drop(driver.await) });
+            disconnect.execute(async { drop(driver.await) });
             let mut connection = Self {
                 sender,
                 address: address.to_owned(),
                 supports_request_ids: false,
                 _close: close,
             };
-            // `HELLO` is an empty call that only replicas with request id support implement.
-            let hello = connection.call(HELLO, HeaderMap::new(), Body::empty()).await;
+            // `HELLO_PATH` is an empty call that only replicas with request id support implement.
+            let hello = connection.call(HELLO_PATH, HeaderMap::new(), Body::empty()).await;
             let hello = hello.map_err(|_| {
                 io::Error::other("the connection closed before a response; check the TLS settings")
             })?;

@@ -1,8 +1,8 @@
-//! Fencing: computes when the program (the proxy's child process) must be killed, so that it is dead before
-//! any of its leases can expire.
+//! Fencing: computes when the proxy's child process must be killed, so that it is dead before any of its
+//! leases can expire.
 //!
 //! The proxy grants each lease with the short TTL of `--fence-ttl`. It keeps renewing the lease while the
-//! program sends keepalives within the TTL that the program requested. A lease lasts at least one TTL after a
+//! child sends keepalives within the TTL that the child requested. A lease lasts at least one TTL after a
 //! confirmed renewal was sent, even across elections. The deadline is the earliest such expiry, minus a
 //! margin.
 
@@ -21,27 +21,27 @@ use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 use tonic::Status;
 
-use crate::call::Kind;
+use crate::call::CallKind;
 use crate::caller::Caller;
-use crate::grpc::{self, GRANT, KEEP_ALIVE};
+use crate::grpc::{self, LEASE_GRANT, LEASE_KEEP_ALIVE};
 use crate::limits::FENCED_LEASES_MAX;
 use crate::upstream::Upstream;
 
 const RENEWALS_PER_TTL: u32 = 10;
-/// The program may run for this fraction of the TTL. The rest allows for clock drift and the time to kill it.
+/// The child may run for this fraction of the TTL. The rest allows for clock drift and the time to kill it.
 const USABLE_FRACTION: f64 = 0.8;
 
 pub(crate) struct Fence {
     pub(crate) ttl: Duration,
     upstream: Arc<Upstream>,
     leases: Mutex<BTreeMap<i64, Lease>>,
-    /// When to kill the program; `None` while it has no lease. An expired deadline never changes again.
+    /// When to kill the child; `None` while it has no lease. An expired deadline never changes again.
     deadline: watch::Sender<Option<Instant>>,
 }
 
 struct Lease {
     requested_ttl: Duration,
-    granted: Instant,
+    granted_at: Instant,
     last_keepalive: Option<Instant>,
     /// The credentials with which the proxy renews the lease.
     caller: Caller,
@@ -58,7 +58,7 @@ impl Fence {
         }
     }
 
-    pub(crate) fn deadlines(&self) -> watch::Receiver<Option<Instant>> {
+    pub(crate) fn kill_deadlines(&self) -> watch::Receiver<Option<Instant>> {
         self.deadline.subscribe()
     }
 
@@ -77,12 +77,12 @@ impl Fence {
         // The id's prefix tells the leader never to shorten or extend this lease.
         let id = fenced_lease_id(entropy::random_u64());
         let ttl = self.ttl.as_secs().cast_signed();
-        let (short, sent) = (LeaseGrantRequest { id, ttl }, Instant::now());
-        let granted = self.upstream.unary(caller, Kind::Write, GRANT, &short);
+        let (grant, sent) = (LeaseGrantRequest { id, ttl }, Instant::now());
+        let granted = self.upstream.unary(caller, CallKind::Write, LEASE_GRANT, &grant);
         let mut response: LeaseGrantResponse = granted.await?;
         // After a slow grant, renew at once, or the deadline could expire before the first renewal.
         let deadline = if sent.elapsed() < self.renewal_timeout() {
-            deadline(sent, response.ttl)
+            kill_deadline(sent, response.ttl)
         } else {
             self.renew(id, caller.clone()).await?
         };
@@ -90,7 +90,7 @@ impl Fence {
         let requested_s = requested_s.clamp(LEASE_TTL_S_MIN, KV_LEASE_TTL_S_MAX);
         let lease = Lease {
             requested_ttl: Duration::from_secs(requested_s),
-            granted: Instant::now(),
+            granted_at: Instant::now(),
             last_keepalive: None,
             caller: caller.clone(),
             deadline: deadline.ok_or_else(grpc::timed_out)?,
@@ -101,7 +101,7 @@ impl Fence {
         Ok(response)
     }
 
-    /// Records the program's keepalive, and rewrites the response to show the TTL that it requested.
+    /// Records the child's keepalive, and rewrites the response to show the TTL that it requested.
     pub(crate) fn record_keepalive(&self, response: &mut LeaseKeepAliveResponse, caller: &Caller) {
         if let Some(lease) = self.leases().get_mut(&response.id).filter(|_| response.ttl > 0) {
             (lease.last_keepalive, lease.caller) = (Some(Instant::now()), caller.clone());
@@ -109,17 +109,16 @@ impl Fence {
         }
     }
 
-    /// Stops renewing a lease, for example because the program is about to revoke it.
-    pub(crate) fn release(&self, id: i64) {
+    pub(crate) fn untrack(&self, id: i64) {
         self.update(|leases| leases.remove(&id));
     }
 
-    pub(crate) fn release_all(&self) {
+    pub(crate) fn untrack_all(&self) {
         self.update(BTreeMap::clear);
     }
 
-    /// Gets the program killed by moving the deadline to now. Does nothing if the program has no lease.
-    pub(crate) fn stop_program(&self, reason: &str) {
+    /// Gets the child killed by moving the deadline to now. Does nothing if the child has no lease.
+    pub(crate) fn kill_child(&self, reason: &str) {
         if self.deadline.borrow().is_some() && self.set_deadline(Some(Instant::now())) {
             tracing::error!("killing the program: {reason}");
         }
@@ -152,20 +151,22 @@ impl Fence {
     async fn renew(&self, id: i64, mut caller: Caller) -> Result<Option<Instant>, Status> {
         let (request, sent) = (LeaseKeepAliveRequest { id }, Instant::now());
         caller.deadline = None;
-        let renewed = self.upstream.unary(&caller, Kind::Read, KEEP_ALIVE, &request);
+        let renewed = self
+            .upstream
+            .unary(&caller, CallKind::Read, LEASE_KEEP_ALIVE, &request);
         let renewed = timeout(self.renewal_timeout(), renewed).await;
         let response: LeaseKeepAliveResponse = renewed.map_err(|_| grpc::timed_out())??;
-        Ok(deadline(sent, response.ttl))
+        Ok(kill_deadline(sent, response.ttl))
     }
 
-    /// Renews a lease until it is released, gone, or past the TTL that the program asked for.
+    /// Renews a lease until it is untracked, gone, or past the TTL that the child asked for.
     async fn keep_alive(self: Arc<Self>, id: i64) {
         let mut sent = Instant::now();
         loop {
             sleep_until((sent + self.ttl / RENEWALS_PER_TTL).into()).await;
             sent = Instant::now();
             let found = self.leases().get(&id).map(|lease| {
-                let idle = lease.last_keepalive.unwrap_or(lease.granted).elapsed();
+                let idle = lease.last_keepalive.unwrap_or(lease.granted_at).elapsed();
                 (lease.caller.clone(), idle > lease.requested_ttl)
             });
             let Some((caller, has_expired)) = found else {
@@ -184,9 +185,9 @@ impl Fence {
                         .get(&id)
                         .is_some_and(|lease| lease.last_keepalive.is_some())
                     {
-                        self.stop_program("one of its leases was revoked");
+                        self.kill_child("one of its leases was revoked");
                     }
-                    return self.release(id);
+                    return self.untrack(id);
                 }
                 Err(status) => {
                     tracing::warn!(
@@ -200,7 +201,7 @@ impl Fence {
     }
 
     async fn revoke(&self, id: i64, mut caller: Caller) {
-        self.release(id);
+        self.untrack(id);
         caller.deadline = None;
         // If this fails, the lease expires after the fencing TTL.
         let _ = self.upstream.revoke(&caller, id).await;
@@ -208,7 +209,7 @@ impl Fence {
 }
 
 /// The kill deadline for a grant or renewal sent at `sent`. `ttl_s` is the TTL that the cluster granted.
-fn deadline(sent: Instant, ttl_s: i64) -> Option<Instant> {
+fn kill_deadline(sent: Instant, ttl_s: i64) -> Option<Instant> {
     let ttl_s = u64::try_from(ttl_s).ok().filter(|ttl_s| *ttl_s > 0)?;
     Some(sent + Duration::from_secs(ttl_s).mul_f64(USABLE_FRACTION))
 }

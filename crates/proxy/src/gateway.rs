@@ -20,8 +20,8 @@ use crate::grpc;
 
 /// How long to wait for a usable replica. A replica waits equally long for a leader.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long a request may continue after the proxy has switched replicas or begun to stop.
-const GRACE: Duration = Duration::from_secs(1);
+/// How long a request may continue after the proxy has switched replicas or has begun to stop.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Forwards one request. In a member list response, `proxy_url` replaces the members' client URLs.
 pub(crate) async fn forward(
@@ -31,18 +31,18 @@ pub(crate) async fn forward(
     body: Incoming,
     proxy_url: &str,
 ) -> Result<Response<Body>, Status> {
-    let link = timeout(REPLICA_TIMEOUT, client.upstream.link()).await;
-    let link = link.map_err(|_| grpc::no_leader())?;
-    let response = link
-        .connection
+    let connection = timeout(REPLICA_TIMEOUT, client.upstream.connection()).await;
+    let connection = connection.map_err(|_| grpc::no_leader())?;
+    let response = connection
+        .http2
         .send(method, path, caller.headers(), Body::new(body));
     let shared = Arc::clone(&client.shared);
     let mut abandoned = Box::pin(async move {
         tokio::select! {
-            () = link.replaced() => {}
+            () = connection.wait_for_switch() => {}
             () = shared.stopping.cancelled() => {}
         }
-        sleep(GRACE).await;
+        sleep(GRACE_PERIOD).await;
     });
     let (mut head, body) = tokio::select! {
         response = response => response?.into_parts(),

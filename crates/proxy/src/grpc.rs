@@ -16,9 +16,9 @@ use tonic::{Code, Status};
 use crate::budget::Reservation;
 use crate::limits::REQUEST_BYTES_MAX;
 
-pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
-pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-pub(crate) const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
+pub(crate) const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+pub(crate) const LEASE_KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+pub(crate) const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 pub(crate) const TOO_LARGE: &str = "grpc: received message larger than max";
@@ -43,7 +43,7 @@ pub(crate) fn timed_out() -> Status {
 }
 
 /// etcd's clients reopen a stream after this error.
-pub(crate) fn stopped() -> Status {
+pub(crate) fn server_stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }
 
@@ -132,19 +132,19 @@ pub(crate) fn responses(response: Response<Incoming>) -> Messages {
     }
 }
 
-/// Splits a body into messages. `from_client` is a client's memory reservation; `None` for a replica's body.
-fn messages(body: Incoming, from_client: Option<Reservation>) -> Messages {
-    let state = (body, BytesMut::new(), from_client);
-    let messages = stream::try_unfold(state, |(mut body, mut buffer, mut from_client)| async move {
+/// Splits a body into messages. `reserved` is the memory of a client's request; `None` for a replica's body.
+fn messages(body: Incoming, reserved: Option<Reservation>) -> Messages {
+    let state = (body, BytesMut::new(), reserved);
+    let messages = stream::try_unfold(state, |(mut body, mut buffer, mut reserved)| async move {
         loop {
-            if let Some(reservation) = &mut from_client {
+            if let Some(reservation) = &mut reserved {
                 reserve(&buffer, reservation)?;
             }
             if let Some(length) = framed_length(&buffer).filter(|length| *length <= buffer.len()) {
                 let message = take_message(&mut buffer, length);
-                return Ok(Some((message, (body, buffer, from_client))));
+                return Ok(Some((message, (body, buffer, reserved))));
             }
-            match (body.frame().await, &from_client) {
+            match (body.frame().await, &reserved) {
                 (Some(Ok(frame)), _) if frame.is_data() => {
                     buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
                 }
@@ -185,12 +185,11 @@ pub(crate) fn response(chunks: Messages) -> Response<Body> {
     response
 }
 
-pub(crate) fn single(message: &impl Message) -> Messages {
+pub(crate) fn single_message(message: &impl Message) -> Messages {
     stream::iter([Ok(encode(message))]).boxed()
 }
 
-/// Decodes the chunks of a response with one message.
-pub(crate) async fn collect<M: Message + Default>(mut chunks: Messages) -> Result<M, Status> {
+pub(crate) async fn decode_unary<M: Message + Default>(mut chunks: Messages) -> Result<M, Status> {
     let mut buffer = BytesMut::new();
     while let Some(chunk) = chunks.next().await {
         buffer.extend_from_slice(&chunk?);

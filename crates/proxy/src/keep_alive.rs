@@ -1,7 +1,7 @@
 //! Serves a client's keepalive stream, and continues it on another replica when the proxy switches.
 //!
 //! A replica ties each lease to the connection that renews it, and expires it early if that connection
-//! closes. So before a switch, the proxy asks the old replica to release (untie) the leases. It also renews
+//! closes. So before a switch, the proxy asks the old replica to detach the leases. The proxy also renews
 //! them on the new replica at once, because the client's next renewal can be a third of the TTL away.
 
 use std::collections::VecDeque;
@@ -11,17 +11,17 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use quorate_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use quorate_etcd::limits::KEEPALIVES_IN_FLIGHT_MAX;
-use quorate_etcd::proxy::END_MARKER;
+use quorate_etcd::proxy::END_MARKER_HEADER;
 use quorate_host::entropy;
 use tokio::time::sleep;
 use tonic::Status;
 
 use crate::client::Client;
 use crate::client_stream::ClientStream;
-use crate::grpc::{self, KEEP_ALIVE, Messages};
+use crate::grpc::{self, LEASE_KEEP_ALIVE, Messages};
 use crate::leases::LeaseMap;
-use crate::replica_stream::{Ended, ReplicaStream};
-use crate::upstream::Link;
+use crate::replica_stream::{ReplicaStream, StreamEnd};
+use crate::upstream::ReplicaConnection;
 
 /// How long to keep the connection open after its keepalive stream closes. If the connection closed within
 /// two seconds of the stream, the replica would still expire the stream's leases early.
@@ -36,15 +36,15 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
     let ClientStream { client, caller, .. } = &downstream;
     // Responses come in the order of the requests.
     let mut in_flight: VecDeque<Renewal> = VecDeque::new();
-    // Only the client's renewals update `renewed`, so switches cannot keep an abandoned lease alive.
-    let mut renewed = LeaseMap::<()>::default();
+    // Only the client's renewals update `renewed_leases`, so switches cannot keep an abandoned lease alive.
+    let mut renewed_leases = LeaseMap::<()>::default();
     let mut is_half_closed = false;
     loop {
-        let link = client.upstream.link().await;
-        let mut keep_alives = KeepAliveStream::open(&downstream, link.clone());
+        let connection = client.upstream.connection().await;
+        let mut keep_alives = KeepAliveStream::open(&downstream, connection.clone());
         let stream = keep_alives.stream.as_mut().expect("it was just opened");
         in_flight.retain(|renewal| renewal.is_from_client);
-        in_flight.extend(renewed.live().map(|(lease, ())| Renewal {
+        in_flight.extend(renewed_leases.live().map(|(lease, ())| Renewal {
             lease,
             is_from_client: false,
         }));
@@ -63,18 +63,16 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
                     };
                     if in_flight.pop_front().is_some_and(|renewal| renewal.is_from_client) {
                         let mut response: LeaseKeepAliveResponse = grpc::decode(&response)?;
-                        // With fencing, the proxy kills its child process before that process's leases can
-                        // expire. It grants them with a shorter TTL, so this also restores the TTL that the
-                        // client requested.
+                        // With fencing (killing the child process before its leases expire), leases are
+                        // granted with a shorter TTL. This restores the TTL that the client requested.
                         if let Some(fence) = &client.shared.fence {
                             fence.record_keepalive(&mut response, caller);
                         }
                         let LeaseKeepAliveResponse { id, ttl, .. } = response;
-                        renewed.set(id, ttl, ());
-                        // Remember the child process's leases, so that the proxy can revoke them when it
-                        // exits.
-                        if let Some(leases) = &client.shared.program_leases {
-                            leases.renewed(id, ttl, caller, &client.upstream.lifetime);
+                        renewed_leases.set(id, ttl, ());
+                        // The proxy revokes the child process's leases when that process exits.
+                        if let Some(leases) = &client.shared.child_leases {
+                            leases.on_renewed(id, ttl, caller, &client.upstream.disconnect);
                         }
                         downstream.send(grpc::encode(&response)).await?;
                     }
@@ -90,12 +88,12 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
             }
         };
         match ended {
-            Ended::Replaced => keep_alives.is_replaced = true,
-            // A replica that ends a stream releases its leases.
-            Ended::Unavailable | Ended::Failed(_) => keep_alives.stream = None,
+            StreamEnd::ReplicaSwitched => keep_alives.has_switched = true,
+            // A replica that ends a stream detaches its leases from the connection.
+            StreamEnd::Unavailable | StreamEnd::Failed(_) => keep_alives.stream = None,
         }
         drop(keep_alives);
-        ended.before_reopening(&link).await?;
+        ended.wait_before_reopening(&connection).await?;
         downstream.count_resumption();
     }
 }
@@ -104,21 +102,21 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
 struct KeepAliveStream {
     client: Arc<Client>,
     stream: Option<ReplicaStream>,
-    /// A random lease id. Renewing it asks the replica to release this stream's leases and end the stream.
+    /// A random lease id. Renewing it asks the replica to detach this stream's leases and end the stream.
     end_marker: i64,
-    is_replaced: bool,
+    has_switched: bool,
 }
 
 impl KeepAliveStream {
-    fn open(downstream: &ClientStream, link: Link) -> Self {
+    fn open(downstream: &ClientStream, connection: ReplicaConnection) -> Self {
         let end_marker = entropy::random_u64().cast_signed();
         let mut headers = downstream.caller.headers();
-        headers.insert(END_MARKER, end_marker.into());
+        headers.insert(END_MARKER_HEADER, end_marker.into());
         Self {
             client: Arc::clone(&downstream.client),
-            stream: Some(ReplicaStream::open(link, KEEP_ALIVE, headers)),
+            stream: Some(ReplicaStream::open(connection, LEASE_KEEP_ALIVE, headers)),
             end_marker,
-            is_replaced: false,
+            has_switched: false,
         }
     }
 }
@@ -129,28 +127,28 @@ impl Drop for KeepAliveStream {
             return;
         };
         let shared = &self.client.shared;
-        // Do not release the leases if the client closed the stream: the client may be about to exit, and the
+        // Do not detach the leases if the client closed the stream: the client may be about to exit, and the
         // replica must then see the connection break.
-        let release = (self.is_replaced || shared.stopping.is_cancelled()).then_some(self.end_marker);
+        let detach_marker = (self.has_switched || shared.stopping.is_cancelled()).then_some(self.end_marker);
         let linger = async move {
-            if let Some(id) = release {
+            if let Some(id) = detach_marker {
                 stream.send(&LeaseKeepAliveRequest { id });
                 stream.half_close();
-                // The replica confirms the release by ending the stream with an error, and `drain` then
+                // The replica confirms the detach by ending the stream with an error, and `drain` then
                 // returns true. An older replica ignores the marker, and ends the stream normally.
                 if stream.drain().await {
                     return;
                 }
             }
-            let _open = stream.link.clone();
+            let _open = stream.connection.clone();
             drop(stream);
             sleep(LINGER).await;
         };
-        let lifetime = self.client.upstream.lifetime.clone();
+        let disconnect = self.client.upstream.disconnect.clone();
         shared.tasks.spawn(async move {
             tokio::select! {
                 () = linger => {}
-                () = lifetime.ended() => {}
+                () = disconnect.triggered() => {}
             }
         });
     }

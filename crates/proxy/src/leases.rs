@@ -1,5 +1,4 @@
-//! Tracks the leases that the program (the proxy's child process) was granted and renews through the proxy,
-//! so that they can be revoked when it exits.
+//! Tracks the leases that the proxy's child process was granted and renews, to revoke them when it exits.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,27 +9,27 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
 use crate::caller::Caller;
-use crate::connection::Lifetime;
-use crate::limits::PROGRAM_LEASES_MAX;
+use crate::connection::DisconnectSignal;
+use crate::limits::CHILD_LEASES_MAX;
 use crate::upstream::Upstream;
 
-/// Time to wait for a lease holder's connection to close. If it stays open, the holder is not the program.
-const CLOSED_WITHIN: Duration = Duration::from_millis(500);
+/// Time to wait for a lease holder's connection to close. If it stays open, the holder is not the child.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const REVOCATIONS_IN_FLIGHT_MAX: usize = 256;
-const SWEEP_EVERY: Duration = Duration::from_secs(10);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A map from lease ids whose entries expire with their leases.
 pub(crate) struct LeaseMap<T> {
     entries: BTreeMap<i64, (Instant, T)>,
-    swept: Instant,
+    last_sweep: Instant,
 }
 
 impl<T> Default for LeaseMap<T> {
     fn default() -> Self {
         Self {
             entries: BTreeMap::new(),
-            swept: Instant::now(),
+            last_sweep: Instant::now(),
         }
     }
 }
@@ -39,8 +38,8 @@ impl<T> LeaseMap<T> {
     /// Records the TTL of a grant or a renewal. A TTL of zero means that the lease is gone.
     pub(crate) fn set(&mut self, lease: i64, ttl_s: i64, value: T) {
         let now = Instant::now();
-        if now - self.swept >= SWEEP_EVERY {
-            self.swept = now;
+        if now - self.last_sweep >= SWEEP_INTERVAL {
+            self.last_sweep = now;
             self.entries.retain(|_, (expiry, _)| *expiry > now);
         }
         let ttl = u64::try_from(ttl_s).ok().filter(|ttl_s| *ttl_s > 0);
@@ -61,39 +60,39 @@ impl<T> LeaseMap<T> {
 #[derive(Clone)]
 struct Holder {
     caller: Caller,
-    connection: Lifetime,
+    disconnect: DisconnectSignal,
 }
 
 #[derive(Default)]
-pub(crate) struct ProgramLeases(Mutex<LeaseMap<Option<Holder>>>);
+pub(crate) struct ChildLeases(Mutex<LeaseMap<Option<Holder>>>);
 
-impl ProgramLeases {
+impl ChildLeases {
     fn leases(&self) -> MutexGuard<'_, LeaseMap<Option<Holder>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn granted(&self, lease: i64, ttl_s: i64) {
+    pub(crate) fn on_granted(&self, lease: i64, ttl_s: i64) {
         let mut leases = self.leases();
-        if leases.entries.len() < PROGRAM_LEASES_MAX {
+        if leases.entries.len() < CHILD_LEASES_MAX {
             leases.set(lease, ttl_s, None);
         }
     }
 
-    pub(crate) fn renewed(&self, lease: i64, ttl_s: i64, caller: &Caller, connection: &Lifetime) {
+    pub(crate) fn on_renewed(&self, lease: i64, ttl_s: i64, caller: &Caller, disconnect: &DisconnectSignal) {
         let mut leases = self.leases();
         if leases.entries.contains_key(&lease) {
-            let (caller, connection) = (caller.clone(), connection.clone());
-            leases.set(lease, ttl_s, Some(Holder { caller, connection }));
+            let (caller, disconnect) = (caller.clone(), disconnect.clone());
+            leases.set(lease, ttl_s, Some(Holder { caller, disconnect }));
         }
     }
 
     /// Removes a lease, because another client may be granted the same id afterwards.
-    pub(crate) fn revoked(&self, lease: i64) {
+    pub(crate) fn on_revoked(&self, lease: i64) {
         self.leases().entries.remove(&lease);
     }
 
     /// Revokes the leases whose holders have disconnected, each with its holder's login.
-    pub(crate) async fn revoke(&self, upstream: &Upstream) {
+    pub(crate) async fn revoke_all(&self, upstream: &Upstream) {
         let held: Vec<(i64, Holder)> = {
             let leases = self.leases();
             leases
@@ -103,7 +102,7 @@ impl ProgramLeases {
         };
         let now = Instant::now();
         let revoke = |(id, mut holder): (i64, Holder)| async move {
-            if timeout_at(now + CLOSED_WITHIN, holder.connection.ended())
+            if timeout_at(now + DISCONNECT_TIMEOUT, holder.disconnect.triggered())
                 .await
                 .is_err()
             {

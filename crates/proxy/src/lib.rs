@@ -10,7 +10,7 @@
 //! | `upstream`, `connection` | Give each client its own connection to that replica |
 //! | `call`, `request_ids`, `tokens` | Resend unary calls, and keep logins valid at every replica |
 //! | `watch`, `keep_alive`, `concurrency`, `observe` | Continue streams, locks and elections |
-//! | `leases`, `fence` | Revoke a child program's leases when it exits, or kill it before they expire |
+//! | `leases`, `fence` | Revoke a child process's leases when it exits, or kill it before they expire |
 //! | `client_stream`, `replica_stream`, `grpc` | Read and write the messages of calls and streams |
 //! | `routes`, `gateway`, `server` | Accept clients, and dispatch their requests |
 

@@ -26,4 +26,4 @@ pub(crate) const TOKEN_BYTES_MAX: usize = 2_048;
 /// The maximum number of leases that the proxy renews for its child process under `--fence-ttl`.
 pub(crate) const FENCED_LEASES_MAX: usize = 256;
 /// The maximum number of the child process's leases to revoke when it exits. Others are left to expire.
-pub(crate) const PROGRAM_LEASES_MAX: usize = 65_536;
+pub(crate) const CHILD_LEASES_MAX: usize = 65_536;

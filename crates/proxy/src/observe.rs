@@ -12,8 +12,8 @@ pub(crate) const OBSERVE: &str = "/v3electionpb.Election/Observe";
 pub(crate) async fn serve(downstream: ClientStream, request: LeaderRequest) -> Result<(), Status> {
     let mut last = None;
     loop {
-        let link = downstream.client.upstream.link().await;
-        let mut stream = ReplicaStream::open(link.clone(), OBSERVE, downstream.caller.headers());
+        let connection = downstream.client.upstream.connection().await;
+        let mut stream = ReplicaStream::open(connection.clone(), OBSERVE, downstream.caller.headers());
         stream.send(&request);
         stream.half_close();
         let ended = loop {
@@ -30,7 +30,7 @@ pub(crate) async fn serve(downstream: ClientStream, request: LeaderRequest) -> R
             }
         };
         drop(stream);
-        ended.before_reopening(&link).await?;
+        ended.wait_before_reopening(&connection).await?;
         downstream.count_resumption();
     }
 }

@@ -10,41 +10,40 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::{Code, Status};
 
 use crate::grpc::{self, Messages};
-use crate::upstream::Link;
+use crate::upstream::ReplicaConnection;
 
 const REOPEN_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct ReplicaStream {
-    /// The connection to the replica that the proxy used when this stream was opened.
-    pub(crate) link: Link,
+    pub(crate) connection: ReplicaConnection,
     /// Unbounded, so that sending never blocks reading. Each caller limits its own requests in flight.
     requests: Option<UnboundedSender<Bytes>>,
     responses: Messages,
 }
 
 /// Why a stream delivers nothing more.
-pub(crate) enum Ended {
+pub(crate) enum StreamEnd {
     /// The proxy has switched to another replica. The stream is still open.
-    Replaced,
+    ReplicaSwitched,
     /// The replica cannot serve the stream now.
     Unavailable,
-    /// The client must get this error.
+    /// An error to forward to the client.
     Failed(Status),
 }
 
 impl ReplicaStream {
-    pub(crate) fn open(link: Link, path: &str, headers: HeaderMap) -> Self {
+    pub(crate) fn open(connection: ReplicaConnection, path: &str, headers: HeaderMap) -> Self {
         let (requests, mut queued) = unbounded_channel();
         let body = grpc::request_body(stream::poll_fn(move |context| queued.poll_recv(context)));
-        let responses = link
-            .connection
+        let responses = connection
+            .http2
             .call(path, headers, body)
             .map(|response| match response {
                 Ok(response) => grpc::responses(response),
                 Err(status) => stream::iter([Err(status)]).boxed(),
             });
         Self {
-            link,
+            connection,
             requests: Some(requests),
             responses: responses.flatten_stream().boxed(),
         }
@@ -62,14 +61,14 @@ impl ReplicaStream {
     }
 
     /// Waits for the next response. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Result<Bytes, Ended> {
+    pub(crate) async fn next(&mut self) -> Result<Bytes, StreamEnd> {
         tokio::select! {
             response = self.responses.next() => match response {
                 Some(Ok(response)) => Ok(response),
-                Some(Err(status)) if status.code() != Code::Unavailable => Err(Ended::Failed(status)),
-                Some(Err(_)) | None => Err(Ended::Unavailable),
+                Some(Err(status)) if status.code() != Code::Unavailable => Err(StreamEnd::Failed(status)),
+                Some(Err(_)) | None => Err(StreamEnd::Unavailable),
             },
-            () = self.link.replaced() => Err(Ended::Replaced),
+            () = self.connection.wait_for_switch() => Err(StreamEnd::ReplicaSwitched),
         }
     }
 
@@ -84,12 +83,12 @@ impl ReplicaStream {
     }
 }
 
-impl Ended {
-    /// Returns when it is time to open the stream again, or fails with the client's error.
-    pub(crate) async fn before_reopening(self, link: &Link) -> Result<(), Status> {
+impl StreamEnd {
+    /// Returns when it is time to open the stream again, or fails with an error to forward to the client.
+    pub(crate) async fn wait_before_reopening(self, connection: &ReplicaConnection) -> Result<(), Status> {
         match self {
-            Self::Replaced => {}
-            Self::Unavailable => link.pause(REOPEN_DELAY).await,
+            Self::ReplicaSwitched => {}
+            Self::Unavailable => connection.sleep_unless_switched(REOPEN_DELAY).await,
             Self::Failed(status) => return Err(status),
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Tracks the cluster's members, probes each replica, and publishes the one that [`Selector`] picks for use.
+//! Tracks the cluster's members, probes each replica, and publishes the one that [`ReplicaSelector`] picks.
 //!
 //! A probe is a linearizable read. It therefore also fails at a replica that is cut off from its peers, lags
 //! or is stopping.
@@ -18,53 +18,53 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 
-use crate::connection::{Connection, Lifetime};
+use crate::connection::{DisconnectSignal, Http2Connection};
 use crate::grpc;
 use crate::metrics::Metrics;
-use crate::selector::{Selector, Target};
+use crate::selector::{Endpoint, ReplicaSelector};
 
-const PROBE: &str = "/readyz/linearizable_read";
-const TOPOLOGY: &str = "/quorate.v1.Cluster/WatchTopology";
+const PROBE_PATH: &str = "/readyz/linearizable_read";
+const TOPOLOGY_PATH: &str = "/quorate.v1.Cluster/WatchTopology";
 /// The interval between probes of a replica that is not in use.
 const STANDBY_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(1);
 /// A running replica responds within this time, even if only with an error. A frozen one does not.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
-const REDIAL_AFTER: Duration = Duration::from_millis(200);
+const REDIAL_DELAY: Duration = Duration::from_millis(200);
 
 /// The selector's latest decision: the replica in use, whether it fails probes, and whether none is usable.
 #[derive(Clone, Default)]
-struct View {
-    target: Option<Arc<Target>>,
+struct Selection {
+    target: Option<Arc<Endpoint>>,
     is_failing: bool,
-    is_lost: bool,
+    is_cluster_lost: bool,
 }
 
-impl View {
-    fn uses(&self, target: &Arc<Target>) -> bool {
+impl Selection {
+    fn uses(&self, target: &Arc<Endpoint>) -> bool {
         self.target.as_ref().is_some_and(|used| Arc::ptr_eq(used, target))
     }
 }
 
-pub(crate) struct Replicas {
+pub(crate) struct ReplicaMonitor {
     pub(crate) network: Arc<dyn Network>,
     seeds: Vec<String>,
     state: Mutex<State>,
-    view: watch::Sender<View>,
+    selection: watch::Sender<Selection>,
     metrics: Arc<Metrics>,
 }
 
 struct State {
-    selector: Selector,
+    selector: ReplicaSelector,
     members: Vec<String>,
     /// The IP address at which other replicas reach each member. DNS may still return an older address.
     known_ips: BTreeMap<String, IpAddr>,
 }
 
-impl Replicas {
+impl ReplicaMonitor {
     pub(crate) fn new(network: Arc<dyn Network>, seeds: Vec<String>, metrics: Arc<Metrics>) -> Self {
         let state = State {
-            selector: Selector::new(Instant::now()),
+            selector: ReplicaSelector::new(Instant::now()),
             members: Vec::new(),
             known_ips: BTreeMap::new(),
         };
@@ -72,35 +72,34 @@ impl Replicas {
             network,
             seeds,
             state: Mutex::new(state),
-            view: watch::Sender::default(),
+            selection: watch::Sender::default(),
             metrics,
         }
     }
 
-    pub(crate) async fn target(&self) -> Arc<Target> {
-        let target = self.wait_for(|view| view.target.is_some()).await.target;
+    pub(crate) async fn target(&self) -> Arc<Endpoint> {
+        let target = self.wait_for(|selection| selection.target.is_some()).await.target;
         target.expect("the wait ends only with a target")
     }
 
-    /// Waits until another replica is in use.
-    pub(crate) async fn replaced(&self, target: &Arc<Target>) {
-        self.wait_for(|view| view.target.is_some() && !view.uses(target))
+    pub(crate) async fn wait_for_switch(&self, target: &Arc<Endpoint>) {
+        self.wait_for(|selection| selection.target.is_some() && !selection.uses(target))
             .await;
     }
 
-    /// Waits until the cluster is lost: no replica has been usable for longer than an election takes.
-    pub(crate) async fn lost(&self) {
-        self.wait_for(|view| view.is_lost).await;
+    /// Waits until no replica has been usable for longer than an election takes.
+    pub(crate) async fn cluster_lost(&self) {
+        self.wait_for(|selection| selection.is_cluster_lost).await;
     }
 
     pub(crate) fn is_ready(&self) -> bool {
         self.state().selector.is_ready(Instant::now())
     }
 
-    async fn wait_for(&self, condition: impl FnMut(&View) -> bool) -> View {
-        let mut views = self.view.subscribe();
-        let view = views.wait_for(condition).await;
-        view.expect("`self` keeps the sender alive").clone()
+    async fn wait_for(&self, condition: impl FnMut(&Selection) -> bool) -> Selection {
+        let mut selections = self.selection.subscribe();
+        let selection = selections.wait_for(condition).await;
+        selection.expect("`self` keeps the sender alive").clone()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -108,15 +107,15 @@ impl Replicas {
     }
 
     /// Passes an event to the selector, and publishes its decision.
-    fn update(&self, event: impl FnOnce(&mut Selector)) {
+    fn update(&self, event: impl FnOnce(&mut ReplicaSelector)) {
         let (mut state, now) = (self.state(), Instant::now());
         let selector = &mut state.selector;
         event(selector);
         let reason = selector.decide(now);
-        let new = View {
+        let new = Selection {
             target: selector.target(),
             is_failing: selector.is_failing(),
-            is_lost: selector.is_lost(now),
+            is_cluster_lost: selector.is_cluster_lost(now),
         };
         if let (Some(reason), Some(target)) = (reason, &new.target) {
             tracing::info!(
@@ -130,18 +129,18 @@ impl Replicas {
         let node = new.target.as_ref().map_or(0, |target| target.node);
         self.metrics.replica.set(node.cast_signed());
         self.metrics.ready.set(selector.is_ready(now).into());
-        self.view.send_if_modified(|view| {
-            if new.is_lost && !view.is_lost {
+        self.selection.send_if_modified(|selection| {
+            if new.is_cluster_lost && !selection.is_cluster_lost {
                 tracing::warn!("no replica is ready; calls wait until their deadline");
             }
-            let key = |view: &View| {
+            let key = |selection: &Selection| {
                 (
-                    view.target.as_ref().map(Arc::as_ptr),
-                    view.is_failing,
-                    view.is_lost,
+                    selection.target.as_ref().map(Arc::as_ptr),
+                    selection.is_failing,
+                    selection.is_cluster_lost,
                 )
             };
-            key(&std::mem::replace(view, new)) != key(view)
+            key(&std::mem::replace(selection, new)) != key(selection)
         });
     }
 
@@ -156,7 +155,7 @@ impl Replicas {
                 monitors.retain(|address: &String, _| {
                     let is_kept = addresses.contains(address);
                     if !is_kept {
-                        selector.disconnected(address);
+                        selector.on_disconnected(address);
                     }
                     is_kept
                 });
@@ -176,9 +175,9 @@ impl Replicas {
             let error = match self.connect(&address, failures).await {
                 Ok((connection, target)) => {
                     (failures, last_error) = (0, String::new());
-                    self.update(|selector| selector.connected(Arc::clone(&target)));
+                    self.update(|selector| selector.on_connected(Arc::clone(&target)));
                     let error = self.probe(&connection, &target).await;
-                    self.update(|selector| selector.disconnected(&address));
+                    self.update(|selector| selector.on_disconnected(&address));
                     error
                 }
                 Err(error) => {
@@ -190,12 +189,12 @@ impl Replicas {
                 tracing::warn!(address, error, "no connection to a replica");
                 last_error = error;
             }
-            sleep(REDIAL_AFTER).await;
+            sleep(REDIAL_DELAY).await;
         }
     }
 
     /// Resolves `address`. Successive attempts alternate between the IP in `known_ips` and the DNS results.
-    async fn socket(&self, address: &str, attempt: usize) -> Result<SocketAddr, String> {
+    async fn resolve(&self, address: &str, attempt: usize) -> Result<SocketAddr, String> {
         let hint = self.state().known_ips.get(address).copied();
         let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         let hint = hint.zip(port).map(SocketAddr::from);
@@ -213,9 +212,14 @@ impl Replicas {
             .ok_or_else(|| "the name has no address".to_owned())
     }
 
-    async fn connect(&self, address: &str, attempt: usize) -> Result<(Connection, Arc<Target>), String> {
-        let socket = self.socket(address, attempt).await?;
-        let connection = Connection::open(&*self.network, address, socket, &Lifetime::default()).await;
+    async fn connect(
+        &self,
+        address: &str,
+        attempt: usize,
+    ) -> Result<(Http2Connection, Arc<Endpoint>), String> {
+        let socket = self.resolve(address, attempt).await?;
+        let connection =
+            Http2Connection::open(&*self.network, address, socket, &DisconnectSignal::default()).await;
         let connection = connection.map_err(|error| error.to_string())?;
         let topology = self.read_topology(&connection).await?;
         let member = topology
@@ -226,7 +230,7 @@ impl Replicas {
         if member.is_some_and(|member| member.node_id != topology.node_id) && !self.is_seed(address) {
             return Err(format!("node {} responds at {socket}", topology.node_id));
         }
-        let target = Target {
+        let target = Endpoint {
             address: address.to_owned(),
             socket,
             node: topology.node_id,
@@ -242,13 +246,13 @@ impl Replicas {
     }
 
     /// Probes until the connection fails, and returns why.
-    async fn probe(&self, connection: &Connection, target: &Arc<Target>) -> String {
+    async fn probe(&self, connection: &Http2Connection, target: &Arc<Endpoint>) -> String {
         let interval = self.state().selector.probe_interval();
-        let mut topology_read = Instant::now();
+        let mut topology_read_at = Instant::now();
         loop {
             let sent = Instant::now();
             let probe = async {
-                let response = connection.send(Method::GET, PROBE, HeaderMap::new(), Body::empty());
+                let response = connection.send(Method::GET, PROBE_PATH, HeaderMap::new(), Body::empty());
                 let (head, body) = response.await.ok()?.into_parts();
                 body.collect().await.ok()?;
                 Some(head.status.is_success())
@@ -258,31 +262,31 @@ impl Replicas {
                 Ok(None) => return "the connection broke".to_owned(),
                 Err(_) => return format!("no response within {RESPONSE_TIMEOUT:?}"),
             };
-            self.update(|selector| selector.probed(&target.address, sent, Instant::now(), has_passed));
-            if topology_read.elapsed() >= TOPOLOGY_INTERVAL {
-                topology_read = Instant::now();
+            self.update(|selector| selector.on_probed(&target.address, sent, Instant::now(), has_passed));
+            if topology_read_at.elapsed() >= TOPOLOGY_INTERVAL {
+                topology_read_at = Instant::now();
                 if let Err(error) = self.read_topology(connection).await {
                     return error;
                 }
             }
             // Probe frequently only while this replica is in use, or the one in use is failing.
-            let is_needed = self.wait_for(|view| view.uses(target) || view.is_failing && !view.is_lost);
+            let is_needed = self.wait_for(|new| new.uses(target) || new.is_failing && !new.is_cluster_lost);
             let _ = tokio::join!(sleep(interval), timeout(STANDBY_PROBE_INTERVAL, is_needed));
         }
     }
 
     /// Asks a replica for the members, and records them. The members' IP addresses are sent only in a
     /// stream's response headers, so each read opens a new stream.
-    async fn read_topology(&self, connection: &Connection) -> Result<Topology, String> {
+    async fn read_topology(&self, connection: &Http2Connection) -> Result<Topology, String> {
         let read = async {
             // `hurried` asks for updates without the delay that staggers them over many listeners.
             let request = Body::new(Full::new(grpc::encode(&WatchTopologyRequest { hurried: true })));
-            let response = connection.call(TOPOLOGY, HeaderMap::new(), request).await?;
+            let response = connection.call(TOPOLOGY_PATH, HeaderMap::new(), request).await?;
             let headers = response.headers().clone();
             let message = grpc::responses(response)
                 .next()
                 .await
-                .ok_or_else(grpc::stopped)??;
+                .ok_or_else(grpc::server_stopped)??;
             Ok::<_, tonic::Status>((grpc::decode::<Topology>(&message)?, headers))
         };
         let read = timeout(RESPONSE_TIMEOUT, read).await;
@@ -298,7 +302,7 @@ impl Replicas {
             members,
             known_ips,
         } = &mut *state;
-        if selector.accepts(&topology.cluster_id, Instant::now()) {
+        if selector.accepts_cluster(&topology.cluster_id, Instant::now()) {
             // Prefer the member list of the replica in use, because another may be partitioned and stale.
             let is_in_use = selector
                 .target()

@@ -7,30 +7,30 @@ use std::time::Duration;
 
 use http::HeaderValue;
 use quorate_host::entropy;
-use quorate_replica::{IssuedId, RequestIds};
+use quorate_replica::{IssuedRequestId, RequestIds};
 use quorate_types::ClientId;
 use quorate_types::limits::CLIENT_IDLE_MS;
 use tokio::time::Instant;
 
 /// The client ids are replaced long before the cluster could evict them as idle. A write whose client id was
 /// evicted during a failover would have an unknown outcome.
-const REPLACE_AFTER: Duration = Duration::from_millis(CLIENT_IDLE_MS / 4);
+const CLIENT_ID_AGE_MAX: Duration = Duration::from_millis(CLIENT_IDLE_MS / 4);
 
 /// The current ids, and when their client ids were created.
-pub(crate) struct WriteIds(Mutex<(RequestIds, Instant)>);
+pub(crate) struct RequestIdAllocator(Mutex<(RequestIds, Instant)>);
 
 /// The id of one write. The cluster keeps the write's result until this value is dropped.
-pub(crate) struct WriteId(IssuedId);
+pub(crate) struct AllocatedId(IssuedRequestId);
 
-impl WriteIds {
+impl RequestIdAllocator {
     pub(crate) fn new() -> Self {
         Self(Mutex::new((RequestIds::default(), Instant::now())))
     }
 
-    /// Allocates an id. Returns `None` if too many writes are in flight.
-    pub(crate) fn take(&self) -> Option<WriteId> {
+    /// Returns `None` if too many writes are in flight.
+    pub(crate) fn allocate(&self) -> Option<AllocatedId> {
         let mut guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if guard.1.elapsed() >= REPLACE_AFTER {
+        if guard.1.elapsed() >= CLIENT_ID_AGE_MAX {
             *guard = (RequestIds::default(), Instant::now());
         }
         let ids = &guard.0;
@@ -40,18 +40,18 @@ impl WriteIds {
             }
             ids.take()
         });
-        id.map(WriteId)
+        id.map(AllocatedId)
     }
 
-    /// Records that the cluster has evicted this id's client, so that later writes get another client id.
-    pub(crate) fn expired(&self, id: &WriteId) {
+    /// Makes later writes use another client id.
+    pub(crate) fn on_client_evicted(&self, id: &AllocatedId) {
         let guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         guard.0.remove_client(&id.0);
     }
 }
 
-impl WriteId {
-    /// The value of [`quorate_etcd::proxy::REQUEST_ID`].
+impl AllocatedId {
+    /// The value of [`quorate_etcd::proxy::REQUEST_ID_HEADER`].
     pub(crate) fn header(&self) -> HeaderValue {
         let id = self.0.request();
         let text = format!("{:x}/{}/{}", id.client.0, id.sequence, id.floor);

@@ -1,8 +1,8 @@
 //! Dispatches a client's request. Only etcd's API is forwarded, so that clients cannot use the proxy's
 //! certificate to access any other API.
 //!
-//! The proxy may run its client program as a child process. `program_leases` then records that program's
-//! leases, and the optional `fence` sets a deadline for killing the program before one of them can expire.
+//! The proxy may run its client as a child process. `child_leases` then records the child's leases, and the
+//! optional `fence` sets a deadline for killing the child before one of them can expire.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,13 +21,13 @@ use quorate_api::etcdserverpb::{
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::call::Kind;
+use crate::call::CallKind;
 use crate::caller::Caller;
-use crate::client::{Client, Shared};
+use crate::client::{Client, ProxyState};
 use crate::client_stream::ClientStream;
 use crate::concurrency;
 use crate::gateway::{self, page};
-use crate::grpc::{self, GRANT, KEEP_ALIVE, Messages, REVOKE};
+use crate::grpc::{self, LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, Messages};
 use crate::keep_alive;
 use crate::observe::{self, OBSERVE};
 use crate::watch::{self, WATCH};
@@ -36,8 +36,8 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const ETCD_HTTP_PREFIXES: [&str; 6] = ["/v3/", "/v3beta/", "/version", "/health", "/livez", "/readyz"];
 
-/// How a call may be resent, or `None` if it is not part of etcd's API. An unknown method is sent only once.
-fn kind(path: &str) -> Option<Kind> {
+/// How a call may be resent, or `None` if it is not part of etcd's API. Unlisted methods are not retried.
+fn call_kind(path: &str) -> Option<CallKind> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     let (reads, writes): (&[&str], &[&str]) = match service {
         // `Txn` can always count as a write, because a replica ignores the request id of a read-only one.
@@ -76,18 +76,17 @@ fn kind(path: &str) -> Option<Kind> {
         ),
         "v3lockpb.Lock" => (&[], &["Unlock"]),
         "v3electionpb.Election" => (&["Leader"], &["Proclaim", "Resign"]),
-        "grpc.health.v1.Health" if method == "Check" => return Some(Kind::Read),
+        "grpc.health.v1.Health" if method == "Check" => return Some(CallKind::Read),
         _ => return None,
     };
     Some(match (reads.contains(&method), writes.contains(&method)) {
-        (true, _) => Kind::Read,
-        (_, true) => Kind::Write,
-        _ => Kind::Once,
+        (true, _) => CallKind::Read,
+        (_, true) => CallKind::Write,
+        _ => CallKind::NonRetryable,
     })
 }
 
-/// Serves the proxy's own health probes and metrics. Returns `None` for any other path.
-pub(crate) fn own_page(shared: &Shared, path: &str) -> Option<Response<Body>> {
+pub(crate) fn health_or_metrics_page(shared: &ProxyState, path: &str) -> Option<Response<Body>> {
     let is_ready = || shared.upstream.cluster.replicas.is_ready() && !shared.stopping.is_cancelled();
     Some(match path {
         "/metrics" => page(StatusCode::OK, OPENMETRICS, shared.metrics.text()),
@@ -113,7 +112,7 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
     let is_grpc = head.version == Version::HTTP_2
         && content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     if !is_grpc {
-        if let Some(page) = own_page(&shared, path) {
+        if let Some(page) = health_or_metrics_page(&shared, path) {
             return page;
         }
         if !ETCD_HTTP_PREFIXES.iter().any(|prefix| path.starts_with(prefix)) {
@@ -122,13 +121,14 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
     }
     shared.metrics.requests.inc();
     let response = async {
-        let permit = Arc::clone(&shared.calls).try_acquire_owned().map_err(|_| {
-            shared.metrics.rejected.inc();
-            grpc::too_many_requests()
-        })?;
+        let permit = Arc::clone(&shared.call_permits)
+            .try_acquire_owned()
+            .map_err(|_| {
+                shared.metrics.rejected.inc();
+                grpc::too_many_requests()
+            })?;
         let mut caller = Caller::new(head.headers.clone());
-        // The proxy renews auth tokens, and sends the renewed token in place of the client's.
-        caller.renewed = caller.token().and_then(|token| shared.tokens.renewed(token));
+        caller.renewed_token = caller.token().and_then(|token| shared.tokens.renewed(token));
         let response = if is_grpc {
             grpc::response(call(client, caller, &head, body).await?)
         } else {
@@ -154,18 +154,19 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
 
 async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming) -> Result<Messages, Status> {
     let (path, shared) = (head.uri.path(), Arc::clone(&client.shared));
-    let mut reservation = shared.requests.reservation(); // Counts against the request memory budget.
-    if path == GRANT || path == KEEP_ALIVE {
+    let mut reservation = shared.request_budget.reservation();
+    if path == LEASE_GRANT || path == LEASE_KEEP_ALIVE {
         client.uses_leases.store(true, Ordering::Relaxed);
     }
-    if path == WATCH || path == KEEP_ALIVE {
+    if path == WATCH || path == LEASE_KEEP_ALIVE {
         let requests = grpc::requests(body, reservation);
         return Ok(ClientStream::spawn(client, caller, |downstream| match path {
             WATCH => watch::serve(downstream, requests).boxed(),
             _ => keep_alive::serve(downstream, requests).boxed(),
         }));
     }
-    let kind = kind(path).ok_or_else(|| Status::unimplemented("quorate proxy serves only the etcd API"))?;
+    let kind =
+        call_kind(path).ok_or_else(|| Status::unimplemented("quorate proxy serves only the etcd API"))?;
     let request = grpc::read_request(body, &mut reservation).await?;
     match path {
         OBSERVE => {
@@ -174,20 +175,19 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
                 observe::serve(downstream, request).boxed()
             }))
         }
-        "/v3lockpb.Lock/Lock" => Ok(grpc::single(
+        "/v3lockpb.Lock/Lock" => Ok(grpc::single_message(
             &concurrency::lock(&shared, caller, grpc::decode(&request)?).await?,
         )),
-        "/v3electionpb.Election/Campaign" => Ok(grpc::single(
+        "/v3electionpb.Election/Campaign" => Ok(grpc::single_message(
             &concurrency::campaign(&shared, caller, grpc::decode(&request)?).await?,
         )),
-        GRANT => Box::pin(grant(&client, &caller, &request)).await,
+        LEASE_GRANT => Box::pin(grant(&client, &caller, &request)).await,
         _ => {
-            if let Some(leases) = shared.program_leases.as_ref().filter(|_| path == REVOKE) {
+            if let Some(leases) = shared.child_leases.as_ref().filter(|_| path == LEASE_REVOKE) {
                 let LeaseRevokeRequest { id } = grpc::decode(&request)?;
-                leases.revoked(id);
+                leases.on_revoked(id);
                 if let Some(fence) = &shared.fence {
-                    // A revoked lease no longer sets a deadline for killing the child process.
-                    fence.release(id);
+                    fence.untrack(id);
                 }
             }
             let response = client.upstream.call(&caller, kind, path, request).await?;
@@ -212,18 +212,18 @@ async fn grant(client: &Client, caller: &Caller, request: &Bytes) -> Result<Mess
         }
         client
             .upstream
-            .unary(caller, Kind::Write, GRANT, &request)
+            .unary(caller, CallKind::Write, LEASE_GRANT, &request)
             .await?
     };
-    if let Some(leases) = &client.shared.program_leases {
-        leases.granted(response.id, response.ttl);
+    if let Some(leases) = &client.shared.child_leases {
+        leases.on_granted(response.id, response.ttl);
     }
-    Ok(grpc::single(&response))
+    Ok(grpc::single_message(&response))
 }
 
 /// Replaces the members' client URLs with `url`, so that a client that syncs endpoints keeps using the proxy.
 async fn with_client_url(response: Messages, url: &str) -> Result<Messages, Status> {
-    let mut list: MemberListResponse = grpc::collect(response).await?;
+    let mut list: MemberListResponse = grpc::decode_unary(response).await?;
     // A member that has not started has no client URLs, and keeps its empty list.
     for member in list
         .members
@@ -232,11 +232,11 @@ async fn with_client_url(response: Messages, url: &str) -> Result<Messages, Stat
     {
         member.client_ur_ls = vec![url.to_owned()];
     }
-    Ok(grpc::single(&list))
+    Ok(grpc::single_message(&list))
 }
 
 /// The address that the client dialled, which behind NAT is not the one that the proxy listens on.
-fn proxy_url(shared: &Shared, head: &Parts) -> String {
+fn proxy_url(shared: &ProxyState, head: &Parts) -> String {
     let host = || Authority::try_from(head.headers.get(HOST)?.as_bytes()).ok();
     match head.uri.authority().cloned().or_else(host) {
         Some(dialled) if dialled.port().is_some() => format!("http://{dialled}"),

@@ -9,21 +9,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_replica::{Detector, Profile};
+use quorate_replica::{Profile, SilenceDetector};
 use tokio::time::Instant;
 
 /// The cluster counts as lost when no replica has served for this long. An election is shorter.
-const LOST_AFTER: Duration = Duration::from_secs(3);
+const CLUSTER_LOST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A probe older than this does not show that a replica works.
-const PROBE_VALID_FOR: Duration = Duration::from_secs(1);
+const PROBE_AGE_MAX: Duration = Duration::from_secs(1);
 /// The proxy switches from a working replica only to a replica that has been better for this long.
-const BETTER_FOR: Duration = Duration::from_secs(2);
+const SWITCH_DELAY: Duration = Duration::from_secs(2);
 /// For this long after leaving a replica, the proxy switches back to it only if the current replica fails.
-const NO_RETURN_FOR: Duration = Duration::from_secs(30);
+const RETURN_COOLDOWN: Duration = Duration::from_secs(30);
 
-/// A replica and the probe connection to it. Reconnecting creates a new `Target`.
+/// A replica and the probe connection to it. Reconnecting creates a new `Endpoint`.
 #[derive(Debug)]
-pub(crate) struct Target {
+pub(crate) struct Endpoint {
     pub(crate) address: String,
     /// Clients are connected to the same IP address as the probes.
     pub(crate) socket: SocketAddr,
@@ -36,9 +36,9 @@ pub(crate) struct Target {
 }
 
 struct Health {
-    target: Arc<Target>,
-    /// When the latest probe was sent; `None` if that probe failed.
-    passed: Option<Instant>,
+    target: Arc<Endpoint>,
+    /// When the latest probe was sent, if it passed.
+    passed_probe: Option<Instant>,
     /// When the response to a successful probe last arrived.
     last_response: Option<Instant>,
     /// The moving average of the probes' latency.
@@ -55,31 +55,31 @@ impl Health {
     }
 }
 
-pub(crate) struct Selector {
-    detector: Detector,
+pub(crate) struct ReplicaSelector {
+    detector: SilenceDetector,
     replicas: BTreeMap<String, Health>,
     /// The latest choice. It may be disconnected.
-    chosen: Option<Arc<Target>>,
+    chosen: Option<Arc<Endpoint>>,
     failing_since: Option<Instant>,
     /// Since when another replica has been better than the chosen one.
     worse_since: Option<Instant>,
     /// The node id of the replica that the proxy last switched away from, and the time of the switch.
-    previous: Option<(u64, Instant)>,
+    last_switch: Option<(u64, Instant)>,
     /// The address of the replica that was abandoned as unresponsive, and the time of its last response.
     suspect: Option<(String, Instant)>,
     started: Instant,
     last_served: Option<Instant>,
 }
 
-impl Selector {
+impl ReplicaSelector {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            detector: Detector::new(Profile::default().timing(), now),
+            detector: SilenceDetector::new(Profile::default().timing(), now),
             replicas: BTreeMap::new(),
             chosen: None,
             failing_since: None,
             worse_since: None,
-            previous: None,
+            last_switch: None,
             suspect: None,
             started: now,
             last_served: None,
@@ -90,25 +90,25 @@ impl Selector {
         self.detector.probe_interval()
     }
 
-    pub(crate) fn connected(&mut self, target: Arc<Target>) {
+    pub(crate) fn on_connected(&mut self, target: Arc<Endpoint>) {
         let health = Health {
             target,
-            passed: None,
+            passed_probe: None,
             last_response: None,
             latency: Duration::ZERO,
         };
         self.replicas.insert(health.target.address.clone(), health);
     }
 
-    pub(crate) fn disconnected(&mut self, address: &str) {
+    pub(crate) fn on_disconnected(&mut self, address: &str) {
         self.replicas.remove(address);
     }
 
-    pub(crate) fn probed(&mut self, address: &str, sent: Instant, now: Instant, has_passed: bool) {
+    pub(crate) fn on_probed(&mut self, address: &str, sent: Instant, now: Instant, has_passed: bool) {
         let Some(health) = self.replicas.get_mut(address) else {
             return;
         };
-        health.passed = has_passed.then_some(sent);
+        health.passed_probe = has_passed.then_some(sent);
         if has_passed {
             health.last_response = Some(now);
             health.latency = (health.latency * 3 + (now - sent)) / 4;
@@ -126,7 +126,7 @@ impl Selector {
     }
 
     /// The replica in use, unless it is disconnected.
-    pub(crate) fn target(&self) -> Option<Arc<Target>> {
+    pub(crate) fn target(&self) -> Option<Arc<Endpoint>> {
         self.current().map(|health| Arc::clone(&health.target))
     }
 
@@ -135,21 +135,22 @@ impl Selector {
         self.failing_since.is_some()
     }
 
-    pub(crate) fn is_lost(&self, now: Instant) -> bool {
-        now - self.last_served.unwrap_or(self.started) > LOST_AFTER
+    pub(crate) fn is_cluster_lost(&self, now: Instant) -> bool {
+        now - self.last_served.unwrap_or(self.started) > CLUSTER_LOST_TIMEOUT
     }
 
     pub(crate) fn is_ready(&self, now: Instant) -> bool {
-        self.last_served.is_some() && !self.is_lost(now)
+        self.last_served.is_some() && !self.is_cluster_lost(now)
     }
 
     /// Whether the proxy may use a replica of `cluster`. A different cluster id can mean a stale DNS record
     /// or a restored cluster, so it is accepted only when the old cluster is lost and fully disconnected.
-    pub(crate) fn accepts(&self, cluster: &[u8], now: Instant) -> bool {
+    pub(crate) fn accepts_cluster(&self, cluster: &[u8], now: Instant) -> bool {
         self.chosen.as_ref().is_none_or(|chosen| {
             let mut connected = self.replicas.values();
             chosen.cluster == cluster
-                || self.is_lost(now) && connected.all(|health| health.target.cluster != chosen.cluster)
+                || self.is_cluster_lost(now)
+                    && connected.all(|health| health.target.cluster != chosen.cluster)
         })
     }
 
@@ -159,7 +160,7 @@ impl Selector {
         let is_silent = self.detector.tick(now, last_response);
         let failure = match self.current() {
             None => Some("disconnected"),
-            Some(current) if current.passed.is_none() => Some("not_ready"),
+            Some(current) if current.passed_probe.is_none() => Some("not_ready"),
             Some(_) => is_silent.then_some("silent"),
         };
         let (next, reason) = match failure {
@@ -170,7 +171,7 @@ impl Selector {
             }
         };
         if let Some(old) = self.chosen.replace(next) {
-            self.previous = Some((old.node, now));
+            self.last_switch = Some((old.node, now));
             self.suspect = last_response
                 .filter(|_| is_silent)
                 .map(|last_response| (old.address.clone(), last_response));
@@ -188,29 +189,29 @@ impl Selector {
                 .is_some_and(|chosen| Arc::ptr_eq(chosen, &health.target))
         };
         let replicas = self.replicas.values();
-        replicas.filter(move |health| !is_chosen(health) && self.accepts(&health.target.cluster, now))
+        replicas.filter(move |health| !is_chosen(health) && self.accepts_cluster(&health.target.cluster, now))
     }
 
-    fn pick_after_failure(&mut self, now: Instant) -> Option<Arc<Target>> {
+    fn pick_after_failure(&mut self, now: Instant) -> Option<Arc<Endpoint>> {
         let since = *self.failing_since.get_or_insert(now);
-        let working = self.others(now).filter(|other| other.passed >= Some(since));
+        let working = self.others(now).filter(|other| other.passed_probe >= Some(since));
         // As a last resort use any replica: without a quorum, it still serves status and serializable reads.
         let last_resort = || {
             self.others(now)
-                .find(|_| self.current().is_none() && self.is_lost(now))
+                .find(|_| self.current().is_none() && self.is_cluster_lost(now))
         };
         let next = working.max_by_key(|other| other.rank()).or_else(last_resort);
         next.map(|next| Arc::clone(&next.target))
     }
 
-    fn pick_if_better(&mut self, now: Instant) -> Option<(Arc<Target>, &'static str)> {
+    fn pick_if_better(&mut self, now: Instant) -> Option<(Arc<Endpoint>, &'static str)> {
         let current = self.current()?;
         let was_recently_abandoned = |other: &Health| {
-            self.previous
-                .is_some_and(|(node, at)| node == other.target.node && now - at < NO_RETURN_FOR)
+            self.last_switch
+                .is_some_and(|(node, at)| node == other.target.node && now - at < RETURN_COOLDOWN)
         };
         let better = self.others(now).filter(|other| {
-            let works = other.passed.is_some_and(|sent| now - sent < PROBE_VALID_FOR);
+            let works = other.passed_probe.is_some_and(|sent| now - sent < PROBE_AGE_MAX);
             let is_preferred = other.rank() > current.rank() && !other.is_much_slower_than(current);
             works && !was_recently_abandoned(other) && (is_preferred || current.is_much_slower_than(other))
         });
@@ -223,7 +224,7 @@ impl Selector {
             (Arc::clone(&best.target), reason)
         });
         self.worse_since = best.as_ref().map(|_| self.worse_since.unwrap_or(now));
-        best.filter(|_| self.worse_since.is_some_and(|since| now - since >= BETTER_FOR))
+        best.filter(|_| self.worse_since.is_some_and(|since| now - since >= SWITCH_DELAY))
     }
 }
 

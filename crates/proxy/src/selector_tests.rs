@@ -7,14 +7,14 @@ const FAST: Option<u64> = Some(1);
 const FROZEN: Option<u64> = None;
 
 struct Simulation {
-    selector: Selector,
+    selector: ReplicaSelector,
     now: Instant,
     /// When the probe in flight to each replica was sent.
     sent: [Instant; 2],
 }
 
-fn target(node: u64) -> Target {
-    Target {
+fn target(node: u64) -> Endpoint {
+    Endpoint {
         address: node.to_string(),
         socket: ([127, 0, 0, 1], 1).into(),
         cluster: vec![1],
@@ -26,16 +26,16 @@ fn target(node: u64) -> Target {
 
 impl Simulation {
     /// Replica 0 is in use.
-    fn with(first: Target, second: Target) -> Self {
+    fn with(first: Endpoint, second: Endpoint) -> Self {
         let now = Instant::now();
         let mut sim = Self {
-            selector: Selector::new(now),
+            selector: ReplicaSelector::new(now),
             now,
             sent: [now + STEP; 2],
         };
-        sim.selector.connected(Arc::new(first));
+        sim.selector.on_connected(Arc::new(first));
         assert_eq!(sim.run(100, [FAST, FROZEN]), ["disconnected"]);
-        sim.selector.connected(Arc::new(second));
+        sim.selector.on_connected(Arc::new(second));
         sim.sent[1] = sim.now;
         sim
     }
@@ -56,7 +56,7 @@ impl Simulation {
                     .filter(|due| *due <= self.now)
                 {
                     self.selector
-                        .probed(&node.to_string(), sent, due.max(self.now - STEP), true);
+                        .on_probed(&node.to_string(), sent, due.max(self.now - STEP), true);
                     self.sent[node] = self.now;
                 }
             }
@@ -81,13 +81,13 @@ fn the_proxy_switches_from_a_frozen_replica_after_the_detectors_timeout_and_does
 }
 
 #[test]
-fn without_a_quorum_the_proxy_stays_and_reports_the_loss() {
+fn without_a_quorum_the_proxy_keeps_its_replica_and_reports_the_cluster_as_lost() {
     let mut sim = Simulation::new();
     sim.run(1_000, [FAST, FAST]);
     assert!(sim.run(2_000, [FROZEN, FROZEN]).is_empty());
     assert!(sim.selector.is_ready(sim.now));
     assert!(sim.run(2_000, [FROZEN, FROZEN]).is_empty());
-    assert!(sim.selector.is_lost(sim.now));
+    assert!(sim.selector.is_cluster_lost(sim.now));
     assert!(sim.run(100, [FAST, FAST]).is_empty());
     assert!(sim.selector.is_ready(sim.now));
 }
@@ -104,8 +104,8 @@ fn the_proxy_switches_from_a_slow_replica_only_if_it_stays_slow() {
 }
 
 #[test]
-fn a_replica_that_knows_request_ids_is_preferred() {
-    let old = Target {
+fn a_replica_that_supports_request_ids_is_preferred() {
+    let old = Endpoint {
         supports_request_ids: false,
         ..target(0)
     };
@@ -117,12 +117,12 @@ fn a_replica_that_knows_request_ids_is_preferred() {
 
 #[test]
 fn another_cluster_is_used_only_when_the_first_cluster_is_disconnected() {
-    let foreign = Target {
+    let foreign = Endpoint {
         cluster: vec![2],
         ..target(1)
     };
     let mut sim = Simulation::with(target(0), foreign);
     assert!(sim.run(10_000, [FROZEN, FAST]).is_empty());
-    sim.selector.disconnected("0");
+    sim.selector.on_disconnected("0");
     assert_eq!(sim.run(40, [FROZEN, FAST]), ["disconnected"]);
 }

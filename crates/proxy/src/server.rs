@@ -1,5 +1,5 @@
-//! Starts and stops the etcd API proxy, and serves its connections. The proxy can run a child process, the
-//! *program*, as its client. *Fencing* kills the program before any of its leases can expire.
+//! Starts and stops the etcd API proxy, and serves its connections. The proxy can run its client as a child
+//! process. *Fencing* kills that child before any of its leases can expire.
 
 use std::convert::Infallible;
 use std::error::Error as _;
@@ -15,8 +15,10 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use quorate_host::{BoxFuture, Listener, Monitored, NO_PING_TIMEOUT, Network, Stream, Tcp, open_files_max};
-use quorate_server::{Protocol, accept, detect};
+use quorate_host::{
+    BoxFuture, KeepaliveStream, Listener, NO_PING_TIMEOUT, Network, Stream, Tcp, open_files_max,
+};
+use quorate_server::{Protocol, accept, detect_protocol};
 use quorate_tls::{ClientFiles, ClientTls};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -25,22 +27,22 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 
-use crate::budget::Budget;
-use crate::client::{Client, Shared};
+use crate::budget::MemoryBudget;
+use crate::client::{Client, ProxyState};
 use crate::fence::Fence;
-use crate::leases::ProgramLeases;
+use crate::leases::ChildLeases;
 use crate::limits::{
     CALLS_MAX, CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES,
 };
 use crate::metrics::Metrics;
-use crate::replicas::Replicas;
-use crate::request_ids::WriteIds;
+use crate::replicas::ReplicaMonitor;
+use crate::request_ids::RequestIdAllocator;
 use crate::routes;
-use crate::tokens::Tokens;
+use crate::tokens::TokenRenewer;
 use crate::upstream::{Cluster, Upstream};
 
 /// The HTTP/2 ping interval, and the ping timeout for a client that uses leases. Replicas use it too.
-const PING_EVERY: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The ping timeout for clients without leases. It matches etcd's default keepalive interval.
 const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
 const HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
@@ -61,10 +63,10 @@ pub struct Settings {
     pub seeds: Vec<String>,
     /// TLS to the replicas.
     pub tls: Option<ClientFiles>,
-    /// Whether the proxy serves a child program, for which [`Proxy::revoke_program_leases`] will be called.
-    pub has_program: bool,
-    /// If set, enables fencing: the program's leases get this TTL (whole seconds), and the caller must kill
-    /// the program at the time that [`Proxy::deadlines`] publishes.
+    /// Whether the proxy serves a child process, for which [`Proxy::revoke_child_leases`] will be called.
+    pub has_child_process: bool,
+    /// If set, enables fencing: the child's leases get this TTL (whole seconds), and the caller must kill
+    /// the child at the time that [`Proxy::kill_deadlines`] publishes.
     pub fence_ttl: Option<Duration>,
 }
 
@@ -82,7 +84,7 @@ pub enum Error {
 /// A running proxy. It needs a current-thread runtime, so that when a client disconnects, the tasks of its
 /// connections to replicas learn of the disconnect before they send anything more.
 pub struct Proxy {
-    shared: Arc<Shared>,
+    shared: Arc<ProxyState>,
     /// Aborted when the proxy is dropped.
     _background: JoinSet<()>,
 }
@@ -105,22 +107,22 @@ impl Proxy {
         }
         let (listener, address) = listen(&settings.listen).await?;
         let metrics = Arc::new(Metrics::default());
-        let replicas = Arc::new(Replicas::new(network, settings.seeds, Arc::clone(&metrics)));
+        let replicas = Arc::new(ReplicaMonitor::new(network, settings.seeds, Arc::clone(&metrics)));
         background.spawn(Arc::clone(&replicas).run());
         let upstream = Arc::new(Upstream::new(Arc::new(Cluster {
             replicas,
-            write_ids: WriteIds::new(),
-            responses: Budget::new(RESPONSE_BUDGET_BYTES),
+            request_ids: RequestIdAllocator::new(),
+            response_budget: MemoryBudget::new(RESPONSE_BUDGET_BYTES),
             metrics: Arc::clone(&metrics),
         })));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProxyState {
             address,
-            tokens: Arc::new(Tokens::new(Arc::clone(&upstream))),
+            tokens: Arc::new(TokenRenewer::new(Arc::clone(&upstream))),
             fence: (settings.fence_ttl).map(|ttl| Arc::new(Fence::new(ttl, Arc::clone(&upstream)))),
             upstream,
-            program_leases: settings.has_program.then(ProgramLeases::default),
-            requests: Budget::new(REQUEST_BUDGET_BYTES),
-            calls: Arc::new(Semaphore::new(CALLS_MAX as usize)),
+            child_leases: settings.has_child_process.then(ChildLeases::default),
+            request_budget: MemoryBudget::new(REQUEST_BUDGET_BYTES),
+            call_permits: Arc::new(Semaphore::new(CALLS_MAX as usize)),
             metrics,
             stopping: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -149,23 +151,23 @@ impl Proxy {
         })
     }
 
-    /// When to kill the child program before its leases expire. `None` without `fence_ttl` or leases.
+    /// When to kill the child process before its leases expire. `None` without `fence_ttl` or leases.
     #[must_use]
-    pub fn deadlines(&self) -> watch::Receiver<Option<Instant>> {
+    pub fn kill_deadlines(&self) -> watch::Receiver<Option<Instant>> {
         match &self.shared.fence {
-            Some(fence) => fence.deadlines(),
+            Some(fence) => fence.kill_deadlines(),
             None => watch::channel(None).1,
         }
     }
 
-    /// Revokes the leases of a program that has exited. It gives up after a few seconds.
-    pub fn revoke_program_leases(&self) -> BoxFuture<'_, ()> {
+    /// Revokes the leases of the child process, which has exited. It gives up after a few seconds.
+    pub fn revoke_child_leases(&self) -> BoxFuture<'_, ()> {
         if let Some(fence) = &self.shared.fence {
-            fence.release_all();
+            fence.untrack_all();
         }
         Box::pin(async move {
-            if let Some(leases) = &self.shared.program_leases
-                && timeout(STOP_TIMEOUT, leases.revoke(&self.shared.upstream))
+            if let Some(leases) = &self.shared.child_leases
+                && timeout(STOP_TIMEOUT, leases.revoke_all(&self.shared.upstream))
                     .await
                     .is_err()
             {
@@ -203,9 +205,9 @@ fn http1_builder() -> http1::Builder {
     builder
 }
 
-async fn serve_probes(shared: Arc<Shared>, stream: Stream) {
+async fn serve_probes(shared: Arc<ProxyState>, stream: Stream) {
     let service = service_fn(move |request| {
-        let page = routes::own_page(&shared, request.uri().path());
+        let page = routes::health_or_metrics_page(&shared, request.uri().path());
         std::future::ready(Ok::<_, Infallible>(page.unwrap_or_else(routes::not_found)))
     });
     let connection = http1_builder()
@@ -214,9 +216,9 @@ async fn serve_probes(shared: Arc<Shared>, stream: Stream) {
     let _ = timeout(PROBE_TIMEOUT, connection).await;
 }
 
-struct Requests(Arc<Client>);
+struct ClientService(Arc<Client>);
 
-impl Service<Request<Incoming>> for Requests {
+impl Service<Request<Incoming>> for ClientService {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -226,20 +228,21 @@ impl Service<Request<Incoming>> for Requests {
     }
 }
 
-async fn serve_client(shared: Arc<Shared>, stream: Stream) {
+async fn serve_client(shared: Arc<ProxyState>, stream: Stream) {
     let socket = stream.socket();
-    let Some(Some((protocol, stream))) = shared.stopping.run_until_cancelled(detect(stream)).await else {
+    let Some(Some((protocol, stream))) = shared.stopping.run_until_cancelled(detect_protocol(stream)).await
+    else {
         return;
     };
     let upstream = Upstream::new(Arc::clone(&shared.upstream.cluster));
-    let lifetime = upstream.lifetime.clone();
+    let disconnect = upstream.disconnect.clone();
     let uses_leases = Arc::new(AtomicBool::new(false));
     let client = Arc::new(Client {
         shared: Arc::clone(&shared),
         upstream,
         uses_leases: Arc::clone(&uses_leases),
     });
-    let (service, stopping) = (Requests(client), &shared.stopping);
+    let (service, stopping) = (ClientService(client), &shared.stopping);
     shared.metrics.connections.inc();
     let ping_timed_out = match protocol {
         Protocol::Http1 => {
@@ -251,11 +254,10 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
             false
         }
         Protocol::Http2 => {
-            // The effective ping timeout is at least 400 ms longer, because `Monitored`, the stream wrapper
-            // that enforces the timeout instead of hyper, adds a margin.
+            // `KeepaliveStream` enforces the ping timeout instead of hyper, and adds at least 400 ms to it.
             let (ping_every, lease_holder_timeout) = match &shared.fence {
                 Some(fence) => (fence.ttl / 10, fence.ttl / 2),
-                None => (PING_EVERY, PING_EVERY),
+                None => (PING_INTERVAL, PING_INTERVAL),
             };
             let holds_leases = Arc::clone(&uses_leases);
             let ping_timeout = move || {
@@ -265,7 +267,7 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
                     DEFAULT_PING_TIMEOUT
                 }
             };
-            let io = TokioIo::new(Monitored::new(stream, socket, ping_every, ping_timeout));
+            let io = TokioIo::new(KeepaliveStream::new(stream, socket, ping_every, ping_timeout));
             let connection = http2::Builder::new(TokioExecutor::new())
                 .timer(TokioTimer::new())
                 .auto_date_header(false)
@@ -291,12 +293,12 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
         && ping_timed_out
         && uses_leases.load(Ordering::Relaxed)
     {
-        fence.stop_program("it does not respond to pings");
+        fence.kill_child("it does not respond to pings");
     }
     // End this client's connections to the replicas, so that they learn of its death. Skip that during
     // shutdown, when the client is still alive.
     if !stopping.is_cancelled() {
-        lifetime.end(ping_timed_out);
+        disconnect.trigger(ping_timed_out);
     }
 }
 

@@ -10,28 +10,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::HeaderValue;
-use quorate_etcd::proxy::{RENEW_TOKEN, TOKEN, TOKEN_TTL_MS};
+use quorate_etcd::proxy::{RENEW_TOKEN_PATH, TOKEN_HEADER, TOKEN_TTL_MS_HEADER};
 use tokio::time::sleep;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::caller::{Caller, Token};
+use crate::caller::{Caller, RenewedToken};
 use crate::grpc;
 use crate::limits::{TOKEN_BYTES_MAX, TOKENS_MAX};
 use crate::upstream::Upstream;
 
 const RENEWALS_PER_TTL: u32 = 3;
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The delay between attempts while authentication is off, or the replica cannot renew tokens.
-const UNSUPPORTED_RETRY_AFTER: Duration = Duration::from_secs(10);
+const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-pub(crate) struct Tokens {
+pub(crate) struct TokenRenewer {
     upstream: Arc<Upstream>,
     /// Keyed by the token that the client sends.
-    tokens: Mutex<HashMap<HeaderValue, Arc<Token>>>,
+    tokens: Mutex<HashMap<HeaderValue, Arc<RenewedToken>>>,
 }
 
-impl Tokens {
+impl TokenRenewer {
     pub(crate) fn new(upstream: Arc<Upstream>) -> Self {
         Self {
             upstream,
@@ -39,12 +39,12 @@ impl Tokens {
         }
     }
 
-    fn tokens(&self) -> MutexGuard<'_, HashMap<HeaderValue, Arc<Token>>> {
+    fn tokens(&self) -> MutexGuard<'_, HashMap<HeaderValue, Arc<RenewedToken>>> {
         self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The token to send in place of the client's. The first call for a token starts its renewals.
-    pub(crate) fn renewed(self: &Arc<Self>, original: &HeaderValue) -> Option<Arc<Token>> {
+    pub(crate) fn renewed(self: &Arc<Self>, original: &HeaderValue) -> Option<Arc<RenewedToken>> {
         let mut tokens = self.tokens();
         if let Some(token) = tokens.get(original) {
             return Some(Arc::clone(token));
@@ -54,7 +54,7 @@ impl Tokens {
         }
         // Copy the header, because it would keep the connection's read buffer alive.
         let original = HeaderValue::from_bytes(original.as_bytes()).ok()?;
-        let token = Arc::new(Token::new(original.clone()));
+        let token = Arc::new(RenewedToken::new(original.clone()));
         tokens.insert(original.clone(), Arc::clone(&token));
         let (this, renewed) = (Arc::clone(self), Arc::clone(&token));
         tokio::spawn(async move {
@@ -65,21 +65,21 @@ impl Tokens {
     }
 
     /// Renews a token until it is invalid, or has not been used for its lifetime.
-    async fn keep_renewing(&self, token: &Arc<Token>) {
+    async fn keep_renewing(&self, token: &Arc<RenewedToken>) {
         'renew: loop {
             token.was_used.store(false, Ordering::Relaxed);
             let interval = match self.renew(token).await {
                 Ok(Some(ttl)) => ttl / RENEWALS_PER_TTL,
-                Ok(None) => UNSUPPORTED_RETRY_AFTER,
-                Err(status) if status.code() == Code::Unimplemented => UNSUPPORTED_RETRY_AFTER,
+                Ok(None) => UNSUPPORTED_RETRY_DELAY,
+                Err(status) if status.code() == Code::Unimplemented => UNSUPPORTED_RETRY_DELAY,
                 Err(status) if status.code() == Code::Unavailable => {
-                    sleep(RETRY_AFTER).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
                 Err(_) => return,
             };
             for _ in 0..RENEWALS_PER_TTL {
-                sleep(interval.max(RETRY_AFTER)).await;
+                sleep(interval.max(RETRY_DELAY)).await;
                 // The table and this task hold two references. Calls and streams hold the others.
                 if token.was_used.load(Ordering::Relaxed) || Arc::strong_count(token) > 2 {
                     continue 'renew;
@@ -90,18 +90,18 @@ impl Tokens {
     }
 
     /// Exchanges the token for a new token. Returns its lifetime, or `None` if the replica issued no token.
-    async fn renew(&self, token: &Token) -> Result<Option<Duration>, Status> {
-        let link = self.upstream.link().await;
+    async fn renew(&self, token: &RenewedToken) -> Result<Option<Duration>, Status> {
+        let connection = self.upstream.connection().await;
         let headers = Caller::with_token(token.get()).headers();
         let response = tokio::select! {
-            response = link.connection.call(RENEW_TOKEN, headers, Body::empty()) => response?,
-            () = link.replaced() => return Err(grpc::timed_out()),
+            response = connection.http2.call(RENEW_TOKEN_PATH, headers, Body::empty()) => response?,
+            () = connection.wait_for_switch() => return Err(grpc::timed_out()),
         };
         let headers = response.headers();
         grpc::check_status(headers)?;
         let renewed = || {
-            let ttl_ms = headers.get(TOKEN_TTL_MS)?.to_str().ok()?.parse().ok()?;
-            token.set(HeaderValue::from_bytes(headers.get(TOKEN)?.as_bytes()).ok()?);
+            let ttl_ms = headers.get(TOKEN_TTL_MS_HEADER)?.to_str().ok()?.parse().ok()?;
+            token.set(HeaderValue::from_bytes(headers.get(TOKEN_HEADER)?.as_bytes()).ok()?);
             Some(Duration::from_millis(ttl_ms))
         };
         Ok(renewed())

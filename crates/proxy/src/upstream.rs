@@ -7,86 +7,83 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use crate::budget::Budget;
-use crate::connection::{Connection, Lifetime};
+use crate::budget::MemoryBudget;
+use crate::connection::{DisconnectSignal, Http2Connection};
 use crate::metrics::Metrics;
-use crate::replicas::Replicas;
-use crate::request_ids::WriteIds;
-use crate::selector::Target;
+use crate::replicas::ReplicaMonitor;
+use crate::request_ids::RequestIdAllocator;
+use crate::selector::Endpoint;
 
-const REDIAL_AFTER: Duration = Duration::from_millis(50);
+const REDIAL_DELAY: Duration = Duration::from_millis(50);
 
 /// The state that all clients share for sending requests to the cluster.
 pub(crate) struct Cluster {
-    pub(crate) replicas: Arc<Replicas>,
-    pub(crate) write_ids: WriteIds,
-    /// The memory budget for buffered responses.
-    pub(crate) responses: Budget,
+    pub(crate) replicas: Arc<ReplicaMonitor>,
+    pub(crate) request_ids: RequestIdAllocator,
+    pub(crate) response_budget: MemoryBudget,
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// A connection and its replica. The connection stays open while a clone of this exists.
+/// A connection to the replica that was in use when it was opened. It stays open while a clone exists.
 #[derive(Clone)]
-pub(crate) struct Link {
-    pub(crate) connection: Arc<Connection>,
-    target: Arc<Target>,
-    replicas: Arc<Replicas>,
+pub(crate) struct ReplicaConnection {
+    pub(crate) http2: Arc<Http2Connection>,
+    target: Arc<Endpoint>,
+    replicas: Arc<ReplicaMonitor>,
 }
 
-impl Link {
-    /// Waits until the proxy uses another replica.
-    pub(crate) async fn replaced(&self) {
-        self.replicas.replaced(&self.target).await;
+impl ReplicaConnection {
+    pub(crate) async fn wait_for_switch(&self) {
+        self.replicas.wait_for_switch(&self.target).await;
     }
 
-    /// Waits before a retry. Returns early if the proxy switches to another replica.
-    pub(crate) async fn pause(&self, duration: Duration) {
-        let _ = tokio::time::timeout(duration, self.replaced()).await;
+    pub(crate) async fn sleep_unless_switched(&self, duration: Duration) {
+        let _ = tokio::time::timeout(duration, self.wait_for_switch()).await;
     }
 }
 
 pub(crate) struct Upstream {
     pub(crate) cluster: Arc<Cluster>,
     /// Makes the connection to the replica close or go silent when the client's own connection does.
-    pub(crate) lifetime: Lifetime,
+    pub(crate) disconnect: DisconnectSignal,
     /// One call dials while it holds this lock, so that the client's other calls reuse that connection.
-    link: Mutex<Option<Link>>,
+    current: Mutex<Option<ReplicaConnection>>,
 }
 
 impl Upstream {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
         Self {
             cluster,
-            lifetime: Lifetime::default(),
-            link: Mutex::new(None),
+            disconnect: DisconnectSignal::default(),
+            current: Mutex::new(None),
         }
     }
 
-    pub(crate) async fn link(&self) -> Link {
+    pub(crate) async fn connection(&self) -> ReplicaConnection {
         let replicas = &self.cluster.replicas;
-        let mut slot = self.link.lock().await;
+        let mut slot = self.current.lock().await;
         loop {
             let target = replicas.target().await;
-            let is_usable = |link: &&Link| Arc::ptr_eq(&link.target, &target) && !link.connection.is_closed();
-            if let Some(link) = slot.as_ref().filter(is_usable) {
-                return link.clone();
+            let is_usable =
+                |open: &&ReplicaConnection| Arc::ptr_eq(&open.target, &target) && !open.http2.is_closed();
+            if let Some(connection) = slot.as_ref().filter(is_usable) {
+                return connection.clone();
             }
             let dial = Box::pin(async {
-                let opened =
-                    Connection::open(&*replicas.network, &target.address, target.socket, &self.lifetime)
-                        .await;
+                let (network, address) = (&*replicas.network, &target.address);
+                let opened = Http2Connection::open(network, address, target.socket, &self.disconnect).await;
                 if let Err(error) = &opened {
                     tracing::debug!(address = target.address, %error, "cannot connect a client to a replica");
-                    sleep(REDIAL_AFTER).await;
+                    sleep(REDIAL_DELAY).await;
                 }
                 opened.ok()
             });
-            let connection = tokio::select! {
-                connection = dial => connection,
-                () = replicas.replaced(&target) => None,
+            let opened = tokio::select! {
+                opened = dial => opened,
+                () = replicas.wait_for_switch(&target) => None,
             };
-            *slot = connection.map(|connection| Link {
-                connection: Arc::new(connection),
+            *slot = opened.map(|http2| ReplicaConnection {
+                http2: Arc::new(http2),
                 target,
                 replicas: Arc::clone(replicas),
             });

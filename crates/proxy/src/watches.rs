@@ -14,22 +14,21 @@ use quorate_api::etcdserverpb::{
 };
 use tonic::Status;
 
-/// The watch id of a progress response that applies to all watches of the stream.
-const ALL: i64 = -1;
+/// The watch id of a progress response.
+const ALL_WATCHES: i64 = -1;
 
 struct Watch {
     request: WatchCreateRequest,
-    /// The client has all events up to this revision.
-    delivered: i64,
-    /// Whether to resume at `delivered` and drop the repeated events. Resuming at `delivered + 1` would name
-    /// a future revision in an idle cluster, and a replica sends no progress on a stream with such a watch.
-    overlaps: bool,
+    delivered_rev: i64,
+    /// Whether to resume at `delivered_rev` and drop the repeated events. In an idle cluster the next
+    /// revision is a future one, and a replica sends no progress on a stream with a watch that starts there.
+    repeats_last_rev: bool,
 }
 
 impl Watch {
     fn advance(&mut self, revision: i64) {
-        if revision >= self.delivered {
-            (self.delivered, self.overlaps) = (revision, true);
+        if revision >= self.delivered_rev {
+            (self.delivered_rev, self.repeats_last_rev) = (revision, true);
         }
     }
 }
@@ -50,14 +49,14 @@ enum Requester {
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Step {
+pub(crate) enum WatchAction {
     Deliver(Vec<WatchResponse>),
     Reopen, // Open a new stream to the replica, and resume the watches on it.
 }
 
 #[derive(Default)]
-pub(crate) struct Watches {
-    pub(crate) outbox: Vec<RequestUnion>,
+pub(crate) struct WatchTracker {
+    pub(crate) requests_to_send: Vec<RequestUnion>,
     live: BTreeMap<i64, Watch>,
     /// The replica keeps the id of a compacted watch until the client cancels it.
     compacted: BTreeSet<i64>,
@@ -71,7 +70,7 @@ pub(crate) struct Watches {
     is_progress_wanted: bool,
 }
 
-impl Watches {
+impl WatchTracker {
     /// Requests are handled one at a time, because the next watch id depends on the previous result.
     pub(crate) fn accepts_request(&self) -> bool {
         self.pending.is_none()
@@ -81,7 +80,7 @@ impl Watches {
         self.live.contains_key(&id) || self.compacted.contains(&id)
     }
 
-    pub(crate) fn request(&mut self, request: RequestUnion) {
+    pub(crate) fn on_request(&mut self, request: RequestUnion) {
         match request {
             RequestUnion::CreateRequest(mut request) => {
                 let is_auto_id = request.watch_id == 0;
@@ -108,11 +107,11 @@ impl Watches {
 
     fn send_pending(&mut self) {
         match &self.pending {
-            Some(Pending::Create { request, .. }) => {
-                self.outbox.push(RequestUnion::CreateRequest(request.clone()))
-            }
+            Some(Pending::Create { request, .. }) => self
+                .requests_to_send
+                .push(RequestUnion::CreateRequest(request.clone())),
             Some(Pending::Cancel(id)) if self.has(*id) => {
-                self.outbox
+                self.requests_to_send
                     .push(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: *id }));
             }
             // A replica does not respond to the cancellation of an unknown watch.
@@ -131,7 +130,7 @@ impl Watches {
             } else {
                 Requester::Proxy
             });
-            self.outbox
+            self.requests_to_send
                 .push(RequestUnion::ProgressRequest(WatchProgressRequest {}));
         }
     }
@@ -143,24 +142,26 @@ impl Watches {
         self.resuming = self.live.keys().copied().collect();
         let creations = self.live.values().map(|watch| {
             RequestUnion::CreateRequest(WatchCreateRequest {
-                start_revision: watch.delivered.saturating_add(i64::from(!watch.overlaps)),
+                start_revision: watch
+                    .delivered_rev
+                    .saturating_add(i64::from(!watch.repeats_last_rev)),
                 ..watch.request.clone()
             })
         });
-        self.outbox = creations.collect();
+        self.requests_to_send = creations.collect();
         self.send_pending();
         self.ask_for_progress();
     }
 
-    pub(crate) fn response(&mut self, mut response: WatchResponse) -> Result<Step, Status> {
+    pub(crate) fn on_response(&mut self, mut response: WatchResponse) -> Result<WatchAction, Status> {
         let (id, revision) = (
             response.watch_id,
             response.header.map_or(0, |header| header.revision),
         );
-        let nothing = Ok(Step::Deliver(Vec::new()));
+        let nothing = Ok(WatchAction::Deliver(Vec::new()));
         if response.created {
             if self.resuming.pop_front().is_none() {
-                self.created(&response, revision);
+                self.on_created(&response, revision);
             } else if response.canceled {
                 // After this error, etcd's clients recreate their watches, and log in again if necessary.
                 let reason = response.cancel_reason;
@@ -172,9 +173,9 @@ impl Watches {
             }
         } else if response.canceled {
             if self.skip_compacted_overlap(id, response.compact_revision) {
-                return Ok(Step::Reopen);
+                return Ok(WatchAction::Reopen);
             }
-            self.cancelled(id, response.compact_revision);
+            self.on_cancelled(id, response.compact_revision);
         } else if !response.events.is_empty() {
             let Some(watch) = self.live.get_mut(&id) else {
                 return nothing;
@@ -183,7 +184,7 @@ impl Watches {
                 |event: &quorate_api::mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
             response
                 .events
-                .retain(|event| revision_of(event) > watch.delivered);
+                .retain(|event| revision_of(event) > watch.delivered_rev);
             let Some(last) = response.events.last().map(revision_of) else {
                 return nothing;
             };
@@ -192,7 +193,7 @@ impl Watches {
                 return nothing;
             }
             watch.advance(last);
-        } else if id == ALL {
+        } else if id == ALL_WATCHES {
             self.live.values_mut().for_each(|watch| watch.advance(revision));
             let requester = self.progress_in_flight.take();
             if self.is_progress_wanted {
@@ -205,10 +206,10 @@ impl Watches {
             watch.advance(revision);
         }
         self.fragments.push(response);
-        Ok(Step::Deliver(std::mem::take(&mut self.fragments)))
+        Ok(WatchAction::Deliver(std::mem::take(&mut self.fragments)))
     }
 
-    fn created(&mut self, response: &WatchResponse, revision: i64) {
+    fn on_created(&mut self, response: &WatchResponse, revision: i64) {
         let Some(Pending::Create { request, is_auto_id }) = self.pending.take() else {
             return;
         };
@@ -218,14 +219,14 @@ impl Watches {
         if is_auto_id {
             self.next_id = response.watch_id.saturating_add(1);
         }
-        let (delivered, overlaps) = match request.start_revision {
+        let (delivered_rev, repeats_last_rev) = match request.start_revision {
             0 => (revision, true),
             start => (start - 1, false),
         };
         let watch = Watch {
             request,
-            delivered,
-            overlaps,
+            delivered_rev,
+            repeats_last_rev,
         };
         self.live.insert(response.watch_id, watch);
     }
@@ -233,18 +234,19 @@ impl Watches {
     /// Whether the watch was cancelled only because its already delivered revision was compacted. If so,
     /// makes all such watches resume at the following revision.
     fn skip_compacted_overlap(&mut self, id: i64, compacted: i64) -> bool {
-        let is_affected = |watch: &Watch| watch.overlaps && compacted > 0 && watch.delivered == compacted - 1;
+        let is_affected =
+            |watch: &Watch| watch.repeats_last_rev && compacted > 0 && watch.delivered_rev == compacted - 1;
         let may_resume = self.live.get(&id).is_some_and(is_affected);
         if may_resume {
             self.live
                 .values_mut()
                 .filter(|watch| is_affected(watch))
-                .for_each(|watch| watch.overlaps = false);
+                .for_each(|watch| watch.repeats_last_rev = false);
         }
         may_resume
     }
 
-    fn cancelled(&mut self, id: i64, compacted: i64) {
+    fn on_cancelled(&mut self, id: i64, compacted: i64) {
         self.live.remove(&id);
         if compacted > 0 {
             self.compacted.insert(id);

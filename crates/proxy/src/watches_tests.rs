@@ -1,6 +1,5 @@
-//! Tests that the proxy resumes watches on a new replica without losing or repeating events. `outbox` holds
-//! the requests for the replica, and `ALL` is the watch id (-1) of a progress response. A watch resumes at
-//! the last revision that it has seen, and the proxy drops that revision's repeated events.
+//! Tests that the proxy resumes watches on a new replica without losing or repeating events. A watch resumes
+//! at the last revision that it has seen, and the proxy drops that revision's repeated events.
 
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_api::mvccpb::{Event, KeyValue};
@@ -59,26 +58,26 @@ fn create(watch_id: i64, start_revision: i64) -> RequestUnion {
     })
 }
 
-fn delivered(watches: &mut Watches, response: WatchResponse) -> Vec<WatchResponse> {
-    match watches.response(response).unwrap() {
-        Step::Deliver(responses) => responses,
-        Step::Reopen => panic!("the stream is reopened"),
+fn delivered(watches: &mut WatchTracker, response: WatchResponse) -> Vec<WatchResponse> {
+    match watches.on_response(response).unwrap() {
+        WatchAction::Deliver(responses) => responses,
+        WatchAction::Reopen => panic!("the stream is reopened"),
     }
 }
 
 /// One watch, created at revision 5.
-fn single_watch(start_revision: i64) -> Watches {
-    let mut watches = Watches::default();
-    watches.request(create(0, start_revision));
+fn single_watch(start_revision: i64) -> WatchTracker {
+    let mut watches = WatchTracker::default();
+    watches.on_request(create(0, start_revision));
     assert_eq!(delivered(&mut watches, created(0, 5)), [created(0, 5)]);
-    watches.outbox.clear();
+    watches.requests_to_send.clear();
     watches
 }
 
-fn resume_at(watches: &mut Watches, revision: i64) {
+fn resume_at(watches: &mut WatchTracker, revision: i64) {
     watches.resume();
     assert_eq!(
-        std::mem::take(&mut watches.outbox),
+        std::mem::take(&mut watches.requests_to_send),
         [create(0, revision), PROGRESS]
     );
     assert_eq!(delivered(watches, created(0, 99)), []);
@@ -96,7 +95,7 @@ fn a_watch_resumes_without_a_gap_or_a_duplicate() {
     );
     resume_at(&mut watches, 7);
     assert_eq!(delivered(&mut watches, events(&[7], false)), []);
-    assert_eq!(delivered(&mut watches, response(ALL, 20)), []);
+    assert_eq!(delivered(&mut watches, response(ALL_WATCHES, 20)), []);
     resume_at(&mut watches, 20);
 }
 
@@ -114,22 +113,22 @@ fn a_switch_between_fragments_delivers_the_revision_once() {
 fn a_compaction_cancels_a_resumed_watch_only_if_it_removed_an_undelivered_revision() {
     let mut watches = single_watch(0);
     resume_at(&mut watches, 5);
-    assert_eq!(watches.response(cancelled(0, 6)).unwrap(), Step::Reopen);
+    assert_eq!(watches.on_response(cancelled(0, 6)).unwrap(), WatchAction::Reopen);
     resume_at(&mut watches, 6);
     assert_eq!(delivered(&mut watches, cancelled(0, 7)), [cancelled(0, 7)]);
     watches.resume();
-    assert_eq!(watches.outbox, []);
+    assert_eq!(watches.requests_to_send, []);
 }
 
 #[test]
 fn watch_ids_and_pending_requests_survive_a_replica_switch() {
     let mut watches = single_watch(0);
-    watches.request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 }));
+    watches.on_request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 }));
     assert!(!watches.accepts_request());
     assert_eq!(delivered(&mut watches, cancelled(0, 0)), [cancelled(0, 0)]);
-    watches.request(create(0, 0));
+    watches.on_request(create(0, 0));
     watches.resume();
-    assert_eq!(watches.outbox, [create(1, 0)]);
+    assert_eq!(watches.requests_to_send, [create(1, 0)]);
     assert_eq!(delivered(&mut watches, created(1, 8)), [created(1, 8)]);
     assert!(watches.accepts_request());
 }
@@ -138,11 +137,12 @@ fn watch_ids_and_pending_requests_survive_a_replica_switch() {
 fn the_client_gets_only_the_progress_that_it_asked_for() {
     let mut watches = single_watch(0);
     watches.ask_for_progress();
-    watches.request(PROGRESS);
-    assert_eq!(delivered(&mut watches, response(ALL, 6)), []);
-    assert_eq!(watches.outbox, [PROGRESS, PROGRESS]);
+    watches.on_request(PROGRESS);
+    assert_eq!(delivered(&mut watches, response(ALL_WATCHES, 6)), []);
+    assert_eq!(watches.requests_to_send, [PROGRESS, PROGRESS]);
     resume_at(&mut watches, 6);
-    assert_eq!(delivered(&mut watches, response(ALL, 7)), [response(ALL, 7)]);
+    let progress = response(ALL_WATCHES, 7);
+    assert_eq!(delivered(&mut watches, progress.clone()), [progress]);
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_watch_whose_resumption_is_denied_ends_the_stream_so_that_the_client_retries
         ..created(-1, 5)
     };
     assert_eq!(
-        watches.response(denied).unwrap_err().code(),
+        watches.on_response(denied).unwrap_err().code(),
         tonic::Code::Unavailable
     );
 }

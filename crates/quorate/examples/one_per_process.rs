@@ -73,7 +73,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     coordinator.shutdown().await;
     match fault {
         // Exit, so that the other replicas detect the failure immediately.
-        Some(fault) => Err(quorate::chain(&*fault).into()), // `chain` formats the error with its causes.
+        Some(fault) => Err(quorate::format_error_chain(&*fault).into()),
         None => Ok(()),
     }
 }

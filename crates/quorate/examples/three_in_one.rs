@@ -64,10 +64,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for coordinator in cluster {
         let steps = steps.clone();
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-        // `listed` is this replica's own entry in the member list.
-        let name = coordinator.listed().name.to_string();
+        let name = coordinator.member_config().name.to_string();
         let task = tokio::spawn(async move {
-            let name = coordinator.listed().name.to_string();
+            let name = coordinator.member_config().name.to_string();
             let work = coordinator.while_leader(|guard| lead(guard, name.clone(), steps.clone()));
             tokio::select! {
                 () = work => {}

@@ -12,14 +12,14 @@ use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
 
 /// There is no notification of `auth enable`, so the task polls for it.
-const POLL_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) struct EtcdUsers {
+pub(crate) struct EtcdAuthorizer {
     pub(crate) tokens: TokenChecker,
     pub(crate) is_login_required: bool,
 }
 
-impl Authorizer for EtcdUsers {
+impl Authorizer for EtcdAuthorizer {
     fn is_login_required(&self) -> bool {
         self.is_login_required
     }
@@ -43,9 +43,9 @@ impl Authorizer for EtcdUsers {
 
 fn auth_error(denied: Denied) -> AuthError {
     match denied {
-        Denied::Rule(KvAuthRule::UserEmpty) => AuthError::NoToken,
-        Denied::Token | Denied::Rule(KvAuthRule::OldRevision) => AuthError::InvalidToken,
-        Denied::Rule(_) => AuthError::NotRoot,
+        Denied::NotPermitted(KvAuthRule::UserEmpty) => AuthError::NoToken,
+        Denied::InvalidToken | Denied::NotPermitted(KvAuthRule::OldRevision) => AuthError::InvalidToken,
+        Denied::NotPermitted(_) => AuthError::NotRoot,
         Denied::Unavailable(why) => AuthError::Unavailable(why),
     }
 }
@@ -72,7 +72,7 @@ pub(crate) fn warnings(is_login_required: bool, has_tls: bool) -> Vec<String> {
 pub(crate) async fn log_warnings(replica: Replica) {
     let mut is_logged = false;
     loop {
-        sleep(POLL_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let warnings = replica.auth_warnings();
         if !is_logged {
             for warning in warnings {

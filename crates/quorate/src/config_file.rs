@@ -38,7 +38,7 @@ impl Builder {
         let mut builder = Coordinator::builder()
             .name(&settings.name)
             .replicas(settings.replicas.clone())
-            .joins(settings.joins) // Join an existing cluster instead of forming one.
+            .joins(settings.join_only) // Join an existing cluster instead of forming one.
             .data_dir(&settings.data_dir)
             .require_login(settings.require_login)
             .client_cert_user(settings.client_cert_user)

@@ -17,13 +17,13 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::error::StartError;
-use crate::startup::{Running, StartOptions, Storage};
+use crate::startup::{RunningReplica, StartOptions, Storage};
 
 /// A Quorate replica running in this process, with its client and HTTP servers.
 ///
 /// Stop it with [`Self::shutdown`]. Dropping it instead disconnects its clients immediately, but the replica
 /// keeps participating in the cluster until the runtime ends.
-pub struct Coordinator(Running);
+pub struct Coordinator(RunningReplica);
 
 impl fmt::Debug for Coordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -43,7 +43,7 @@ impl Coordinator {
 
     /// Returns this replica's entry in the list of replicas.
     #[must_use]
-    pub fn listed(&self) -> &MemberConfig {
+    pub fn member_config(&self) -> &MemberConfig {
         &self.0.own_config
     }
 
@@ -88,8 +88,8 @@ impl Coordinator {
     /// Shuts down gracefully.
     ///
     /// In order: reports not ready, transfers leadership while still serving and redirecting clients, drains
-    /// requests in flight, closes the client port, and stops the replica. The liveness port closes last,
-    /// because peers treat the closing of that port as the end of this process.
+    /// requests in flight, closes the client port, and stops the replica. The liveness (crash detection)
+    /// port closes last, because peers treat the closing of that port as the end of this process.
     pub async fn shutdown(mut self) {
         tracing::info!(name = %self.0.own_config.name, "replica stopping");
         self.0.replica.prepare_stop().await;
@@ -126,7 +126,7 @@ impl Builder {
     /// The default is false: a replica with an empty data directory joins the cluster of the listed replicas
     /// if they have one, and otherwise forms a new cluster with them.
     pub fn joins(mut self, joins: bool) -> Self {
-        self.0.joins = joins;
+        self.0.join_only = joins;
         self
     }
 
@@ -138,7 +138,7 @@ impl Builder {
         self
     }
 
-    /// Declares that the replicas are the pods of a StatefulSet, whose headless Service has this domain:
+    /// States that the replicas are the pods of a StatefulSet, whose headless Service has this domain:
     /// `NAME-N` is at `NAME-N.DOMAIN`. A replica without data then also contacts the pods that
     /// [`Self::replicas`] does not list, and joins their cluster instead of forming another.
     pub fn peers_dns(mut self, domain: impl Into<String>) -> Self {
@@ -161,7 +161,7 @@ impl Builder {
     }
 
     /// The local address for the client, peer and liveness ports. The default is `0.0.0.0` if this replica's
-    /// listed addresses are IPv4, and otherwise `::`, which accepts both IPv4 and IPv6.
+    /// own addresses are IPv4, and otherwise `::`, which accepts both IPv4 and IPv6.
     pub fn bind(mut self, host: impl Into<String>) -> Self {
         self.0.listen.bind = Some(host.into());
         self
@@ -182,7 +182,7 @@ impl Builder {
 
     /// Like [`Self::listen_clients`] and in addition to it, but these addresses never use TLS.
     pub fn listen_clients_without_tls(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
-        self.0.listen.plain_clients = addresses.into_iter().collect();
+        self.0.listen.plaintext_clients = addresses.into_iter().collect();
         self
     }
 

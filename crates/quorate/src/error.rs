@@ -64,7 +64,7 @@ pub enum Port {
     Clients,
     /// The other replicas (gRPC).
     Peers,
-    /// Liveness links: the connections by which peers detect that this replica has crashed.
+    /// The connections by which peers detect that this replica has crashed.
     Liveness,
     /// Probes, metrics and the console.
     Http,
@@ -75,7 +75,7 @@ impl fmt::Display for Port {
         f.write_str(match self {
             Self::Clients => "clients",
             Self::Peers => "peers",
-            Self::Liveness => "liveness links",
+            Self::Liveness => "crash detection",
             Self::Http => "HTTP",
         })
     }

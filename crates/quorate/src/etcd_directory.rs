@@ -10,7 +10,7 @@ use crate::listen::port;
 
 /// Fails if `directory` holds etcd's data and no data of a Quorate replica.
 pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) -> Result<(), OpenError> {
-    // These files are Quorate's. Release 0.1.0 could store them beside etcd's, and that must still work.
+    // These files are Quorate's. Quorate 0.1.0 could store them beside etcd's, and that must still work.
     if ["IDENTITY", "facts.sled"]
         .iter()
         .any(|name| directory.join(name).exists())
@@ -29,7 +29,7 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
         _ => return Ok(()),
     };
     let (replicas, cluster_hint) = match &config.listed[..] {
-        [only] => (replicas_flag_value(only), ""),
+        [only_member] => (replicas_flag_value(only_member), ""),
         _ => (
             "NAME=HOST:CLIENTS/PEERS/LIVENESS,...".to_owned(),
             " (use the same file and list for every member)",
@@ -38,7 +38,7 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
     let advice = format!(
         "it holds etcd's data; stop etcd, import the data with `quorate snapshot restore {} --skip-hash-check \
          --data-dir NEW_DIR --name {} --replicas {replicas}`{cluster_hint}, and start with NEW_DIR",
-        quoted(&member.join("snap/db").to_string_lossy()),
+        shell_quote(&member.join("snap/db").to_string_lossy()),
         config.name,
     );
     Err(OpenError::Io {
@@ -50,16 +50,15 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
 
 /// Formats the replica for `--replicas`. That form has only one host, so it uses the client host: a single
 /// replica has no peers.
-fn replicas_flag_value(listed: &MemberConfig) -> String {
-    let (peers, liveness) = (port(&listed.peer_address), port(&listed.liveness_address));
-    quoted(&format!(
+fn replicas_flag_value(member: &MemberConfig) -> String {
+    let (peers, liveness) = (port(&member.peer_address), port(&member.liveness_address));
+    shell_quote(&format!(
         "{}={}/{peers}/{liveness}",
-        listed.name, listed.client_address
+        member.name, member.client_address
     ))
 }
 
-/// Quotes `word` for a shell, if necessary.
-fn quoted(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     if word.chars().all(|c| c.is_alphanumeric() || "/._-=:".contains(c)) {
         word.to_owned()
     } else {

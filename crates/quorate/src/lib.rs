@@ -75,9 +75,11 @@ pub use quorate_replica::{
 };
 #[doc(hidden)]
 pub use quorate_server::cluster_status;
-pub use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, catches_panics};
+pub use quorate_store::{
+    MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, current_thread_catches_panics,
+};
 pub use quorate_tls::{ClientPortSettings as ClientPortTls, ReplicaFiles as TlsFiles, TlsError};
 pub use quorate_types::{
     AddressError, ClusterId, Index, LogTime, Member, MemberName, NameError, NodeId, Position, Revision, Term,
-    chain,
+    format_error_chain,
 };

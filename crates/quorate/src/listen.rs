@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Port, StartError};
-use crate::tls::Tls;
+use crate::tls::LoadedTls;
 
 /// A killed replica holds its ports until the kernel has freed its memory, and a restart may come sooner.
 const BIND_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,16 +27,15 @@ const ANY_IPV6: &str = "[::]";
 /// Local addresses, each `host:port`, or `:port` for all interfaces. If there are none for peers or for
 /// clients, the port from this replica's entry in the member list is opened on the host `bind`.
 #[derive(Clone, Default)]
-pub(crate) struct Addresses {
+pub(crate) struct ListenAddresses {
     pub(crate) bind: Option<String>,
     pub(crate) peers: Vec<String>,
     pub(crate) clients: Vec<String>,
-    /// Further client addresses, which never use TLS.
-    pub(crate) plain_clients: Vec<String>,
+    pub(crate) plaintext_clients: Vec<String>,
     pub(crate) http: Vec<String>,
 }
 
-pub(crate) struct Bound {
+pub(crate) struct OpenPorts {
     pub(crate) replica: Listeners,
     pub(crate) clients: Listener,
     pub(crate) http: Option<Listener>,
@@ -50,10 +49,10 @@ type Connections = BoxStream<'static, io::Result<Stream>>;
 pub(crate) async fn listen(
     peer_network: &Arc<dyn Network>,
     network: &dyn Network,
-    tls: &Tls,
-    addresses: &Addresses,
+    tls: &LoadedTls,
+    addresses: &ListenAddresses,
     config: &MemberConfig,
-) -> Result<Bound, StartError> {
+) -> Result<OpenPorts, StartError> {
     let bind = addresses.bind.as_deref().map(bracketed);
     let wildcard = match &bind {
         Some(host) if host.contains(':') => ANY_IPV6,
@@ -68,12 +67,12 @@ pub(crate) async fn listen(
         );
     }
     let host = bind.as_deref().unwrap_or_default();
-    let or_listed = |configured: &[String], listed: &str| match configured {
+    let or_member_port = |configured: &[String], listed: &str| match configured {
         [] => vec![format!("{host}:{}", port(listed))],
         configured => configured.to_vec(),
     };
 
-    let peers = or_listed(&addresses.peers, &config.peer_address);
+    let peers = or_member_port(&addresses.peers, &config.peer_address);
     let (members, membership) = oneshot::channel();
     let replica = if config.liveness_address == config.peer_address {
         let listeners = open(&**peer_network, Port::Peers, &peers, wildcard).await?;
@@ -85,7 +84,7 @@ pub(crate) async fn listen(
             membership,
         );
         let stored = stream::once(stored).flatten().boxed();
-        Listeners::shared(Listener::new(Merged::new(listeners, Some(stored))))
+        Listeners::shared(Listener::new(MergedListener::new(listeners, Some(stored))))
     } else {
         let liveness = with_port(&peers, port(&config.liveness_address));
         Listeners {
@@ -94,16 +93,16 @@ pub(crate) async fn listen(
         }
     };
 
-    let clients = if addresses.plain_clients.is_empty() {
-        or_listed(&addresses.clients, &config.client_address)
+    let clients = if addresses.plaintext_clients.is_empty() {
+        or_member_port(&addresses.clients, &config.client_address)
     } else {
         addresses.clients.clone()
     };
     let clients = open(network, Port::Clients, &clients, wildcard).await?;
     let mut clients = Vec::from_iter(clients.into_iter().map(|listener| tls.client_listener(listener)));
-    clients.extend(open(network, Port::Clients, &addresses.plain_clients, wildcard).await?);
+    clients.extend(open(network, Port::Clients, &addresses.plaintext_clients, wildcard).await?);
     let http = open(network, Port::Http, &addresses.http, wildcard).await?;
-    Ok(Bound {
+    Ok(OpenPorts {
         replica,
         clients: merge(clients),
         http: (!http.is_empty()).then(|| merge(http)),
@@ -159,7 +158,7 @@ async fn stored_liveness_port(
         }
     };
     match open(&*network, Port::Liveness, &addresses, wildcard).await {
-        Ok(listeners) => Merged::new(listeners, None).connections,
+        Ok(listeners) => MergedListener::new(listeners, None).connections,
         Err(error) => {
             tracing::warn!(%error, "cannot open the liveness port of the stored membership; failover is slower");
             stream::empty().boxed()
@@ -178,28 +177,28 @@ fn with_port(addresses: &[String], port: &str) -> Vec<String> {
 fn merge(mut listeners: Vec<Listener>) -> Listener {
     match listeners.len() {
         1 => listeners.remove(0),
-        _ => Listener::new(Merged::new(listeners, None)),
+        _ => Listener::new(MergedListener::new(listeners, None)),
     }
 }
 
 /// Several listeners merged into one, which reports the address of the first.
-struct Merged {
+struct MergedListener {
     connections: Connections,
     address: Option<String>,
 }
 
-impl Merged {
-    fn new(listeners: Vec<Listener>, more: Option<Connections>) -> Self {
+impl MergedListener {
+    fn new(listeners: Vec<Listener>, extra: Option<Connections>) -> Self {
         let address = listeners.first().and_then(|first| first.local_address().ok());
         let streams = listeners.into_iter().map(|listener| incoming(listener).boxed());
         Self {
-            connections: stream::select_all(streams.chain(more)).boxed(),
+            connections: stream::select_all(streams.chain(extra)).boxed(),
             address,
         }
     }
 }
 
-impl Listen for Merged {
+impl Listen for MergedListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
             let accepted = self.connections.next().await;
@@ -331,10 +330,10 @@ mod tests {
             let addresses = Mutex::default();
             let network = Arc::new(FakeNetwork { has_ipv6, addresses });
             let peer_network: Arc<dyn Network> = network.clone();
-            let local = Addresses {
+            let local = ListenAddresses {
                 bind: bind.map(str::to_owned),
                 http: vec![":4".to_owned()],
-                ..Addresses::default()
+                ..ListenAddresses::default()
             };
             let tls = TlsSettings::default().load(&config).unwrap();
             listen(&peer_network, &*network, &tls, &local, &config)

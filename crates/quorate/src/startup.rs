@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_etcd::TokenChecker;
 use quorate_etcd::limits::TOKEN_TTL;
-use quorate_host::{Clock, Network, SystemClock, Tcp, memory_bytes};
+use quorate_host::{Clock, Network, SystemClock, Tcp, memory_limit_bytes};
 use quorate_replica::{
     AutoCompaction, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery,
 };
@@ -16,10 +16,10 @@ use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::auth::{self, EtcdUsers};
+use crate::auth::{self, EtcdAuthorizer};
 use crate::error::StartError;
 use crate::etcd_directory;
-use crate::listen::{self, Addresses, Bound};
+use crate::listen::{self, ListenAddresses, OpenPorts};
 use crate::tls::TlsSettings;
 
 const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
@@ -29,11 +29,11 @@ const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
 pub(crate) struct StartOptions {
     pub(crate) name: Option<String>,
     pub(crate) replicas: Vec<MemberConfig>,
-    pub(crate) joins: bool,
+    pub(crate) join_only: bool,
     pub(crate) etcd_membership: bool,
     pub(crate) peers_dns: Option<String>,
     pub(crate) storage: Option<Storage>,
-    pub(crate) listen: Addresses,
+    pub(crate) listen: ListenAddresses,
     pub(crate) profile: Profile,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) session_grace: Duration,
@@ -50,7 +50,7 @@ pub(crate) struct StartOptions {
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-pub(crate) struct Running {
+pub(crate) struct RunningReplica {
     pub(crate) replica: Replica,
     pub(crate) server: Server,
     pub(crate) own_config: MemberConfig,
@@ -69,11 +69,11 @@ impl Default for StartOptions {
         Self {
             name: None,
             replicas: Vec::new(),
-            joins: false,
+            join_only: false,
             etcd_membership: false,
             peers_dns: None,
             storage: None,
-            listen: Addresses::default(),
+            listen: ListenAddresses::default(),
             profile: Profile::default(),
             snapshot: SnapshotEvery::default(),
             session_grace: SESSION_GRACE_DEFAULT,
@@ -98,7 +98,7 @@ impl StartOptions {
         Ok(self.tls.load(&own_member_config(&config)).map(drop)?)
     }
 
-    pub(crate) async fn start(self) -> Result<Running, StartError> {
+    pub(crate) async fn start(self) -> Result<RunningReplica, StartError> {
         let (config, storage) = self.validated_config()?;
         let own_config = own_member_config(&config);
         let tls = self.tls.load(&own_config)?;
@@ -109,7 +109,7 @@ impl StartOptions {
         let fast_closing_network = self.network.first_to_end();
         let transport = fast_closing_network.unwrap_or_else(|| Arc::clone(&self.network));
         let peer_network = tls.peer_network(transport);
-        let Bound {
+        let OpenPorts {
             replica: listeners,
             clients,
             http,
@@ -126,7 +126,7 @@ impl StartOptions {
             etcd_message_bytes_max: self.etcd.message_bytes_max(),
             flush_times: Box::new(move || stats_store.stats().flush_times),
             clock: Arc::clone(&self.clock),
-            clients_authenticate: self.is_login_required || self.tls.requires_client_certificates(),
+            requires_client_auth: self.is_login_required || self.tls.requires_client_certificates(),
         };
         let replica = Replica::start(
             config,
@@ -145,15 +145,15 @@ impl StartOptions {
         let scheme = tls.scheme();
         let tokens = TokenChecker::new(replica.clone(), self.clock, self.token_ttl)
             .client_cert_user(self.client_cert_user);
-        let users = Arc::new(EtcdUsers {
+        let authorizer = Arc::new(EtcdAuthorizer {
             tokens: tokens.clone(),
             is_login_required: self.is_login_required,
         });
-        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.protects_peers()));
+        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.encrypts_peers()));
         // Hash passwords here, not on the runtime that serves clients, whose threads may have low priority.
         let hashing_runtime = Handle::current();
         let services = |lifecycle: &Lifecycle, routes| {
-            let mut services = quorate_coordinator_api::start(replica.clone(), users, lifecycle, routes);
+            let mut services = quorate_coordinator_api::start(replica.clone(), authorizer, lifecycle, routes);
             let etcd = quorate_etcd::routes(
                 replica.clone(),
                 scheme,
@@ -173,7 +173,7 @@ impl StartOptions {
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));
         tls.spawn_reloaders(&mut tasks);
-        Ok(Running {
+        Ok(RunningReplica {
             replica,
             server,
             own_config,
@@ -187,7 +187,7 @@ impl StartOptions {
         let config = ReplicaConfig {
             name,
             listed: self.replicas.clone(),
-            joins: self.joins,
+            joins: self.join_only,
             etcd_membership: self.etcd_membership,
             peers_dns: self.peers_dns.clone(),
             profile: self.profile,
@@ -197,7 +197,7 @@ impl StartOptions {
             orphan_grace: self.etcd.leases.checked()?.orphan_grace,
             kv_quota_bytes: self
                 .kv_quota_bytes
-                .unwrap_or_else(|| default_quota(memory_bytes())),
+                .unwrap_or_else(|| default_quota(memory_limit_bytes())),
             version: self.version.clone(),
         };
         let config = config.checked_for_start()?;

@@ -17,7 +17,7 @@ pub(crate) struct TlsSettings {
     pub(crate) clients: Option<ClientPortSettings>,
 }
 
-pub(crate) struct Tls {
+pub(crate) struct LoadedTls {
     replica: Option<ReplicaTls>,
     is_for_peers_only: bool,
     clients: Option<ClientPortTls>,
@@ -32,14 +32,14 @@ impl TlsSettings {
         }
     }
 
-    pub(crate) fn load(&self, member: &MemberConfig) -> Result<Tls, TlsError> {
+    pub(crate) fn load(&self, member: &MemberConfig) -> Result<LoadedTls, TlsError> {
         let is_for_peers_only = self.is_for_peers_only || self.clients.is_some();
         let mut addresses = vec![member.peer_address.as_str(), member.liveness_address.as_str()];
         if !is_for_peers_only {
             addresses.push(&member.client_address);
         }
         let replica = self.replica.as_ref();
-        Ok(Tls {
+        Ok(LoadedTls {
             replica: replica
                 .map(|files| ReplicaTls::load(files, addresses))
                 .transpose()?,
@@ -49,22 +49,22 @@ impl TlsSettings {
     }
 }
 
-impl Tls {
-    pub(crate) fn protects_peers(&self) -> bool {
+impl LoadedTls {
+    pub(crate) fn encrypts_peers(&self) -> bool {
         self.replica.is_some()
     }
 
     pub(crate) fn peer_network(&self, transport: Arc<dyn Network>) -> Arc<dyn Network> {
         match &self.replica {
-            Some(tls) => tls.replicas(transport),
+            Some(tls) => tls.peer_network(transport),
             None => transport,
         }
     }
 
     pub(crate) fn client_listener(&self, listener: Listener) -> Listener {
         match (&self.clients, &self.replica) {
-            (Some(tls), _) => tls.clients(listener),
-            (None, Some(tls)) if !self.is_for_peers_only => tls.clients(listener),
+            (Some(tls), _) => tls.client_listener(listener),
+            (None, Some(tls)) if !self.is_for_peers_only => tls.client_listener(listener),
             _ => listener,
         }
     }

@@ -42,23 +42,25 @@ pub use base::config::{
     AutoCompaction, ConfigError, Listeners, MemberConfig, NetworkAndClock, ReplicaConfig, SnapshotEvery,
 };
 pub use base::fault::Fault;
-pub use base::leadership::{ChangeReason, Contact, Leader, LeaderChange, Leadership, Role, Step};
+pub use base::leadership::{
+    ChangeReason, ContactState, FailoverStep, Leader, LeaderChange, Leadership, Role,
+};
 pub use base::profile::{Profile, Timing, UnknownProfile};
 pub use base::proposal_result::ProposalResult;
 pub use base::unavailable::Unavailable;
-pub use consensus::failover::detector::Detector;
+pub use consensus::failover::detector::SilenceDetector;
 pub use consensus::failover::transfer::TransferError;
 pub use consensus::membership::{MemberChange, MemberError, Relocation};
 pub use recover::fork::{ForkError, Forked};
 pub use recover::{RecoverError, Recovered, Recovery};
-pub use replica::handle::{Replica, Stale};
-pub use replica::reports::NoReport;
+pub use replica::handle::{Replica, StaleRead};
+pub use replica::reports::ReportError;
 pub use replica::status::{PeerStatus, Readiness, Status};
-pub use requests::forward::request_ids::{IssuedId, RequestIds};
+pub use requests::forward::request_ids::{IssuedRequestId, RequestIds};
 pub use services::leases::fenced::fenced_lease_id;
 pub use services::leases::request::{HolderEvent, HolderEventKind, KvLeaseTime};
-pub use services::leases::sessions::{Grant, Sessions};
-pub use services::roles::Roles;
-pub use services::timestamps::{ClockApart, NoTimestamps};
+pub use services::leases::sessions::{SessionGrant, Sessions};
+pub use services::roles::RoleElections;
+pub use services::timestamps::{ClockSkew, TimestampError};
 pub use state::quota::KvSpace;
-pub use state::watch::{Cancelled, Watcher};
+pub use state::watch::{WatchCancelled, Watcher};

@@ -15,7 +15,7 @@ pub(crate) mod fork;
 
 use std::path::{Path, PathBuf};
 
-use quorate_format::raft::{Membership, Small};
+use quorate_format::raft::{Membership, RaftMetadata};
 use quorate_host::entropy;
 use quorate_machine::Command;
 use quorate_store::{
@@ -24,7 +24,7 @@ use quorate_store::{
 };
 use quorate_types::{ClusterId, Index, Member, MemberName, Position, Term};
 
-use crate::backup::durable;
+use crate::backup::write_durably;
 use crate::base::config::MemberConfig;
 
 /// A surviving replica's data directory, locked and ready to be recovered into a new cluster of one.
@@ -158,13 +158,13 @@ impl Recovery {
             ..self.identity
         };
         let known = self.members.into_iter().find(|known| known.node == identity.node);
-        let member = member(&identity, listed, known)?;
+        let member = sole_member(&identity, listed, known)?;
         let (vote, entry) = new_leader_vote_and_entry(state.vote, self.last, &member);
         // Stage the new contents with the new identity. `finish` below moves them into place.
-        let new = self.directory.renew(&identity)?;
+        let new = self.directory.stage_copy(&identity)?;
         let store = new.open().await?;
         let written = async {
-            durable(|done| store.save_vote(vote, done)).await?;
+            write_durably(|done| store.save_vote(vote, done)).await?;
             // Save the membership too, in case the directory is recovered again before a replica runs.
             store
                 .save_membership(entry.position, entry.payload.clone())
@@ -183,7 +183,7 @@ impl Recovery {
                     payload: command.encode(0, None),
                 });
             let entries = std::iter::once(entry).chain(commands).collect();
-            durable(|done| store.append(entries, done)).await
+            write_durably(|done| store.append(entries, done)).await
         };
         let written = written.await;
         store.close().await;
@@ -197,8 +197,7 @@ impl Recovery {
     }
 }
 
-/// The latest members that a directory has applied, from its membership history or its snapshot. Empty if it
-/// has neither.
+/// The latest members that a directory has applied, from its membership history or its snapshot, if any.
 pub(crate) fn applied_members(history: &[MembershipRecord], snapshot: Option<&Snapshot>) -> Vec<Member> {
     let recorded = history
         .last()
@@ -214,14 +213,14 @@ pub(crate) fn applied_members(history: &[MembershipRecord], snapshot: Option<&Sn
         .into_iter()
         .chain(recorded)
         .max_by_key(|(index, _)| *index);
-    let membership = latest.and_then(|(_, membership)| Membership::open(membership).ok());
+    let membership = latest.and_then(|(_, membership)| Membership::decode(membership).ok());
     membership
         .map(|membership| membership.members)
         .unwrap_or_default()
 }
 
 /// The only member, with the addresses in `listed`, or else its old ones.
-fn member(
+fn sole_member(
     identity: &Identity,
     listed: Option<&MemberConfig>,
     known: Option<Member>,
@@ -264,8 +263,8 @@ fn new_leader_vote_and_entry(vote: Option<Vote>, last: Position, member: &Member
             index: Index(last.index.0 + 1),
         },
         kind: EntryKind::Membership,
-        // `seal` encodes a membership for storage, and `open` decodes it.
-        payload: membership.seal(),
+
+        payload: membership.encode(),
     };
     (vote, entry)
 }
@@ -312,7 +311,7 @@ mod tests {
             ("no address at all", None, None, None),
         ];
         for (case, listed, known, want) in cases {
-            let got = member(&identity(), listed, known);
+            let got = sole_member(&identity(), listed, known);
             let Some(want) = want else {
                 assert!(matches!(got, Err(RecoverError::NoAddress { .. })), "{case}");
                 continue;
@@ -362,7 +361,7 @@ mod tests {
     /// The directory of a follower of node 1 with three entries, of which one is known to be committed.
     async fn survivor(path: &Path) {
         let store = DiskStore::open(path, DiskOptions::default()).await.unwrap();
-        let incarnation = store.facts().incarnation;
+        let incarnation = store.metadata().incarnation;
         let identity = Identity {
             incarnation,
             ..identity()
@@ -372,7 +371,7 @@ mod tests {
             configs: vec![[NodeId(1), NodeId(2)].into()],
             members: vec![known("old:1")],
         };
-        store.save_membership(at(0), membership.seal()).await.unwrap();
+        store.save_membership(at(0), membership.encode()).await.unwrap();
         let entry = |index| Entry {
             position: at(index),
             kind: EntryKind::Command,
@@ -383,11 +382,11 @@ mod tests {
             node: NodeId(3),
             committed: false,
         };
-        durable(|done| store.append((0..3).map(entry).collect(), done))
+        write_durably(|done| store.append((0..3).map(entry).collect(), done))
             .await
             .unwrap();
         store.save_committed(Some(at(0)));
-        durable(|done| store.save_vote(vote, done)).await.unwrap();
+        write_durably(|done| store.save_vote(vote, done)).await.unwrap();
         store.close().await;
     }
 
@@ -409,7 +408,7 @@ mod tests {
         assert_eq!(recovered.member.peer_address, "old:1");
 
         let store = DiskStore::open(dir.path(), DiskOptions::default()).await.unwrap();
-        let identity = store.facts().identity.unwrap();
+        let identity = store.metadata().identity.unwrap();
         assert_eq!(
             (identity.cluster, identity.incarnation),
             (recovered.cluster, incarnation)
@@ -424,7 +423,7 @@ mod tests {
             (entries[3].kind, entries[3].position.term),
             (EntryKind::Membership, Term(5))
         );
-        let membership = Membership::open(&entries[3].payload).unwrap();
+        let membership = Membership::decode(&entries[3].payload).unwrap();
         assert_eq!(membership.members, [recovered.member]);
         store.close().await;
 
@@ -432,7 +431,7 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(kept.log_state().last, Some(at(2)));
-        assert_eq!(kept.facts().identity.unwrap().cluster, ClusterId(1));
+        assert_eq!(kept.metadata().identity.unwrap().cluster, ClusterId(1));
         kept.close().await;
         // A recovered directory can be recovered again.
         let again = Recovery::open(dir.path(), &name()).unwrap();
@@ -446,7 +445,7 @@ mod tests {
         let path_of = |name: &str| dir.path().join(name);
         let open_error = |path: &Path, name: &str| {
             let opened = Recovery::open(path, &MemberName::new(name).unwrap());
-            quorate_types::chain(&opened.expect_err("refused"))
+            quorate_types::format_error_chain(&opened.expect_err("refused"))
         };
         assert!(open_error(&path_of("none"), "b").contains("holds no replica data"));
         assert!(!path_of("none").exists(), "no directory is created");

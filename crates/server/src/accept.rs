@@ -18,7 +18,6 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The minimum interval between warnings that a port has too many connections.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How many connections each port accepts.
 pub(crate) struct ConnectionLimits {
     pub(crate) clients: usize,
     pub(crate) http: usize,
@@ -27,7 +26,7 @@ pub(crate) struct ConnectionLimits {
 impl ConnectionLimits {
     /// The limits for a process with this RLIMIT_NOFILE. Some descriptors are reserved, because a replica
     /// stops if it cannot open a Raft log file.
-    pub(crate) fn within(open_files: usize) -> Self {
+    pub(crate) fn for_open_file_limit(open_files: usize) -> Self {
         let available = open_files - RESERVED_FILES.min(open_files / 2);
         let http = HTTP_CONNECTIONS_MAX.min(available / 4);
         Self {
@@ -100,7 +99,7 @@ mod tests {
             (17_664, (16_384, 256)),
             (usize::MAX, (16_384, 256)),
         ] {
-            let limits = ConnectionLimits::within(open_files);
+            let limits = ConnectionLimits::for_open_file_limit(open_files);
             assert_eq!((limits.clients, limits.http), want, "{open_files} files");
         }
     }

@@ -22,8 +22,7 @@ const AUTHORITY_INDEX: usize = 1;
 /// A filter over the frames that a client sends after the connection preface.
 #[derive(Default)]
 pub(crate) struct AuthorityRepair {
-    /// The bytes of an incomplete frame.
-    input: Vec<u8>,
+    partial_frame: Vec<u8>,
     /// After one repair all frames are inspected, because the client resends the value when HPACK evicts it.
     has_repaired: bool,
 }
@@ -32,8 +31,8 @@ impl AuthorityRepair {
     /// Appends the frames that `bytes` complete to `output`. Returns false once the filter is no longer
     /// needed; all buffered input is then in `output`.
     pub(crate) fn filter(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> bool {
-        self.input.extend_from_slice(bytes);
-        let mut rest = self.input.as_slice();
+        self.partial_frame.extend_from_slice(bytes);
+        let mut rest = self.partial_frame.as_slice();
         while let [a, b, c, kind, ..] = *rest {
             let length = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
             if length > PAYLOAD_BYTES_MAX {
@@ -56,8 +55,8 @@ impl AuthorityRepair {
             }
             rest = after;
         }
-        let consumed = self.input.len() - rest.len();
-        self.input.drain(..consumed);
+        let consumed = self.partial_frame.len() - rest.len();
+        self.partial_frame.drain(..consumed);
         true
     }
 }

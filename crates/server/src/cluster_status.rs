@@ -67,8 +67,7 @@ impl MemberStatus {
 }
 
 impl ClusterStatus {
-    /// The replica that reports itself as leader. If several do, the one with the highest term; the others
-    /// are stale.
+    /// The replica that reports itself as leader. If several do, returns the one with the highest term.
     pub fn claimed_leader(&self) -> Option<&MemberStatus> {
         let is_leader = |replica: &&MemberStatus| {
             replica
@@ -88,8 +87,8 @@ impl ClusterStatus {
         (self.supporter_count(leader) >= self.majority()).then_some(leader)
     }
 
-    /// Counts the leader itself, the voters with a liveness connection to it (`linked`), and the voters that
-    /// report it as their leader.
+    /// Counts the leader itself, the voters with a crash-detection connection to it (`linked`), and the
+    /// voters that report it as their leader.
     fn supporter_count(&self, leader: &MemberStatus) -> usize {
         let peers = leader.status().map_or(&[][..], |status| &status.peers);
         let linked = |node_id| peers.iter().any(|peer| peer.node_id == node_id && peer.linked);

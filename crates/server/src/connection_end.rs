@@ -1,8 +1,5 @@
 //! Classifies how a client's connection ended: closed by the client, timed out, or closed by the server.
-//!
-//! `Ended::Broken` means that the client closed or reset the connection, and `Ended::Silent` that it timed
-//! out. `Ended::Closed` means that the server closed it, at shutdown or after an error; `Closed` wins if
-//! several apply.
+//! A close by the server, at shutdown or after an error, takes precedence over the other two.
 
 use std::error::Error as _;
 use std::io;
@@ -11,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll, ready};
 
-use quorate_host::Ended;
+use quorate_host::EndReason;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The first terminal event on the transport.
@@ -23,7 +20,7 @@ pub(crate) enum TransportEnd {
     Unreachable = 2,
 }
 
-/// Holds the first [`TransportEnd`] that a [`RecordedStream`] encounters.
+/// Holds the first [`TransportEnd`] that an [`EndRecordingStream`] encounters.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EndRecorder(Arc<AtomicU8>);
 
@@ -58,54 +55,49 @@ impl EndRecorder {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServeOutcome {
-    /// The connection ended without an error.
-    Done,
-    /// The transport failed.
-    Failed,
-    /// The client violated the protocol.
+    Clean,
+    IoError,
     ProtocolError,
 }
 
 impl From<&Result<(), hyper::Error>> for ServeOutcome {
     fn from(served: &Result<(), hyper::Error>) -> Self {
         match served {
-            Ok(()) => Self::Done,
-            Err(error) if error.source().is_some_and(|source| source.is::<io::Error>()) => Self::Failed,
+            Ok(()) => Self::Clean,
+            Err(error) if error.source().is_some_and(|source| source.is::<io::Error>()) => Self::IoError,
             Err(_) => Self::ProtocolError,
         }
     }
 }
 
-/// Decides how a connection ended. `is_shutting_down` is true if the server was closing it.
-pub(crate) fn classify(end: Option<TransportEnd>, served: ServeOutcome, is_shutting_down: bool) -> Ended {
+pub(crate) fn classify(end: Option<TransportEnd>, served: ServeOutcome, is_shutting_down: bool) -> EndReason {
     match (is_shutting_down, served, end) {
-        (true, ..) | (_, ServeOutcome::ProtocolError, _) => Ended::Closed,
-        (.., Some(TransportEnd::Unreachable)) => Ended::Silent,
-        (.., Some(TransportEnd::Disconnected)) => Ended::Broken,
+        (true, ..) | (_, ServeOutcome::ProtocolError, _) => EndReason::ClosedByServer,
+        (.., Some(TransportEnd::Unreachable)) => EndReason::TimedOut,
+        (.., Some(TransportEnd::Disconnected)) => EndReason::ClosedByClient,
         // The client shut the connection down gracefully.
-        (_, ServeOutcome::Done, None) => Ended::Broken,
-        (_, ServeOutcome::Failed, None) => Ended::Closed,
+        (_, ServeOutcome::Clean, None) => EndReason::ClosedByClient,
+        (_, ServeOutcome::IoError, None) => EndReason::ClosedByServer,
     }
 }
 
-/// A stream that records how its transport ends.
-pub(crate) struct RecordedStream<S> {
+pub(crate) struct EndRecordingStream<S> {
     stream: S,
     recorder: EndRecorder,
 }
 
-impl<S> RecordedStream<S> {
+impl<S> EndRecordingStream<S> {
     pub(crate) fn new(stream: S) -> (Self, EndRecorder) {
         let recorder = EndRecorder::default();
-        let observed = Self {
+        let recording = Self {
             stream,
             recorder: recorder.clone(),
         };
-        (observed, recorder)
+        (recording, recorder)
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for RecordedStream<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for EndRecordingStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -124,7 +116,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for RecordedStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> RecordedStream<S> {
+impl<S: AsyncWrite + Unpin> EndRecordingStream<S> {
     fn record_if_error<T>(&self, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(Err(error)) = &polled {
             self.recorder.record_error(error);
@@ -133,7 +125,7 @@ impl<S: AsyncWrite + Unpin> RecordedStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for RecordedStream<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for EndRecordingStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.record_if_error(polled)
@@ -171,18 +163,25 @@ mod tests {
 
     #[test]
     fn connection_ends_are_classified() {
-        use ServeOutcome::{Done, Failed, ProtocolError};
+        use EndReason::{ClosedByClient, ClosedByServer, TimedOut};
+        use ServeOutcome::{Clean, IoError, ProtocolError};
         let (eof, timeout) = (Some(TransportEnd::Disconnected), Some(TransportEnd::Unreachable));
         let cases = [
-            ("closed by the client", eof, Done, false, Ended::Broken),
-            ("reset by the client", eof, Failed, false, Ended::Broken),
-            ("graceful close", None, Done, false, Ended::Broken),
-            ("unreachable", timeout, Failed, false, Ended::Silent),
-            ("protocol error", None, ProtocolError, false, Ended::Closed),
-            ("protocol error and EOF", eof, ProtocolError, false, Ended::Closed),
-            ("server-side failure", None, Failed, false, Ended::Closed),
-            ("shutting down", eof, Done, true, Ended::Closed),
-            ("shutdown and timeout", timeout, Failed, true, Ended::Closed),
+            ("closed by the client", eof, Clean, false, ClosedByClient),
+            ("reset by the client", eof, IoError, false, ClosedByClient),
+            ("graceful close", None, Clean, false, ClosedByClient),
+            ("unreachable", timeout, IoError, false, TimedOut),
+            ("protocol error", None, ProtocolError, false, ClosedByServer),
+            (
+                "protocol error and EOF",
+                eof,
+                ProtocolError,
+                false,
+                ClosedByServer,
+            ),
+            ("server-side failure", None, IoError, false, ClosedByServer),
+            ("shutting down", eof, Clean, true, ClosedByServer),
+            ("shutdown and timeout", timeout, IoError, true, ClosedByServer),
         ];
         for (name, end, served, is_shutting_down, want) in cases {
             assert_eq!(classify(end, served, is_shutting_down), want, "{name}");
@@ -192,7 +191,7 @@ mod tests {
     #[tokio::test]
     async fn end_of_file_is_recorded_and_other_reads_are_not() {
         let (server, mut client) = duplex(64);
-        let (mut server, recorder) = RecordedStream::new(server);
+        let (mut server, recorder) = EndRecordingStream::new(server);
         client.write_all(b"bytes").await.expect("written");
         let mut bytes = [0; 5];
         server.read_exact(&mut bytes).await.expect("read");

@@ -11,7 +11,6 @@ pub(crate) fn pool() -> &'static DescriptorPool {
     &POOL
 }
 
-/// The gRPC path of a method.
-pub(crate) fn path(method: &MethodDescriptor) -> String {
+pub(crate) fn grpc_path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }

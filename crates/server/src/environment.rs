@@ -6,7 +6,7 @@ use quorate_host::Clock;
 use quorate_types::Histogram;
 
 /// Returns whether the worker session with this id has an open stream to this replica.
-pub type HasSessionStream = Box<dyn Fn(u64) -> bool + Send + Sync>;
+pub type SessionStreamLookup = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
 /// The inputs of the HTTP endpoints and the console that do not come from the replica.
 pub struct Environment {
@@ -18,7 +18,7 @@ pub struct Environment {
     pub flush_times: Box<dyn Fn() -> Histogram + Send + Sync>,
     /// The replica's wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Whether clients need a login or a certificate to read the catalog. If so, the console, which requires
-    /// neither, hides names.
-    pub clients_authenticate: bool,
+    /// Whether clients need a login or a certificate to read the catalog. If so, the console and the metrics,
+    /// which require neither, hide the names of workers, collections and elected roles.
+    pub requires_client_auth: bool,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_host::{Connection, Monitored, NO_PING_TIMEOUT, Socket};
+use quorate_host::{Connection, KeepaliveStream, NO_PING_TIMEOUT, Socket};
 
 use crate::limits::{
     KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, PING_INTERVAL, PING_INTERVAL_MAX, PING_INTERVAL_PER_TASK,
@@ -31,7 +31,7 @@ impl Keepalive {
     }
 
     /// The idle time before a new connection is pinged, given the replica's number of connections and calls.
-    pub(crate) fn ping_after(self, tasks: usize) -> Duration {
+    pub(crate) fn ping_interval(self, tasks: usize) -> Duration {
         let scaled = PING_INTERVAL_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
         scaled.clamp(PING_INTERVAL, PING_INTERVAL_MAX).min(self.interval)
     }
@@ -40,19 +40,19 @@ impl Keepalive {
         self,
         stream: S,
         socket: Socket,
-        ping_after: Duration,
+        ping_interval: Duration,
         connection: Connection,
-    ) -> Monitored<S> {
-        let ping_timeout = move || self.ping_timeout(ping_after, connection.needs_prompt_pongs());
-        Monitored::new(stream, socket, ping_after, ping_timeout)
+    ) -> KeepaliveStream<S> {
+        let ping_timeout = move || self.ping_timeout(ping_interval, connection.has_short_ping_timeout());
+        KeepaliveStream::new(stream, socket, ping_interval, ping_timeout)
     }
 
-    /// How long a client has to respond to a ping. The timeout is short if `needs_prompt_pongs`, which marks
-    /// a client whose leases are revoked as soon as its connection is found dead.
-    fn ping_timeout(self, ping_after: Duration, needs_prompt_pongs: bool) -> Duration {
-        let remaining = self.interval + self.timeout - ping_after;
-        if needs_prompt_pongs {
-            remaining.min(ping_after)
+    /// How long a client has to respond to a ping. `has_short_ping_timeout` is set for a client
+    /// whose leases are revoked as soon as its connection is found dead.
+    fn ping_timeout(self, ping_interval: Duration, has_short_ping_timeout: bool) -> Duration {
+        let remaining = self.interval + self.timeout - ping_interval;
+        if has_short_ping_timeout {
+            remaining.min(ping_interval)
         } else {
             remaining
         }
@@ -66,13 +66,13 @@ mod tests {
     #[test]
     fn many_clients_get_fewer_pings() {
         for (tasks, want_s) in [(0, 2), (1_000, 2), (4_000, 8), (10_000, 20), (usize::MAX, 20)] {
-            let ping_after = Keepalive::default().ping_after(tasks);
-            assert_eq!(ping_after, Duration::from_secs(want_s), "{tasks} tasks");
+            let ping_interval = Keepalive::default().ping_interval(tasks);
+            assert_eq!(ping_interval, Duration::from_secs(want_s), "{tasks} tasks");
         }
     }
 
     #[test]
-    fn silence_limit_is_interval_plus_timeout_unless_prompt_pongs_are_needed() {
+    fn an_idle_client_has_interval_plus_timeout_to_respond_unless_it_uses_the_short_timeout() {
         let keepalive_of =
             |interval, timeout| Keepalive::new(Duration::from_secs(interval), Duration::from_secs(timeout));
         for (keepalive, want_s) in [
@@ -81,8 +81,8 @@ mod tests {
             (keepalive_of(1, 30), [31, 2]),
             (keepalive_of(0, 0), [2, 2]),
         ] {
-            let ping_after = keepalive.ping_after(0);
-            let silence_s = |prompt| (ping_after + keepalive.ping_timeout(ping_after, prompt)).as_secs();
+            let ping_interval = keepalive.ping_interval(0);
+            let silence_s = |short| (ping_interval + keepalive.ping_timeout(ping_interval, short)).as_secs();
             assert_eq!([false, true].map(silence_s), want_s, "{keepalive:?}");
         }
     }

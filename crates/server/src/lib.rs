@@ -28,7 +28,7 @@ pub mod status_message;
 mod streams;
 
 pub use accept::accept;
-pub use environment::{Environment, HasSessionStream};
+pub use environment::{Environment, SessionStreamLookup};
 pub use keepalive::Keepalive;
-pub use preface::{Detected, Protocol, detect};
+pub use preface::{DetectedStream, Protocol, detect_protocol};
 pub use server::{Lifecycle, Listeners, Options, Server, Services};

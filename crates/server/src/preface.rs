@@ -1,7 +1,6 @@
 //! Detects from the first bytes of a client's connection whether it speaks HTTP/2 or HTTP/1.
 //!
-//! A silent connection is closed after [`PREFACE_TIMEOUT`]. hyper alone would wait forever, because its
-//! pings begin only after the preface.
+//! A silent connection is closed after [`PREFACE_TIMEOUT`], because hyper pings only after the preface.
 
 use std::io;
 use std::pin::Pin;
@@ -27,14 +26,14 @@ pub enum Protocol {
 }
 
 /// A connection whose protocol is known. Reads start at its first byte.
-pub struct Detected {
+pub struct DetectedStream {
     stream: Stream,
     /// Replaces invalid `:authority` headers, which `h2` would reject. `None` once it is not needed.
     repair: Option<AuthorityRepair>,
 }
 
 /// Detects the protocol. Returns `None` if the client sends something other than HTTP, or nothing in time.
-pub async fn detect(mut stream: Stream) -> Option<(Protocol, Detected)> {
+pub async fn detect_protocol(mut stream: Stream) -> Option<(Protocol, DetectedStream)> {
     let (mut first, mut read) = ([0; PREFACE.len()], 0);
     let protocol = async {
         while read < first.len() {
@@ -54,14 +53,14 @@ pub async fn detect(mut stream: Stream) -> Option<(Protocol, Detected)> {
         return None;
     };
     stream.unread(&first[..read]);
-    let detected = Detected {
+    let detected = DetectedStream {
         stream,
         repair: (protocol == Protocol::Http2).then(AuthorityRepair::default),
     };
     Some((protocol, detected))
 }
 
-impl AsyncRead for Detected {
+impl AsyncRead for DetectedStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -86,7 +85,7 @@ impl AsyncRead for Detected {
     }
 }
 
-impl AsyncWrite for Detected {
+impl AsyncWrite for DetectedStream {
     quorate_host::forward_writes!(stream);
 }
 
@@ -119,7 +118,7 @@ mod tests {
                 let (mut client, server) = duplex(chunk_size);
                 let write = async move { client.write_all(bytes).await };
                 let read = async {
-                    let (protocol, mut stream) = detect(Stream::new(server)).await?;
+                    let (protocol, mut stream) = detect_protocol(Stream::new(server)).await?;
                     let mut all = Vec::new();
                     stream.read_to_end(&mut all).await.unwrap();
                     assert_eq!(all, bytes);
@@ -134,7 +133,7 @@ mod tests {
     async fn silent_connection_times_out() {
         let (_client, server) = duplex(64);
         let started = tokio::time::Instant::now();
-        assert!(detect(Stream::new(server)).await.is_none());
+        assert!(detect_protocol(Stream::new(server)).await.is_none());
         assert_eq!(started.elapsed(), PREFACE_TIMEOUT);
     }
 }

@@ -21,9 +21,9 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::accept::{ConnectionLimits, accept};
-use crate::connection_end::{RecordedStream, classify};
-use crate::console::{Console, Sources};
-use crate::environment::{Environment, HasSessionStream};
+use crate::connection_end::{EndRecordingStream, classify};
+use crate::console::{Console, ConsoleSources};
+use crate::environment::{Environment, SessionStreamLookup};
 use crate::keepalive::Keepalive;
 use crate::limits::{
     CLIENT_HEADER_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, CONNECTION_WINDOW_BYTES,
@@ -31,7 +31,7 @@ use crate::limits::{
 };
 use crate::metrics::MeteredRoutes;
 use crate::preface::{self, Protocol};
-use crate::streams::{ConnectionService, Executor};
+use crate::streams::{ConnectionService, StreamExecutor};
 use crate::{health, http};
 
 /// How long [`Server::close`] waits for cancelled tasks.
@@ -83,7 +83,7 @@ pub struct Services {
     /// All gRPC routes.
     pub routes: Routes,
     /// Tells the console which workers are connected.
-    pub has_session_stream: HasSessionStream,
+    pub session_stream_lookup: SessionStreamLookup,
 }
 
 /// A running server. Dropping it ends its tasks without waiting for them.
@@ -121,22 +121,22 @@ impl Server {
             abort,
             tasks,
         } = &server.lifecycle;
-        tasks.spawn(end_on_fault(replica.clone(), stopping.clone()));
+        tasks.spawn(end_streams_on_fault(replica.clone(), stopping.clone()));
         let services = services(
             &server.lifecycle,
             health::routes(replica.clone(), stopping.clone()),
         );
         let routes = MeteredRoutes::new(services.routes.prepare());
         let environment = Arc::new(environment);
-        let (console, console_task) = Console::new(Sources {
+        let (console, console_task) = Console::new(ConsoleSources {
             replica: replica.clone(),
             routes: routes.clone(),
-            has_session_stream: services.has_session_stream,
+            session_stream_lookup: services.session_stream_lookup,
             environment: Arc::clone(&environment),
         });
         tasks.spawn(abort.clone().run_until_cancelled_owned(console_task));
         let routers = http::routers(replica, routes.clone(), environment, console);
-        let connections = Connections {
+        let connections = ConnectionHandler {
             routes,
             http_routes: routers.client_port,
             streams_max: STREAMS_PER_CONNECTION_MAX,
@@ -145,7 +145,7 @@ impl Server {
             draining: server.draining.clone(),
             abort: abort.clone(),
         };
-        let limits = ConnectionLimits::within(open_files_max());
+        let limits = ConnectionLimits::for_open_file_limit(open_files_max());
         let serve = move |stream| connections.clone().serve(stream);
         let (clients, draining) = (server.clients.clone(), server.draining.clone());
         tasks.spawn(accept(
@@ -209,7 +209,7 @@ impl Drop for Server {
 }
 
 /// Ends all streams after a fatal error, so that clients go elsewhere. Status requests are still served.
-async fn end_on_fault(replica: Replica, stopping: CancellationToken) {
+async fn end_streams_on_fault(replica: Replica, stopping: CancellationToken) {
     let mut fault = replica.fault();
     tokio::select! {
         faulted = fault.wait_for(Option::is_some) => if faulted.is_ok() {
@@ -220,7 +220,7 @@ async fn end_on_fault(replica: Replica, stopping: CancellationToken) {
 }
 
 #[derive(Clone)]
-struct Connections {
+struct ConnectionHandler {
     routes: MeteredRoutes,
     http_routes: Router,
     streams_max: u32,
@@ -230,40 +230,40 @@ struct Connections {
     abort: CancellationToken,
 }
 
-impl Connections {
+impl ConnectionHandler {
     async fn serve(self, stream: Stream) {
         let served = ServedConnection::new(stream.remote());
         let (certificate_name, socket) = (stream.certificate_name(), stream.socket());
         let detected = tokio::select! {
-            detected = preface::detect(stream) => detected,
+            detected = preface::detect_protocol(stream) => detected,
             () = self.draining.cancelled() => None,
         };
         let Some((protocol, stream)) = detected else {
             return;
         };
-        let open = TaskTracker::new(); // Counts this connection's open streams.
+        let open_streams = TaskTracker::new();
         let service = ConnectionService {
             routes: self.routes.clone(),
             http_routes: self.http_routes.clone(),
             connection: served.connection(),
             certificate_name,
-            open: open.clone(),
+            open_streams: open_streams.clone(),
             streams_max: self.streams_max as usize,
         };
         let (ended, recorder) = match protocol {
             Protocol::Http1 => {
-                let (stream, recorder) = RecordedStream::new(stream);
+                let (stream, recorder) = EndRecordingStream::new(stream);
                 let connection = Box::pin(http1_builder().serve_connection(TokioIo::new(stream), service));
                 let ended = self.run(connection, &served, |connection| connection.graceful_shutdown());
                 (ended.await, recorder)
             }
             Protocol::Http2 => {
-                let ping_after = self.keepalive.ping_after(self.tasks.len());
+                let ping_interval = self.keepalive.ping_interval(self.tasks.len());
                 let stream = self
                     .keepalive
-                    .monitor(stream, socket, ping_after, served.connection());
-                let (stream, recorder) = RecordedStream::new(stream);
-                let builder = self.http2_builder(open, ping_after);
+                    .monitor(stream, socket, ping_interval, served.connection());
+                let (stream, recorder) = EndRecordingStream::new(stream);
+                let builder = self.http2_builder(open_streams, ping_interval);
                 let connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
                 let ended = self.run(connection, &served, |connection| connection.graceful_shutdown());
                 (ended.await, recorder)
@@ -274,7 +274,7 @@ impl Connections {
         };
         let is_shutting_down = was_shut_down || self.draining.is_cancelled();
         // Publish why the connection ended, so that services can tell a client's crash from a shutdown.
-        served.ended(classify(recorder.end(), (&ended).into(), is_shutting_down));
+        served.report_end(classify(recorder.end(), (&ended).into(), is_shutting_down));
         if let Err(error) = ended {
             tracing::debug!(%error, "a client connection broke");
         }
@@ -302,16 +302,15 @@ impl Connections {
         Some((self.abort.run_until_cancelled(connection).await?, true))
     }
 
-    fn http2_builder(&self, open: TaskTracker, ping_after: Duration) -> http2::Builder<Executor> {
-        let mut builder = http2::Builder::new(Executor {
+    fn http2_builder(&self, open: TaskTracker, ping_interval: Duration) -> http2::Builder<StreamExecutor> {
+        let mut builder = http2::Builder::new(StreamExecutor {
             tasks: self.tasks.clone(),
-            open,
+            open_streams: open,
         });
         builder
             .timer(TokioTimer::new())
             .auto_date_header(false)
-            // Set above `streams_max`, so that an excess call gets an error instead of queueing in the
-            // client.
+            // Above `streams_max`, so that an excess call gets an error instead of waiting in the client.
             .max_concurrent_streams(2 * self.streams_max)
             // With the default of 20, a busy replica would close a connection whose clients cancel many calls
             // to move to a new leader, and break all the sessions on it.
@@ -319,7 +318,7 @@ impl Connections {
             .max_header_list_size(CLIENT_HEADER_BYTES_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .keep_alive_interval(ping_after)
+            .keep_alive_interval(ping_interval)
             .keep_alive_timeout(NO_PING_TIMEOUT);
         builder
     }
@@ -357,7 +356,7 @@ mod tests {
         let endpoint = channel_endpoint(&listener.local_address().unwrap(), TIMEOUT).unwrap();
         let (_reporter, health) = tonic_health::server::health_reporter();
         let tasks = TaskTracker::new();
-        let connections = Connections {
+        let connections = ConnectionHandler {
             routes: MeteredRoutes::new(Routes::new(health)),
             http_routes: Router::new(),
             streams_max: 3,

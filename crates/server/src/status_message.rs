@@ -1,23 +1,22 @@
-//! Converts a replica's status and the cluster's topology to `quorate.v1` messages, for the `Cluster`
-//! service and the console's reports.
+//! Converts a replica's status and topology to `quorate.v1` messages, for the `Cluster` service and console.
 
 use std::time::Duration;
 
 use quorate_api::v1;
 use quorate_replica::{ChangeReason, LeaderChange, Leadership, PeerStatus, Role, Status};
-use quorate_types::{Index, Member, chain};
+use quorate_types::{Index, Member, format_error_chain};
 
 /// The part of a topology that changes rarely.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Membership {
+pub struct ClusterMembers {
     cluster_id: Vec<u8>,
     node_id: u64,
     members: Vec<v1::MemberInfo>,
 }
 
-impl Membership {
+impl ClusterMembers {
     /// Captures the cluster id, the node id and the members.
-    pub fn of(status: &Status) -> Self {
+    pub fn from_status(status: &Status) -> Self {
         Self {
             cluster_id: status
                 .cluster
@@ -73,7 +72,7 @@ fn member(member: &Member, voter: bool) -> v1::MemberInfo {
 pub fn status(status: &Status) -> v1::StatusResponse {
     let index = |index: Option<Index>| index.map_or(0, |index| index.0);
     v1::StatusResponse {
-        topology: Some(Membership::of(status).topology(&status.leadership)),
+        topology: Some(ClusterMembers::from_status(status).topology(&status.leadership)),
         name: status.name.to_string(),
         version: status.version.clone(),
         role: role(status.role).into(),
@@ -101,7 +100,7 @@ pub fn status(status: &Status) -> v1::StatusResponse {
         fault: status
             .fault
             .as_ref()
-            .map(|fault| chain(&**fault))
+            .map(|fault| format_error_chain(&**fault))
             .unwrap_or_default(),
         warnings: status.warnings.clone(),
         content_digest: status.content_digest.to_be_bytes().to_vec(),
@@ -135,7 +134,7 @@ pub(crate) fn leader_change(change: &LeaderChange) -> v1::LeaderChange {
         ChangeReason::Timeout => v1::LeaderChangeReason::Timeout,
         ChangeReason::Transfer => v1::LeaderChangeReason::Transfer,
     };
-    let phase = |(step, monotonic_ns): &(quorate_replica::Step, u64)| v1::Phase {
+    let phase = |(step, monotonic_ns): &(quorate_replica::FailoverStep, u64)| v1::Phase {
         name: step.name().to_owned(),
         monotonic_ns: *monotonic_ns,
     };
@@ -166,7 +165,7 @@ fn clamp_u32(count: impl TryInto<u32>) -> u32 {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_replica::{Fault, Leader, Profile, Step};
+    use quorate_replica::{FailoverStep, Fault, Leader, Profile};
     use quorate_types::{ClusterId, Incarnation, MemberName, NodeId, Revision, Term};
 
     use super::*;
@@ -229,7 +228,7 @@ mod tests {
                 reason: ChangeReason::Crash,
                 at_unix_ms: 99,
                 took: ms(5),
-                steps: vec![(Step::Detected, 1), (Step::FirstCommit, 2)],
+                steps: vec![(FailoverStep::Detected, 1), (FailoverStep::FirstCommit, 2)],
             }),
             fault: Some(Arc::new(Fault::Raft {
                 why: "it broke".to_owned(),
@@ -307,7 +306,7 @@ mod tests {
             leadership: Leadership::default(),
             ..full_status()
         };
-        let topology = Membership::of(&forming).topology(&forming.leadership);
+        let topology = ClusterMembers::from_status(&forming).topology(&forming.leadership);
         assert_eq!(topology, v1::Topology::default());
     }
 
@@ -322,8 +321,8 @@ mod tests {
         for (name, change, want) in cases {
             let mut status = full_status();
             change(&mut status);
-            assert_eq!(Membership::of(&status).is_known(), *want, "{name}");
+            assert_eq!(ClusterMembers::from_status(&status).is_known(), *want, "{name}");
         }
-        assert!(!Membership::default().is_known());
+        assert!(!ClusterMembers::default().is_known());
     }
 }

@@ -21,21 +21,19 @@ use tower::ServiceExt;
 
 use crate::metrics::MeteredRoutes;
 
-/// Runs the streams of a connection as tasks.
 #[derive(Clone)]
-pub(crate) struct Executor {
+pub(crate) struct StreamExecutor {
     /// The tasks of all connections, which the server waits for at shutdown.
     pub(crate) tasks: TaskTracker,
-    /// The open streams of this connection.
-    pub(crate) open: TaskTracker,
+    pub(crate) open_streams: TaskTracker,
 }
 
-impl<F> hyper::rt::Executor<F> for Executor
+impl<F> hyper::rt::Executor<F> for StreamExecutor
 where
     F: Future<Output = ()> + Send + 'static,
 {
     fn execute(&self, stream: F) {
-        self.tasks.spawn(self.open.track_future(stream));
+        self.tasks.spawn(self.open_streams.track_future(stream));
     }
 }
 
@@ -45,8 +43,8 @@ pub(crate) struct ConnectionService {
     pub(crate) http_routes: Router,
     pub(crate) connection: Connection,
     pub(crate) certificate_name: Option<CertificateName>,
-    /// The open streams of this connection, shared with its [`Executor`].
-    pub(crate) open: TaskTracker,
+    /// Shared with this connection's [`StreamExecutor`].
+    pub(crate) open_streams: TaskTracker,
     pub(crate) streams_max: usize,
 }
 
@@ -56,12 +54,12 @@ impl ConnectionService {
         let content_type = request.headers().get(CONTENT_TYPE);
         request.version() == Version::HTTP_2
             && (content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
-                || self.routes.has(request.uri().path()))
+                || self.routes.has_method(request.uri().path()))
     }
 
     fn route(&self, mut request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
         let is_grpc = self.is_grpc(&request);
-        if self.open.len() >= self.streams_max {
+        if self.open_streams.len() >= self.streams_max {
             let what = "too many streams on this connection";
             return Box::pin(ready(if is_grpc {
                 quorate_api::overloaded(Unavailable::Overloaded { what }.to_string()).into_http()

@@ -77,12 +77,12 @@ pub enum StoreError {
         wanted: Box<Identity>,
     },
     /// The identity is for a different directory.
-    #[error("the identity is for data directory {named}, but this directory is {is}")]
-    OtherDirectory {
+    #[error("the identity is for data directory {requested}, but this directory is {actual}")]
+    WrongIncarnation {
         /// The incarnation (unique directory id) that the identity names.
-        named: Incarnation,
+        requested: Incarnation,
         /// This directory's incarnation.
-        is: Incarnation,
+        actual: Incarnation,
     },
     /// A membership is larger than [`MEMBERSHIP_BYTES_MAX`](crate::limits::MEMBERSHIP_BYTES_MAX).
     #[error("a membership of {bytes} bytes is too large; the limit is {max}", max = crate::limits::MEMBERSHIP_BYTES_MAX)]
@@ -112,10 +112,10 @@ pub enum SnapshotError {
         announced: u64,
     },
     /// The transfer was finished before all bytes had arrived.
-    #[error("a snapshot of {announced} bytes ended after {arrived} bytes")]
+    #[error("a snapshot of {announced} bytes ended after {received} bytes")]
     Incomplete {
         /// The number of bytes received.
-        arrived: u64,
+        received: u64,
         /// The announced size.
         announced: u64,
     },

@@ -8,6 +8,7 @@
 //! The store does not interpret what it holds: an entry is a position, a kind and bytes; a membership is
 //! bytes; a snapshot is a sequence of byte records.
 
+mod deprecated;
 mod disk;
 mod error;
 mod identity;
@@ -21,7 +22,7 @@ mod stats;
 mod store;
 
 pub use disk::{
-    DirectoryContents, DiskOptions, DiskStore, NewDirectory, OfflineDirectory, catches_panics,
+    DirectoryContents, DiskOptions, DiskStore, NewDirectory, OfflineDirectory, current_thread_catches_panics,
     data_directory_around,
 };
 pub use error::{OpenError, SnapshotError, StoreError, StoreFault};
@@ -29,8 +30,8 @@ pub use identity::Identity;
 pub use memory::{MemoryDisk, MemoryLatency, MemoryStore};
 pub use metadata::{MembershipRecord, StoreMetadata};
 pub use snapshot::{
-    Encoder as SnapshotEncoder, RECORDS_PER_WRITE, Snapshot, SnapshotFile, SnapshotId, SnapshotInbox,
-    SnapshotMeta, SnapshotReader, SnapshotRecords, SnapshotWriter, Trailer,
+    Encoder as SnapshotEncoder, EtcdTrailer, RECORDS_PER_WRITE, Snapshot, SnapshotFile, SnapshotId,
+    SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotRecords, SnapshotWriter,
 };
 pub use stats::StoreStats;
-pub use store::{Done, Entry, EntryKind, LogState, Store, Vote};
+pub use store::{Entry, EntryKind, LogState, Store, Vote, WriteCallback};

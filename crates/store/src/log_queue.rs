@@ -14,22 +14,21 @@ use tokio::time::Instant;
 
 use crate::error::{StoreError, StoreFault};
 use crate::limits::{QUEUE_BYTES_HARD, QUEUE_BYTES_SOFT};
-use crate::log_view::{LogView, Lookup, Violation, Write};
-use crate::stats::{Flushes, StoreStats};
-use crate::store::{Done, Entry, LogState};
+use crate::log_view::{LogView, LogWrite, Lookup, Violation};
+use crate::stats::{FlushTimes, StoreStats};
+use crate::store::{Entry, LogState, WriteCallback};
 
 /// Limits the size of a batch, which bounds how long its first write waits.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Limits the number of jobs in a batch, for the same reason.
 const BATCH_JOBS_MAX: usize = 4096;
 
-/// A queued write and its callback.
-pub(crate) struct Request {
+pub(crate) struct WriteRequest {
     pub(crate) sequence: u64,
-    at: Instant,
+    queued_at: Instant,
     /// `None` for a no-op, which is queued only to keep the callbacks in order.
-    pub(crate) write: Option<Write>,
-    pub(crate) done: Done,
+    pub(crate) write: Option<LogWrite>,
+    pub(crate) done: WriteCallback,
 }
 
 /// A read of entries that are no longer in the log's in-memory tail.
@@ -42,7 +41,7 @@ pub(crate) struct ReadRequest {
 }
 
 pub(crate) enum Job {
-    Write(Request),
+    Write(WriteRequest),
     Read(ReadRequest),
 }
 
@@ -71,7 +70,7 @@ struct State {
     committed: Option<Position>,
     /// When the oldest write of the batch in flight was queued.
     in_flight_since: Option<Instant>,
-    flushes: Flushes,
+    flushes: FlushTimes,
     log_bytes: u64,
     closing: bool,
     stopped: Option<StoreError>,
@@ -88,8 +87,8 @@ pub(crate) struct LogQueue {
 }
 
 /// Returns the callback unchanged, unless a test injects the bug of acknowledging before the fsync.
-fn maybe_sabotaged(done: Done) -> Done {
-    quorate_types::sabotage!(AckBeforeFsync => {
+fn maybe_sabotaged(done: WriteCallback) -> WriteCallback {
+    quorate_types::planted_bug!(AckBeforeFsync => {
         done(Ok(()));
         return Box::new(|_| {});
     });
@@ -97,7 +96,7 @@ fn maybe_sabotaged(done: Done) -> Done {
 }
 
 impl LogQueue {
-    pub(crate) fn new(view: LogView, log_bytes: u64, flushes: Flushes) -> Self {
+    pub(crate) fn new(view: LogView, log_bytes: u64, flushes: FlushTimes) -> Self {
         Self {
             state: Mutex::new(State {
                 view,
@@ -126,8 +125,8 @@ impl LogQueue {
     /// Checks a write against the in-memory view of the log, and queues it.
     pub(crate) fn submit(
         &self,
-        done: Done,
-        check: impl FnOnce(&mut LogView, u64) -> Result<Option<Write>, Violation>,
+        done: WriteCallback,
+        check: impl FnOnce(&mut LogView, u64) -> Result<Option<LogWrite>, Violation>,
     ) {
         let done = maybe_sabotaged(done);
         let mut state = self.lock();
@@ -137,7 +136,7 @@ impl LogQueue {
         }
         let sequence = state.sequence + 1;
         let checked = check(&mut state.view, sequence).and_then(|write| {
-            let bytes = write.as_ref().map_or(0, Write::bytes);
+            let bytes = write.as_ref().map_or(0, LogWrite::bytes);
             if state.queue_bytes.saturating_add(bytes) > QUEUE_BYTES_HARD && state.queue_bytes > 0 {
                 return Err(format!(
                     "more writes arrived while {} bytes were already waiting for the disk",
@@ -150,10 +149,10 @@ impl LogQueue {
             Ok((write, bytes)) => {
                 state.sequence = sequence;
                 state.queue_bytes += bytes;
-                let at = Instant::now();
-                state.queue.push_back(Job::Write(Request {
+                let queued_at = Instant::now();
+                state.queue.push_back(Job::Write(WriteRequest {
                     sequence,
-                    at,
+                    queued_at,
                     write,
                     done,
                 }));
@@ -216,7 +215,7 @@ impl LogQueue {
         self.wake_writer();
     }
 
-    pub(crate) async fn closed_or_failed(&self) {
+    pub(crate) async fn wait_until_stopped(&self) {
         self.wait_until(|state| state.stopped.is_some()).await;
     }
 
@@ -233,7 +232,6 @@ impl LogQueue {
         }
     }
 
-    /// Blocks the writer thread until there is work.
     pub(crate) fn next_action_blocking(&self) -> WriterAction {
         let mut state = self.lock();
         loop {
@@ -247,7 +245,6 @@ impl LogQueue {
         }
     }
 
-    /// Waits in the writer task until there is work.
     pub(crate) async fn next_action(&self) -> WriterAction {
         loop {
             if let Some(work) = self.lock().next_action() {
@@ -266,7 +263,7 @@ impl LogQueue {
         });
         let (mut callbacks, mut entries, mut sequence) = (Vec::new(), 0, 0);
         for request in writes {
-            entries += request.write.as_ref().map_or(0, Write::entries);
+            entries += request.write.as_ref().map_or(0, LogWrite::entries);
             sequence = request.sequence;
             callbacks.push(request.done);
         }
@@ -306,8 +303,7 @@ impl LogQueue {
         first
     }
 
-    /// Records that the writer has exited cleanly.
-    pub(crate) fn closed(&self) {
+    pub(crate) fn mark_closed(&self) {
         self.stop(StoreError::Closed);
     }
 
@@ -324,7 +320,7 @@ impl LogQueue {
     }
 
     /// Simulates a crash: stops without any callback. Returns the queued jobs and unwritten commit position.
-    pub(crate) fn abandon(&self) -> (VecDeque<Job>, Option<Position>) {
+    pub(crate) fn simulate_crash(&self) -> (VecDeque<Job>, Option<Position>) {
         let mut state = self.lock();
         state.stopped.get_or_insert(StoreError::Closed);
         let left = (std::mem::take(&mut state.queue), state.committed.take());
@@ -342,7 +338,7 @@ impl LogQueue {
         let state = self.lock();
         let oldest = state.in_flight_since.or_else(|| oldest_write(&state.queue));
         StoreStats {
-            oldest_unfinished: oldest.map(|at| at.elapsed()),
+            oldest_unfinished: oldest.map(|queued_at| queued_at.elapsed()),
             queue_bytes: state.queue_bytes,
             log_bytes: state.log_bytes,
             ..state.flushes.stats()
@@ -386,7 +382,7 @@ impl State {
                 break;
             };
             if let Job::Write(request) = &job {
-                batch.bytes += request.write.as_ref().map_or(0, Write::bytes);
+                batch.bytes += request.write.as_ref().map_or(0, LogWrite::bytes);
             }
             batch.jobs.push(job);
         }
@@ -407,7 +403,7 @@ impl Batch {
 
 fn oldest_write(queue: &VecDeque<Job>) -> Option<Instant> {
     queue.iter().find_map(|job| match job {
-        Job::Write(request) => Some(request.at),
+        Job::Write(request) => Some(request.queued_at),
         Job::Read(_) => None,
     })
 }

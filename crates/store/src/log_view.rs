@@ -14,9 +14,8 @@ use crate::store::{Entry, LogState, Vote};
 /// An entry's size on disk beyond its payload: the record's type, position, payload header and checksum.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 45;
 
-/// A validated write that must be made durable.
 #[derive(Debug, Clone)]
-pub(crate) enum Write {
+pub(crate) enum LogWrite {
     Append(Vec<Entry>),
     Vote(Vote),
     /// `is_verified`: the tail holds the entry at `keep`, so its position need not be checked on disk.
@@ -29,15 +28,14 @@ pub(crate) enum Write {
         upto: Position,
         is_verified: bool,
     },
-    /// Empties the log, which continues after `at`. Of its old entries, only those up to `keep` are known to
-    /// be valid.
-    Restart {
-        at: Position,
+    /// Empties the log, which continues after `upto`. Only old entries up to `keep` are known to be valid.
+    Reset {
+        upto: Position,
         keep: Option<Position>,
     },
 }
 
-impl Write {
+impl LogWrite {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Append(entries) => entries.iter().map(entry_bytes).sum(),
@@ -72,24 +70,21 @@ struct TailEntry {
     sequence: u64, // The sequence number of the queued write that appended the entry.
 }
 
-/// The log's state and its tail of recent entries. An entry stays in the tail until it is durable, and after
-/// that until the tail exceeds its size limit.
+/// The log's state and its tail. An entry leaves the tail only if it is durable and the tail is too large.
 #[derive(Debug, Clone)]
 pub(crate) struct LogView {
     state: LogState,
-    /// The index of the log's first entry. Meaningless while the log is empty.
-    first: u64,
+    /// Meaningless while the log is empty.
+    first_index: u64,
     tail: VecDeque<TailEntry>,
     tail_bytes: usize,
     tail_bytes_max: usize,
-    /// The sequence number of the last durable write.
-    durable: u64,
+    durable_sequence: u64,
 }
 
 impl LogView {
-    /// Creates a view of a durable log, from its state, its first index and its newest entries up to
-    /// `state.last`.
-    pub(crate) fn new(state: LogState, first: u64, tail: Vec<Entry>, tail_bytes_max: usize) -> Self {
+    /// Creates a view of a durable log. `tail` holds its newest entries, up to `state.last`.
+    pub(crate) fn new(state: LogState, first_index: u64, tail: Vec<Entry>, tail_bytes_max: usize) -> Self {
         let tail_bytes = tail.iter().map(entry_bytes).sum();
         let tail = tail
             .into_iter()
@@ -97,11 +92,11 @@ impl LogView {
             .collect();
         Self {
             state,
-            first,
+            first_index,
             tail,
             tail_bytes,
             tail_bytes_max,
-            durable: 0,
+            durable_sequence: 0,
         }
     }
 
@@ -110,8 +105,8 @@ impl LogView {
     }
 
     /// The index of the log's first entry, or of the next one if the log is empty.
-    pub(crate) fn first(&self) -> u64 {
-        self.first
+    pub(crate) fn first_index(&self) -> u64 {
+        self.first_index
     }
 
     pub(crate) fn tail_bytes(&self) -> usize {
@@ -120,7 +115,7 @@ impl LogView {
 
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Lookup {
         let end = self.state.last.map_or(0, |last| last.index.0.saturating_add(1));
-        let (from, to) = (from.max(self.first), to.min(end));
+        let (from, to) = (from.max(self.first_index), to.min(end));
         if from >= to || self.is_empty() {
             return Lookup::InMemory(Vec::new());
         }
@@ -138,10 +133,10 @@ impl LogView {
             .skip(skip)
             .take(take)
             .map(|item| item.entry.clone());
-        Lookup::InMemory(take_bytes(wanted, bytes_max))
+        Lookup::InMemory(take_within_bytes(wanted, bytes_max))
     }
 
-    pub(crate) fn append(&mut self, entries: Vec<Entry>, sequence: u64) -> Result<Write, Violation> {
+    pub(crate) fn append(&mut self, entries: Vec<Entry>, sequence: u64) -> Result<LogWrite, Violation> {
         let mut last = self.state.last;
         for entry in &entries {
             let position = entry.position;
@@ -159,7 +154,7 @@ impl LogView {
             last = Some(position);
         }
         if let (true, Some(entry)) = (self.is_empty(), entries.first()) {
-            self.first = entry.position.index.0;
+            self.first_index = entry.position.index.0;
         }
         for entry in &entries {
             self.tail_bytes += entry_bytes(entry);
@@ -168,15 +163,15 @@ impl LogView {
         }
         self.state.last = last;
         self.evict();
-        Ok(Write::Append(entries))
+        Ok(LogWrite::Append(entries))
     }
 
-    pub(crate) fn save_vote(&mut self, vote: Vote) -> Result<Write, Violation> {
+    pub(crate) fn save_vote(&mut self, vote: Vote) -> Result<LogWrite, Violation> {
         if let Some(saved) = self.state.vote.filter(|saved| *saved > vote) {
             return Err(format!("vote {vote:?} was saved after {saved:?}"));
         }
         self.state.vote = Some(vote);
-        Ok(Write::Vote(vote))
+        Ok(LogWrite::Vote(vote))
     }
 
     /// Saves the commit position if it is above the saved one and within the log. Returns whether it did.
@@ -189,7 +184,7 @@ impl LogView {
     }
 
     /// Returns the write to queue, or `None` when there is nothing to remove.
-    pub(crate) fn truncate_after(&mut self, keep: Option<Position>) -> Result<Option<Write>, Violation> {
+    pub(crate) fn truncate_after(&mut self, keep: Option<Position>) -> Result<Option<LogWrite>, Violation> {
         let LogState {
             committed,
             purged,
@@ -223,14 +218,14 @@ impl LogView {
         {
             self.tail_bytes -= self.tail.pop_back().map_or(0, |item| entry_bytes(&item.entry));
         }
-        // During replay, `first` may come from a checkpoint that lies beyond this truncation.
-        self.first = self.first.min(next);
+        // During replay, `first_index` may come from a checkpoint that lies beyond this truncation.
+        self.first_index = self.first_index.min(next);
         self.state.last = keep;
-        Ok(Some(Write::Truncate { keep, is_verified }))
+        Ok(Some(LogWrite::Truncate { keep, is_verified }))
     }
 
     /// Returns the write to queue, or `None` when there is nothing to remove.
-    pub(crate) fn purge_upto(&mut self, upto: Position) -> Result<Option<Write>, Violation> {
+    pub(crate) fn purge_upto(&mut self, upto: Position) -> Result<Option<LogWrite>, Violation> {
         let LogState {
             committed,
             purged,
@@ -247,10 +242,10 @@ impl LogView {
                 return Err(format!("purge up to {upto}, but {committed:?} is committed"));
             }
             let keep = committed.max(purged);
-            Write::Restart { at: upto, keep }
+            LogWrite::Reset { upto, keep }
         } else {
             let is_verified = self.tail_holds(upto)?;
-            Write::Purge { upto, is_verified }
+            LogWrite::Purge { upto, is_verified }
         };
         while self
             .tail
@@ -259,16 +254,16 @@ impl LogView {
         {
             self.tail_bytes -= self.tail.pop_front().map_or(0, |item| entry_bytes(&item.entry));
         }
-        self.first = self.first.max(upto.index.0.saturating_add(1));
+        self.first_index = self.first_index.max(upto.index.0.saturating_add(1));
         self.state.purged = Some(upto);
-        if matches!(write, Write::Restart { .. }) {
+        if matches!(write, LogWrite::Reset { .. }) {
             self.state.last = Some(upto);
         }
         Ok(Some(write))
     }
 
     pub(crate) fn mark_durable(&mut self, sequence: u64) {
-        self.durable = self.durable.max(sequence);
+        self.durable_sequence = self.durable_sequence.max(sequence);
         self.evict();
     }
 
@@ -291,8 +286,8 @@ impl LogView {
 
     fn evict(&mut self) {
         while self.tail_bytes > self.tail_bytes_max {
-            let durable = self.durable;
-            let Some(item) = self.tail.pop_front_if(|item| item.sequence <= durable) else {
+            let durable_sequence = self.durable_sequence;
+            let Some(item) = self.tail.pop_front_if(|item| item.sequence <= durable_sequence) else {
                 return;
             };
             self.tail_bytes -= entry_bytes(&item.entry);
@@ -301,7 +296,7 @@ impl LogView {
 }
 
 /// The longest prefix of `entries` whose payloads fit in `bytes_max`, but at least one entry.
-pub(crate) fn take_bytes(entries: impl Iterator<Item = Entry>, bytes_max: usize) -> Vec<Entry> {
+pub(crate) fn take_within_bytes(entries: impl Iterator<Item = Entry>, bytes_max: usize) -> Vec<Entry> {
     let mut taken = Vec::new();
     let mut bytes = 0_usize;
     for entry in entries {
@@ -330,7 +325,7 @@ pub(crate) mod sample {
     use super::*;
     use crate::store::EntryKind;
 
-    pub(crate) fn at(term: u64, index: u64) -> Position {
+    pub(crate) fn pos(term: u64, index: u64) -> Position {
         Position {
             term: Term(term),
             leader: NodeId(1),
@@ -340,7 +335,7 @@ pub(crate) mod sample {
 
     pub(crate) fn entry(term: u64, index: u64) -> Entry {
         Entry {
-            position: at(term, index),
+            position: pos(term, index),
             kind: EntryKind::Command,
             payload: Bytes::from(format!("entry {term}/{index}")),
         }
@@ -355,7 +350,7 @@ pub(crate) mod sample {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use super::sample::{at, entries, entry};
+    use super::sample::{entries, entry, pos};
     use super::*;
 
     enum Step {
@@ -395,49 +390,49 @@ mod tests {
             (
                 "an empty log accepts any first index",
                 vec![Append(entries(1, 5..7))],
-                (None, Some(at(1, 6)), vec![5, 6]),
+                (None, Some(pos(1, 6)), vec![5, 6]),
             ),
             (
                 "a truncated tail is written again in a higher term",
                 vec![
                     Append(entries(1, 0..4)),
-                    Truncate(Some(at(1, 1))),
+                    Truncate(Some(pos(1, 1))),
                     Append(entries(2, 2..3)),
                 ],
-                (None, Some(at(2, 2)), vec![0, 1, 2]),
+                (None, Some(pos(2, 2)), vec![0, 1, 2]),
             ),
             (
                 "truncation beyond the end does nothing",
-                vec![Append(entries(1, 0..2)), Truncate(Some(at(1, 9)))],
-                (None, Some(at(1, 1)), vec![0, 1]),
+                vec![Append(entries(1, 0..2)), Truncate(Some(pos(1, 9)))],
+                (None, Some(pos(1, 1)), vec![0, 1]),
             ),
             (
                 "a purge removes the oldest entries",
-                vec![Append(entries(1, 0..4)), Purge(at(1, 1)), Purge(at(1, 0))],
-                (Some(at(1, 1)), Some(at(1, 3)), vec![2, 3]),
+                vec![Append(entries(1, 0..4)), Purge(pos(1, 1)), Purge(pos(1, 0))],
+                (Some(pos(1, 1)), Some(pos(1, 3)), vec![2, 3]),
             ),
             (
                 "an append after a purge of all entries",
                 vec![
                     Append(entries(1, 0..2)),
-                    Purge(at(1, 1)),
+                    Purge(pos(1, 1)),
                     Append(entries(1, 2..3)),
                 ],
-                (Some(at(1, 1)), Some(at(1, 2)), vec![2]),
+                (Some(pos(1, 1)), Some(pos(1, 2)), vec![2]),
             ),
             (
                 "a snapshot of a lower term replaces an uncommitted tail of a higher term",
                 vec![
                     Append(entries(5, 0..3)),
-                    Purge(at(3, 10)),
+                    Purge(pos(3, 10)),
                     Append(entries(6, 11..12)),
                 ],
-                (Some(at(3, 10)), Some(at(6, 11)), vec![11]),
+                (Some(pos(3, 10)), Some(pos(6, 11)), vec![11]),
             ),
             (
                 "a purge that ends just before the first entry",
-                vec![Append(entries(1, 2..4)), Purge(at(1, 1))],
-                (Some(at(1, 1)), Some(at(1, 3)), vec![2, 3]),
+                vec![Append(entries(1, 2..4)), Purge(pos(1, 1))],
+                (Some(pos(1, 1)), Some(pos(1, 3)), vec![2, 3]),
             ),
         ];
         for (name, steps, want) in cases {
@@ -469,7 +464,7 @@ mod tests {
                 "an append below the purged index",
                 vec![
                     Append(entries(1, 0..2)),
-                    Purge(at(1, 5)),
+                    Purge(pos(1, 5)),
                     Append(entries(1, 2..3)),
                 ],
             ),
@@ -477,37 +472,37 @@ mod tests {
                 "truncation of committed entries",
                 vec![
                     Append(entries(1, 0..3)),
-                    Commit(at(1, 1)),
-                    Truncate(Some(at(1, 0))),
+                    Commit(pos(1, 1)),
+                    Truncate(Some(pos(1, 0))),
                 ],
             ),
             (
                 "truncation of everything when something is committed",
-                vec![Append(entries(1, 0..3)), Commit(at(1, 0)), Truncate(None)],
+                vec![Append(entries(1, 0..3)), Commit(pos(1, 0)), Truncate(None)],
             ),
             (
                 "truncation of purged entries",
                 vec![
                     Append(entries(1, 0..3)),
-                    Purge(at(1, 1)),
-                    Truncate(Some(at(1, 0))),
+                    Purge(pos(1, 1)),
+                    Truncate(Some(pos(1, 0))),
                 ],
             ),
             (
                 "truncation after a position with the wrong term",
-                vec![Append(entries(1, 0..3)), Truncate(Some(at(2, 1)))],
+                vec![Append(entries(1, 0..3)), Truncate(Some(pos(2, 1)))],
             ),
             (
                 "truncation after the last index with the wrong term",
-                vec![Append(entries(1, 0..3)), Truncate(Some(at(2, 2)))],
+                vec![Append(entries(1, 0..3)), Truncate(Some(pos(2, 2)))],
             ),
             (
                 "a purge up to a position with the wrong term",
-                vec![Append(entries(1, 0..3)), Purge(at(2, 1))],
+                vec![Append(entries(1, 0..3)), Purge(pos(2, 1))],
             ),
             (
                 "a snapshot below the committed position",
-                vec![Append(entries(5, 0..3)), Commit(at(5, 2)), Purge(at(3, 10))],
+                vec![Append(entries(5, 0..3)), Commit(pos(5, 2)), Purge(pos(3, 10))],
             ),
             ("a decreasing vote", vec![Step::Vote(2), Step::Vote(1)]),
         ];
@@ -521,16 +516,16 @@ mod tests {
         let mut view = run(vec![Append(entries(1, 0..3))]).unwrap();
         let cases = [
             (None, false),
-            (Some(at(1, 5)), false),
-            (Some(at(1, 1)), true),
-            (Some(at(1, 1)), false),
-            (Some(at(1, 0)), false),
-            (Some(at(1, 2)), true),
+            (Some(pos(1, 5)), false),
+            (Some(pos(1, 1)), true),
+            (Some(pos(1, 1)), false),
+            (Some(pos(1, 0)), false),
+            (Some(pos(1, 2)), true),
         ];
         for (committed, want) in cases {
             assert_eq!(view.save_committed(committed), want, "{committed:?}");
         }
-        assert_eq!(view.state().committed, Some(at(1, 2)));
+        assert_eq!(view.state().committed, Some(pos(1, 2)));
     }
 
     #[test]

@@ -19,8 +19,7 @@ pub struct MembershipRecord {
 /// The metadata of a data directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreMetadata {
-    /// The directory's unique id, chosen at random when it was first opened. A wiped directory gets a new
-    /// one.
+    /// The directory's unique id, chosen at random at its first opening. A wiped directory gets a new one.
     pub incarnation: Incarnation,
     /// The owning replica. `None` until [`Store::save_identity`](crate::Store::save_identity).
     pub identity: Option<Identity>,
@@ -35,9 +34,9 @@ impl StoreMetadata {
     /// Sets the identity, unless the directory has a different one. Returns whether it changed.
     pub(crate) fn set_identity(&mut self, identity: Identity) -> Result<bool, StoreError> {
         if identity.incarnation != self.incarnation {
-            return Err(StoreError::OtherDirectory {
-                named: identity.incarnation,
-                is: self.incarnation,
+            return Err(StoreError::WrongIncarnation {
+                requested: identity.incarnation,
+                actual: self.incarnation,
             });
         }
         match &self.identity {
@@ -53,8 +52,7 @@ impl StoreMetadata {
         }
     }
 
-    /// Adds a membership. Removes memberships whose log entries were truncated, and the oldest beyond the
-    /// limit.
+    /// Adds a membership. Removes those whose log entries were truncated, and the oldest beyond the limit.
     pub(crate) fn add_membership(&mut self, position: Position, membership: Bytes) -> Result<(), StoreError> {
         let bytes = membership.len();
         if bytes > MEMBERSHIP_BYTES_MAX {
@@ -76,7 +74,7 @@ mod tests {
     use quorate_types::{ClusterId, MemberName, NodeId};
 
     use super::*;
-    use crate::log_view::sample::at;
+    use crate::log_view::sample::pos;
 
     #[test]
     fn identity_is_set_only_once() {
@@ -96,7 +94,7 @@ mod tests {
         };
         assert!(matches!(
             metadata.set_identity(other_directory),
-            Err(StoreError::OtherDirectory { .. })
+            Err(StoreError::WrongIncarnation { .. })
         ));
         assert!(metadata.set_identity(identity(1)).unwrap());
         assert!(!metadata.set_identity(identity(1)).unwrap());
@@ -108,12 +106,12 @@ mod tests {
     fn membership_history_drops_truncated_and_oldest_records() {
         let mut metadata = StoreMetadata::default();
         for index in 0..40 {
-            metadata.add_membership(at(1, index), Bytes::new()).unwrap();
+            metadata.add_membership(pos(1, index), Bytes::new()).unwrap();
         }
-        metadata.add_membership(at(2, 38), Bytes::new()).unwrap();
+        metadata.add_membership(pos(2, 38), Bytes::new()).unwrap();
         let indexes: Vec<u64> = metadata.memberships.iter().map(|f| f.position.index.0).collect();
         assert_eq!(indexes, (8..=38).collect::<Vec<_>>());
         let large = Bytes::from(vec![0; MEMBERSHIP_BYTES_MAX + 1]);
-        assert!(metadata.add_membership(at(2, 50), large).is_err());
+        assert!(metadata.add_membership(pos(2, 50), large).is_err());
     }
 }

@@ -28,17 +28,17 @@ pub struct StoreStats {
     pub snapshot_bytes: u64,
 }
 
-const WINDOW: usize = 1024;
+const RECENT_FLUSHES_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
-pub(crate) struct Flushes {
+pub(crate) struct FlushTimes {
     count: u64,
     entries: u64,
     recent: Vec<Duration>,
-    all: Histogram,
+    histogram: Histogram,
 }
 
-impl Flushes {
+impl FlushTimes {
     /// Starts with the durations of the test writes made at startup; real flushes replace them.
     pub(crate) fn from_probes(times: Vec<Duration>) -> Self {
         Self {
@@ -48,12 +48,12 @@ impl Flushes {
     }
 
     pub(crate) fn record(&mut self, took: Duration, entries: usize) {
-        let slot = usize::try_from(self.count).unwrap_or(0) % WINDOW;
+        let slot = usize::try_from(self.count).unwrap_or(0) % RECENT_FLUSHES_MAX;
         match self.recent.get_mut(slot) {
             Some(old) => *old = took,
             None => self.recent.push(took),
         }
-        self.all.record(took);
+        self.histogram.record(took);
         self.count += 1;
         self.entries += u64::try_from(entries).unwrap_or(0);
     }
@@ -67,7 +67,7 @@ impl Flushes {
             flushes: self.count,
             flush_p50: percentile(50),
             flush_p99: percentile(99),
-            flush_times: self.all,
+            flush_times: self.histogram,
             entries_flushed: self.entries,
             ..StoreStats::default()
         }
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn probe_times_are_used_until_flushes_replace_them() {
         let ms = Duration::from_millis;
-        let mut flushes = Flushes::from_probes(vec![ms(3), ms(90), ms(4)]);
+        let mut flushes = FlushTimes::from_probes(vec![ms(3), ms(90), ms(4)]);
         assert_eq!((flushes.stats().flushes, flushes.stats().flush_p50), (0, ms(4)));
         (0..3).for_each(|_| flushes.record(ms(1), 1));
         assert_eq!(flushes.stats().flush_p99, ms(1));
@@ -89,9 +89,9 @@ mod tests {
 
     #[test]
     fn percentiles_cover_only_recent_flushes() {
-        let mut flushes = Flushes::default();
+        let mut flushes = FlushTimes::default();
         assert_eq!(flushes.stats(), StoreStats::default());
-        for _ in 0..WINDOW {
+        for _ in 0..RECENT_FLUSHES_MAX {
             flushes.record(Duration::from_secs(9), 1);
         }
         for micros in 0..1024 {

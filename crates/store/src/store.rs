@@ -10,13 +10,12 @@ use tokio::sync::watch;
 use crate::error::{StoreError, StoreFault};
 use crate::identity::Identity;
 use crate::metadata::StoreMetadata;
-use crate::snapshot::{Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta, SnapshotReader, SnapshotWriter};
+use crate::snapshot::{Snapshot, SnapshotId, SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotWriter};
 use crate::stats::StoreStats;
 
-/// Called once, on any thread, when the write is durable or has failed.
-///
-/// It must be quick and must not call back into the store.
-pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+/// Called once, on any thread, when the write is durable or has failed. It must be quick and must not call
+/// back into the store.
+pub type WriteCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// A Raft vote: the highest term that a replica has seen, the candidate it voted for in that term, and
 /// whether that candidate was elected.
@@ -77,36 +76,33 @@ pub struct LogState {
 /// After the first [`StoreFault`], every write fails with it. A failed flush is never retried, because the
 /// kernel may have dropped the pages it could not write.
 pub trait Store: Send + Sync + 'static {
-    /// Appends entries to the log. They are readable when this returns, and durable when `done` is called
-    /// with `Ok`.
+    /// Appends entries to the log. They are readable when this returns, and durable when `done` gets `Ok`.
     ///
     /// Positions must continue the log without a gap; an empty log accepts any first index. Await
-    /// [`room`](Self::room) first, which waits for capacity in the write queue.
-    fn append(&self, entries: Vec<Entry>, done: Done);
+    /// [`Self::wait_for_capacity`] first.
+    fn append(&self, entries: Vec<Entry>, done: WriteCallback);
 
     /// Applies backpressure: resolves immediately unless [`crate::limits::QUEUE_BYTES_SOFT`] bytes are
     /// waiting for the disk. Also resolves if the store has stopped.
-    fn room(&self) -> BoxFuture<'_, ()>;
+    fn wait_for_capacity(&self) -> BoxFuture<'_, ()>;
 
     /// Saves the vote. A vote below the saved one is a broken invariant and stops the store.
-    fn save_vote(&self, vote: Vote, done: Done);
+    fn save_vote(&self, vote: Vote, done: WriteCallback);
 
     /// Records the commit position. It is written with the next flush and does not trigger one.
-    ///
     /// A position below the saved one or beyond the end of the log is ignored.
     fn save_committed(&self, committed: Option<Position>);
 
     /// Removes all entries after `last`. Does nothing when the log ends there or before.
-    ///
     /// Removing a committed or purged entry is a broken invariant and stops the store.
-    fn truncate_after(&self, last: Option<Position>, done: Done);
+    fn truncate_after(&self, last: Option<Position>, done: WriteCallback);
 
     /// Removes all entries up to and including `position`. A position beyond the end, as after installing a
     /// snapshot, empties the log, which then continues after that position.
     ///
     /// The caller must have a durable snapshot that covers `position`; otherwise the directory cannot be
     /// opened again.
-    fn purge_upto(&self, position: Position, done: Done);
+    fn purge_upto(&self, position: Position, done: WriteCallback);
 
     /// Returns the state of the log. Cheap.
     fn log_state(&self) -> LogState;
@@ -133,10 +129,13 @@ pub trait Store: Send + Sync + 'static {
     /// Starts receiving a snapshot from another replica, resuming an earlier transfer of the same id. Only
     /// one transfer is active at a time: this call supersedes an earlier handle, or a transfer of another id.
     /// Fails with [`StoreError::Snapshot`] when its file cannot be created; the store keeps running.
-    fn receive_snapshot(&self, id: SnapshotId) -> BoxFuture<'_, Result<Box<dyn SnapshotInbox>, StoreError>>;
+    fn receive_snapshot(
+        &self,
+        id: SnapshotId,
+    ) -> BoxFuture<'_, Result<Box<dyn SnapshotReceiver>, StoreError>>;
 
     /// Returns the metadata of the data directory. Cheap.
-    fn facts(&self) -> StoreMetadata;
+    fn metadata(&self) -> StoreMetadata;
 
     /// Sets the directory's identity, which can be done only once. Durable when this returns. Fails with
     /// [`StoreError::IdentityTaken`] when the directory already has a different identity.
@@ -157,6 +156,8 @@ pub trait Store: Send + Sync + 'static {
     /// Flushes all accepted writes and stops the store's threads. Later calls fail with
     /// [`StoreError::Closed`].
     fn close(&self) -> BoxFuture<'_, ()>;
+
+    crate::deprecated::former_store_methods!();
 }
 
 #[cfg(test)]

@@ -1,18 +1,18 @@
-//! The supervisor behind `quorate run`: it runs a service on the one host that holds a role (a named leader
-//! election). This crate's API is unstable.
+//! The supervisor behind `quorate run`: it runs an active/standby service on the one host that holds its
+//! elected role. This crate's API is unstable.
 //!
 //! Two processes share the work, so that either alone can stop the service in time:
 //!
 //! - The *supervisor* campaigns for the role, runs the health checks, serves the HTTP probe and sends the
 //!   watchdog each renewed deadline of the role's lease.
-//! - The *watchdog*, its child in a session of its own, starts and stops the service. It starts nothing after the deadline,
-//!   and stops everything before it. It never talks to the cluster.
+//! - The *watchdog*, its child in a separate Unix session, starts and stops the service. It starts nothing
+//!   after the deadline, and stops everything before it. It never talks to the cluster.
 //!
 //! If the watchdog dies or hangs, the supervisor stops the service. If both die, the kernel kills the
 //! program's process group and lets the virtual IP addresses expire, and a helper shell that waits for the
 //! watchdog's exit kills the program's cgroup.
 //!
-//! A supervisor serves one role. For several roles, a *manager* process starts one supervisor each.
+//! A supervisor serves one role. For several roles, a *manager* process starts one supervisor per role.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -20,17 +20,17 @@ mod settings;
 
 #[cfg(target_os = "linux")]
 pub use linux::{run, run_if_watchdog, run_program, run_roles};
-pub use settings::{Check, Connect, Error, Load, Restart, Service, Settings, Vip};
+pub use settings::{Check, ClientFactory, Error, Restart, Service, Settings, SettingsLoader, Vip};
 
 /// Always fails, because supervision needs Linux.
 #[cfg(not(target_os = "linux"))]
-pub async fn run(_: Settings, _: Connect, _: Option<Load<Settings>>) -> Result<u8, Error> {
+pub async fn run(_: Settings, _: ClientFactory, _: Option<SettingsLoader<Settings>>) -> Result<u8, Error> {
     Err(Error::Setup("`quorate run` works only on Linux".to_owned()))
 }
 
 /// Always fails, because supervision needs Linux.
 #[cfg(not(target_os = "linux"))]
-pub async fn run_roles(_: Load<Vec<Settings>>) -> Result<u8, Error> {
+pub async fn run_roles(_: SettingsLoader<Vec<Settings>>) -> Result<u8, Error> {
     Err(Error::Setup("`quorate run` works only on Linux".to_owned()))
 }
 

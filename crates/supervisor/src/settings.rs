@@ -1,5 +1,5 @@
-//! The settings and errors of the supervisor. Candidates compete for a role, and the role's holder runs the
-//! service for as long as it renews its lease.
+//! The settings and errors of the supervisor. Candidate hosts compete for an elected role, and the role's
+//! holder runs the service for as long as it renews its lease.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -10,11 +10,11 @@ use std::time::Duration;
 use quorate_client::Client;
 use serde::{Deserialize, Serialize};
 
-/// Creates a client of the cluster. The supervisor needs a new one after the cluster was restored from a backup.
-pub type Connect = Box<dyn Fn() -> Result<Client, String>>;
+/// Creates a client of the cluster. The supervisor needs a new client after a restore from a backup.
+pub type ClientFactory = Box<dyn Fn() -> Result<Client, String>>;
 
 /// A callback that loads the settings from the configuration file.
-pub type Load<T> = Box<dyn Fn() -> Result<T, String>>;
+pub type SettingsLoader<T> = Box<dyn Fn() -> Result<T, String>>;
 
 /// Why the supervisor ended.
 #[derive(Debug, thiserror::Error)]

@@ -110,8 +110,7 @@ impl Authority {
         }
     }
 
-    /// Issues a certificate and writes it, its key and the CA certificate to `directory`, overwriting any
-    /// existing files.
+    /// Issues a certificate, and writes or overwrites it, its key and the CA certificate in `directory`.
     #[must_use]
     pub fn write(&self, directory: &Path, options: &CertificateOptions<'_>) -> Paths {
         let issued = self.issue(options);

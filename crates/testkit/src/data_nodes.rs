@@ -17,17 +17,17 @@ use crate::invariant::holders::{Fence, HolderStatus, Holders};
 use crate::load::schema;
 
 /// The lifetime of each process of the node that is killed repeatedly.
-const LIFETIME: Duration = Duration::from_secs(3);
+const KILL_INTERVAL: Duration = Duration::from_secs(3);
 /// The interval between attempts to open a session, and between polls of a condition.
-const PAUSE: Duration = Duration::from_millis(20);
-const TTL: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+const SESSION_TTL: Duration = Duration::from_secs(5);
 
 /// A set of simulated data nodes. Dropping it kills them.
 #[derive(Debug)]
 pub struct DataNodes {
     client: Client,
     collection: Collection,
-    tracker: Arc<Mutex<Tracker>>,
+    tracker: Arc<Mutex<HolderTracker>>,
     /// Held only so that dropping it aborts the nodes.
     _nodes: JoinSet<()>,
 }
@@ -40,7 +40,7 @@ struct Collection {
 }
 
 #[derive(Debug, Default)]
-struct Tracker {
+struct HolderTracker {
     holders: Holders<u32>,
     /// The holders of each shard's channel. A `Fence` is a session id and its epoch.
     held: BTreeMap<u32, BTreeSet<Fence>>,
@@ -49,7 +49,7 @@ struct Tracker {
     acquisitions: u64,
 }
 
-impl Tracker {
+impl HolderTracker {
     fn take(&mut self, shard: u32, holder: Fence) {
         if self.ended.contains(&holder) {
             return;
@@ -60,26 +60,25 @@ impl Tracker {
     }
 
     fn release(&mut self, shard: u32, holder: Fence) {
-        self.holders.leave(&shard, holder);
+        self.holders.release(&shard, holder);
         self.held.entry(shard).or_default().remove(&holder);
     }
 
     fn process_ended(&mut self, holder: Fence) {
         self.ended.insert(holder);
-        self.holders.gone(holder);
+        self.holders.release_all(holder);
         for held in self.held.values_mut() {
             held.remove(&holder);
         }
     }
 }
 
-fn lock(tracker: &Mutex<Tracker>) -> MutexGuard<'_, Tracker> {
+fn lock(tracker: &Mutex<HolderTracker>) -> MutexGuard<'_, HolderTracker> {
     tracker.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl DataNodes {
-    /// Creates collection `name` with `shards` shards, and starts `nodes` data nodes, which use `clients`
-    /// round-robin.
+    /// Creates collection `name` with `shards` shards, and starts `nodes` nodes that use `clients` in turn.
     pub async fn start(clients: &[Client], name: &str, shards: u32, nodes: usize) -> Result<Self, KitError> {
         let client = clients[0].clone();
         let request = v1::CreateCollectionRequest {
@@ -94,10 +93,10 @@ impl DataNodes {
             name: name.to_owned(),
             shards,
         };
-        let tracker = Arc::<Mutex<Tracker>>::default();
+        let tracker = Arc::<Mutex<HolderTracker>>::default();
         let mut tasks = JoinSet::new();
         for (number, client) in (0..nodes).zip(clients.iter().cycle()) {
-            let lifetime = if number == 0 { LIFETIME } else { Duration::MAX };
+            let lifetime = if number == 0 { KILL_INTERVAL } else { Duration::MAX };
             let name = format!("{name}-{number}");
             tasks.spawn(run_node(
                 client.clone(),
@@ -124,7 +123,7 @@ impl DataNodes {
         };
         let waiting = async {
             while !all_held() {
-                sleep(PAUSE).await;
+                sleep(RETRY_INTERVAL).await;
             }
         };
         time::timeout(timeout, waiting).await.map_err(|_| {
@@ -178,7 +177,7 @@ async fn run_node(
     name: String,
     lifetime: Duration,
     collection: u64,
-    tracker: Arc<Mutex<Tracker>>,
+    tracker: Arc<Mutex<HolderTracker>>,
 ) {
     loop {
         let current_fence = Arc::new(Mutex::new(None::<Fence>));
@@ -188,7 +187,7 @@ async fn run_node(
             work.kind() == v1::WorkKind::DataChannel && work.collection_id == collection
         };
         let started = Worker::builder(&client, v1::WorkerKind::DataNode, &name, format!("{name}:1"))
-            .ttl(TTL)
+            .ttl(SESSION_TTL)
             .on_assign(move |assignment, fence| {
                 let work = assignment.work.unwrap_or_default();
                 let holder = (fence.session_id, fence.epoch.0);
@@ -210,7 +209,7 @@ async fn run_node(
             .start()
             .await;
         let Ok(worker) = started else {
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
             continue;
         };
         let mut state = worker.state();

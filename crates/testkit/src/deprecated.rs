@@ -92,6 +92,8 @@ impl EtcdLoad {
 }
 
 impl<W: Ord + Clone + Debug> crate::invariant::holders::Holders<W> {
+    renamed!(release was leave(self: &mut Self, work: &W, session: Fence));
+    renamed!(release_all was gone(self: &mut Self, session: Fence));
     renamed!(check was judge(self: &mut Self, status: impl Fn(&W, Fence) -> HolderStatus) -> Vec<String>);
 }
 
@@ -102,6 +104,8 @@ impl crate::invariant::logs::Logs {
 }
 
 impl crate::invariant::rows::ReportedRows {
+    renamed!(accepted was counted(self: &mut Self, binlog: u64));
+    renamed!(reported_with_stale_epoch was forged(self: &mut Self, binlog: u64));
     renamed!(check was judge(self: &Self, listed: &[(u64, u64)]) -> Vec<String>);
 }
 
@@ -114,6 +118,8 @@ impl crate::invariant::unique_ids::UniqueIds {
 }
 
 impl<E: PartialEq + Clone + Debug> crate::invariant::watches::WatchChecker<E> {
+    renamed!(known_revision was known(self: &Self) -> u64);
+    renamed!(record_revision was happened(self: &mut Self, revision: u64, events: Vec<E>));
     renamed!(received was told(self: &mut Self, after: u64, upto: u64, events: Vec<(u64, E)>));
     renamed!(check was judge(self: &mut Self) -> Vec<String>);
 }
@@ -122,7 +128,8 @@ impl crate::load::Load {
     renamed!(reads was shown(self: &Self) -> u64);
 }
 
-impl crate::netns::Group {
+impl crate::netns::NetnsCluster {
+    renamed!(hosts_except was others(self: &Self, hosts: &[usize]) -> Vec<usize>);
     renamed!(try_status was async says(self: &Self, host: usize) -> Option<v1::StatusResponse>);
     renamed!(wait_until_formed was async whole(self: &Self, timeout: Duration) -> Result<FormedCluster, KitError>);
 }
@@ -131,7 +138,7 @@ impl crate::netns::Network {
     renamed!(limit_bandwidth was narrow(self: &Self, host: usize, kbit_per_s: u32) -> Result<(), KitError>);
 }
 
-impl crate::netns::Plan {
+impl crate::netns::NetnsConfig {
     renamed!(wrapper_command was through(self: Self, replica: usize, command: Vec<std::ffi::OsString>) -> Self);
 }
 

@@ -39,8 +39,7 @@ use lease_holder::LeaseHolder;
 pub use lease_holder::Leases;
 use watcher::Watcher;
 
-/// The delay between attempts at a call that must eventually succeed.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The parameters of the workload.
 #[derive(Debug, Clone)]
@@ -67,10 +66,10 @@ pub type EtcdShape = EtcdLoadOptions;
 pub struct EtcdLoad {
     seeds: Seeds,
     prefix: String,
-    from: i64,
+    start_revision: i64,
     began: Instant,
     stop: CancellationToken,
-    until: watch::Sender<Option<i64>>,
+    end_revision: watch::Sender<Option<i64>>,
     clients: JoinSet<Vec<Call>>,
     watchers: JoinSet<Vec<RecordedWatch>>,
     lease_holders: JoinSet<Leases>,
@@ -97,7 +96,7 @@ impl EtcdRecorded {
     /// Runs the linearizability search, which ignores revisions, on each register key.
     #[must_use]
     pub fn verdicts(&self, steps_max: usize) -> Vec<(String, Verdict)> {
-        let registers = (0..generator::REGISTERS).map(|number| generator::register(&self.prefix, number));
+        let registers = (0..generator::REGISTERS).map(|number| generator::register_key(&self.prefix, number));
         let checked = registers.map(|key| {
             let operations = keys::operations_of(&self.record.calls, &key);
             let verdict = linearizability::check(&operations, steps_max);
@@ -135,7 +134,7 @@ impl EtcdLoad {
         });
         let base_revision = revision_of(&call_until_success(seeds, &put, Instant::now(), timeout).await?);
         let (began, stop, succeeded) = (Instant::now(), CancellationToken::new(), Arc::default());
-        let (until, end_revision) = watch::channel(None);
+        let (end_revision, end_receiver) = watch::channel(None);
         let (mut clients, mut watchers, mut lease_holders) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
         for number in 0..options.clients {
             let actor = Actor {
@@ -144,7 +143,7 @@ impl EtcdLoad {
                 began,
                 pause: options.pause,
                 // The first client compacts the revisions from before the workload.
-                compact: (number == 0).then_some(base_revision),
+                compact_to: (number == 0).then_some(base_revision),
                 succeeded: Arc::clone(&succeeded),
             };
             clients.spawn(actor.run(stop.clone()));
@@ -155,7 +154,7 @@ impl EtcdLoad {
                 watch_request(&options.prefix, number),
                 base_revision + 1,
             );
-            watchers.spawn(watcher.run(end_revision.clone()));
+            watchers.spawn(watcher.run(end_receiver.clone()));
         }
         for number in 0..options.leases {
             let connection = Connection::new(seeds, number);
@@ -165,10 +164,10 @@ impl EtcdLoad {
         Ok(Self {
             seeds: seeds.clone(),
             prefix: options.prefix,
-            from: base_revision + 1,
+            start_revision: base_revision + 1,
             began,
             stop,
-            until,
+            end_revision,
             clients,
             watchers,
             lease_holders,
@@ -218,10 +217,10 @@ impl EtcdLoad {
 
         // An extra watcher reads the history, against which the other watchers are checked.
         let (request, number) = (watch_request(&self.prefix, 0), self.watchers.len());
-        let reader = Watcher::new(Connection::new(&self.seeds, number), request, self.from);
+        let reader = Watcher::new(Connection::new(&self.seeds, number), request, self.start_revision);
         // Sending fails only if all watcher tasks have failed, which is reported below.
-        let _ = self.until.send(Some(record.end));
-        let reading = time::timeout(timeout, reader.run(self.until.subscribe())).await;
+        let _ = self.end_revision.send(Some(record.end));
+        let reading = time::timeout(timeout, reader.run(self.end_revision.subscribe())).await;
         let read = reading.map_err(|_| {
             KitError::timed_out("the history was read", timeout, "the watch did not catch up")
         })?;
@@ -285,7 +284,7 @@ async fn call_until_success(
                 }
                 connection.switch_replica();
             }
-            sleep(RETRY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     };
     let called = time::timeout(timeout, calling).await;
@@ -308,7 +307,7 @@ fn watch_request(prefix: &str, number: usize) -> WatchCreateRequest {
         1 => without(FilterType::Nodelete),
         2 => without(FilterType::Noput),
         3 => WatchCreateRequest {
-            key: generator::register(prefix, 0),
+            key: generator::register_key(prefix, 0),
             range_end: Bytes::new(),
             prev_kv: false,
             ..all

@@ -24,14 +24,13 @@ use crate::checker::{self, Violation};
 use crate::error::KitError;
 use crate::record::{Change, Record};
 pub use actor::schema;
-use actor::{Actor, ActorKind, Calls, PROPERTY};
-use collector::Collector;
+use actor::{Actor, ActorKind, Calls, VALUE_PROPERTY};
+use collector::HistoryCollector;
 
 /// The parameters of the workload.
 #[derive(Debug, Clone)]
 pub struct LoadOptions {
-    /// The prefix of every name that the workload creates, so that one cluster can run several workloads in
-    /// turn.
+    /// The prefix of every name that the workload creates, so that one cluster can run several workloads.
     pub prefix: String,
     /// The number of writer tasks.
     pub writers: usize,
@@ -70,7 +69,7 @@ pub struct Load {
     clients: Vec<Client>,
     stop: CancellationToken,
     tasks: JoinSet<Calls>,
-    collector: Collector,
+    collector: HistoryCollector,
     acknowledged: Arc<AtomicU64>,
     reads: Arc<AtomicU64>,
 }
@@ -97,8 +96,7 @@ impl Recorded {
 impl Load {
     /// Starts the workload on the cluster at `seeds`.
     pub async fn start(seeds: &[String], options: LoadOptions) -> Result<Self, KitError> {
-        // Writers and readers use separate clients, so that a reader learns nothing from a writer's
-        // responses.
+        // Writers and readers use separate clients, so that readers learn nothing from writers' responses.
         let builder = Client::builder(seeds.to_vec()).deadline(options.deadline);
         let connect = || builder.clone().connect();
         let (client, writing, reading) = (connect()?, connect()?, connect()?);
@@ -106,7 +104,7 @@ impl Load {
         let registers: Vec<String> = (0..options.registers)
             .map(|n| format!("{}_reg{n}", options.prefix))
             .collect();
-        for name in registers.iter().cloned().chain([marker(&options)]) {
+        for name in registers.iter().cloned().chain([end_marker_name(&options)]) {
             let request = v1::CreateDatabaseRequest {
                 name,
                 ..Default::default()
@@ -114,7 +112,7 @@ impl Load {
             client.root().create_database(request).await?;
         }
         let request = v1::DescribeDatabaseRequest {
-            name: marker(&options),
+            name: end_marker_name(&options),
         };
         let position = client
             .root()
@@ -122,7 +120,8 @@ impl Load {
             .await?
             .position
             .unwrap_or_default();
-        let collector = Collector::start(&client, position.revision + 1, &options.prefix, marker(&options));
+        let end_marker = end_marker_name(&options);
+        let collector = HistoryCollector::start(&client, position.revision + 1, &options.prefix, end_marker);
 
         let (acknowledged, reads) = (Arc::default(), Arc::default());
         let (stop, start) = (CancellationToken::new(), Instant::now());
@@ -198,9 +197,9 @@ impl Load {
             record.ids.extend(calls.ids);
             record.unanswered.extend(calls.errors);
         }
-        let set = BTreeMap::from([(PROPERTY.to_owned(), "end".to_owned())]);
+        let set = BTreeMap::from([(VALUE_PROPERTY.to_owned(), "end".to_owned())]);
         let request = v1::AlterDatabaseRequest {
-            name: marker(&self.options),
+            name: end_marker_name(&self.options),
             set,
             ..Default::default()
         };
@@ -212,9 +211,9 @@ impl Load {
         let databases: Vec<v1::Database> = root.list_databases_all().try_collect().await?;
         let collections: Vec<v1::Collection> = root.list_collections_all("").try_collect().await?;
         for database in &databases {
-            let is_register =
-                database.name.starts_with(&self.options.prefix) && database.name != marker(&self.options);
-            if is_register && let Some(value) = database.properties.get(PROPERTY) {
+            let is_register = database.name.starts_with(&self.options.prefix)
+                && database.name != end_marker_name(&self.options);
+            if is_register && let Some(value) = database.properties.get(VALUE_PROPERTY) {
                 end.insert(database.name.clone(), value.clone());
             }
         }
@@ -230,6 +229,6 @@ impl Load {
     }
 }
 
-fn marker(options: &LoadOptions) -> String {
+fn end_marker_name(options: &LoadOptions) -> String {
     format!("{}_marker", options.prefix)
 }

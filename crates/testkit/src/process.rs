@@ -34,7 +34,7 @@ pub struct Process {
     program: PathBuf,
     arguments: Vec<OsString>,
     log: PathBuf,
-    running: Mutex<ChildState>,
+    child_state: Mutex<ChildState>,
 }
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Process {
             program,
             arguments,
             log,
-            running: Mutex::new(ChildState {
+            child_state: Mutex::new(ChildState {
                 child: None,
                 state: ProcessState::New,
             }),
@@ -80,8 +80,8 @@ impl Process {
 
     /// Starts the process, which must not be running. It dies with the thread that starts it.
     pub fn start(&self) -> Result<(), KitError> {
-        let mut running = self.running();
-        if running.poll() == ProcessState::Running {
+        let mut child_state = self.child_state();
+        if child_state.poll() == ProcessState::Running {
             return Err(self.error("the process is already running"));
         }
         let mut log = OpenOptions::new()
@@ -101,32 +101,32 @@ impl Process {
             .stderr(log)
             .spawn()
             .map_err(|cause| self.error(format!("{} does not start: {cause}", self.program.display())))?;
-        running.child = Some(child);
-        running.state = ProcessState::Running;
+        child_state.child = Some(child);
+        child_state.state = ProcessState::Running;
         Ok(())
     }
 
     /// Returns the process id, while the process runs.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
-        self.running().child.as_ref().map(Child::id)
+        self.child_state().child.as_ref().map(Child::id)
     }
 
     /// Returns the current state.
     #[must_use]
     pub fn state(&self) -> ProcessState {
-        self.running().poll()
+        self.child_state().poll()
     }
 
     /// Sends SIGKILL and waits until the process is reaped.
     pub fn kill(&self) -> Result<(), KitError> {
         self.signal(Signal::KILL)?;
-        let mut running = self.running();
-        if let Some(mut child) = running.child.take() {
+        let mut child_state = self.child_state();
+        if let Some(mut child) = child_state.child.take() {
             let ended = child
                 .wait()
                 .map_err(|cause| self.error(format!("waiting for it failed: {cause}")))?;
-            running.state = ProcessState::Exited(ended.code());
+            child_state.state = ProcessState::Exited(ended.code());
         }
         Ok(())
     }
@@ -141,8 +141,7 @@ impl Process {
         self.signal(Signal::TERM).map(drop)
     }
 
-    /// Sends SIGSTOP. When this returns, all threads have stopped, including those that were blocked on the
-    /// disk.
+    /// Sends SIGSTOP, and waits until all threads have stopped, even those that were blocked on the disk.
     pub fn pause(&self) -> Result<(), KitError> {
         let pid = self.signal(Signal::STOP)?;
         // The wait also returns if the process exits instead, and does not reap it.
@@ -174,8 +173,8 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) -> Result<Pid, KitError> {
-        let running = self.running();
-        let pid = running
+        let child_state = self.child_state();
+        let pid = child_state
             .child
             .as_ref()
             .and_then(|child| Pid::from_raw(i32::try_from(child.id()).ok()?));
@@ -185,8 +184,8 @@ impl Process {
         Ok(pid)
     }
 
-    fn running(&self) -> MutexGuard<'_, ChildState> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    fn child_state(&self) -> MutexGuard<'_, ChildState> {
+        self.child_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn error(&self, why: impl Into<String>) -> KitError {
@@ -211,8 +210,8 @@ impl ChildState {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let running = self.running.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if let Some(child) = &mut running.child {
+        let child_state = self.child_state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if let Some(child) = &mut child_state.child {
             let _ = child.kill();
             let _ = child.wait();
         }

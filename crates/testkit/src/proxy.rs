@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug)]
 pub struct Proxy {
     address: String,
-    /// Cancelling this token resets the current connections.
-    cut: Arc<Mutex<CancellationToken>>,
+    /// Cancelled to reset the current connections.
+    reset_token: Arc<Mutex<CancellationToken>>,
     dials: Arc<Dials>,
     task: JoinHandle<()>,
 }
@@ -41,18 +41,18 @@ impl Proxy {
     pub async fn start_from(host: Ipv4Addr, target: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
-        let cut = Arc::new(Mutex::new(CancellationToken::new()));
+        let reset_token = Arc::new(Mutex::new(CancellationToken::new()));
         let dials = Arc::<Dials>::default();
         let task = tokio::spawn(accept(
             listener,
             host,
             target,
-            Arc::clone(&cut),
+            Arc::clone(&reset_token),
             Arc::clone(&dials),
         ));
         Ok(Self {
             address,
-            cut,
+            reset_token,
             dials,
             task,
         })
@@ -78,8 +78,8 @@ impl Proxy {
 
     /// Resets all connections.
     pub fn reset(&self) {
-        let mut cut = self.cut.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut *cut).cancel();
+        let mut reset_token = self.reset_token.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut *reset_token).cancel();
     }
 }
 
@@ -93,7 +93,7 @@ async fn accept(
     listener: TcpListener,
     host: Ipv4Addr,
     target: SocketAddr,
-    cut: Arc<Mutex<CancellationToken>>,
+    reset_token: Arc<Mutex<CancellationToken>>,
     dials: Arc<Dials>,
 ) {
     // This set is dropped with the task, which aborts the connections.
@@ -104,8 +104,8 @@ async fn accept(
                 if dials.count.fetch_add(1, Ordering::SeqCst) < dials.refused_until.load(Ordering::SeqCst) {
                     continue;
                 }
-                let cut = cut.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                connections.spawn(relay(client, host, target, cut));
+                let reset_token = reset_token.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                connections.spawn(relay(client, host, target, reset_token));
             }
             Some(_) = connections.join_next() => {}
         }
@@ -118,7 +118,7 @@ async fn dial(host: Ipv4Addr, target: SocketAddr) -> io::Result<TcpStream> {
     socket.connect(target).await
 }
 
-async fn relay(mut client: TcpStream, host: Ipv4Addr, target: SocketAddr, cut: CancellationToken) {
+async fn relay(mut client: TcpStream, host: Ipv4Addr, target: SocketAddr, reset_token: CancellationToken) {
     let Ok(mut server) = dial(host, target).await else {
         return;
     };
@@ -126,7 +126,7 @@ async fn relay(mut client: TcpStream, host: Ipv4Addr, target: SocketAddr, cut: C
     let _ = server.set_nodelay(true);
     tokio::select! {
         _ = copy_bidirectional(&mut client, &mut server) => {}
-        () = cut.cancelled() => {
+        () = reset_token.cancelled() => {
             // Closing a socket with a linger time of zero sends a reset.
             let _ = client.set_zero_linger();
             let _ = server.set_zero_linger();

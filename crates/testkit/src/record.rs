@@ -1,8 +1,7 @@
 //! The requests that clients sent and the responses they received, with their times.
 //!
 //! Records are plain data, so a test of the checker can construct one directly. Times are nanoseconds on one
-//! monotonic clock, taken just before a call starts and just after it returns. Clients and connections are
-//! not recorded.
+//! monotonic clock, taken just before and after a call. Clients and connections are not recorded.
 
 pub mod keys;
 

@@ -30,14 +30,14 @@ impl LeaderCheck {
     }
 }
 
-/// Runs `test`, and repeats it if its only failure was a leader change while the machine stalled for `pause`
-/// or longer. Each repetition is reported on standard error.
+/// Runs `test`, and repeats it if its only failure was a leader change while the machine stalled for
+/// `stall_min` or longer. Each repetition is reported on standard error.
 ///
-/// `pause` is a little less than the shortest election timeout of the tested replicas.
+/// `stall_min` is a little less than the shortest election timeout of the tested replicas.
 ///
 /// # Panics
 /// If `test` panics, or if the leader changed without such a stall or in four runs in a row.
-pub fn with_stable_leader(pause: Duration, test: impl Fn(&LeaderCheck)) {
+pub fn with_stable_leader(stall_min: Duration, test: impl Fn(&LeaderCheck)) {
     for run in 1.. {
         let (meter, check) = (StallMeter::start(), LeaderCheck::default());
         test(&check);
@@ -46,7 +46,7 @@ pub fn with_stable_leader(pause: Duration, test: impl Fn(&LeaderCheck)) {
             return;
         };
         let outcome = format!("run {run}: {change}; the machine's longest stall was {longest:?}");
-        assert!(longest >= pause && run < RUNS_MAX, "{outcome}");
+        assert!(longest >= stall_min && run < RUNS_MAX, "{outcome}");
         // Unlike `eprintln!`, this bypasses the test harness, which hides the output of a test that passes.
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("a test");
@@ -109,10 +109,10 @@ mod tests {
     const NEVER_STALLED: Duration = Duration::from_secs(31_536_000);
 
     /// Returns how many times `test` ran, and whether it finally failed. `test` receives the run number.
-    fn runs(pause: Duration, test: impl Fn(usize, &LeaderCheck)) -> (usize, bool) {
+    fn runs(stall_min: Duration, test: impl Fn(usize, &LeaderCheck)) -> (usize, bool) {
         let runs = Cell::new(0);
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            with_stable_leader(pause, |leader| {
+            with_stable_leader(stall_min, |leader| {
                 runs.set(runs.get() + 1);
                 test(runs.get(), leader);
             });

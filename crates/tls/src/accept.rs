@@ -22,9 +22,8 @@ use tokio_rustls::server::TlsStream;
 use crate::certificate::common_name;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// After a failed handshake, the client has this long to read the alert, and may send `LINGER_BYTES_MAX`
-/// meanwhile.
-const LINGER: Duration = Duration::from_millis(500);
+/// After a failed handshake, the client has this long to read the alert, and may send `LINGER_BYTES_MAX`.
+const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 const LINGER_BYTES_MAX: usize = 64 * 1024;
 const WARN_EVERY: Duration = Duration::from_secs(10);
 const REPEAT_EVERY: Duration = Duration::from_secs(600);
@@ -59,8 +58,8 @@ impl Listen for TlsListener {
             let acceptor = TlsAcceptor::from((self.config)());
             let name = CertificateName::default();
             let pending = handshake(acceptor, stream, name.clone(), Arc::clone(&self.failures));
-            let accepted = Stream::new(Accepted::Handshaking(Box::pin(pending)));
-            let accepted = accepted.with_certificate_name(name).over(socket);
+            let accepted = Stream::new(AcceptedStream::Handshaking(Box::pin(pending)));
+            let accepted = accepted.with_certificate_name(name).with_socket(socket);
             Ok(match from {
                 Some(from) => accepted.coming_from(from),
                 None => accepted,
@@ -91,7 +90,7 @@ async fn handshake(
         }
         Ok(Err((error, stream))) => {
             failures.record(from, &error);
-            let _ = timeout(LINGER, close_gracefully(stream)).await;
+            let _ = timeout(LINGER_TIMEOUT, close_gracefully(stream)).await;
             Err(error)
         }
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
@@ -113,14 +112,13 @@ async fn close_gracefully(mut stream: Stream) -> io::Result<()> {
     Ok(())
 }
 
-/// An accepted connection, before and after its handshake.
-enum Accepted {
+enum AcceptedStream {
     Handshaking(BoxFuture<'static, io::Result<TlsStream<Stream>>>),
     Established(Box<TlsStream<Stream>>),
     Failed,
 }
 
-impl Accepted {
+impl AcceptedStream {
     fn poll_established(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Stream>>>> {
         if let Self::Handshaking(pending) = self {
             match ready!(pending.as_mut().poll(cx)) {
@@ -161,8 +159,7 @@ impl FailureLog {
     }
 }
 
-/// Describes an error that suggests a misconfiguration. Returns `None` for other errors, such as a client
-/// disconnecting.
+/// Describes an error that suggests a misconfiguration. Returns `None` for others, such as a disconnect.
 fn warning_reason(error: &io::Error) -> Option<String> {
     use rustls::Error::{
         AlertReceived, InvalidCertificate, InvalidMessage as Invalid, NoCertificatesPresented,
@@ -189,7 +186,7 @@ fn warning_reason(error: &io::Error) -> Option<String> {
     })
 }
 
-impl AsyncRead for Accepted {
+impl AsyncRead for AcceptedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -199,7 +196,7 @@ impl AsyncRead for Accepted {
     }
 }
 
-impl AsyncWrite for Accepted {
+impl AsyncWrite for AcceptedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.poll_established(cx))?.poll_write(cx, bytes)
     }

@@ -69,7 +69,7 @@ fn attributes<'a>(subject: AnyRef<'a>, wanted: &[u8]) -> Option<Vec<AnyRef<'a>>>
     Some(values.collect())
 }
 
-pub(crate) fn unix_s(time: DateTime) -> i64 {
+pub(crate) fn unix_seconds(time: DateTime) -> i64 {
     time.unix_duration().as_secs().cast_signed()
 }
 
@@ -132,7 +132,7 @@ mod tests {
         ];
         for (tag, text, want) in cases {
             let got = time(AnyRef::new(tag, text.as_bytes()).unwrap());
-            let got = got.map(|time| (unix_s(time), time.to_string()));
+            let got = got.map(|time| (unix_seconds(time), time.to_string()));
             assert_eq!(
                 got,
                 want.map(|(seconds, date)| (seconds, date.to_owned())),

@@ -8,10 +8,10 @@ use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
 
 use crate::certificate::CertificateInfo;
-use crate::configs::{H2, client_config, load_identity, roots, server_verifier};
+use crate::configs::{ALPN_H2, client_config, load_identity, load_roots, server_verifier};
 use crate::dial::TlsNetwork;
-use crate::error::{File, TlsError};
-use crate::pem::Content;
+use crate::error::{FileKind, TlsError};
+use crate::pem::PemFile;
 use crate::reload::{Reloadable, Reloader};
 
 /// The paths of a client's PEM files.
@@ -29,7 +29,7 @@ pub struct ClientTls(Arc<Reloader<Config>>);
 
 struct Config {
     info: Option<CertificateInfo>,
-    dialling: Arc<ClientConfig>,
+    outgoing: Arc<ClientConfig>,
 }
 
 impl Reloadable for Config {
@@ -41,9 +41,9 @@ impl Reloadable for Config {
 impl ClientTls {
     /// Reads the files.
     pub fn load(files: &ClientFiles) -> Result<Self, TlsError> {
-        let mut paths = vec![(File::Ca, files.ca.clone())];
+        let mut paths = vec![(FileKind::Ca, files.ca.clone())];
         if let Some((cert, key)) = files.identity.clone() {
-            paths.extend([(File::Certificate, cert), (File::Key, key)]);
+            paths.extend([(FileKind::Certificate, cert), (FileKind::Key, key)]);
         }
         Ok(Self(Arc::new(Reloader::load(
             paths,
@@ -56,29 +56,29 @@ impl ClientTls {
     #[must_use]
     pub fn network(&self, inner: Arc<dyn Network>) -> Arc<dyn Network> {
         let reloader = Arc::clone(&self.0);
-        let config = Box::new(move || Arc::clone(&reloader.current().dialling));
+        let config = Box::new(move || Arc::clone(&reloader.current().outgoing));
         Arc::new(TlsNetwork::new(inner, config, None))
     }
 
-    /// Reloads the files every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL). Never returns; drop the future to
-    /// stop it.
+    /// Reloads the files every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL), until the future is dropped.
     pub async fn reload_forever(self) {
         self.0.reload_forever().await;
     }
 }
 
-fn build(contents: &[Content], now: UnixTime) -> Result<Config, TlsError> {
+fn build(contents: &[PemFile], now: UnixTime) -> Result<Config, TlsError> {
     let find = |file| contents.iter().find(|content| content.file == file);
-    let Some(ca) = find(File::Ca) else {
+    let Some(ca) = find(FileKind::Ca) else {
         unreachable!("a client's list of files has the CA");
     };
-    let servers = server_verifier(ca, roots(ca)?)?;
-    let own = match (find(File::Certificate), find(File::Key)) {
+    let servers = server_verifier(ca, load_roots(ca)?)?;
+    let identity = match (find(FileKind::Certificate), find(FileKind::Key)) {
         (Some(cert), Some(key)) => Some(load_identity(cert, key, now)?),
         _ => None,
     };
     Ok(Config {
-        dialling: client_config(servers, own.as_ref(), &[H2]).map_err(|error| ca.unusable(error))?,
-        info: own.map(|own| own.info),
+        outgoing: client_config(servers, identity.as_ref(), &[ALPN_H2])
+            .map_err(|error| ca.unusable(error))?,
+        info: identity.map(|identity| identity.info),
     })
 }

@@ -9,9 +9,9 @@ use rustls::pki_types::UnixTime;
 
 use crate::accept::TlsListener;
 use crate::certificate::CertificateInfo;
-use crate::configs::{client_port, load_identity};
-use crate::error::{File, TlsError};
-use crate::pem::Content;
+use crate::configs::{client_port_config, load_identity};
+use crate::error::{FileKind, TlsError};
+use crate::pem::PemFile;
 use crate::reload::{Reloadable, Reloader};
 
 /// The TLS settings of the client port. Files are in PEM.
@@ -81,15 +81,15 @@ impl ClientPortTls {
             client_ca,
             tls12_suites,
         } = settings.clone();
-        let mut paths = vec![(File::Certificate, cert), (File::Key, key)];
-        paths.extend(client_ca.map(|path| (File::ClientCa, path)));
-        let build = Box::new(move |contents: &[Content], now| build(contents, tls12_suites.as_deref(), now));
+        let mut paths = vec![(FileKind::Certificate, cert), (FileKind::Key, key)];
+        paths.extend(client_ca.map(|path| (FileKind::ClientCa, path)));
+        let build = Box::new(move |contents: &[PemFile], now| build(contents, tls12_suites.as_deref(), now));
         Ok(Self(Arc::new(Reloader::load(paths, build, UnixTime::now())?)))
     }
 
     /// Accepts the connections of `listener` through TLS.
     #[must_use]
-    pub fn clients(&self, listener: Listener) -> Listener {
+    pub fn client_listener(&self, listener: Listener) -> Listener {
         TlsListener::listener(listener, {
             let tls = self.clone();
             Box::new(move || tls.current())
@@ -106,13 +106,13 @@ impl ClientPortTls {
     }
 }
 
-fn build(contents: &[Content], tls12_suites: Option<&[String]>, now: UnixTime) -> Result<Config, TlsError> {
+fn build(contents: &[PemFile], tls12_suites: Option<&[String]>, now: UnixTime) -> Result<Config, TlsError> {
     let [cert, key, client_ca @ ..] = contents else {
         unreachable!("the list of files starts with the certificate and the key");
     };
     let identity = load_identity(cert, key, now)?;
     Ok(Config {
-        server: client_port(cert, &identity, client_ca.first(), tls12_suites)?,
+        server: client_port_config(cert, &identity, client_ca.first(), tls12_suites)?,
         info: identity.info,
     })
 }

@@ -12,14 +12,14 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
-use crate::certificate::{CertificateInfo, unix_s};
+use crate::certificate::{CertificateInfo, unix_seconds};
 use crate::error::TlsError;
-use crate::pem::Content;
+use crate::pem::PemFile;
 use crate::provider::provider;
 use crate::verifier::Verifier;
 
 /// The ALPN id of HTTP/2. gRPC clients in other languages require it to be negotiated.
-pub(crate) const H2: &[u8] = b"h2";
+pub(crate) const ALPN_H2: &[u8] = b"h2";
 
 #[derive(Debug)]
 pub(crate) struct Identity {
@@ -28,11 +28,11 @@ pub(crate) struct Identity {
 }
 
 /// Reads a certificate and its key, and checks that they match and are valid now.
-pub(crate) fn load_identity(cert: &Content, key: &Content, now: UnixTime) -> Result<Identity, TlsError> {
+pub(crate) fn load_identity(cert: &PemFile, key: &PemFile, now: UnixTime) -> Result<Identity, TlsError> {
     let mut chain = cert.certificates()?;
     let signer = provider().key_provider.load_private_key(key.key()?);
     let signer = signer.map_err(|_| {
-        key.not_pem("has an unsupported type or size (reissue the certificate with a new key)")
+        key.bad_content("has an unsupported type or size (reissue the certificate with a new key)")
     })?;
     // TLS sends the key's own certificate first, but some tools write the CA first.
     let matches = |certificate: &CertificateDer<'static>| {
@@ -45,7 +45,7 @@ pub(crate) fn load_identity(cert: &Content, key: &Content, now: UnixTime) -> Res
     let info = CertificateInfo::read(&chain[0]);
     let info = info.ok_or_else(|| cert.unusable(rustls::CertificateError::BadEncoding.into()))?;
     if info.is_v1 {
-        return Err(cert.not_pem(
+        return Err(cert.bad_content(
             "is X.509 version 1 (reissue it with a subjectAltName: openssl x509 -req -extfile FILE)",
         ));
     }
@@ -55,10 +55,10 @@ pub(crate) fn load_identity(cert: &Content, key: &Content, now: UnixTime) -> Res
         validity,
     };
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    if now > unix_s(info.not_after) {
+    if now > unix_seconds(info.not_after) {
         return Err(out_of_time(format!("expired at {}", info.not_after)));
     }
-    if now < unix_s(info.not_before) {
+    if now < unix_seconds(info.not_before) {
         return Err(out_of_time(format!("is not valid before {}", info.not_before)));
     }
     let pair = CertifiedKey::new(chain, signer);
@@ -74,9 +74,8 @@ pub(crate) fn load_identity(cert: &Content, key: &Content, now: UnixTime) -> Res
     Ok(Identity { key, info })
 }
 
-/// Reads a CA file. Every certificate in it is trusted, so it can hold both the old and the new CA during a
-/// rotation.
-pub(crate) fn roots(ca: &Content) -> Result<Arc<RootCertStore>, TlsError> {
+/// Trusts every certificate in a CA file, so the file can hold the old and the new CA during a rotation.
+pub(crate) fn load_roots(ca: &PemFile) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in ca.certificates()? {
         roots.add(certificate).map_err(|error| ca.unusable(error))?;
@@ -85,7 +84,7 @@ pub(crate) fn roots(ca: &Content) -> Result<Arc<RootCertStore>, TlsError> {
 }
 
 pub(crate) fn server_verifier(
-    ca: &Content,
+    ca: &PemFile,
     roots: Arc<RootCertStore>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     let webpki = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
@@ -97,7 +96,7 @@ pub(crate) fn server_verifier(
 }
 
 pub(crate) fn client_verifier(
-    ca: &Content,
+    ca: &PemFile,
     roots: Arc<RootCertStore>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
@@ -108,16 +107,15 @@ pub(crate) fn client_verifier(
     }))
 }
 
-/// Builds the client port's configuration. `tls12_suites` restricts TLS 1.2 to the suites with these IANA
-/// names.
-pub(crate) fn client_port(
-    cert: &Content,
+/// `tls12_suites` restricts TLS 1.2 to the cipher suites with these IANA names.
+pub(crate) fn client_port_config(
+    cert: &PemFile,
     identity: &Identity,
-    client_ca: Option<&Content>,
+    client_ca: Option<&PemFile>,
     tls12_suites: Option<&[String]>,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let clients = match client_ca {
-        Some(ca) => client_verifier(ca, roots(ca)?)?,
+        Some(ca) => client_verifier(ca, load_roots(ca)?)?,
         None => Arc::new(NoClientAuth),
     };
     let mut provider = Arc::unwrap_or_clone(provider());
@@ -136,7 +134,7 @@ pub(crate) fn client_port(
     } else {
         vec![&TLS13]
     };
-    let protocols = [H2, b"http/1.1", b"http/1.0"];
+    let protocols = [ALPN_H2, b"http/1.1", b"http/1.0"];
     server_config(identity, clients, Arc::new(provider), &versions, &protocols)
         .map_err(|error| cert.unusable(error))
 }
@@ -179,7 +177,7 @@ pub(crate) fn client_config(
     Ok(Arc::new(config))
 }
 
-pub(crate) fn split_chain<'a>(
+pub(crate) fn leaf_and_intermediates<'a>(
     identity: &'a Identity,
 ) -> Option<(&'a CertificateDer<'a>, &'a [CertificateDer<'a>])> {
     identity.key.cert.split_first()

@@ -44,14 +44,14 @@ impl TlsNetwork {
     }
 
     async fn connect(&self, dialled: &str, name: &str) -> io::Result<Stream> {
-        let host = server_name(host(name))
+        let host = server_name(host_of(name))
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{name} has no host")))?;
         let stream = self.inner.dial(dialled).await?;
         let socket = stream.socket();
         let connector = TlsConnector::from((self.config)());
-        let connected = connector.connect(host, stream).await.map_err(explain);
+        let connected = connector.connect(host, stream).await.map_err(explain_tls_error);
         self.log_result(name, connected.as_ref().err());
-        Ok(Stream::new(Verified(connected?)).over(socket))
+        Ok(Stream::new(VerifiedStream(connected?)).with_socket(socket))
     }
 
     fn log_result(&self, address: &str, error: Option<&io::Error>) {
@@ -103,8 +103,8 @@ impl Network for TlsNetwork {
     }
 }
 
-/// The host of `host:port`, without brackets.
-pub(crate) fn host(address: &str) -> &str {
+/// The host of `host:port`, without the brackets of an IPv6 address.
+pub(crate) fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'))
@@ -118,7 +118,7 @@ pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, InvalidDnsN
 
 /// Replaces a TLS error's message with one that says what to fix. The result is never `ConnectionRefused`,
 /// because the server was reached.
-pub(crate) fn explain(error: io::Error) -> io::Error {
+pub(crate) fn explain_tls_error(error: io::Error) -> io::Error {
     use AlertDescription as Alert;
     use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage as Invalid};
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
@@ -157,9 +157,9 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
 
 /// A connection to a verified server. In TLS 1.3 the client does not wait for its own certificate to be
 /// accepted, so a rejection only shows up on the first read.
-struct Verified(TlsStream<Stream>);
+struct VerifiedStream(TlsStream<Stream>);
 
-impl AsyncRead for Verified {
+impl AsyncRead for VerifiedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -168,7 +168,7 @@ impl AsyncRead for Verified {
         Pin::new(&mut self.0).poll_read(cx, buffer).map_err(|error| {
             // Only TLS errors are explained. Others, such as a closed connection, pass through unchanged.
             if error.kind() == io::ErrorKind::InvalidData {
-                explain(error)
+                explain_tls_error(error)
             } else {
                 error
             }
@@ -176,6 +176,6 @@ impl AsyncRead for Verified {
     }
 }
 
-impl AsyncWrite for Verified {
+impl AsyncWrite for VerifiedStream {
     quorate_host::forward_writes!(0);
 }

@@ -4,9 +4,9 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::{fmt, io};
 
-/// A file of a TLS configuration.
+/// Which file of a TLS configuration is meant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum File {
+pub enum FileKind {
     /// The certificate, followed by any intermediate certificates.
     Certificate,
     /// Its private key.
@@ -17,7 +17,7 @@ pub enum File {
     ClientCa,
 }
 
-impl File {
+impl FileKind {
     /// The name of the flag that sets this file, without its leading dashes.
     #[must_use]
     pub fn setting(self) -> &'static str {
@@ -30,7 +30,7 @@ impl File {
     }
 }
 
-impl fmt::Display for File {
+impl fmt::Display for FileKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Certificate => "certificate",
@@ -47,8 +47,8 @@ pub enum TlsError {
     /// The file is missing or cannot be read.
     #[error("the TLS {file} {} cannot be read; check the path and its permissions", path.display())]
     Unreadable {
-        /// The role of the file.
-        file: File,
+        /// Which file of the configuration it is.
+        file: FileKind,
         /// Its path.
         path: PathBuf,
         /// The underlying error.
@@ -58,8 +58,8 @@ pub enum TlsError {
     /// The file is too large.
     #[error("the TLS {file} {} has more than {bytes_max} bytes; use a PEM file", path.display())]
     TooLarge {
-        /// The role of the file.
-        file: File,
+        /// Which file of the configuration it is.
+        file: FileKind,
         /// Its path.
         path: PathBuf,
         /// The limit.
@@ -68,8 +68,8 @@ pub enum TlsError {
     /// The file has the wrong format or content.
     #[error("the TLS {file} {} {why}; use a PEM file with {wanted}", path.display())]
     NotPem {
-        /// The role of the file.
-        file: File,
+        /// Which file of the configuration it is.
+        file: FileKind,
         /// Its path.
         path: PathBuf,
         /// What is wrong.
@@ -80,8 +80,8 @@ pub enum TlsError {
     /// The content of the file cannot be used.
     #[error("the TLS {file} {} cannot be used", path.display())]
     Unusable {
-        /// The role of the file.
-        file: File,
+        /// Which file of the configuration it is.
+        file: FileKind,
         /// Its path.
         path: PathBuf,
         /// The underlying error.
@@ -125,14 +125,14 @@ pub enum TlsError {
 impl TlsError {
     /// The file to fix.
     #[must_use]
-    pub fn file(&self) -> File {
+    pub fn file(&self) -> FileKind {
         match self {
             Self::Unreadable { file, .. }
             | Self::TooLarge { file, .. }
             | Self::NotPem { file, .. }
             | Self::Unusable { file, .. } => *file,
-            Self::KeyMismatch { .. } => File::Key,
-            Self::OutOfTime { .. } | Self::Refused { .. } => File::Certificate,
+            Self::KeyMismatch { .. } => FileKind::Key,
+            Self::OutOfTime { .. } | Self::Refused { .. } => FileKind::Certificate,
         }
     }
 

@@ -9,7 +9,7 @@ use der::{Decode, Reader, SliceReader};
 use rustls::pki_types::{SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use rustls::{CertificateError, RootCertStore};
 
-use crate::certificate::{CertificateInfo, unix_s};
+use crate::certificate::{CertificateInfo, unix_seconds};
 
 /// Encoded object identifiers: the extension for extended key usage, and its two purposes.
 const EXTENDED_KEY_USAGE: &[u8] = &[6, 3, 0x55, 29, 37];
@@ -20,7 +20,7 @@ const EXTENSIONS_TAG: u8 = 0xa3;
 pub(crate) type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
 
 /// The parts of a certificate that decide whether it is trusted (RFC 5280, section 4.1).
-pub(crate) struct Certificate<'a> {
+pub(crate) struct LenientCertificate<'a> {
     pub(crate) info: CertificateInfo,
     /// The encoded `SubjectPublicKeyInfo`.
     pub(crate) public_key: &'a [u8],
@@ -32,8 +32,7 @@ pub(crate) struct Certificate<'a> {
     purposes: Option<Vec<&'a [u8]>>,
 }
 
-impl<'a> Certificate<'a> {
-    /// Parses a DER certificate. Returns `None` if it is malformed.
+impl<'a> LenientCertificate<'a> {
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
         let info = CertificateInfo::read(der)?;
         let [signed, algorithm, signature] = elements(der)?[..] else {
@@ -68,7 +67,6 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Whether one of `roots` has signed this certificate.
     pub(crate) fn is_issued_by(&self, roots: &RootCertStore, algorithms: Algorithms) -> bool {
         let has_signed = |root: &TrustAnchor<'_>| {
             let matching = algorithms
@@ -86,13 +84,12 @@ impl<'a> Certificate<'a> {
         roots.any(|root| *root.subject == *self.issuer && has_signed(root))
     }
 
-    /// Checks the dates, and that the certificate may be used for `purpose`.
-    pub(crate) fn check_use(&self, purpose: &[u8], now: UnixTime) -> Result<(), CertificateError> {
+    pub(crate) fn check_usable(&self, purpose: &[u8], now: UnixTime) -> Result<(), CertificateError> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        if now < unix_s(self.info.not_before) {
+        if now < unix_seconds(self.info.not_before) {
             return Err(CertificateError::NotValidYet);
         }
-        if now > unix_s(self.info.not_after) {
+        if now > unix_seconds(self.info.not_after) {
             return Err(CertificateError::Expired);
         }
         match &self.purposes {

@@ -30,7 +30,7 @@ mod verifier;
 
 pub use client::{ClientFiles, ClientTls};
 pub use client_port::{ClientPortSettings, ClientPortTls};
-pub use error::{File, TlsError};
+pub use error::{FileKind, TlsError};
 pub use reload::RELOAD_INTERVAL;
 pub use replica::{ReplicaFiles, ReplicaTls};
 pub use self_signed::https_network;

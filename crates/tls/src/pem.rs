@@ -9,23 +9,22 @@ use der::{Decode, Tag, Tagged};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::error::{File, TlsError};
+use crate::error::{FileKind, TlsError};
 
 /// This limit is four times the size of a bundle of every public CA.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 const DAMAGED: &str = "is damaged or cut off";
 
-/// The contents of a file. It does not implement `Debug`, because it may hold a private key.
+/// A file that was read. It does not implement `Debug`, because it may hold a private key.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Content {
-    pub(crate) file: File,
+pub(crate) struct PemFile {
+    pub(crate) file: FileKind,
     pub(crate) path: PathBuf,
     bytes: Vec<u8>,
 }
 
-impl Content {
-    /// Reads `path`. `file` says which file of the configuration it is.
-    pub(crate) fn read(file: File, path: &Path) -> Result<Self, TlsError> {
+impl PemFile {
+    pub(crate) fn read(file: FileKind, path: &Path) -> Result<Self, TlsError> {
         let unreadable = |cause| TlsError::Unreadable {
             file,
             path: path.to_owned(),
@@ -38,7 +37,7 @@ impl Content {
         };
         // Reject pipes and devices, because opening one can block forever.
         if !fs::metadata(path).map_err(unreadable)?.is_file() {
-            return Err(content(Vec::new()).not_pem("is not a file"));
+            return Err(content(Vec::new()).bad_content("is not a file"));
         }
         let mut bytes = Vec::new();
         let opened = fs::File::open(path).map_err(unreadable)?;
@@ -60,7 +59,7 @@ impl Content {
         match found {
             Ok(found) if found.is_empty() => Err(self.format_error(&text, "holds no certificate")),
             Ok(found) => Ok(found),
-            Err(_) => Err(self.not_pem(DAMAGED)),
+            Err(_) => Err(self.bad_content(DAMAGED)),
         }
     }
 
@@ -71,11 +70,12 @@ impl Content {
             Err(_)
                 if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type:4,ENCRYPTED") =>
             {
-                Err(self
-                    .not_pem("is encrypted with a passphrase (decrypt it: openssl pkey -in FILE -out NEW)"))
+                Err(self.bad_content(
+                    "is encrypted with a passphrase (decrypt it: openssl pkey -in FILE -out NEW)",
+                ))
             }
             Err(pem::Error::NoItemsFound) => Err(self.format_error(&text, "holds no private key")),
-            Err(_) => Err(self.not_pem(DAMAGED)),
+            Err(_) => Err(self.bad_content(DAMAGED)),
         }
     }
 
@@ -90,8 +90,8 @@ impl Content {
 
     /// Builds an error that names the actual format of a file that lacks the expected PEM section.
     fn format_error(&self, text: &str, otherwise: &'static str) -> TlsError {
-        let is_key = self.file == File::Key;
-        self.not_pem(match self.bytes[..] {
+        let is_key = self.file == FileKind::Key;
+        self.bad_content(match self.bytes[..] {
             _ if self.bytes.trim_ascii().is_empty() => "is empty",
             // A sequence that starts with the integer 3, the version of PKCS#12.
             [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..] => {
@@ -121,17 +121,17 @@ impl Content {
         })
     }
 
-    pub(crate) fn not_pem(&self, why: &'static str) -> TlsError {
+    pub(crate) fn bad_content(&self, why: &'static str) -> TlsError {
         TlsError::NotPem {
             file: self.file,
             path: self.path.clone(),
             why,
             wanted: match self.file {
-                File::Certificate => "the certificate and any intermediate certificates",
-                File::Key => {
+                FileKind::Certificate => "the certificate and any intermediate certificates",
+                FileKind::Key => {
                     "an unencrypted key: RSA of 2048 to 4096 bits, ECDSA P-256, P-384 or P-521, or Ed25519"
                 }
-                File::Ca | File::ClientCa => "the certificates of the CA",
+                FileKind::Ca | FileKind::ClientCa => "the certificates of the CA",
             },
         }
     }
@@ -168,10 +168,11 @@ mod tests {
     use quorate_testkit::certificates::{Authority, CertificateOptions};
 
     use super::*;
+    use crate::error::FileKind::{Ca, Certificate, Key};
 
-    fn content(file: File, bytes: impl Into<Vec<u8>>) -> Content {
+    fn content(file: FileKind, bytes: impl Into<Vec<u8>>) -> PemFile {
         let (path, bytes) = ("file".into(), bytes.into());
-        Content { file, path, bytes }
+        PemFile { file, path, bytes }
     }
 
     #[test]
@@ -212,17 +213,13 @@ mod tests {
                 format!("# {}\n{pem}", pem.replace('\n', "\n# ")).into()
             }),
         ];
-        let certificates = content(File::Certificate, chain.as_str()).certificates().unwrap();
+        let certificates = content(Certificate, chain.as_str()).certificates().unwrap();
         assert_eq!((certificates.len(), &*certificates[0]), (2, &*issued.der));
-        let key = content(File::Key, issued.key.as_str()).key().unwrap();
+        let key = content(Key, issued.key.as_str()).key().unwrap();
         for (case, save) in cases {
-            let got = content(File::Certificate, save(&chain)).certificates();
+            let got = content(Certificate, save(&chain)).certificates();
             assert_eq!(got.expect(case), certificates, "{case}");
-            assert_eq!(
-                content(File::Key, save(&issued.key)).key().expect(case),
-                key,
-                "{case}"
-            );
+            assert_eq!(content(Key, save(&issued.key)).key().expect(case), key, "{case}");
         }
     }
 
@@ -234,40 +231,32 @@ mod tests {
         };
         let legacy = "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA";
         let cases = [
-            (File::Ca, b" \n".to_vec(), "is empty"),
-            (File::Ca, der.clone(), "openssl x509 -inform der"),
-            (File::Key, der, "openssl pkey -inform der"),
-            (File::Key, vec![0x30, 0x82, 0, 3, 2, 1, 3], "is a PKCS#12 archive"),
-            (File::Ca, b"LS0tLS1CRUdJTiBDRVJU".to_vec(), "is base64-encoded"),
+            (Ca, b" \n".to_vec(), "is empty"),
+            (Ca, der.clone(), "openssl x509 -inform der"),
+            (Key, der, "openssl pkey -inform der"),
+            (Key, vec![0x30, 0x82, 0, 3, 2, 1, 3], "is a PKCS#12 archive"),
+            (Ca, b"LS0tLS1CRUdJTiBDRVJU".to_vec(), "is base64-encoded"),
             (
-                File::Certificate,
+                Certificate,
                 section("CERTIFICATE REQUEST", "AAAA"),
                 "is a signing request",
             ),
             (
-                File::Ca,
+                Ca,
                 section("TRUSTED CERTIFICATE", "AAAA"),
                 "has OpenSSL trust settings",
             ),
-            (File::Ca, section("PKCS7", "AAAA"), "is a PKCS#7 bundle"),
-            (File::Ca, section("CERTIFICATE", "A!AA"), "is damaged"),
-            (
-                File::Key,
-                section("ENCRYPTED PRIVATE KEY", "AAAA"),
-                "is encrypted",
-            ),
-            (File::Key, section("RSA PRIVATE KEY", legacy), "is encrypted"),
-            (
-                File::Key,
-                section("OPENSSH PRIVATE KEY", "AAAA"),
-                "is an OpenSSH key",
-            ),
-            (File::Key, section("PUBLIC KEY", "AAAA"), "holds a public key"),
+            (Ca, section("PKCS7", "AAAA"), "is a PKCS#7 bundle"),
+            (Ca, section("CERTIFICATE", "A!AA"), "is damaged"),
+            (Key, section("ENCRYPTED PRIVATE KEY", "AAAA"), "is encrypted"),
+            (Key, section("RSA PRIVATE KEY", legacy), "is encrypted"),
+            (Key, section("OPENSSH PRIVATE KEY", "AAAA"), "is an OpenSSH key"),
+            (Key, section("PUBLIC KEY", "AAAA"), "holds a public key"),
         ];
         for (file, bytes, want) in cases {
             let content = content(file, bytes);
             let error = match file {
-                File::Key => content.key().expect_err(want),
+                Key => content.key().expect_err(want),
                 _ => content.certificates().expect_err(want),
             };
             assert!(error.line().contains(want), "{want}: {}", error.line());

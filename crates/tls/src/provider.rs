@@ -44,7 +44,7 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
             all: [all, &P521_ALGORITHMS].concat().leak(),
             mapping: Vec::from_iter(mapping).leak(),
         },
-        key_provider: Box::leak(Box::new(Keys(ring.key_provider))),
+        key_provider: Box::leak(Box::new(KeyProviderWithP521(ring.key_provider))),
         ..ring
     })
 });
@@ -75,11 +75,10 @@ impl SignatureVerificationAlgorithm for P521Verifier {
     }
 }
 
-/// Loads a private key with ring, or else as a P-521 key.
 #[derive(Debug)]
-struct Keys(&'static dyn KeyProvider);
+struct KeyProviderWithP521(&'static dyn KeyProvider);
 
-impl KeyProvider for Keys {
+impl KeyProvider for KeyProviderWithP521 {
     fn load_private_key(&self, der: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
         self.0.load_private_key(der.clone_key()).or_else(|error| {
             let key = SecretKey::from_der(der.secret_der()).map_err(|_| error)?;

@@ -12,38 +12,38 @@ use arc_swap::ArcSwap;
 use rustls::pki_types::UnixTime;
 use tokio::time::sleep;
 
-use crate::certificate::{CertificateInfo, unix_s};
-use crate::error::{File, TlsError};
-use crate::pem::Content;
+use crate::certificate::{CertificateInfo, unix_seconds};
+use crate::error::{FileKind, TlsError};
+use crate::pem::PemFile;
 
 /// The interval at which the files are checked for changes.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 /// A certificate that expires within this many days causes one warning per day.
-const WARN_DAYS: i64 = 30;
+const EXPIRY_WARNING_DAYS: i64 = 30;
 const DAY_S: i64 = 86_400;
 
-type Build<M> = Box<dyn Fn(&[Content], UnixTime) -> Result<M, TlsError> + Send + Sync>;
+type Build<M> = Box<dyn Fn(&[PemFile], UnixTime) -> Result<M, TlsError> + Send + Sync>;
 
 pub(crate) trait Reloadable: Send + Sync + 'static {
     fn certificate(&self) -> Option<&CertificateInfo>;
 }
 
 pub(crate) struct Reloader<M> {
-    files: Vec<(File, PathBuf)>,
+    files: Vec<(FileKind, PathBuf)>,
     build: Build<M>,
     current: ArcSwap<M>,
     state: Mutex<ReloadState>,
 }
 
 struct ReloadState {
-    in_use: Vec<Content>,
+    in_use: Vec<PemFile>,
     /// Why the current files cannot be used, and whether that has been logged.
-    failing: Option<(String, bool)>,
+    last_error: Option<(String, bool)>,
     days_warned: Option<i64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Event {
+pub(crate) enum ReloadEvent {
     /// A new configuration is in use, with this certificate.
     Loaded(Option<CertificateInfo>),
     /// The new files cannot be used, so the previous configuration stays in use.
@@ -54,7 +54,7 @@ pub(crate) enum Event {
 
 impl<M: Reloadable> Reloader<M> {
     pub(crate) fn load(
-        files: Vec<(File, PathBuf)>,
+        files: Vec<(FileKind, PathBuf)>,
         build: Build<M>,
         now: UnixTime,
     ) -> Result<Self, TlsError> {
@@ -62,7 +62,7 @@ impl<M: Reloadable> Reloader<M> {
         let current = ArcSwap::from_pointee(build(&in_use, now)?);
         let state = Mutex::new(ReloadState {
             in_use,
-            failing: None,
+            last_error: None,
             days_warned: None,
         });
         Ok(Self {
@@ -79,7 +79,7 @@ impl<M: Reloadable> Reloader<M> {
 
     /// Logs the certificate in use, and then reloads the files periodically until the future is dropped.
     pub(crate) async fn reload_forever(self: Arc<Self>) {
-        log_event(Event::Loaded(self.current().certificate().cloned()));
+        log_event(ReloadEvent::Loaded(self.current().certificate().cloned()));
         loop {
             let this = Arc::clone(&self);
             // A file system can hang, which must not block the runtime's threads.
@@ -90,7 +90,7 @@ impl<M: Reloadable> Reloader<M> {
     }
 
     /// Reads the files, and switches to them if they have changed and are valid.
-    pub(crate) fn reload(&self, now: UnixTime) -> Vec<Event> {
+    pub(crate) fn reload(&self, now: UnixTime) -> Vec<ReloadEvent> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let mut events = Vec::new();
         let found = read(&self.files).and_then(|found| {
@@ -99,13 +99,13 @@ impl<M: Reloadable> Reloader<M> {
             Ok(built.map(|config| (config, found)))
         });
         match found {
-            Ok(None) => state.failing = None,
+            Ok(None) => state.last_error = None,
             Ok(Some((config, found))) => {
-                events.push(Event::Loaded(config.certificate().cloned()));
+                events.push(ReloadEvent::Loaded(config.certificate().cloned()));
                 self.current.store(Arc::new(config));
                 *state = ReloadState {
                     in_use: found,
-                    failing: None,
+                    last_error: None,
                     days_warned: None,
                 };
             }
@@ -113,54 +113,54 @@ impl<M: Reloadable> Reloader<M> {
                 let line = error.line();
                 // Files are replaced one at a time, so a single failure may be transient. Report an error
                 // only when it occurs twice in a row.
-                let repeated = state.failing.take().filter(|(before, _)| *before == line);
+                let repeated = state.last_error.take().filter(|(before, _)| *before == line);
                 if matches!(repeated, Some((_, false))) {
-                    events.push(Event::Invalid(line.clone()));
+                    events.push(ReloadEvent::Invalid(line.clone()));
                 }
-                state.failing = Some((line, repeated.is_some()));
+                state.last_error = Some((line, repeated.is_some()));
             }
         }
         events.extend(self.expiry_warning(&mut state, now));
         events
     }
 
-    fn expiry_warning(&self, state: &mut ReloadState, now: UnixTime) -> Option<Event> {
+    fn expiry_warning(&self, state: &mut ReloadState, now: UnixTime) -> Option<ReloadEvent> {
         let current = self.current();
         let info = current.certificate()?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let days = (unix_s(info.not_after) - now).div_euclid(DAY_S);
-        let is_due = days <= WARN_DAYS && state.days_warned.replace(days) != Some(days);
-        is_due.then(|| Event::Expires(info.clone(), days))
+        let days = (unix_seconds(info.not_after) - now).div_euclid(DAY_S);
+        let is_due = days <= EXPIRY_WARNING_DAYS && state.days_warned.replace(days) != Some(days);
+        is_due.then(|| ReloadEvent::Expires(info.clone(), days))
     }
 }
 
-fn read(files: &[(File, PathBuf)]) -> Result<Vec<Content>, TlsError> {
+fn read(files: &[(FileKind, PathBuf)]) -> Result<Vec<PemFile>, TlsError> {
     files
         .iter()
-        .map(|(file, path)| Content::read(*file, path))
+        .map(|(file, path)| PemFile::read(*file, path))
         .collect()
 }
 
-fn log_event(event: Event) {
+fn log_event(event: ReloadEvent) {
     match event {
-        Event::Loaded(Some(CertificateInfo {
+        ReloadEvent::Loaded(Some(CertificateInfo {
             subject,
             serial,
             not_after,
             ..
         })) => tracing::info!(subject, serial, %not_after, "loaded the TLS certificate"),
-        Event::Loaded(None) => tracing::debug!("loaded the TLS CA; no certificate is configured"),
-        Event::Invalid(why) => {
+        ReloadEvent::Loaded(None) => tracing::debug!("loaded the TLS CA; no certificate is configured"),
+        ReloadEvent::Invalid(why) => {
             tracing::warn!(
                 why,
                 "the changed TLS files are invalid; the previous ones stay in use"
             );
         }
-        Event::Expires(info, days) if days < 0 => tracing::error!(
+        ReloadEvent::Expires(info, days) if days < 0 => tracing::error!(
             subject = info.subject, serial = info.serial, not_after = %info.not_after,
             "the TLS certificate has expired; new connections fail until its files are replaced"
         ),
-        Event::Expires(info, days) => tracing::warn!(
+        ReloadEvent::Expires(info, days) => tracing::warn!(
             subject = info.subject, serial = info.serial, not_after = %info.not_after, days,
             "the TLS certificate expires soon; replace its files, which are reloaded automatically"
         ),
@@ -188,21 +188,21 @@ mod tests {
         i64::try_from(UnixTime::now().as_secs()).expect("the time fits in an i64")
     }
 
-    fn at(unix_s: i64) -> UnixTime {
-        UnixTime::since_unix_epoch(Duration::from_secs(unix_s.unsigned_abs()))
+    fn unix_time(seconds: i64) -> UnixTime {
+        UnixTime::since_unix_epoch(Duration::from_secs(seconds.unsigned_abs()))
     }
 
     fn reloader_of(paths: &Paths) -> Reloader<TestConfig> {
         let files = vec![
-            (File::Certificate, paths.cert.clone()),
-            (File::Key, paths.key.clone()),
+            (FileKind::Certificate, paths.cert.clone()),
+            (FileKind::Key, paths.key.clone()),
         ];
         let build: Build<TestConfig> = Box::new(|contents, now| {
             Ok(TestConfig(
                 configs::load_identity(&contents[0], &contents[1], now)?.info,
             ))
         });
-        Reloader::load(files, build, at(now_s())).expect("good files")
+        Reloader::load(files, build, unix_time(now_s())).expect("good files")
     }
 
     fn named(name: &'static str) -> CertificateOptions<'static> {
@@ -218,12 +218,12 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let paths = authority.write(directory.path(), &named("first"));
         let reloader = reloader_of(&paths);
-        let reload = || reloader.reload(at(now_s()));
+        let reload = || reloader.reload(unix_time(now_s()));
         let in_use = || reloader.current().0.subject.clone();
         assert_eq!(reload(), [], "the files have not changed");
 
         let _ = authority.write(directory.path(), &named("second"));
-        assert!(matches!(&reload()[..], [Event::Loaded(Some(info))] if info.subject == "second"));
+        assert!(matches!(&reload()[..], [ReloadEvent::Loaded(Some(info))] if info.subject == "second"));
         assert_eq!(in_use(), "second");
         assert_eq!(reload(), []);
 
@@ -232,7 +232,7 @@ mod tests {
         fs::write(&paths.cert, &third.cert).expect("written");
         assert_eq!((reload(), in_use()), (vec![], "second".to_owned()));
         fs::write(&paths.key, &third.key).expect("written");
-        assert!(matches!(&reload()[..], [Event::Loaded(Some(info))] if info.subject == "third"));
+        assert!(matches!(&reload()[..], [ReloadEvent::Loaded(Some(info))] if info.subject == "third"));
 
         fs::write(&paths.key, "nothing").expect("written");
         assert_eq!(
@@ -240,11 +240,11 @@ mod tests {
             [],
             "a first failure is not reported: the file may be half-written"
         );
-        assert!(matches!(&reload()[..], [Event::Invalid(why)] if why.contains("holds no private key")));
+        assert!(matches!(&reload()[..], [ReloadEvent::Invalid(why)] if why.contains("holds no private key")));
         assert_eq!(reload(), [], "the same failure is reported only once");
         fs::remove_file(&paths.cert).expect("removed");
         assert_eq!(reload(), []);
-        assert!(matches!(&reload()[..], [Event::Invalid(why)] if why.contains("cannot be read")));
+        assert!(matches!(&reload()[..], [ReloadEvent::Invalid(why)] if why.contains("cannot be read")));
         assert_eq!((reload(), in_use()), (vec![], "third".to_owned()));
 
         // Restoring the files that are in use clears the error and reports nothing.
@@ -261,10 +261,10 @@ mod tests {
         let authority = Authority::new("cluster");
         let directory = tempfile::tempdir().expect("a directory");
         let reloader = reloader_of(&authority.write(directory.path(), &named("a")));
-        let end = unix_s(reloader.current().0.not_after);
-        let days = |before_end_s: i64| match &reloader.reload(at(end - before_end_s))[..] {
+        let end = unix_seconds(reloader.current().0.not_after);
+        let days = |before_end_s: i64| match &reloader.reload(unix_time(end - before_end_s))[..] {
             [] => None,
-            [Event::Expires(info, days)] if info.subject == "a" => Some(*days),
+            [ReloadEvent::Expires(info, days)] if info.subject == "a" => Some(*days),
             other => panic!("{other:?}"),
         };
         let cases = [
@@ -295,10 +295,9 @@ mod tests {
                 ..named("stale")
             },
         );
-        assert_eq!(reloader.reload(at(now_s())), []);
-        assert!(
-            matches!(&reloader.reload(at(now_s()))[..], [Event::Invalid(why)] if why.contains("(stale) expired at"))
-        );
+        assert_eq!(reloader.reload(unix_time(now_s())), []);
+        let events = reloader.reload(unix_time(now_s()));
+        assert!(matches!(&events[..], [ReloadEvent::Invalid(why)] if why.contains("(stale) expired at")));
         assert_eq!(reloader.current().0.subject, "good");
     }
 }

@@ -18,12 +18,12 @@ use rustls::{CertificateError, ClientConfig};
 use crate::accept::TlsListener;
 use crate::certificate::CertificateInfo;
 use crate::configs::{
-    Identity, client_config, client_port, client_verifier, load_identity, roots, server_config,
-    server_verifier, split_chain,
+    Identity, client_config, client_port_config, client_verifier, leaf_and_intermediates, load_identity,
+    load_roots, server_config, server_verifier,
 };
-use crate::dial::{TlsNetwork, host, server_name};
-use crate::error::{File, TlsError};
-use crate::pem::Content;
+use crate::dial::{TlsNetwork, host_of, server_name};
+use crate::error::{FileKind, TlsError};
+use crate::pem::PemFile;
 use crate::provider::provider;
 use crate::reload::{Reloadable, Reloader};
 use crate::verifier::is_ca_used_as_leaf;
@@ -36,8 +36,7 @@ pub struct ReplicaFiles {
     pub cert: PathBuf,
     /// Its key.
     pub key: PathBuf,
-    /// The CA of all replicas. Any holder of a certificate from it can act as a replica, so use it for
-    /// nothing else.
+    /// The CA of all replicas. Any certificate from it can act as a replica, so use it for nothing else.
     pub ca: PathBuf,
     /// The CA of clients. If set, clients must present a certificate.
     pub client_ca: Option<PathBuf>,
@@ -49,9 +48,9 @@ pub struct ReplicaTls(Arc<Reloader<Configs>>);
 
 struct Configs {
     info: CertificateInfo,
-    dialling: Arc<ClientConfig>,
-    replicas: Arc<ServerConfig>,
-    clients: Arc<ServerConfig>,
+    outgoing: Arc<ClientConfig>,
+    peer_port: Arc<ServerConfig>,
+    client_port: Arc<ServerConfig>,
 }
 
 impl Reloadable for Configs {
@@ -61,39 +60,38 @@ impl Reloadable for Configs {
 }
 
 impl ReplicaTls {
-    /// Reads a replica's files, and verifies its certificate as its peers would when they dial `addresses`
-    /// (each `host:port`).
+    /// Reads a replica's files, and verifies its certificate as peers would that dial each `host:port` given.
     pub fn load<'a>(
         files: &ReplicaFiles,
         addresses: impl IntoIterator<Item = &'a str>,
     ) -> Result<Self, TlsError> {
         let hosts: BTreeSet<String> = addresses
             .into_iter()
-            .map(|address| host(address).to_owned())
+            .map(|address| host_of(address).to_owned())
             .collect();
         let mut paths = vec![
-            (File::Certificate, files.cert.clone()),
-            (File::Key, files.key.clone()),
-            (File::Ca, files.ca.clone()),
+            (FileKind::Certificate, files.cert.clone()),
+            (FileKind::Key, files.key.clone()),
+            (FileKind::Ca, files.ca.clone()),
         ];
-        paths.extend(files.client_ca.clone().map(|path| (File::ClientCa, path)));
-        let build = Box::new(move |contents: &[Content], now| build(contents, &hosts, now));
+        paths.extend(files.client_ca.clone().map(|path| (FileKind::ClientCa, path)));
+        let build = Box::new(move |contents: &[PemFile], now| build(contents, &hosts, now));
         Ok(Self(Arc::new(Reloader::load(paths, build, UnixTime::now())?)))
     }
 
     /// Returns the network between replicas. Both sides present a certificate from the replicas' CA, and the
     /// server's must be valid for the dialled host.
     #[must_use]
-    pub fn replicas(&self, inner: Arc<dyn Network>) -> Arc<dyn Network> {
+    pub fn peer_network(&self, inner: Arc<dyn Network>) -> Arc<dyn Network> {
         let (dial, accept) = (Arc::clone(&self.0), Arc::clone(&self.0));
         Arc::new(TlsNetwork::new(
             inner,
-            Box::new(move || Arc::clone(&dial.current().dialling)),
+            Box::new(move || Arc::clone(&dial.current().outgoing)),
             Some(Box::new(move |listener| {
                 let reloader = Arc::clone(&accept);
                 TlsListener::listener(
                     listener,
-                    Box::new(move || Arc::clone(&reloader.current().replicas)),
+                    Box::new(move || Arc::clone(&reloader.current().peer_port)),
                 )
             })),
         ))
@@ -101,11 +99,11 @@ impl ReplicaTls {
 
     /// Wraps the client listener in TLS. Clients must present a certificate if a client CA is configured.
     #[must_use]
-    pub fn clients(&self, listener: Listener) -> Listener {
+    pub fn client_listener(&self, listener: Listener) -> Listener {
         let reloader = Arc::clone(&self.0);
         TlsListener::listener(
             listener,
-            Box::new(move || Arc::clone(&reloader.current().clients)),
+            Box::new(move || Arc::clone(&reloader.current().client_port)),
         )
     }
 
@@ -116,28 +114,29 @@ impl ReplicaTls {
     }
 }
 
-fn build(contents: &[Content], hosts: &BTreeSet<String>, now: UnixTime) -> Result<Configs, TlsError> {
+fn build(contents: &[PemFile], hosts: &BTreeSet<String>, now: UnixTime) -> Result<Configs, TlsError> {
+    use FileKind::{Ca, Certificate, Key};
     let find = |file| contents.iter().find(|content| content.file == file);
-    let (Some(cert), Some(key), Some(ca)) = (find(File::Certificate), find(File::Key), find(File::Ca)) else {
+    let (Some(cert), Some(key), Some(ca)) = (find(Certificate), find(Key), find(Ca)) else {
         unreachable!("a replica's list of files has a certificate, a key and a CA");
     };
     let identity = load_identity(cert, key, now)?;
-    let trusted = roots(ca)?;
+    let trusted = load_roots(ca)?;
     let servers = server_verifier(ca, Arc::clone(&trusted))?;
     let replicas = client_verifier(ca, trusted)?;
     verify_as_peer(cert, ca, &identity, &*servers, &*replicas, hosts, now)?;
     let unusable = |error| cert.unusable(error);
     Ok(Configs {
-        dialling: client_config(servers, Some(&identity), &[]).map_err(unusable)?,
-        replicas: server_config(&identity, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
-        clients: client_port(cert, &identity, find(File::ClientCa), None)?,
+        outgoing: client_config(servers, Some(&identity), &[]).map_err(unusable)?,
+        peer_port: server_config(&identity, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
+        client_port: client_port_config(cert, &identity, find(FileKind::ClientCa), None)?,
         info: identity.info,
     })
 }
 
 fn verify_as_peer(
-    cert: &Content,
-    ca: &Content,
+    cert: &PemFile,
+    ca: &PemFile,
     identity: &Identity,
     servers: &dyn ServerCertVerifier,
     replicas: &dyn ClientCertVerifier,
@@ -150,7 +149,7 @@ fn verify_as_peer(
         by,
         cause: Box::new(strip_algorithms(cause)),
     };
-    let Some((leaf, intermediates)) = split_chain(identity) else {
+    let Some((leaf, intermediates)) = leaf_and_intermediates(identity) else {
         return Ok(());
     };
     replicas
@@ -177,7 +176,7 @@ fn strip_algorithms(cause: rustls::Error) -> rustls::Error {
 }
 
 /// How to reissue a certificate that failed verification.
-fn fix_hint(cause: &rustls::Error, ca: &Content) -> String {
+fn fix_hint(cause: &rustls::Error, ca: &PemFile) -> String {
     use CertificateError as E;
     let ca = ca.path.display();
     if is_ca_used_as_leaf(cause) {

@@ -12,17 +12,18 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
 use crate::certificate::CertificateInfo;
-use crate::configs::{H2, roots, server_verifier};
+use crate::configs::{ALPN_H2, load_roots, server_verifier};
 use crate::dial::TlsNetwork;
-use crate::error::{File, TlsError};
-use crate::pem::Content;
+use crate::error::{FileKind, TlsError};
+use crate::pem::PemFile;
 use crate::provider::provider;
 use crate::reload::{Reloadable, Reloader};
 
 /// Returns a network that dials HTTP/2 servers over TLS 1.2 or 1.3. A server's certificate must be signed by
 /// one in the file `ca`, or be one of them.
 pub fn https_network(ca: &Path, inner: Arc<dyn Network>) -> Result<Arc<dyn Network>, TlsError> {
-    let reloader = Reloader::load(vec![(File::Ca, ca.to_owned())], Box::new(build), UnixTime::now())?;
+    let files = vec![(FileKind::Ca, ca.to_owned())];
+    let reloader = Reloader::load(files, Box::new(build), UnixTime::now())?;
     let config = Arc::clone(&reloader.current().0);
     let config = Box::new(move || Arc::clone(&config));
     Ok(Arc::new(TlsNetwork::new(inner, config, None)))
@@ -36,10 +37,10 @@ impl Reloadable for Config {
     }
 }
 
-fn build(contents: &[Content], _: UnixTime) -> Result<Config, TlsError> {
+fn build(contents: &[PemFile], _: UnixTime) -> Result<Config, TlsError> {
     let ca = &contents[0];
-    let verifier = Verifier {
-        webpki: server_verifier(ca, roots(ca)?)?,
+    let verifier = SelfSignedVerifier {
+        webpki: server_verifier(ca, load_roots(ca)?)?,
         trusted: ca.certificates()?,
     };
     let mut config = ClientConfig::builder_with_provider(provider())
@@ -48,17 +49,17 @@ fn build(contents: &[Content], _: UnixTime) -> Result<Config, TlsError> {
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
-    config.alpn_protocols = vec![H2.to_vec()];
+    config.alpn_protocols = vec![ALPN_H2.to_vec()];
     Ok(Config(Arc::new(config)))
 }
 
 #[derive(Debug)]
-struct Verifier {
+struct SelfSignedVerifier {
     webpki: Arc<dyn ServerCertVerifier>,
     trusted: Vec<CertificateDer<'static>>,
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for SelfSignedVerifier {
     fn verify_server_cert(
         &self,
         cert: &CertificateDer<'_>,
@@ -129,7 +130,7 @@ mod tests {
         roots.add_parsable_certificates(trusted.clone());
         let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider());
         let webpki = webpki.build().unwrap();
-        let verifier = Verifier { webpki, trusted };
+        let verifier = SelfSignedVerifier { webpki, trusted };
         let cases = [
             ("trusted", &good, "api.test", true),
             ("another host", &good, "other.test", false),

@@ -13,7 +13,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
 
-use crate::lenient::{CLIENT_AUTH, Certificate, SERVER_AUTH};
+use crate::lenient::{CLIENT_AUTH, LenientCertificate, SERVER_AUTH};
 
 /// A webpki verifier, with the roots and algorithms that it was built from.
 #[derive(Debug)]
@@ -24,14 +24,13 @@ pub(crate) struct Verifier<V: ?Sized> {
 }
 
 impl<V: ?Sized> Verifier<V> {
-    /// Rechecks a certificate that webpki has `rejected`, if it is X.509 version 1 or was rejected for being
-    /// marked as a CA.
-    fn reconsider(&self, rejected: Error, der: &[u8], purpose: &[u8], now: UnixTime) -> Result<(), Error> {
-        let certificate = Certificate::parse(der).filter(|certificate| {
+    /// Rechecks a certificate that webpki has `rejected`, if it is X.509 version 1 or a leaf marked as a CA.
+    fn recheck(&self, rejected: Error, der: &[u8], purpose: &[u8], now: UnixTime) -> Result<(), Error> {
+        let certificate = LenientCertificate::parse(der).filter(|certificate| {
             (certificate.info.is_v1 || is_ca_used_as_leaf(&rejected))
                 && certificate.is_issued_by(&self.roots, self.algorithms.all)
         });
-        Ok(certificate.ok_or(rejected)?.check_use(purpose, now)?)
+        Ok(certificate.ok_or(rejected)?.check_usable(purpose, now)?)
     }
 }
 
@@ -40,8 +39,8 @@ pub(crate) fn is_ca_used_as_leaf(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if format!("{other:?}").contains("CaUsedAsEndEntity"))
 }
 
-fn version_1(der: &[u8]) -> Option<Certificate<'_>> {
-    Certificate::parse(der).filter(|certificate| certificate.info.is_v1)
+fn parse_if_version_1(der: &[u8]) -> Option<LenientCertificate<'_>> {
+    LenientCertificate::parse(der).filter(|certificate| certificate.info.is_v1)
 }
 
 impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
@@ -57,7 +56,7 @@ impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
             .webpki
             .verify_server_cert(cert, intermediates, name, ocsp, now);
         verified.or_else(|rejected| {
-            self.reconsider(rejected, cert, SERVER_AUTH, now)?;
+            self.recheck(rejected, cert, SERVER_AUTH, now)?;
             // A version 1 certificate fails here, because it cannot name a host.
             verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
             Ok(ServerCertVerified::assertion())
@@ -100,7 +99,7 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.webpki.verify_client_cert(cert, intermediates, now);
         verified.or_else(|rejected| {
-            self.reconsider(rejected, cert, CLIENT_AUTH, now)?;
+            self.recheck(rejected, cert, CLIENT_AUTH, now)?;
             Ok(ClientCertVerified::assertion())
         })
     }
@@ -111,7 +110,7 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let Some(certificate) = version_1(cert) else {
+        let Some(certificate) = parse_if_version_1(cert) else {
             return self.webpki.verify_tls12_signature(message, cert, signature);
         };
         let is_valid = self.algorithms.mapping.iter().any(|(scheme, algorithms)| {
@@ -129,7 +128,7 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match version_1(cert) {
+        match parse_if_version_1(cert) {
             Some(certificate) => verify_tls13_signature_with_raw_key(
                 message,
                 &certificate.public_key.into(),

@@ -1,5 +1,4 @@
-//! Handshakes over real sockets: which peers are accepted, which are rejected, and the errors that both sides
-//! see.
+//! Tests of handshakes over real sockets: which peers are accepted, and which errors both sides see.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::io;
@@ -18,7 +17,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A CA, and a directory for the files that it issues.
 struct TestCa {
     authority: Authority,
     directory: TempDir,
@@ -32,9 +30,9 @@ impl TestCa {
         }
     }
 
-    fn paths(&self, wanted: &CertificateOptions<'_>) -> Paths {
+    fn paths(&self, options: &CertificateOptions<'_>) -> Paths {
         self.authority
-            .write(&self.directory.path().join(wanted.name), wanted)
+            .write(&self.directory.path().join(options.name), options)
     }
 
     fn replica(&self, client_ca: Option<&Path>) -> ReplicaTls {
@@ -49,7 +47,7 @@ impl TestCa {
     }
 
     fn network(&self) -> Arc<dyn Network> {
-        self.replica(None).replicas(Arc::new(Tcp))
+        self.replica(None).peer_network(Arc::new(Tcp))
     }
 
     fn client(&self, has_certificate: bool) -> Arc<dyn Network> {
@@ -185,7 +183,7 @@ async fn certificate_must_match_the_dialled_name() {
         client_ca: None,
     };
     let tls = ReplicaTls::load(&files, ["replica-b.test:1"]).unwrap();
-    let (address, _failures) = echo(listen(&*tls.replicas(Arc::new(Tcp))).await);
+    let (address, _failures) = echo(listen(&*tls.peer_network(Arc::new(Tcp))).await);
     let dialler = cluster.network();
     let line = rejection_message(&*dialler, &address).await;
     assert!(
@@ -213,14 +211,14 @@ async fn clients_need_a_certificate_only_if_a_client_ca_is_configured() {
         server: false,
         ..CertificateOptions::LOOPBACK
     });
-    let no_client_ca = cluster.replica(None).clients(listen(&Tcp).await);
+    let no_client_ca = cluster.replica(None).client_listener(listen(&Tcp).await);
     let (no_client_ca, _failures) = echo(no_client_ca);
     ping(&*client(&cluster_ca, None), &no_client_ca).await.unwrap();
     ping(&*client(&cluster_ca, Some(&client_paths)), &no_client_ca)
         .await
         .unwrap();
 
-    let with_client_ca = cluster.replica(Some(&ca)).clients(listen(&Tcp).await);
+    let with_client_ca = cluster.replica(Some(&ca)).client_listener(listen(&Tcp).await);
     let (with_client_ca, _failures) = echo(with_client_ca);
     ping(&*client(&cluster_ca, Some(&client_paths)), &with_client_ca)
         .await
@@ -238,14 +236,14 @@ async fn clients_need_a_certificate_only_if_a_client_ca_is_configured() {
 async fn plaintext_peer_gets_a_clear_error_in_both_directions() {
     let cluster = TestCa::new("cluster");
     let (address, mut failures) = echo(listen(&*cluster.network()).await);
-    let mut plain = Tcp.dial(&address).await.unwrap();
-    plain
+    let mut plaintext = Tcp.dial(&address).await.unwrap();
+    plaintext
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         .await
         .unwrap();
-    plain.write_all(&[0; 1_000]).await.unwrap();
+    plaintext.write_all(&[0; 1_000]).await.unwrap();
     let mut response = Vec::new();
-    timeout(TEST_TIMEOUT, plain.read_to_end(&mut response))
+    timeout(TEST_TIMEOUT, plaintext.read_to_end(&mut response))
         .await
         .unwrap()
         .unwrap();
@@ -271,8 +269,7 @@ async fn plaintext_peer_gets_a_clear_error_in_both_directions() {
         tokio::spawn(async move {
             let mut stream = listener.accept().await.unwrap();
             let _ = stream.write_all(response).await;
-            // Drain the socket, because closing with unread bytes would reset the connection before the
-            // client reads the response.
+            // Drain the socket: closing with unread bytes would reset it before the client has read.
             let _ = stream.shutdown().await;
             while !matches!(stream.read(&mut [0; 16]).await, Ok(0) | Err(_)) {}
         });
@@ -353,7 +350,7 @@ async fn new_connections_use_reloaded_files_and_established_connections_stay_ope
     };
     let tls = ReplicaTls::load(&files, ["127.0.0.1:1"]).unwrap();
     let _reload_task = AbortOnDropHandle::new(tokio::spawn(tls.clone().reload_forever()));
-    let (address, _failures) = echo(tls.clients(listen(&Tcp).await));
+    let (address, _failures) = echo(tls.client_listener(listen(&Tcp).await));
     let clients = clusters.each_ref().map(|cluster| cluster.client(false));
     ping(&*clients[0], &address).await.unwrap();
     for (before, now) in [(0, 1), (1, 2)] {

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 const FIRST_BOUND_MICROS: u32 = 125;
-/// The bounds double up to 8.192 s, so they include those of etcd's disk histograms. The last bucket has no
-/// bound.
+/// The bounds double up to 8.192 s, which includes those of etcd's disk histograms. The last bucket has none.
 const BUCKETS: usize = 18;
 
 /// Counts durations in exponential buckets.
@@ -16,10 +15,10 @@ pub struct Histogram {
 
 impl Histogram {
     /// Adds one duration.
-    pub fn record(&mut self, took: Duration) {
-        let bucket = (0..BUCKETS - 1).find(|bucket| took <= bound(*bucket));
+    pub fn record(&mut self, duration: Duration) {
+        let bucket = (0..BUCKETS - 1).find(|bucket| duration <= bound(*bucket));
         self.counts[bucket.unwrap_or(BUCKETS - 1)] += 1;
-        self.sum = self.sum.saturating_add(took);
+        self.sum = self.sum.saturating_add(duration);
     }
 
     /// The number of recorded durations.
@@ -53,8 +52,8 @@ mod tests {
     fn a_duration_falls_into_the_first_bucket_that_holds_it() {
         let micros = Duration::from_micros;
         let mut histogram = Histogram::default();
-        for took in [0, 125, 126, 8_192_000, 8_192_001] {
-            histogram.record(micros(took));
+        for duration in [0, 125, 126, 8_192_000, 8_192_001] {
+            histogram.record(micros(duration));
         }
         let used: Vec<_> = histogram.buckets().filter(|(_, count)| *count > 0).collect();
         let want = [

@@ -40,8 +40,7 @@ counter!(
     NodeId
 );
 counter!(
-    /// A revision, as in etcd: the number of changes applied to a keyspace. A rejected command does not
-    /// increase it.
+    /// A revision, as in etcd: the number of changes applied to a keyspace. Rejected commands do not count.
     Revision
 );
 counter!(
@@ -121,8 +120,7 @@ random_id!(
     BootId
 );
 random_id!(
-    /// Identifies one data directory. A wiped volume gets a new one, so that it cannot vote under its
-    /// predecessor's id.
+    /// Identifies one data directory. A wiped volume gets a new id, so it cannot vote as its predecessor.
     Incarnation
 );
 random_id!(

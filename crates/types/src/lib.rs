@@ -14,7 +14,7 @@ pub mod sabotage;
 pub mod text;
 mod timestamp;
 
-pub use error_chain::chain;
+pub use error_chain::format_error_chain;
 pub use histogram::Histogram;
 pub use id::{BootId, ClientId, ClusterId, Epoch, Incarnation, LogTime, NodeId, ParseIdError, Revision};
 pub use member::{AddressError, Member, MemberName, NameError, check_address};

@@ -5,14 +5,13 @@ pub const MEMBER_NAME_BYTES_MAX: usize = 63;
 /// Longest `host:port`, in bytes: a DNS name of 253, a colon and a port.
 pub const ADDRESS_BYTES_MAX: usize = 260;
 /// The allowed sizes of a new cluster: one replica for development, three or five for production.
-pub const GROUP_SIZES: [usize; 3] = [1, 3, 5];
+pub const CLUSTER_SIZES: [usize; 3] = [1, 3, 5];
 /// The maximum number of voters. Each write waits for a majority of them.
 pub const VOTERS_MAX: usize = 7;
 
 /// Largest command of the coordinator API, bytes, encoded. Also etcd's default request limit.
 pub const COMMAND_BYTES_MAX: usize = 1_572_864;
-/// Largest command in the log, bytes, encoded: an etcd request at the highest `max_request_bytes`, and its
-/// envelope.
+/// Largest encoded command in the log, in bytes: the highest `max_request_bytes` of etcd, plus an envelope.
 pub const PROPOSAL_BYTES_MAX: usize = 11 * 1024 * 1024;
 /// Largest gRPC message that clients may send, bytes: a command and its envelope.
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 65_536;
@@ -62,7 +61,7 @@ pub const SESSION_TTL_MS_MAX: u64 = 86_400_000;
 /// Longest delay, in milliseconds, before workers start to resume their sessions at a new leader. It lets
 /// other requests be served first, and is shorter when there are few sessions.
 pub const SESSION_RESUME_DELAY_MS_MAX: u64 = 50;
-/// Longest name, zone, resource group or unit of capacity of a worker, bytes.
+/// Longest name, zone, resource group or capacity name of a worker, bytes.
 pub const WORKER_TEXT_BYTES_MAX: usize = 255;
 /// Kinds of capacity, such as memory or slots, that a worker may declare.
 pub const WORKER_CAPACITIES_MAX: usize = 64;
@@ -76,8 +75,7 @@ pub const KV_LEASE_TTL_S_MAX: u64 = 9_000_000_000;
 pub const KV_AUTH_NAME_BYTES_MAX: usize = 1_024;
 /// The highest cost of a bcrypt hash. Any login attempt verifies a hash, which takes about 1 s at this cost.
 pub const KV_BCRYPT_COST_MAX: u32 = 14;
-/// The highest revision that a restored cluster may start at. etcd's API has signed revisions, and they must
-/// be able to grow.
+/// The highest first revision of a restored cluster. etcd's revisions are signed, and must be able to grow.
 pub const KV_RESTORED_REVISION_MAX: u64 = 1 << 62;
 /// Users of the etcd API.
 pub const KV_USERS_MAX: usize = 10_000;
@@ -93,16 +91,15 @@ pub const KV_PERMISSION_BYTES_PER_ROLE_MAX: usize = 1_048_576;
 pub const KV_ALARMS_MAX: usize = 64;
 /// Members that were added and have not joined yet.
 pub const PENDING_MEMBERS_MAX: usize = 16;
-/// Elected roles (named leader elections, not etcd's roles) that have candidates. A candidate's heartbeat is
-/// a write, so this also bounds the load on the log.
-pub const ROLES_MAX: usize = 256;
-/// Candidates for one role.
+/// Elected roles of `quorate run` that have candidates. Their heartbeats are writes, so this bounds the load.
+pub const ELECTED_ROLES_MAX: usize = 256;
+/// Candidate hosts for one elected role.
 pub const ROLE_CANDIDATES_MAX: usize = 16;
-/// Longest name of a role or a candidate, in bytes.
+/// Longest name of an elected role or its candidate, in bytes.
 pub const ROLE_NAME_BYTES_MAX: usize = 128;
-/// Shortest TTL of a candidate.
+/// Shortest TTL of an elected role's candidate.
 pub const ROLE_TTL_MS_MIN: u64 = 1_000;
-/// Longest TTL of a candidate. A restored cluster waits this long before it grants a role.
+/// Longest TTL of a candidate. A restored cluster waits this long before it grants an elected role.
 pub const ROLE_TTL_MS_MAX: u64 = 30_000;
 /// Longest delay that a candidate may set before it preempts a role's holder.
 pub const ROLE_PREEMPT_AFTER_MS_MAX: u64 = 86_400_000;
@@ -113,9 +110,9 @@ pub const JOB_STEP_OBJECTS_MAX: usize = 256;
 /// Worker reports in one message, which becomes one log entry.
 pub const REPORTS_PER_MESSAGE_MAX: usize = 512;
 /// Longest stored failure reason of an assignment, in bytes.
-pub const FAILURE_BYTES_MAX: usize = 255;
+pub const FAILURE_REASON_BYTES_MAX: usize = 255;
 /// How long the balancer leaves a manually moved assignment in place, in milliseconds of log time. That is
-/// long enough to fix the cause, and the operator need not remember to release the assignment.
+/// long enough to fix the cause, and the operator need not remember to unpin the assignment.
 pub const MANUAL_MOVE_PIN_MS: u64 = 3_600_000;
 /// Query replicas of one loaded collection.
 pub const QUERY_REPLICAS_MAX: usize = 16;
@@ -135,24 +132,23 @@ pub const SEGMENT_ROWS_MIN: u64 = 8_192;
 pub const SEGMENT_ROWS_MAX: u64 = 16_777_216;
 /// How long an assignment of rows to a segment is valid, in milliseconds of log time (Milvus
 /// `dataCoord.segment.assignmentExpiration`: 2000).
-pub const ASSIGNMENT_MS: u64 = 2_000;
+pub const ROW_ASSIGNMENT_TTL_MS: u64 = 2_000;
 /// A segment accepts no more rows after this long without an assignment, in milliseconds of log time (Milvus
 /// `dataCoord.segment.maxIdleTime`).
 pub const SEGMENT_IDLE_MS_MAX: u64 = 600_000;
 /// The idle limit does not apply to a segment with fewer bytes, so that rare writes do not each create a
 /// small segment (Milvus `dataCoord.segment.minSizeFromIdleToSealed`).
 pub const SEGMENT_IDLE_BYTES_MIN: u64 = 16 * 1024 * 1024;
-/// A segment accepts rows for at most this long, in milliseconds of log time: one day (Milvus
-/// `dataCoord.segment.maxLife`).
+/// How long a segment accepts rows, in milliseconds of log time (Milvus `dataCoord.segment.maxLife`).
 pub const SEGMENT_AGE_MS_MAX: u64 = 86_400_000;
 /// A dropped segment is purged after this long, in milliseconds of log time. Until then, a garbage collector
 /// can look up its files (Milvus `dataCoord.gc.dropTolerance`).
-pub const DROPPED_SEGMENT_MS: u64 = 10_800_000;
-/// Segment assignments that one request may ask for.
-pub const ASSIGNMENTS_PER_REQUEST_MAX: usize = 256;
-/// Rows in one requested segment assignment.
+pub const DROPPED_SEGMENT_TTL_MS: u64 = 10_800_000;
+/// Assignments of rows to segments that one request may ask for.
+pub const ROW_ASSIGNMENTS_PER_REQUEST_MAX: usize = 256;
+/// Rows in one such assignment.
 pub const ROWS_PER_ASSIGNMENT_MAX: u64 = 65_536;
-/// Segments that one request may name, or one command changes.
+/// Segments that one request may name, or that one command may change.
 pub const SEGMENTS_PER_COMMAND_MAX: usize = 256;
 /// Channels that one request may name.
 pub const CHANNELS_PER_REQUEST_MAX: usize = 256;
@@ -171,7 +167,7 @@ pub const INDEX_ROWS_MIN: u64 = 1_024;
 /// Files that the index of one segment may have.
 pub const INDEX_FILES_MAX: usize = 256;
 /// Longest name of an index file, in bytes.
-pub const INDEX_FILE_BYTES_MAX: usize = 255;
+pub const INDEX_FILE_NAME_BYTES_MAX: usize = 255;
 /// Segments in one query about their indexes.
 pub const SEGMENTS_PER_REQUEST_MAX: usize = 1_000;
 /// Ids that one request may allocate.

@@ -1,17 +1,17 @@
 //! Deliberate bugs, which verify that the tests would find real ones.
 //!
-//! Only tests enable the `sabotage` feature. Without it, [`sabotage!`](crate::sabotage!) and
-//! [`when_sabotage!`](crate::when_sabotage!) expand to nothing, so a release contains none of these bugs.
+//! Only tests enable the `sabotage` feature. Without it, [`planted_bug!`](crate::planted_bug!) and
+//! [`if_bugs_are_planted!`](crate::if_bugs_are_planted!) expand to nothing, so released binaries have none of them.
 //! With it, one bug at a time is active: the one that the environment variable `QUORATE_SABOTAGE` names, or
 //! the one that a test selects for its own thread. The tests that find them are in
 //! `tests/simulation/sabotage.rs`.
 
-/// Runs faulty code if the named bug is active: `sabotage!(NoReadBarrier => return Ok(old));`.
+/// Runs faulty code if the named bug is active: `planted_bug!(NoReadBarrier => return Ok(old));`.
 #[cfg(feature = "sabotage")]
 #[macro_export]
-macro_rules! sabotage {
+macro_rules! planted_bug {
     ($bug:ident => $($wrong:tt)*) => {
-        if $crate::sabotage::is($crate::sabotage::Bug::$bug) {
+        if $crate::sabotage::is_active($crate::sabotage::Bug::$bug) {
             $($wrong)*
         }
     };
@@ -20,26 +20,26 @@ macro_rules! sabotage {
 /// Expands to nothing, because the `sabotage` feature is off.
 #[cfg(not(feature = "sabotage"))]
 #[macro_export]
-macro_rules! sabotage {
+macro_rules! planted_bug {
     ($bug:ident => $($wrong:tt)*) => {};
 }
 
 /// Declares items that exist only with the `sabotage` feature.
 #[cfg(feature = "sabotage")]
 #[macro_export]
-macro_rules! when_sabotage {
+macro_rules! if_bugs_are_planted {
     ($($item:item)*) => { $($item)* };
 }
 
 /// Expands to nothing, because the `sabotage` feature is off.
 #[cfg(not(feature = "sabotage"))]
 #[macro_export]
-macro_rules! when_sabotage {
+macro_rules! if_bugs_are_planted {
     ($($item:item)*) => {};
 }
 
 /// The environment variable that selects the active bug of a process.
-pub const BUG: &str = "QUORATE_SABOTAGE";
+pub const BUG_ENV: &str = "QUORATE_SABOTAGE";
 /// Whether the `sabotage` feature is on.
 pub const IS_BUILT_IN: bool = cfg!(feature = "sabotage");
 
@@ -81,27 +81,32 @@ bugs! {
     ApplyTwice = "apply-twice": "after a restart, commands are executed twice";
     StaleLeaderExpires = "stale-leader-expires": "a leader keeps the lease timers of its earlier term";
     WatchGap = "watch-gap": "a resumed watch starts at the current revision";
-    SnapshotForgets = "snapshot-forgets": "snapshots omit the cached results for retries";
-    NoWitnesses = "no-witnesses": "one report of the leader's crash, not a majority, starts an election";
-    BypassFromWire = "bypass-from-wire": "a voter drops the leader lease on the candidate's claim alone";
+    SnapshotOmitsResults = "snapshot-omits-results": "snapshots omit the cached results for retries";
+    NoCrashQuorum = "no-crash-quorum": "one report of the leader's crash, not a majority, starts an election";
+    LeaseBypassTrusted = "lease-bypass-trusted":
+        "a voter drops the leader lease on the candidate's claim alone";
     EpochNotChecked = "epoch-not-checked": "worker reports are accepted from any epoch";
-    WindowNotCommitted = "window-not-committed": "timestamps are issued without a reservation in the log";
-    VoteNotLookedAt = "vote-not-looked-at": "a follower reads without checking that it voted for the leader";
-    ReportedVoteIgnored = "reported-vote-ignored": "any vote that a follower reports confirms the leader's reads";
-    AnswerForLater = "answer-for-later": "an append response also acknowledges requests sent after it";
+    TimestampsNotReserved = "timestamps-not-reserved":
+        "timestamps are issued without a reservation in the log";
+    OwnVoteNotChecked = "own-vote-not-checked":
+        "a follower reads without checking that it voted for the leader";
+    ReportedVoteIgnored = "reported-vote-ignored":
+        "any vote that a follower reports confirms the leader's reads";
+    AckTooBroad = "ack-too-broad": "an append response also acknowledges requests sent after it";
     TornTailAccepted = "torn-tail-accepted": "damage at the end of the log is taken for an unfinished write";
-    CopyAccepted = "copy-accepted": "a replica starts Raft without checking whether its data directory is a copy";
+    CopyAccepted = "copy-accepted":
+        "a replica starts Raft without checking whether its data directory is a copy";
 }
 
 #[cfg(feature = "sabotage")]
-pub use active_bug::{is, with};
+pub use active_bug::{is_active, with_bug};
 
 #[cfg(feature = "sabotage")]
 mod active_bug {
     use std::cell::Cell;
     use std::sync::OnceLock;
 
-    use super::{BUG, Bug};
+    use super::{BUG_ENV, Bug};
 
     thread_local! {
         static THREAD: Cell<Option<Bug>> = const { Cell::new(None) };
@@ -109,20 +114,20 @@ mod active_bug {
 
     /// Whether this bug is active.
     #[must_use]
-    pub fn is(bug: Bug) -> bool {
+    pub fn is_active(bug: Bug) -> bool {
         static PROCESS: OnceLock<Option<Bug>> = OnceLock::new();
         let process_bug = || {
             *PROCESS.get_or_init(|| {
-                let name = std::env::var(BUG).ok().filter(|name| !name.is_empty())?;
+                let name = std::env::var(BUG_ENV).ok().filter(|name| !name.is_empty())?;
                 let bug = Bug::ALL.iter().find(|bug| bug.name() == name);
-                Some(*bug.unwrap_or_else(|| panic!("{BUG} is {name:?}, which is not a known bug")))
+                Some(*bug.unwrap_or_else(|| panic!("{BUG_ENV} is {name:?}, which is not a known bug")))
             })
         };
         THREAD.get().or_else(process_bug) == Some(bug)
     }
 
     /// Calls `test` with this bug active on the current thread only.
-    pub fn with<T>(bug: Bug, test: impl FnOnce() -> T) -> T {
+    pub fn with_bug<T>(bug: Bug, test: impl FnOnce() -> T) -> T {
         struct Restore(Option<Bug>);
         impl Drop for Restore {
             fn drop(&mut self) {
@@ -139,16 +144,16 @@ mod tests {
     use super::*;
 
     fn is_sabotaged() -> bool {
-        crate::sabotage!(WatchGap => return true;);
+        crate::planted_bug!(WatchGap => return true;);
         false
     }
 
     #[test]
     fn a_bug_is_active_only_during_the_call() {
         assert!(!is_sabotaged());
-        assert!(with(Bug::WatchGap, is_sabotaged));
-        assert!(!with(Bug::ApplyTwice, is_sabotaged));
-        assert!(std::panic::catch_unwind(|| with(Bug::WatchGap, || panic!("a test fails"))).is_err());
+        assert!(with_bug(Bug::WatchGap, is_sabotaged));
+        assert!(!with_bug(Bug::ApplyTwice, is_sabotaged));
+        assert!(std::panic::catch_unwind(|| with_bug(Bug::WatchGap, || panic!("a test fails"))).is_err());
         assert!(!is_sabotaged(), "the bug is inactive again after a panic");
     }
 }

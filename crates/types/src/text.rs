@@ -24,7 +24,7 @@ fn needs_escape(c: char) -> bool {
 }
 
 /// Escapes control and invisible characters as `\n`, `\t`, `\u{1b}` and so on. The result is one line.
-pub fn plain(text: &str) -> String {
+pub fn escape_control_chars(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         if needs_escape(c) {
@@ -44,9 +44,8 @@ fn escape_remaining(c: char) -> impl Iterator<Item = char> {
     escaped.into_iter().flatten().chain(same)
 }
 
-/// Escapes control and invisible characters in JSON. They occur only inside strings, so the value does not
-/// change.
-pub fn json_safe(json: &str) -> String {
+/// Escapes control and invisible characters in JSON. They occur only in strings, so the value is unchanged.
+pub fn escape_json_control_chars(json: &str) -> String {
     let mut safe = String::with_capacity(json.len());
     for c in json.chars() {
         if needs_escape(c) {
@@ -62,7 +61,7 @@ pub fn json_safe(json: &str) -> String {
 }
 
 /// At most `max` characters of `text`, with an ellipsis in place of the rest.
-pub fn cut(text: &str, max: usize) -> String {
+pub fn truncate(text: &str, max: usize) -> String {
     if text.chars().count() <= max {
         return text.to_owned();
     }
@@ -70,9 +69,8 @@ pub fn cut(text: &str, max: usize) -> String {
     format!("{kept}…")
 }
 
-/// Wraps `text` at `width` characters, at spaces where possible. Lines after the first are indented by
-/// `indent`.
-pub fn wrapped(text: &str, width: usize, indent: usize) -> String {
+/// Wraps `text` at `width` characters, at spaces where possible. Indents later lines by `indent`.
+pub fn wrap_words(text: &str, width: usize, indent: usize) -> String {
     let mut lines = String::new();
     let mut line_width = width.max(1);
     let mut used = 0;
@@ -121,7 +119,7 @@ mod tests {
             ("separators", "\u{2028}\u{2029}", "\\u{2028}\\u{2029}"),
         ];
         for (name, text, want) in cases {
-            assert_eq!(plain(text), want, "{name}");
+            assert_eq!(escape_control_chars(text), want, "{name}");
         }
     }
 
@@ -135,7 +133,7 @@ mod tests {
             "tag \u{e0041} 本 \"q\" \\ ",
         ] {
             let json = serde_json::to_string(text).unwrap();
-            let safe = json_safe(&json);
+            let safe = escape_json_control_chars(&json);
             assert!(!safe.chars().any(needs_escape), "{safe}");
             let back: String = serde_json::from_str(&safe).unwrap();
             assert_eq!(back, text);
@@ -143,11 +141,11 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_cut_and_wrapped() {
-        assert_eq!(cut("short", 5), "short");
-        assert_eq!(cut("longer", 5), "long…");
-        assert_eq!(cut("本本本", 2), "本…");
-        assert_eq!(cut("ab", 0), "…");
+    fn long_texts_are_truncated_and_wrapped() {
+        assert_eq!(truncate("short", 5), "short");
+        assert_eq!(truncate("longer", 5), "long…");
+        assert_eq!(truncate("本本本", 2), "本…");
+        assert_eq!(truncate("ab", 0), "…");
         let cases = [
             ("nothing", "", 10, 2, ""),
             ("fits", "one two", 10, 2, "one two"),
@@ -163,7 +161,7 @@ mod tests {
             ("an indent wider than the line", "abc", 1, 4, "a\n    b\n    c"),
         ];
         for (name, text, width, indent, want) in cases {
-            assert_eq!(wrapped(text, width, indent), want, "{name}");
+            assert_eq!(wrap_words(text, width, indent), want, "{name}");
         }
     }
 }

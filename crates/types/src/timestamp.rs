@@ -4,8 +4,7 @@
 
 use std::fmt;
 
-/// Unix milliseconds in the upper 46 bits, and a counter in the lower 18. A larger timestamp was issued
-/// later.
+/// Unix milliseconds in the upper 46 bits, and a counter in the lower 18. Later timestamps are larger.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 

@@ -12,7 +12,7 @@ use quorate_client::{Client, Error, Fence, v1};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use crate::event::{Activity, Event, Written};
+use crate::event::{Activity, Event, WrittenBinlog};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The size of a row with a vector and a few other fields.
@@ -21,12 +21,12 @@ const BINLOG_FIELD_ID: u64 = 100;
 
 /// The channels that a worker consumes. Dropping this stops all consumers.
 #[derive(Debug, Default)]
-pub(crate) struct Consumers(Mutex<BTreeMap<(u64, u32), Consumer>>);
+pub(crate) struct Consumers(Mutex<BTreeMap<(u64, u32), AbortOnDrop>>);
 
 #[derive(Debug)]
-struct Consumer(AbortHandle);
+struct AbortOnDrop(AbortHandle);
 
-impl Drop for Consumer {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -38,8 +38,7 @@ fn channel_id_of(assignment: &v1::Assignment) -> Option<(u64, u32)> {
 }
 
 impl Consumers {
-    /// Starts consuming a data channel, and reports written rows to `on_event`. Ignores other kinds of
-    /// assignment.
+    /// Starts consuming a data channel, and reports written rows to `on_event`. Ignores other assignments.
     pub(crate) fn start<H>(
         &self,
         client: &Client,
@@ -50,7 +49,7 @@ impl Consumers {
         H: Fn(Event<'_>) + Send + Sync + 'static,
     {
         if let Some(channel_id) = channel_id_of(assignment) {
-            let channel = Channel {
+            let channel = ChannelConsumer {
                 client: client.clone(),
                 fence,
                 assignment: assignment.clone(),
@@ -59,7 +58,7 @@ impl Consumers {
             };
             let task = tokio::spawn(channel.consume());
             let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            running.insert(channel_id, Consumer(task.abort_handle()));
+            running.insert(channel_id, AbortOnDrop(task.abort_handle()));
         }
     }
 
@@ -71,7 +70,7 @@ impl Consumers {
     }
 }
 
-struct Channel<H> {
+struct ChannelConsumer<H> {
     client: Client,
     /// The worker's session id and epoch, by which the cluster rejects a stale worker.
     fence: Fence,
@@ -81,7 +80,7 @@ struct Channel<H> {
     on_event: Arc<H>,
 }
 
-impl<H: Fn(Event<'_>)> Channel<H> {
+impl<H: Fn(Event<'_>)> ChannelConsumer<H> {
     async fn consume(self) {
         // Stop once no sealed segments remain. Sealing a segment changes the assignment, which starts a new
         // consumer. Errors are retried by the next pass.
@@ -120,7 +119,7 @@ impl<H: Fn(Event<'_>)> Channel<H> {
     }
 
     async fn write(&self, segment: &v1::Segment, rows: u64) -> Result<(), Error> {
-        let written = Written {
+        let written = WrittenBinlog {
             segment_id: segment.id,
             binlog_id: self.client.ids().allocate(1).await?.start,
             rows,

@@ -8,7 +8,7 @@ pub enum Activity {
     /// The worker holds the assignment. An index task is held while the index is built.
     Accepted,
     /// The worker wrote rows from a channel, and the cluster accepted them.
-    Wrote(Written),
+    Wrote(WrittenBinlog),
     /// The worker built an index.
     Built,
     /// The worker released the assignment.
@@ -19,7 +19,7 @@ pub enum Activity {
 
 /// Rows of a segment that were written to a binlog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
+pub struct WrittenBinlog {
     /// The segment's id.
     pub segment_id: u64,
     /// The binlog's id.

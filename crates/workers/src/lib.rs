@@ -11,6 +11,6 @@ mod memory;
 mod simulation;
 mod start;
 
-pub use event::{Activity, Event, Written};
-pub use simulation::Simulation;
-pub use start::{Name, start};
+pub use event::{Activity, Event, WrittenBinlog};
+pub use simulation::SimulationConfig;
+pub use start::{WorkerName, start};

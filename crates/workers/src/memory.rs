@@ -6,14 +6,14 @@ use std::sync::{Mutex, PoisonError};
 use quorate_client::v1;
 
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryTracker {
     bytes_max: u64,
     usage: Mutex<Usage>,
 }
 
 #[derive(Debug, Default)]
 struct Usage {
-    /// Bytes by replica and segment.
+    /// Bytes by query replica id and segment id.
     segments: BTreeMap<(u64, u64), u64>,
     bytes: u64,
 }
@@ -29,7 +29,7 @@ fn segment_key(assignment: &v1::Assignment) -> Option<(u64, u64)> {
     (work.kind() == v1::WorkKind::QuerySegment).then_some((work.replica_id, work.segment_id))
 }
 
-impl Memory {
+impl MemoryTracker {
     pub(crate) fn new(bytes_max: u64) -> Self {
         Self {
             bytes_max,
@@ -84,7 +84,7 @@ mod tests {
             }),
             ..Default::default()
         };
-        let memory = Memory::new(10);
+        let memory = MemoryTracker::new(10);
         assert_eq!(memory.reserve(&segment(1, 6)), Ok(()));
         assert_eq!(
             memory.reserve(&segment(1, 7)),

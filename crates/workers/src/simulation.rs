@@ -14,7 +14,7 @@ const DURATION_MAX: Duration = Duration::from_secs(3_600);
 
 /// The speed, reliability and memory of a simulated worker.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Simulation {
+pub struct SimulationConfig {
     /// Relative speed. 1 resembles a small server. At 0, every assignment takes the maximum of one hour.
     pub speed: f64,
     /// The fraction of assignments that fail, from 0 to 1.
@@ -23,7 +23,7 @@ pub struct Simulation {
     pub memory_bytes: u64,
 }
 
-impl Default for Simulation {
+impl Default for SimulationConfig {
     fn default() -> Self {
         Self {
             speed: 1.0,
@@ -34,15 +34,15 @@ impl Default for Simulation {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub(crate) struct SimulatedOutcome {
     pub(crate) duration: Duration,
     /// Whether the assignment fails once `duration` has passed.
     pub(crate) fails: bool,
 }
 
-impl Outcome {
-    /// The outcome of an assignment with this many rows. `chance` is a random number in `[0, 1)`.
-    pub(crate) fn of(kind: v1::WorkKind, rows: u64, simulation: &Simulation, chance: f64) -> Self {
+impl SimulatedOutcome {
+    /// The outcome of an assignment with this many rows. `random` is a random number in `[0, 1)`.
+    pub(crate) fn compute(kind: v1::WorkKind, rows: u64, simulation: &SimulationConfig, random: f64) -> Self {
         let per_s = if kind == v1::WorkKind::IndexTask {
             ROWS_INDEXED_PER_S
         } else {
@@ -54,7 +54,7 @@ impl Outcome {
             duration: Duration::try_from_secs_f64(seconds)
                 .unwrap_or(DURATION_MAX)
                 .min(DURATION_MAX),
-            fails: chance < simulation.failure_rate,
+            fails: random < simulation.failure_rate,
         }
     }
 }
@@ -75,11 +75,11 @@ mod tests {
             ("speed 0 takes the maximum time", QuerySegment, 1, 0.0, 3_600_000),
         ];
         for (name, kind, rows, speed, want_ms) in cases {
-            let simulation = Simulation {
+            let simulation = SimulationConfig {
                 speed,
-                ..Simulation::default()
+                ..SimulationConfig::default()
             };
-            let outcome = Outcome::of(kind, rows, &simulation, 0.0);
+            let outcome = SimulatedOutcome::compute(kind, rows, &simulation, 0.0);
             assert_eq!(
                 (outcome.duration.as_millis(), outcome.fails),
                 (want_ms, false),
@@ -89,12 +89,13 @@ mod tests {
     }
 
     #[test]
-    fn assignment_fails_if_chance_is_below_the_failure_rate() {
-        let simulation = Simulation {
+    fn assignment_fails_if_the_random_number_is_below_the_failure_rate() {
+        let simulation = SimulationConfig {
             failure_rate: 0.25,
-            ..Simulation::default()
+            ..SimulationConfig::default()
         };
-        let fails = |chance| Outcome::of(v1::WorkKind::Unspecified, 0, &simulation, chance).fails;
+        let fails =
+            |random| SimulatedOutcome::compute(v1::WorkKind::Unspecified, 0, &simulation, random).fails;
         assert_eq!(
             [fails(0.0), fails(0.24), fails(0.25), fails(0.9)],
             [true, true, false, false]

@@ -9,16 +9,16 @@ use tokio::time::sleep;
 
 use crate::consume::Consumers;
 use crate::event::{Activity, Event};
-use crate::memory::Memory;
-use crate::simulation::{Outcome, Simulation};
+use crate::memory::MemoryTracker;
+use crate::simulation::{SimulatedOutcome, SimulationConfig};
 
-const RELEASE_TIME: Duration = Duration::from_millis(2);
+const UNLOAD_DURATION: Duration = Duration::from_millis(2);
 const SEGMENT_TO_INDEX_RATIO: u64 = 8;
-const FAILURE: &str = "a simulated failure";
+const FAILURE_MESSAGE: &str = "a simulated failure";
 
 /// The identity of a simulated worker, displayed as `prefix-number`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Name {
+pub struct WorkerName {
     /// The kind of worker.
     pub kind: v1::WorkerKind,
     /// The prefix of the name.
@@ -27,7 +27,7 @@ pub struct Name {
     pub number: usize,
 }
 
-impl Name {
+impl WorkerName {
     /// The default name for a worker of this kind: `proxy-1`, `query-1`, `data-1` or `index-1`.
     #[must_use]
     pub fn with_default_prefix(kind: v1::WorkerKind, number: usize) -> Self {
@@ -46,7 +46,7 @@ impl Name {
     }
 }
 
-impl std::fmt::Display for Name {
+impl std::fmt::Display for WorkerName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}-{}", self.prefix, self.number)
     }
@@ -56,12 +56,12 @@ impl std::fmt::Display for Name {
 /// `configure` can change the zone and the worker's other settings.
 pub async fn start(
     client: &Client,
-    name: &Name,
-    simulation: Simulation,
+    name: &WorkerName,
+    simulation: SimulationConfig,
     on_event: impl Fn(Event<'_>) + Send + Sync + 'static,
     configure: impl FnOnce(WorkerBuilder) -> WorkerBuilder,
 ) -> Result<Worker, Error> {
-    let memory = Arc::new(Memory::new(simulation.memory_bytes));
+    let memory = Arc::new(MemoryTracker::new(simulation.memory_bytes));
     let on_event = Arc::new(on_event);
     let (assign_memory, revoke_memory) = (Arc::clone(&memory), memory);
     let consumers = Arc::new(Consumers::default());
@@ -115,7 +115,7 @@ pub async fn start(
         let (memory, on_event) = (Arc::clone(&revoke_memory), Arc::clone(&revoke_events));
         revoke_consumers.stop(&assignment);
         async move {
-            sleep(RELEASE_TIME).await;
+            sleep(UNLOAD_DURATION).await;
             memory.release(&assignment);
             on_event((Activity::Released, &assignment));
         }
@@ -124,12 +124,13 @@ pub async fn start(
 }
 
 /// Simulates a shard leader loading the segments that no other worker serves.
-async fn lead_shard(shard: &Shard, simulation: &Simulation) -> Result<(), String> {
-    let view = shard.view();
+async fn lead_shard(shard: &Shard, simulation: &SimulationConfig) -> Result<(), String> {
+    let segment_map = shard.view();
     let is_local = |segment: &ViewedSegment<'_>| matches!(segment.place, Place::Growing | Place::Leader);
-    let rows = view.segments().filter(is_local).map(|segment| segment.rows).sum();
-    drop(view);
-    let outcome = Outcome::of(
+    let local_segments = segment_map.segments().filter(is_local);
+    let rows = local_segments.map(|segment| segment.rows).sum();
+    drop(segment_map);
+    let outcome = SimulatedOutcome::compute(
         v1::WorkKind::QueryChannel,
         rows,
         simulation,
@@ -137,7 +138,7 @@ async fn lead_shard(shard: &Shard, simulation: &Simulation) -> Result<(), String
     );
     sleep(outcome.duration).await;
     if outcome.fails {
-        Err(FAILURE.to_owned())
+        Err(FAILURE_MESSAGE.to_owned())
     } else {
         Ok(())
     }
@@ -145,17 +146,17 @@ async fn lead_shard(shard: &Shard, simulation: &Simulation) -> Result<(), String
 
 async fn run_assignment(
     assignment: &v1::Assignment,
-    simulation: &Simulation,
-    memory: &Memory,
+    simulation: &SimulationConfig,
+    memory: &MemoryTracker,
 ) -> Result<Taken, String> {
     memory.reserve(assignment)?;
     let work = assignment.work.unwrap_or_default();
     let rows = assignment.segment.as_ref().map_or(0, |segment| segment.rows);
-    let outcome = Outcome::of(work.kind(), rows, simulation, entropy::random_fraction());
+    let outcome = SimulatedOutcome::compute(work.kind(), rows, simulation, entropy::random_fraction());
     sleep(outcome.duration).await;
     if outcome.fails {
         memory.release(assignment);
-        return Err(FAILURE.to_owned());
+        return Err(FAILURE_MESSAGE.to_owned());
     }
     if work.kind() != v1::WorkKind::IndexTask {
         return Ok(Taken::Held);

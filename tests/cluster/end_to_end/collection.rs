@@ -9,45 +9,45 @@ use quorate_client::{Client, Error, v1};
 use tokio::time::sleep;
 
 use crate::support::{
-    LONG_TIMEOUT, TestCluster, binlogs, create_collection, create_index, insert, segments, until,
+    LONG_TIMEOUT, TestCluster, binlog_row_counts, create_collection, create_index, insert_and_flush,
+    list_segments, wait_until,
 };
-use crate::worker_logs::reported;
-use crate::worker_process::{WorkerLog, between, now_ns};
+use crate::worker_logs::reported_rows;
+use crate::worker_process::{WorkerLog, now_ns, time_between};
 
-const BOOKS: &str = "books";
+const COLLECTION: &str = "books";
 const INDEX: &str = "by_vector";
 const SHARDS: u32 = 2;
 const REPLICAS: u32 = 2;
 /// Enough rows for a large segment, because small ones need no index.
-const ROWS: u64 = 50_000;
+const ROWS_PER_SEGMENT: u64 = 50_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Equals a worker's session TTL, so recovery must be triggered by the broken connection. It normally takes
-/// the 1 s grace period, 2 s in which allocated rows may still arrive, and a data node's 0.5 s poll interval.
+/// Equals a worker's session TTL, so its broken connection must trigger the recovery. That normally takes 1 s
+/// for the worker to reconnect, 2 s in which allocated rows may still arrive, and a data node's 0.5 s poll.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Collection {
+pub(super) struct ObservedCollection {
     pub(super) client: Client,
-    collection: u64,
-    partition: u64,
-    /// The number of rows inserted so far.
-    rows: u64,
+    collection_id: u64,
+    partition_id: u64,
+    inserted_rows: u64,
 }
 
-impl Collection {
+impl ObservedCollection {
     /// Creates and loads a collection with an index, two shards and two replicas.
     pub(super) async fn create(cluster: &TestCluster) -> Self {
         let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
-        let (collection, partition) = create_collection(&client, BOOKS, SHARDS).await;
-        create_index(&client, BOOKS, INDEX).await;
+        let (collection_id, partition_id) = create_collection(&client, COLLECTION, SHARDS).await;
+        create_index(&client, COLLECTION, INDEX).await;
         let mut created = Self {
             client,
-            collection,
-            partition,
-            rows: 0,
+            collection_id,
+            partition_id,
+            inserted_rows: 0,
         };
         created.insert().await;
         let load = v1::LoadCollectionRequest {
-            collection: BOOKS.to_owned(),
+            collection: COLLECTION.to_owned(),
             replicas: REPLICAS,
             ..Default::default()
         };
@@ -57,13 +57,13 @@ impl Collection {
 
     /// Inserts rows into every shard and flushes them.
     pub(super) async fn insert(&mut self) {
-        let ids = (self.collection, self.partition);
-        self.rows += insert(&self.client, ids, SHARDS, ROWS).await;
+        let ids = (self.collection_id, self.partition_id);
+        self.inserted_rows += insert_and_flush(&self.client, ids, SHARDS, ROWS_PER_SEGMENT).await;
     }
 
     /// Describes what is not yet flushed, indexed or served, if anything.
-    async fn missing(&self) -> Result<Option<String>, Error> {
-        let channels = self.client.data().list_channels_all(self.collection);
+    async fn describe_missing(&self) -> Result<Option<String>, Error> {
+        let channels = self.client.data().list_channels_all(self.collection_id);
         let channels: Vec<v1::Channel> = channels.try_collect().await?;
         assert_eq!(channels.len(), SHARDS as usize);
         let is_watched = |channel: &v1::Channel| channel.state() == v1::ChannelState::Watched;
@@ -71,40 +71,39 @@ impl Collection {
             return Ok(Some(format!("{channels:?}")));
         }
         let request = v1::GetCollectionStatisticsRequest {
-            collection_id: self.collection,
+            collection_id: self.collection_id,
             ..Default::default()
         };
         let statistics = self.client.data().get_collection_statistics(request).await?;
         assert!(
-            statistics.rows <= self.rows,
+            statistics.rows <= self.inserted_rows,
             "rows were counted twice: {statistics:?}, but {} were inserted",
-            self.rows
+            self.inserted_rows
         );
-        if statistics.rows < self.rows {
+        if statistics.rows < self.inserted_rows {
             return Ok(Some(format!(
                 "{} of {} rows are flushed",
-                statistics.rows, self.rows
+                statistics.rows, self.inserted_rows
             )));
         }
         let request = v1::GetIndexBuildProgressRequest {
-            collection: BOOKS.to_owned(),
+            collection: COLLECTION.to_owned(),
             name: INDEX.to_owned(),
             ..Default::default()
         };
         let built = self.client.indexes().get_index_build_progress(request).await?;
         let progress = built.progress.unwrap_or_default();
-        if progress.indexed_rows < self.rows {
+        if progress.indexed_rows < self.inserted_rows {
             return Ok(Some(format!(
                 "{} of {} rows are indexed",
-                progress.indexed_rows, self.rows
+                progress.indexed_rows, self.inserted_rows
             )));
         }
-        self.not_served().await
+        self.describe_unserved().await
     }
 
-    /// Describes what is not served in both replicas, if anything.
-    async fn not_served(&self) -> Result<Option<String>, Error> {
-        let (collection, database) = (BOOKS.to_owned(), String::new());
+    async fn describe_unserved(&self) -> Result<Option<String>, Error> {
+        let (collection, database) = (COLLECTION.to_owned(), String::new());
         let state = v1::GetLoadStateRequest {
             database,
             collection,
@@ -116,7 +115,7 @@ impl Collection {
             return Ok(Some(format!("{progress:?}")));
         }
         let leaders = v1::GetShardLeadersRequest {
-            collection: BOOKS.to_owned(),
+            collection: COLLECTION.to_owned(),
             ..Default::default()
         };
         let shards = self.client.query().get_shard_leaders(leaders).await?.shards;
@@ -136,18 +135,18 @@ impl Collection {
         Ok(None)
     }
 
-    /// Waits until everything is flushed, indexed and served after the event at `since_ns`.
-    pub(super) async fn wait_until_served(&self, when: &str, since_ns: u64) {
+    /// Waits until everything is flushed, indexed and served after `event`, which happened at `event_ns`.
+    pub(super) async fn wait_until_served(&self, event: &str, event_ns: u64) {
         loop {
-            let missing = self.missing().await.unwrap();
-            let took = between(since_ns, now_ns());
+            let missing = self.describe_missing().await.unwrap();
+            let took = time_between(event_ns, now_ns());
             assert!(
                 took < RECOVERY_TIMEOUT,
-                "{when}, and after {took:?} this is still missing: {missing:?}\n{:#?}",
+                "{event}, and after {took:?} this is still missing: {missing:?}\n{:#?}",
                 self.explain(v1::Work::default()).await
             );
             if missing.is_none() {
-                println!("{when}: everything is written, indexed and served after {took:?}");
+                println!("{event}: everything is written, indexed and served after {took:?}");
                 return;
             }
             sleep(POLL_INTERVAL).await;
@@ -176,7 +175,7 @@ impl Collection {
     async fn explain(&self, work: v1::Work) -> Result<v1::ExplainResponse, Error> {
         let request = v1::ExplainRequest {
             work: Some(v1::WhichWork {
-                collection: BOOKS.to_owned(),
+                collection: COLLECTION.to_owned(),
                 segment_id: work.segment_id,
                 shard: (work.segment_id == 0).then_some(work.shard),
                 ..Default::default()
@@ -188,7 +187,7 @@ impl Collection {
     /// Waits until the balancer is moving an assignment from another query node to this one.
     pub(super) async fn wait_for_move_to(&self, name: &str) {
         let is_incoming = |work: &v1::Explanation| work.standing() == Standing::Moving && work.next == name;
-        until(async || {
+        wait_until(async || {
             let assignments = self.client.workers().assignments_all(&query_node(name));
             let assignments: Vec<v1::WorkAssignment> = assignments.try_collect().await.unwrap();
             for work in assignments.into_iter().filter_map(|assignment| assignment.work) {
@@ -206,14 +205,14 @@ impl Collection {
     pub(super) async fn is_balanced(&self) -> bool {
         let query = self.client.query();
         let request = v1::GetReplicasRequest {
-            collection: BOOKS.to_owned(),
+            collection: COLLECTION.to_owned(),
             ..Default::default()
         };
         for replica in query.get_replicas(request).await.unwrap().replicas {
             let names = replica.nodes.into_iter().map(|node| node.name);
             let mut rows: BTreeMap<String, u64> = names.map(|name| (name, 0)).collect();
             let request = v1::ListLoadedSegmentsRequest {
-                collection: BOOKS.to_owned(),
+                collection: COLLECTION.to_owned(),
                 replica_id: replica.replica_id,
                 ..Default::default()
             };
@@ -221,7 +220,7 @@ impl Collection {
                 *rows.entry(segment.node.unwrap_or_default().name).or_default() += segment.rows;
             }
             let range = rows.values().min().zip(rows.values().max());
-            if range.is_some_and(|(least, most)| most - least >= 2 * ROWS) {
+            if range.is_some_and(|(least, most)| most - least >= 2 * ROWS_PER_SEGMENT) {
                 return false;
             }
         }
@@ -230,34 +229,35 @@ impl Collection {
 
     /// Checks that each data node's report was counted once, and that the total is the inserted rows.
     pub(super) async fn assert_rows_counted_once(&self, worker_logs: &[WorkerLog]) {
-        let listed = binlogs(&segments(&self.client, self.collection).await);
-        let mut reports = reported(worker_logs);
+        let listed = binlog_row_counts(&list_segments(&self.client, self.collection_id).await);
+        let mut reports = reported_rows(worker_logs);
         assert!(reports.count() > 0, "no data node has reported a binlog");
         // A killed node may have reported a binlog without logging it.
         for (binlog, rows) in &listed {
             reports.reported(*binlog, *rows);
         }
         assert_eq!(reports.check(&listed), Vec::<String>::new());
-        assert_eq!(listed.iter().map(|(_, rows)| rows).sum::<u64>(), self.rows);
+        let listed_rows: u64 = listed.iter().map(|(_, rows)| rows).sum();
+        assert_eq!(listed_rows, self.inserted_rows);
     }
 
     /// Drains a query node, and checks at every poll that everything is still served.
     pub(super) async fn drain_while_serving(&self, name: &str) {
-        let which = query_node(name);
+        let worker = query_node(name);
         let request = v1::DrainRequest {
-            worker: Some(which.clone()),
+            worker: Some(worker.clone()),
         };
         self.client.workers().drain(request).await.unwrap();
         let begun = Instant::now();
         let mut polls = 0;
         loop {
             assert_eq!(
-                self.not_served().await.unwrap(),
+                self.describe_unserved().await.unwrap(),
                 None,
                 "after {polls} polls while {name} is draining"
             );
             polls += 1;
-            let left = self.client.workers().assignments_all(&which);
+            let left = self.client.workers().assignments_all(&worker);
             if left.count().await == 0 {
                 break;
             }

@@ -10,21 +10,20 @@ use std::collections::BTreeMap;
 
 use quorate_local::Process;
 
-use crate::support::{TestCluster, until, wait_for_exit};
+use crate::support::{TestCluster, wait_for_exit, wait_until};
 use crate::worker_logs::overlapping_holders;
 use crate::worker_process::{Worker, WorkerLog, now_ns};
-use collection::Collection;
+use collection::ObservedCollection;
 
 /// A worker speed at which loading a segment takes a millisecond.
-const FAST: &str = "20";
+const FAST_SPEED: &str = "20";
 /// A worker speed at which loading a segment takes more than a second.
-const SLOW: &str = "0.02";
+const SLOW_SPEED: &str = "0.02";
 
-/// The running workers by name, and the logs of the killed ones.
 struct Workers<'a> {
     cluster: &'a TestCluster,
     running: BTreeMap<&'static str, Worker>,
-    dead: Vec<WorkerLog>,
+    killed_logs: Vec<WorkerLog>,
 }
 
 impl<'a> Workers<'a> {
@@ -32,7 +31,7 @@ impl<'a> Workers<'a> {
         Self {
             cluster,
             running: BTreeMap::new(),
-            dead: Vec::new(),
+            killed_logs: Vec::new(),
         }
     }
 
@@ -49,13 +48,13 @@ impl<'a> Workers<'a> {
     async fn kill(&mut self, name: &str) -> u64 {
         let worker_log = self.running.remove(name).unwrap().kill().await;
         let killed_ns = worker_log.killed_ns;
-        self.dead.push(worker_log);
+        self.killed_logs.push(worker_log);
         killed_ns
     }
 
     /// Kills all workers, and returns every worker's log, including those killed earlier.
     async fn kill_all(self) -> Vec<WorkerLog> {
-        let mut worker_logs = self.dead;
+        let mut worker_logs = self.killed_logs;
         for worker in self.running.into_values() {
             worker_logs.push(worker.kill().await);
         }
@@ -80,9 +79,9 @@ async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
     for name in [
         "proxy-1", "proxy-2", "query-1", "query-2", "query-3", "data-1", "data-2", "index-1", "index-2",
     ] {
-        workers.start(name, FAST).await;
+        workers.start(name, FAST_SPEED).await;
     }
-    let mut collection = Collection::create(&cluster).await;
+    let mut collection = ObservedCollection::create(&cluster).await;
     collection.wait_until_served("the first load", now_ns()).await;
 
     collection.insert().await;
@@ -96,7 +95,7 @@ async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
     collection
         .wait_until_served("a query node was killed", killed_ns)
         .await;
-    workers.start("query-4", FAST).await;
+    workers.start("query-4", FAST_SPEED).await;
 
     collection.insert().await;
     let killed_ns = workers.kill("data-1").await;
@@ -104,7 +103,7 @@ async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
     collection
         .wait_until_served("a data node was killed", killed_ns)
         .await;
-    workers.start("data-3", FAST).await;
+    workers.start("data-3", FAST_SPEED).await;
 
     collection.insert().await;
     let killed_ns = workers.kill("index-1").await;
@@ -115,12 +114,12 @@ async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
 
     // A new node makes the balancer move segments, and it loads them slowly.
     let leader = cluster.leader().await;
-    workers.start("query-5", SLOW).await;
+    workers.start("query-5", SLOW_SPEED).await;
     collection.wait_for_move_to("query-5").await;
     let killed_ns = crash_and_restart(leader).await;
     // Wait until the new node logs that it loaded ("took") an assignment after the leader was killed.
     while workers.running.get_mut("query-5").unwrap().wait_for("took").await < killed_ns {}
-    until(async || collection.is_balanced().await).await;
+    wait_until(async || collection.is_balanced().await).await;
     collection
         .wait_until_served("the leader was killed during rebalancing", killed_ns)
         .await;

@@ -1,6 +1,5 @@
-//! Misbehaving etcd clients at the leader: they hold connections open, stop reading, flood, and send
-//! malformed requests. Meanwhile a well-behaved client sees no failure, memory stays bounded, and the leader
-//! does not change.
+//! Misbehaving etcd clients idle, stop reading, flood the leader, and send malformed requests. Meanwhile a
+//! well-behaved client must see no failure, memory must stay bounded, and the leader must not change.
 
 mod observers;
 mod raw;
@@ -28,9 +27,14 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use self::observers::{GoodClient, Memory, channel_to, get, with_timeout};
-use self::raw::{PREFACE, call, connect, frame, length_delimited, max_windows, nested, raw_call};
-use crate::support::{LONG_TIMEOUT, STALL, TestCluster, run_with_stable_leader, short_keepalive, until};
+use self::observers::{GoodClient, MemoryMonitor, channel_to, range_request, with_timeout};
+use self::raw::{
+    HTTP2_PREFACE, connect_and_send, encode_call, frame, length_delimited, max_window_frames, nested_txn,
+    raw_call,
+};
+use crate::support::{
+    LONG_TIMEOUT, STALL_LIMIT, TestCluster, run_with_stable_leader, short_keepalive, wait_until,
+};
 
 fn put(key: &str, value: Vec<u8>) -> PutRequest {
     PutRequest {
@@ -49,7 +53,6 @@ fn watch_request(key: &str) -> WatchRequest {
     }
 }
 
-/// Opens a stream with one watch, and waits until the watch is created.
 async fn watch(channel: &Channel, key: &str) -> Streaming<WatchResponse> {
     let requests = stream::iter([watch_request(key)]);
     let opened = with_timeout(WatchClient::new(channel.clone()).watch(requests)).await;
@@ -63,49 +66,48 @@ async fn watch(channel: &Channel, key: &str) -> Streaming<WatchResponse> {
 }
 
 /// Runs `misbehave` against the leader, and checks that no replica crashes and the leader stays the same.
-async fn at_the_leader<T>(
+async fn attack_leader<T>(
     cluster: &TestCluster,
-    stable: &LeaderCheck,
+    leader_check: &LeaderCheck,
     misbehave: impl AsyncFnOnce(&Process) -> T,
 ) -> T {
-    let before = cluster.leader_term().await;
+    let before = cluster.leader_and_term().await;
     let leader = cluster.leader().await;
     let result = misbehave(leader).await;
     cluster.assert_no_crash();
-    let after = cluster.leader_term().await;
-    stable.unchanged(before, after, "under hostile clients");
+    let after = cluster.leader_and_term().await;
+    leader_check.unchanged(before, after, "under hostile clients");
     result
 }
 
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn idle_connections_are_closed_and_idle_watches_cost_little() {
-    run_with_stable_leader(STALL, async |stable| {
-        let cluster = TestCluster::with(3, short_keepalive).await;
-        at_the_leader(&cluster, stable, async |leader| {
+    run_with_stable_leader(STALL_LIMIT, async |leader_check| {
+        let cluster = TestCluster::start_with(3, short_keepalive).await;
+        attack_leader(&cluster, leader_check, async |leader| {
             let good_client = GoodClient::start(leader).await;
             good_client.assert_served().await;
-            let memory = Memory::new(leader);
+            let memory = MemoryMonitor::new(leader);
 
-            // Connections that send nothing, part of the handshake, or half of a call. None responds to
-            // pings.
-            let handshake = [PREFACE, &frame(4, 0, 0, &[])].concat();
-            let half_call = |path| [&handshake[..], &call(path, None)].concat();
+            // These connections send nothing, part of the handshake, or half of a call, and ignore pings.
+            let handshake = [HTTP2_PREFACE, &frame(4, 0, 0, &[])].concat();
+            let half_call = |path| [&handshake[..], &encode_call(path, None)].concat();
             let openings = [
                 Vec::new(),
-                PREFACE[..10].to_vec(),
+                HTTP2_PREFACE[..10].to_vec(),
                 handshake.clone(),
                 half_call("/etcdserverpb.KV/Put"),
                 half_call("/etcdserverpb.Watch/Watch"),
                 half_call("/etcdserverpb.Lease/LeaseKeepAlive"),
                 half_call("/v3lockpb.Lock/Lock"),
             ];
-            let mut held = Vec::new();
+            let mut idle_connections = Vec::new();
             for number in 0..700 {
-                held.push(connect(leader, &openings[number % openings.len()]).await);
+                idle_connections.push(connect_and_send(leader, &openings[number % openings.len()]).await);
             }
             good_client.assert_served().await;
-            for mut connection in held {
+            for mut connection in idle_connections {
                 let mut rest = Vec::new();
                 // Either a reset or an orderly close is fine.
                 let _ = timeout(LONG_TIMEOUT, connection.read_to_end(&mut rest))
@@ -133,9 +135,9 @@ fn idle_connections_are_closed_and_idle_watches_cost_little() {
                 assert_eq!(response.events.len(), 1, "{response:?}");
             }
             good_client.assert_served().await;
-            memory.assert_growth_below(300);
+            memory.assert_peak_growth_below(300);
             drop((watches, channels));
-            good_client.end().await;
+            good_client.stop_and_check().await;
         })
         .await;
     });
@@ -144,15 +146,15 @@ fn idle_connections_are_closed_and_idle_watches_cost_little() {
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn watchers_that_never_read_cost_a_bounded_queue() {
-    run_with_stable_leader(STALL, async |stable| {
+    run_with_stable_leader(STALL_LIMIT, async |leader_check| {
         const WATCHERS: usize = 100;
         const WRITES: usize = 300;
         const BYTES: usize = 64 << 10;
         // Shorten the keepalive: by default, a client that ignores pings stays connected for two hours.
-        let cluster = TestCluster::with(3, short_keepalive).await;
-        at_the_leader(&cluster, stable, async |leader| {
+        let cluster = TestCluster::start_with(3, short_keepalive).await;
+        attack_leader(&cluster, leader_check, async |leader| {
             let good_client = GoodClient::start(leader).await;
-            let memory = Memory::new(leader);
+            let memory = MemoryMonitor::new(leader);
             // Some watchers never read their stream, and others never read their socket.
             let mut unread_streams = Vec::new();
             for _ in 0..WATCHERS {
@@ -160,14 +162,14 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
             }
             let message = watch_request("busy").encode_to_vec();
             let opening = [
-                PREFACE,
-                &max_windows(),
-                &call("/etcdserverpb.Watch/Watch", Some(&message)),
+                HTTP2_PREFACE,
+                &max_window_frames(),
+                &encode_call("/etcdserverpb.Watch/Watch", Some(&message)),
             ]
             .concat();
             let mut unread_sockets = Vec::new();
             for _ in 0..WATCHERS {
-                unread_sockets.push(connect(leader, &opening).await);
+                unread_sockets.push(connect_and_send(leader, &opening).await);
             }
             let mut keys = KvClient::new(channel_to(leader));
             let mut revision = 0;
@@ -179,7 +181,7 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
             good_client.assert_served().await;
             // Buffering every event for every watcher would take 3.9 GB. One copy takes 19 MB in the history,
             // plus the log.
-            memory.assert_growth_below(350);
+            memory.assert_peak_growth_below(350);
             for mut connection in unread_sockets {
                 let mut rest = Vec::new();
                 let _ = timeout(LONG_TIMEOUT, connection.read_to_end(&mut rest))
@@ -187,10 +189,10 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
                     .expect("the replica closes the connection");
             }
             // A watcher that finally starts reading gets every event.
-            let (mut late, _) = unread_streams.swap_remove(0);
+            let (mut reader, _) = unread_streams.swap_remove(0);
             let mut events = 0;
             while events < WRITES {
-                let response = with_timeout(late.message()).await.unwrap().expect("an event");
+                let response = with_timeout(reader.message()).await.unwrap().expect("an event");
                 events += response.events.len();
             }
             // Compact the events that the other watchers have not read.
@@ -199,7 +201,7 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
                 physical: true,
             };
             with_timeout(keys.compact(compaction)).await.unwrap();
-            good_client.end().await;
+            good_client.stop_and_check().await;
             drop(unread_streams);
         })
         .await;
@@ -216,7 +218,7 @@ async fn watch_stream_opens_before_the_first_request() {
 
 #[tokio::test]
 async fn max_txn_ops_limits_the_size_of_a_transaction() {
-    let cluster = TestCluster::with(1, |plan| plan.argument("--max-txn-ops=1000")).await;
+    let cluster = TestCluster::start_with(1, |config| config.argument("--max-txn-ops=1000")).await;
     let mut keys = KvClient::new(channel_to(cluster.leader().await));
     let puts = |ops: usize| TxnRequest {
         success: (0..ops)
@@ -238,13 +240,13 @@ async fn max_txn_ops_limits_the_size_of_a_transaction() {
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn keepalive_and_lock_floods_do_not_starve_other_clients() {
-    run_with_stable_leader(STALL, async |stable| {
+    run_with_stable_leader(STALL_LIMIT, async |leader_check| {
         const STREAMS: i64 = 20;
         const KEEPALIVES: i64 = 20_000;
         let cluster = TestCluster::start(3).await;
-        at_the_leader(&cluster, stable, async |leader| {
+        attack_leader(&cluster, leader_check, async |leader| {
             let good_client = GoodClient::start(leader).await;
-            let memory = Memory::new(leader);
+            let memory = MemoryMonitor::new(leader);
             let flood = |from: i64| {
                 let mut leases = LeaseClient::new(channel_to(leader));
                 async move {
@@ -295,14 +297,15 @@ fn keepalive_and_lock_floods_do_not_starve_other_clients() {
             let all = || RangeRequest {
                 range_end: "wanted0".into(),
                 count_only: true,
-                ..get("wanted/")
+                ..range_request("wanted/")
             };
-            until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 301).await;
+            wait_until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 301)
+                .await;
             good_client.assert_served().await;
             waiting.iter().for_each(JoinHandle::abort);
-            until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 1).await;
-            memory.assert_growth_below(300);
-            good_client.end().await;
+            wait_until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 1).await;
+            memory.assert_peak_growth_below(300);
+            good_client.stop_and_check().await;
         })
         .await;
     });
@@ -310,12 +313,12 @@ fn keepalive_and_lock_floods_do_not_starve_other_clients() {
 
 #[test]
 fn malformed_requests_get_specific_errors() {
-    run_with_stable_leader(STALL, async |stable| {
+    run_with_stable_leader(STALL_LIMIT, async |leader_check| {
         let cluster = TestCluster::start(3).await;
-        at_the_leader(&cluster, stable, async |leader| {
+        attack_leader(&cluster, leader_check, async |leader| {
             let good_client = GoodClient::start(leader).await;
             good_client.assert_served().await;
-            let memory = Memory::new(leader);
+            let memory = MemoryMonitor::new(leader);
             let hostile = channel_to(leader);
             let txn = "/etcdserverpb.KV/Txn";
             let internal = (Code::Internal, "grpc: failed to unmarshal the received message");
@@ -328,11 +331,11 @@ fn malformed_requests_get_specific_errors() {
                 (
                     "a transaction nested one level too deep",
                     txn,
-                    nested(32),
+                    nested_txn(32),
                     too_deep,
                 ),
-                ("a transaction too deep to decode", txn, nested(60), internal),
-                ("a very deep transaction", txn, nested(3_000), internal),
+                ("a transaction too deep to decode", txn, nested_txn(60), internal),
+                ("a very deep transaction", txn, nested_txn(3_000), internal),
                 ("nested protobuf groups", txn, group(100_000), internal),
                 (
                     "unterminated groups in a lock request",
@@ -393,14 +396,14 @@ fn malformed_requests_get_specific_errors() {
                 }
             }
             assert!(
-                raw_call(&hostile, txn, nested(31)).await.is_ok(),
+                raw_call(&hostile, txn, nested_txn(31)).await.is_ok(),
                 "the deepest valid nesting"
             );
             good_client.assert_served().await;
             send_invalid_requests(&hostile).await;
             good_client.assert_served().await;
-            memory.assert_growth_below(100);
-            good_client.end().await;
+            memory.assert_peak_growth_below(100);
+            good_client.stop_and_check().await;
         })
         .await;
     });
@@ -448,8 +451,8 @@ async fn send_invalid_requests(channel: &Channel) {
     assert!(with_timeout(keys.txn(many(128))).await.is_ok());
 
     // Any bytes are a valid key.
-    let odd: &[&[u8]] = &[b"\0", b"\xff", b"\xc3\x28", b"\xed\xa0\x80", &[0xff; 4_096]];
-    for key in odd {
+    let binary_keys: &[&[u8]] = &[b"\0", b"\xff", b"\xc3\x28", b"\xed\xa0\x80", &[0xff; 4_096]];
+    for key in binary_keys {
         let written = PutRequest {
             key: key.to_vec().into(),
             value: key.to_vec().into(),
@@ -477,7 +480,7 @@ async fn send_invalid_requests(channel: &Channel) {
     for revision in [i64::MAX, 1 << 40] {
         let read = RangeRequest {
             revision,
-            ..get("o1")
+            ..range_request("o1")
         };
         let status = with_timeout(keys.range(read)).await.unwrap_err();
         assert_eq!(error_of(status), future);
@@ -495,7 +498,7 @@ async fn send_invalid_requests(channel: &Channel) {
             revision,
             min_mod_revision: i64::MIN,
             max_create_revision: i64::MAX,
-            ..get("o")
+            ..range_request("o")
         };
         let read = with_timeout(keys.range(read)).await.unwrap();
         assert_eq!(read.into_inner().kvs.len(), 128);

@@ -27,30 +27,28 @@ pub(super) fn channel_to(process: &Process) -> Channel {
     channel(&process.client_address())
 }
 
-/// Returns a memory field of `/proc/PID/status`, in MiB.
-pub(super) fn mib(process: &Process, what: &str) -> u64 {
+pub(super) fn memory_mib(process: &Process, field: &str) -> u64 {
     let path = format!("/proc/{}/status", process.pid().unwrap());
     let status = std::fs::read_to_string(path).unwrap();
-    let line = status.lines().find(|line| line.starts_with(what)).unwrap();
+    let line = status.lines().find(|line| line.starts_with(field)).unwrap();
     let kib: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
     kib / 1_024
 }
 
-/// Measures how far a process's peak memory exceeds its memory at the start.
-pub(super) struct Memory<'a> {
+pub(super) struct MemoryMonitor<'a> {
     process: &'a Process,
-    before: u64,
+    baseline: u64,
 }
 
-impl<'a> Memory<'a> {
+impl<'a> MemoryMonitor<'a> {
     pub(super) fn new(process: &'a Process) -> Self {
-        let before = mib(process, "VmRSS:");
-        Self { process, before }
+        let baseline = memory_mib(process, "VmRSS:");
+        Self { process, baseline }
     }
 
-    pub(super) fn assert_growth_below(&self, bound_mib: u64) {
-        let grown = mib(self.process, "VmHWM:").saturating_sub(self.before);
-        println!("memory grew from {} MiB by {grown} MiB at most", self.before);
+    pub(super) fn assert_peak_growth_below(&self, bound_mib: u64) {
+        let grown = memory_mib(self.process, "VmHWM:").saturating_sub(self.baseline);
+        println!("memory grew from {} MiB by {grown} MiB at most", self.baseline);
         assert!(grown < bound_mib, "{grown} MiB, and the bound is {bound_mib}");
     }
 }
@@ -92,9 +90,9 @@ impl GoodClient {
     }
 
     pub(super) async fn assert_served(&self) {
-        let before = self.served.load(Ordering::Relaxed);
+        let baseline = self.served.load(Ordering::Relaxed);
         let served = async {
-            while self.served.load(Ordering::Relaxed) < before + ROUNDS_PER_CHECK {
+            while self.served.load(Ordering::Relaxed) < baseline + ROUNDS_PER_CHECK {
                 assert!(
                     !self.task.is_finished(),
                     "a call of the well-behaved client failed"
@@ -108,8 +106,7 @@ impl GoodClient {
             .expect("the client makes progress");
     }
 
-    /// Stops the client, and checks that none of its calls failed and that its lease still exists.
-    pub(super) async fn end(self) {
+    pub(super) async fn stop_and_check(self) {
         self.assert_served().await;
         self.stop.notify_one();
         self.task.await.unwrap().unwrap();
@@ -134,7 +131,7 @@ pub(super) async fn run_rounds(channel: Channel, lease: i64, served: &AtomicU64)
             ..PutRequest::default()
         };
         with_timeout(keys.put(put)).await?;
-        let read = with_timeout(keys.range(get("good-client"))).await?;
+        let read = with_timeout(keys.range(range_request("good-client"))).await?;
         if read.into_inner().kvs[0].value != value {
             return Err(Status::data_loss("a read did not return the last write"));
         }
@@ -157,7 +154,7 @@ pub(super) async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>
     response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
 }
 
-pub(super) fn get(key: &str) -> RangeRequest {
+pub(super) fn range_request(key: &str) -> RangeRequest {
     RangeRequest {
         key: key.to_owned().into(),
         ..RangeRequest::default()

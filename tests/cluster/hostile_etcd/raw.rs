@@ -10,7 +10,7 @@ use tonic::{Request, Status};
 
 use super::observers::with_timeout;
 
-pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 pub(super) fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
@@ -19,7 +19,7 @@ pub(super) fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> 
 }
 
 /// Encodes a gRPC call on stream 1: its headers, without the HPACK dynamic table, and its message if any.
-pub(super) fn call(path: &str, message: Option<&[u8]>) -> Vec<u8> {
+pub(super) fn encode_call(path: &str, message: Option<&[u8]>) -> Vec<u8> {
     let text = |text: &str| [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
     // `:method POST`, `:scheme http`, `:path`, `:authority`, `content-type` and `te`.
     let head = [
@@ -42,13 +42,13 @@ pub(super) fn call(path: &str, message: Option<&[u8]>) -> Vec<u8> {
 }
 
 /// Returns `SETTINGS` and `WINDOW_UPDATE` frames that effectively disable flow control.
-pub(super) fn max_windows() -> Vec<u8> {
+pub(super) fn max_window_frames() -> Vec<u8> {
     let settings = frame(4, 0, 0, &[0, 4, 0x7f, 0xff, 0xff, 0xff]);
     let window = frame(8, 0, 0, &[0x7f, 0x00, 0x00, 0x00]);
     [settings, window].concat()
 }
 
-pub(super) async fn connect(process: &Process, bytes: &[u8]) -> TcpStream {
+pub(super) async fn connect_and_send(process: &Process, bytes: &[u8]) -> TcpStream {
     let mut connection = TcpStream::connect(process.client_address()).await.unwrap();
     connection.write_all(bytes).await.unwrap();
     connection
@@ -94,7 +94,6 @@ impl Decoder for PassThroughCodec {
     }
 }
 
-/// Makes a unary call with these bytes as the message.
 pub(super) async fn raw_call(
     channel: &Channel,
     path: &'static str,
@@ -126,7 +125,7 @@ pub(super) fn length_delimited(tag: u8, inner: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes nested transactions directly, so that the test never builds such a deep message itself.
-pub(super) fn nested(depth: usize) -> Vec<u8> {
+pub(super) fn nested_txn(depth: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     for _ in 0..depth {
         // A `success` operation that contains a transaction.

@@ -15,16 +15,16 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_api::v1;
 use quorate_host::{Tcp, channel_endpoint, connect_lazy};
-use quorate_local::{Cluster, Plan};
+use quorate_local::{Cluster, ClusterConfig};
 use quorate_testkit::certificates::{Authority, CertificateOptions};
 use quorate_tls::{ClientFiles, ClientTls};
 use tokio::time::sleep;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use super::process::{Proxy, channel, free_address, http};
-use super::{freeze, get, next, put, range, watch, with_headers};
-use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, test_dir};
+use super::process::{Proxy, channel, free_address, send_http};
+use super::{get, pause_current_replica, put, range, receive, watch, with_headers};
+use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, test_dir};
 
 const REQUEST_ID: &str = "quorate-request-id";
 
@@ -143,28 +143,28 @@ async fn a_request_id_reveals_nothing_that_its_user_may_not_read() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_past_its_ttl_stays_valid_while_its_watch_is_open_even_after_a_replica_switch() {
     const TOKEN_TTL: Duration = Duration::from_secs(3);
-    let cluster = TestCluster::with(3, |plan| plan.argument("--auth-token-ttl=3")).await;
+    let cluster = TestCluster::start_with(3, |config| config.argument("--auth-token-ttl=3")).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     enable_auth(proxy.channel()).await;
     let mut kv = KvClient::new(proxy.channel());
-    let unused = login(proxy.channel(), "limited").await;
-    kv.put(with_headers(put("open"), &[("token", &unused)]))
+    let idle_token = login(proxy.channel(), "limited").await;
+    kv.put(with_headers(put("open"), &[("token", &idle_token)]))
         .await
         .unwrap();
     let token = login(proxy.channel(), "limited").await;
     let mut events = watch(proxy.channel(), "open", &[("token", &token)]).await;
     sleep(TOKEN_TTL * 2).await;
 
-    freeze(&cluster, &proxy).await;
+    pause_current_replica(&cluster, &proxy).await;
     kv.put(with_headers(put("open"), &[("token", &token)]))
         .await
         .unwrap();
-    assert_eq!(next(&mut events).await.events.len(), 1);
+    assert_eq!(receive(&mut events).await.events.len(), 1);
     let denied = kv
         .range(with_headers(range("secret"), &[("token", &token)]))
         .await;
     assert_eq!(denied.unwrap_err().code(), Code::PermissionDenied);
-    let expired = kv.put(with_headers(put("open"), &[("token", &unused)])).await;
+    let expired = kv.put(with_headers(put("open"), &[("token", &idle_token)])).await;
     assert_eq!(expired.unwrap_err().code(), Code::Unauthenticated);
 }
 
@@ -183,10 +183,10 @@ async fn no_client_becomes_the_user_of_the_proxys_certificate() {
         ("client-ca", &paths.ca),
     ];
     let flags = flags.map(|(name, path)| format!("--tls-{name}={}", path.display()));
-    let plan = Plan::new(PROGRAM, directory.path())
+    let config = ClusterConfig::new(QUORATE_BIN, directory.path())
         .replicas(1)
         .argument("--auth-client-cert-user=true");
-    let cluster = Cluster::start(flags.iter().fold(plan, Plan::argument))
+    let cluster = Cluster::start(flags.iter().fold(config, ClusterConfig::argument))
         .await
         .unwrap();
     let proxy = Proxy::spawn(
@@ -202,11 +202,11 @@ async fn no_client_becomes_the_user_of_the_proxys_certificate() {
         identity: Some((paths.cert, paths.key)),
     };
     let network = ClientTls::load(&files).unwrap().network(Arc::new(Tcp));
-    let certified = connect_lazy(
+    let cert_channel = connect_lazy(
         &channel_endpoint(&cluster.seeds()[0], LONG_TIMEOUT).unwrap(),
         network,
     );
-    KvClient::new(certified)
+    KvClient::new(cert_channel)
         .put(put("secret"))
         .await
         .expect("the certificate is root's");
@@ -215,12 +215,12 @@ async fn no_client_becomes_the_user_of_the_proxys_certificate() {
     const ANONYMOUS: &str = "etcdserver: user name is empty";
     assert_eq!(kv.put(put("secret")).await.unwrap_err().message(), ANONYMOUS);
     assert_eq!(kv.range(range("secret")).await.unwrap_err().message(), ANONYMOUS);
-    let response = http(&proxy.address, "POST /v3/kv/range", r#"{"key": "c2VjcmV0"}"#).await;
+    let response = send_http(&proxy.address, "POST /v3/kv/range", r#"{"key": "c2VjcmV0"}"#).await;
     assert!(response.contains(ANONYMOUS), "{response}");
-    let native = v1::root_client::RootClient::new(proxy.channel())
+    let coordinator_call = v1::root_client::RootClient::new(proxy.channel())
         .list_databases(v1::ListDatabasesRequest::default())
         .await;
-    assert_eq!(native.unwrap_err().code(), Code::Unimplemented);
+    assert_eq!(coordinator_call.unwrap_err().code(), Code::Unimplemented);
     let token = login(proxy.channel(), "limited").await;
     kv.put(with_headers(put("open"), &[("token", &token)]))
         .await

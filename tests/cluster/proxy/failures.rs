@@ -5,13 +5,15 @@ use std::time::Duration;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{CompactionRequest, MemberListRequest};
-use quorate_local::Plan;
+use quorate_local::ClusterConfig;
 use tokio::time::{sleep, timeout};
 
-use super::process::{Proxy, channel, free_address, http};
+use super::process::{Proxy, channel, free_address, send_http};
 use super::traffic::Traffic;
-use super::{freeze, get, next, put, replica_in_use, watch, with_headers};
-use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, kill, terminate, test_dir, until, wait_for_exit};
+use super::{current_replica, get, pause_current_replica, put, receive, watch, with_headers};
+use crate::support::{
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, kill, terminate, test_dir, wait_for_exit, wait_until,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
@@ -24,14 +26,14 @@ async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
             let victim = if hits_leader {
                 cluster.leader().await
             } else {
-                replica_in_use(&cluster, &proxy).await
+                current_replica(&cluster, &proxy).await
             };
             match fault {
                 "kill" => victim.kill().unwrap(),
                 "freeze" => victim.pause().unwrap(),
                 _ => victim.terminate().unwrap(),
             }
-            proxy.replica_other_than(victim.node().0).await;
+            proxy.wait_for_switch_from(victim.node().0).await;
             traffic.progress().await;
             if fault == "freeze" {
                 victim.resume().unwrap();
@@ -51,7 +53,7 @@ async fn a_quiet_watch_survives_a_compaction_and_a_replica_switch() {
     let cluster = TestCluster::start(3).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let mut kv = KvClient::new(proxy.channel());
-    let mut quiet = watch(proxy.channel(), "quiet", &[]).await;
+    let mut quiet_watch = watch(proxy.channel(), "quiet", &[]).await;
     let mut revision = 0;
     for _ in 0..5 {
         let written = kv.put(put("busy")).await.unwrap();
@@ -63,9 +65,9 @@ async fn a_quiet_watch_survives_a_compaction_and_a_replica_switch() {
         .unwrap();
     // Wait for four of the intervals at which the proxy requests watch progress.
     sleep(Duration::from_secs(2)).await;
-    freeze(&cluster, &proxy).await;
+    pause_current_replica(&cluster, &proxy).await;
     kv.put(put("quiet")).await.unwrap();
-    let response = next(&mut quiet).await;
+    let response = receive(&mut quiet_watch).await;
     assert_eq!(response.events.len(), 1, "{response:?}");
 }
 
@@ -76,7 +78,7 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
     let proxy = Proxy::spawn(free_address(), &cluster.seeds(), &["--http", &probes])
         .ready()
         .await;
-    let mut plain = watch(proxy.channel(), "key", &[]).await;
+    let mut ordinary_watch = watch(proxy.channel(), "key", &[]).await;
     let mut requires_leader = watch(proxy.channel(), "key", &[("hasleader", "true")]).await;
     for process in cluster.processes() {
         kill(process).await;
@@ -86,19 +88,23 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
         .unwrap()
         .unwrap_err();
     assert_eq!(error.message(), "etcdserver: no leader");
-    assert!(http(&probes, "GET /readyz", "").await.contains(" 503 "));
-    assert!(http(&probes, "GET /livez", "").await.contains(" 200 "));
-    assert!(http(&probes, "POST /v3/kv/range", "{}").await.contains(" 404 "));
+    assert!(send_http(&probes, "GET /readyz", "").await.contains(" 503 "));
+    assert!(send_http(&probes, "GET /livez", "").await.contains(" 200 "));
+    assert!(
+        send_http(&probes, "POST /v3/kv/range", "{}")
+            .await
+            .contains(" 404 ")
+    );
 
     let mut kv = KvClient::new(proxy.channel());
-    let held =
+    let pending_put =
         tokio::spawn(async move { kv.put(with_headers(put("key"), &[("grpc-timeout", "60S")])).await });
     for process in cluster.processes() {
         process.start().unwrap();
     }
-    held.await.unwrap().unwrap();
-    assert_eq!(next(&mut plain).await.events.len(), 1);
-    proxy.until_ready_is(true).await;
+    pending_put.await.unwrap().unwrap();
+    assert_eq!(receive(&mut ordinary_watch).await.events.len(), 1);
+    proxy.wait_for_readiness(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,7 +118,7 @@ async fn the_member_list_names_only_the_proxy() {
     let members = list.unwrap().into_inner().members;
     let urls = members.into_iter().flat_map(|member| member.client_ur_ls);
     assert_eq!(Vec::from_iter(urls), [url.as_str(); 3]);
-    let list = http(&proxy.address, "POST /v3/cluster/member/list", "{}").await;
+    let list = send_http(&proxy.address, "POST /v3/cluster/member/list", "{}").await;
     assert_eq!(
         list.matches(&format!(r#""clientURLs":["{url}"]"#)).count(),
         3,
@@ -131,8 +137,8 @@ mod upgrade {
         let program = directory.path().join("quorate");
         let released = std::env::var_os("QUORATE_RELEASED_BINARY").expect("the released binary");
         std::os::unix::fs::symlink(released, &program).unwrap();
-        let plan = Plan::new(&program, directory.path());
-        let cluster = TestCluster::within(directory, 3, |_| plan).await;
+        let config = ClusterConfig::new(&program, directory.path());
+        let cluster = TestCluster::start_in_dir(directory, 3, |_| config).await;
         // Only 0.2.0 is relevant: the proxy supports no earlier release, and later releases have request ids.
         let client = cluster.client().unwrap();
         let status = client.cluster().status(cluster.processes()[0].node()).await;
@@ -148,28 +154,28 @@ mod upgrade {
         kv.put(put("key")).await.unwrap();
 
         // The write waits in the frozen replica's socket, and is applied there or not at all.
-        let frozen = replica_in_use(&cluster, &proxy).await;
-        frozen.pause().unwrap();
+        let paused = current_replica(&cluster, &proxy).await;
+        paused.pause().unwrap();
         let mut writer = kv.clone();
         let write = tokio::spawn(async move { writer.put(put("key")).await });
-        proxy.replica_other_than(frozen.node().0).await;
+        proxy.wait_for_switch_from(paused.node().0).await;
         kv.put(put("other")).await.unwrap();
         assert_eq!(get(&proxy.channel(), "key").await.unwrap().version, 1);
-        frozen.resume().unwrap();
+        paused.resume().unwrap();
         write.await.unwrap().unwrap();
-        let direct = channel(&frozen.client_address());
+        let direct = channel(&paused.client_address());
         assert_eq!(get(&direct, "key").await.unwrap().version, 2);
         for version in [1, 2] {
             assert_eq!(
-                next(&mut events).await.events[0].kv.as_ref().unwrap().version,
+                receive(&mut events).await.events[0].kv.as_ref().unwrap().version,
                 version
             );
         }
 
         // The proxy moves to the first upgraded replica. Once two are upgraded, it can resend writes.
         std::fs::remove_file(&program).unwrap();
-        std::os::unix::fs::symlink(PROGRAM, &program).unwrap();
-        let old = replica_in_use(&cluster, &proxy).await;
+        std::os::unix::fs::symlink(QUORATE_BIN, &program).unwrap();
+        let old = current_replica(&cluster, &proxy).await;
         for process in cluster
             .processes()
             .iter()
@@ -177,12 +183,12 @@ mod upgrade {
         {
             terminate(process).await;
             cluster.restart(process).await;
-            until(async || proxy.replica_other_than(0).await != old.node().0).await;
+            wait_until(async || proxy.current_replica_id().await != old.node().0).await;
         }
         let traffic = Traffic::start(&proxy).await;
         terminate(old).await;
         cluster.restart(old).await;
-        freeze(&cluster, &proxy).await;
+        pause_current_replica(&cluster, &proxy).await;
         traffic.progress().await;
         traffic.check(&proxy).await;
     }

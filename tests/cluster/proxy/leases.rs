@@ -1,4 +1,4 @@
-//! Early revocation of disconnected clients' leases (the lease policy), behind `quorate proxy`.
+//! Tests that the leases of disconnected clients are revoked early, also behind `quorate proxy`.
 //!
 //! To show that a lease survives, a test disconnects another holder afterwards and waits until that lease is
 //! revoked. This "control revocation" proves that enough time has passed.
@@ -20,23 +20,23 @@ use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 use super::process::{Proxy, channel};
-use super::{freeze, get, next, put};
-use crate::support::{TestCluster, until};
+use super::{get, pause_current_replica, put, receive};
+use crate::support::{TestCluster, wait_until};
 
 const TTL_S: i64 = 600;
 /// A lease is revoked early only if its keepalive stream was open for a second. This adds a margin.
 const BIND_TIME: Duration = Duration::from_secs(2);
 
 async fn cluster() -> TestCluster {
-    TestCluster::with(3, |plan| {
-        plan.argument("--lease-orphan-grace=1s")
+    TestCluster::start_with(3, |config| {
+        config
+            .argument("--lease-orphan-grace=1s")
             .argument("--lease-silent-after=3s")
     })
     .await
 }
 
-/// Grants a lease and attaches a key to it.
-pub(super) async fn grant(address: &str, id: i64) {
+pub(super) async fn grant_with_key(address: &str, id: i64) {
     let channel = channel(address);
     LeaseClient::new(channel.clone())
         .lease_grant(LeaseGrantRequest { id, ttl: TTL_S })
@@ -54,19 +54,19 @@ pub(super) async fn lease_exists(address: &str, lease: i64) -> bool {
 }
 
 async fn wait_until_revoked(address: &str, lease: i64) {
-    until(async || !lease_exists(address, lease).await).await;
+    wait_until(async || !lease_exists(address, lease).await).await;
 }
 
 /// Keeps a lease on a connection of its own, which closes when this is dropped.
-pub(super) struct Holder {
+pub(super) struct LeaseHolder {
     lease: i64,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     responses: Streaming<LeaseKeepAliveResponse>,
 }
 
-impl Holder {
+impl LeaseHolder {
     pub(super) async fn new(address: &str, lease: i64) -> Self {
-        grant(address, lease).await;
+        grant_with_key(address, lease).await;
         let (requests, queued) = mpsc::channel(1);
         let opened = LeaseClient::new(channel(address))
             .lease_keep_alive(ReceiverStream::new(queued))
@@ -86,13 +86,13 @@ impl Holder {
             .send(LeaseKeepAliveRequest { id: self.lease })
             .await
             .unwrap();
-        let response = next(&mut self.responses).await;
+        let response = receive(&mut self.responses).await;
         assert_eq!((response.id, response.ttl), (self.lease, TTL_S));
     }
 }
 
 async fn wait_for_control_revocation(address: &str, lease: i64) {
-    let holder = Holder::new(address, lease).await;
+    let holder = LeaseHolder::new(address, lease).await;
     sleep(BIND_TIME).await;
     drop(holder);
     wait_until_revoked(address, lease).await;
@@ -103,11 +103,14 @@ async fn only_the_client_that_dies_loses_its_lease_even_after_a_replica_switch()
     let cluster = cluster().await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let address = &proxy.address;
-    let (dying, mut living) = (Holder::new(address, 1).await, Holder::new(address, 2).await);
+    let (dying, mut living) = (
+        LeaseHolder::new(address, 1).await,
+        LeaseHolder::new(address, 2).await,
+    );
     sleep(BIND_TIME).await;
-    // A brief freeze makes the proxy switch replicas and close its old connections. That must not count as a
+    // A brief pause makes the proxy switch replicas and close its old connections. That must not count as a
     // client disconnect, although neither client renews afterwards.
-    freeze(&cluster, &proxy).await.resume().unwrap();
+    pause_current_replica(&cluster, &proxy).await.resume().unwrap();
     wait_for_control_revocation(address, 3).await;
     assert!(lease_exists(address, 1).await);
     drop(dying);
@@ -122,8 +125,8 @@ async fn leases_survive_sigterm_of_the_proxy_but_are_revoked_after_sigkill() {
         Proxy::start(&cluster.seeds()).await,
         Proxy::start(&cluster.seeds()).await,
     );
-    let mut holder = Holder::new(&stopped.address, 1).await;
-    let _other = Holder::new(&killed.address, 2).await;
+    let mut holder = LeaseHolder::new(&stopped.address, 1).await;
+    let _other = LeaseHolder::new(&killed.address, 2).await;
     sleep(BIND_TIME).await;
     stopped.signal(Signal::TERM);
     let error = holder.responses.message().await.unwrap_err();
@@ -142,8 +145,8 @@ async fn a_frozen_client_keeps_its_lease_for_as_long_as_without_a_proxy() {
     let cluster = cluster().await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let mut client = Command::new(std::env::current_exe().unwrap())
-        .args(super::program::HOLDER)
-        .env(super::program::HOLDS_AT, &proxy.address)
+        .args(super::program::HOLDER_ARGS)
+        .env(super::program::HOLDER_ADDRESS_VAR, &proxy.address)
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
@@ -156,12 +159,12 @@ async fn a_frozen_client_keeps_its_lease_for_as_long_as_without_a_proxy() {
         Signal::STOP,
     )
     .unwrap();
-    let frozen = Instant::now();
+    let paused = Instant::now();
     wait_until_revoked(&proxy.address, 1).await;
     // The sum of a failed ping at the proxy, one at the replica, `silent_after`, and the grace period.
     assert!(
-        frozen.elapsed() >= Duration::from_secs(2 + 2 + 3 + 1),
+        paused.elapsed() >= Duration::from_secs(2 + 2 + 3 + 1),
         "{:?}",
-        frozen.elapsed()
+        paused.elapsed()
     );
 }

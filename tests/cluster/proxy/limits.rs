@@ -5,7 +5,7 @@ use quorate_api::etcdserverpb::{PutRequest, RangeRequest};
 use tonic::Code;
 
 use super::process::Proxy;
-use super::{next, put, range, watch};
+use super::{put, range, receive, watch};
 use crate::support::TestCluster;
 
 const MIB: usize = 1 << 20;
@@ -39,7 +39,7 @@ async fn a_stalled_watch_costs_little_memory_and_large_messages_pass_or_are_reje
     assert!(growth < VALUES * MIB / 2, "{growth} bytes");
     for version in 1..=3 {
         assert_eq!(
-            next(&mut stalled).await.events[0].kv.as_ref().unwrap().version,
+            receive(&mut stalled).await.events[0].kv.as_ref().unwrap().version,
             version
         );
     }

@@ -5,10 +5,10 @@ use quorate_api::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest,
 use quorate_api::v3lockpb::lock_client::LockClient;
 use quorate_api::v3lockpb::{LockRequest, UnlockRequest};
 
-use super::leases::grant;
+use super::leases::grant_with_key;
 use super::process::Proxy;
-use super::{freeze, get, next};
-use crate::support::{LONG_TIMEOUT, TestCluster, until};
+use super::{get, pause_current_replica, receive};
+use crate::support::{LONG_TIMEOUT, TestCluster, wait_until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_keep_their_order_and_a_resumed_replica_releases_no_lock() {
@@ -17,26 +17,26 @@ async fn waiters_keep_their_order_and_a_resumed_replica_releases_no_lock() {
     let channel = proxy.channel();
     let mut calls = Vec::new();
     for lease in 1..=4 {
-        grant(&proxy.address, lease).await;
+        grant_with_key(&proxy.address, lease).await;
         let (mut locks, name) = (LockClient::new(proxy.channel()), "lock".into());
         calls.push(tokio::spawn(async move {
             locks.lock(LockRequest { name, lease }).await
         }));
-        until(async || get(&channel, &format!("lock/{lease}")).await.is_some()).await;
+        wait_until(async || get(&channel, &format!("lock/{lease}")).await.is_some()).await;
     }
-    let [first, second, leaving, last] = calls.try_into().unwrap();
-    let frozen = freeze(&cluster, &proxy).await;
-    leaving.abort();
-    until(async || get(&channel, "lock/3").await.is_none()).await;
+    let [first, second, cancelled, last] = calls.try_into().unwrap();
+    let paused = pause_current_replica(&cluster, &proxy).await;
+    cancelled.abort();
+    wait_until(async || get(&channel, "lock/3").await.is_none()).await;
     assert!(!second.is_finished());
 
     let mut locks = LockClient::new(channel.clone());
     let key = first.await.unwrap().unwrap().into_inner().key;
     locks.unlock(UnlockRequest { key }).await.unwrap();
     let key = second.await.unwrap().unwrap().into_inner().key;
-    frozen.resume().unwrap();
+    paused.resume().unwrap();
     cluster.ready(LONG_TIMEOUT).await.unwrap();
-    freeze(&cluster, &proxy).await;
+    pause_current_replica(&cluster, &proxy).await;
     assert!(get(&channel, "lock/2").await.is_some() && !last.is_finished());
     locks.unlock(UnlockRequest { key }).await.unwrap();
     assert_eq!(last.await.unwrap().unwrap().into_inner().key, "lock/4");
@@ -66,17 +66,17 @@ async fn an_observer_sees_each_value_once() {
         .await
         .unwrap()
         .into_inner();
-    assert_eq!(next(&mut observer).await.kv.unwrap().value, "first");
+    assert_eq!(receive(&mut observer).await.kv.unwrap().value, "first");
 
-    freeze(&cluster, &proxy).await;
-    until(async || proxy.metric("resumed_streams_total").await > 0).await;
+    pause_current_replica(&cluster, &proxy).await;
+    wait_until(async || proxy.metric("resumed_streams_total").await > 0).await;
     let proclamation = ProclaimRequest {
         leader: leader.clone(),
         value: "second".into(),
     };
     elections.proclaim(proclamation).await.unwrap();
-    assert_eq!(next(&mut observer).await.kv.unwrap().value, "second");
+    assert_eq!(receive(&mut observer).await.kv.unwrap().value, "second");
     elections.resign(ResignRequest { leader }).await.unwrap();
     standby.await.unwrap().unwrap();
-    assert_eq!(next(&mut observer).await.kv.unwrap().value, "standby");
+    assert_eq!(receive(&mut observer).await.kv.unwrap().value, "standby");
 }

@@ -24,17 +24,16 @@ use tonic::{Request, Streaming};
 use crate::support::{LONG_TIMEOUT, TestCluster};
 use process::Proxy;
 
-async fn replica_in_use<'a>(cluster: &'a TestCluster, proxy: &Proxy) -> &'a Process {
-    cluster
-        .process_of(NodeId(proxy.replica_other_than(0).await))
-        .unwrap()
+async fn current_replica<'a>(cluster: &'a TestCluster, proxy: &Proxy) -> &'a Process {
+    let node = NodeId(proxy.current_replica_id().await);
+    cluster.process_by_node(node).unwrap()
 }
 
-/// Freezes the replica that the proxy uses, and waits until the proxy has switched. The replica stays frozen.
-async fn freeze<'a>(cluster: &'a TestCluster, proxy: &Proxy) -> &'a Process {
-    let replica = replica_in_use(cluster, proxy).await;
+/// Pauses the replica that the proxy uses, and waits until the proxy has switched. The replica stays paused.
+async fn pause_current_replica<'a>(cluster: &'a TestCluster, proxy: &Proxy) -> &'a Process {
+    let replica = current_replica(cluster, proxy).await;
     replica.pause().unwrap();
-    proxy.replica_other_than(replica.node().0).await;
+    proxy.wait_for_switch_from(replica.node().0).await;
     replica
 }
 
@@ -65,14 +64,13 @@ fn with_headers<T>(message: T, headers: &[(&'static str, &str)]) -> Request<T> {
     request
 }
 
-async fn next<T>(stream: &mut Streaming<T>) -> T {
+async fn receive<T>(stream: &mut Streaming<T>) -> T {
     let message = timeout(LONG_TIMEOUT, stream.message())
         .await
         .expect("a message arrives");
     message.unwrap().expect("the stream stays open")
 }
 
-/// Opens a watch on one key, and waits until it is created.
 async fn watch(channel: Channel, key: &str, headers: &[(&'static str, &str)]) -> Streaming<WatchResponse> {
     let create = WatchCreateRequest {
         key: key.to_owned().into(),
@@ -87,7 +85,7 @@ async fn watch(channel: Channel, key: &str, headers: &[(&'static str, &str)]) ->
         .await
         .unwrap()
         .into_inner();
-    let created = next(&mut stream).await;
+    let created = receive(&mut stream).await;
     assert!(created.created && !created.canceled, "{created:?}");
     stream
 }

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(90);
+const NO_REPLICA: u64 = 0;
 
 /// A running proxy. Dropping it kills the process, and prints its log if the test has failed.
 pub(crate) struct Proxy {
@@ -36,7 +37,7 @@ pub(crate) fn channel(address: &str) -> Channel {
 }
 
 /// Sends an HTTP request. Returns the whole response, or an empty string if the request fails.
-pub(crate) async fn http(address: &str, method_and_path: &str, body: &str) -> String {
+pub(crate) async fn send_http(address: &str, method_and_path: &str, body: &str) -> String {
     let mut response = String::new();
     let request = format!(
         "{method_and_path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
@@ -70,14 +71,14 @@ impl Proxy {
     }
 
     pub(crate) async fn ready(self) -> Self {
-        self.until_ready_is(true).await;
+        self.wait_for_readiness(true).await;
         self
     }
 
-    pub(crate) async fn until_ready_is(&self, is_ready: bool) {
+    pub(crate) async fn wait_for_readiness(&self, is_ready: bool) {
         let status = if is_ready { " 200 " } else { " 503 " };
         let waiting = async {
-            while !http(&self.address, "GET /readyz", "").await.contains(status) {
+            while !send_http(&self.address, "GET /readyz", "").await.contains(status) {
                 sleep(Duration::from_millis(10)).await;
             }
         };
@@ -92,7 +93,7 @@ impl Proxy {
 
     pub(crate) async fn metric(&self, name: &str) -> u64 {
         let (page, name) = (
-            http(&self.address, "GET /metrics", "").await,
+            send_http(&self.address, "GET /metrics", "").await,
             format!("quorate_proxy_{name} "),
         );
         let value = page.lines().find_map(|line| line.strip_prefix(&name));
@@ -102,12 +103,16 @@ impl Proxy {
             .expect("the metric is a number")
     }
 
-    /// Waits until the proxy uses a replica other than `other_than`, and returns its id. Pass 0 for any.
-    pub(crate) async fn replica_other_than(&self, other_than: u64) -> u64 {
+    pub(crate) async fn current_replica_id(&self) -> u64 {
+        self.wait_for_switch_from(NO_REPLICA).await
+    }
+
+    /// Waits until the proxy uses a replica other than `old`, and returns its id.
+    pub(crate) async fn wait_for_switch_from(&self, old: u64) -> u64 {
         let waiting = async {
             loop {
                 match self.metric("replica").await {
-                    node if node == 0 || node == other_than => sleep(Duration::from_millis(5)).await,
+                    node if node == NO_REPLICA || node == old => sleep(Duration::from_millis(5)).await,
                     node => return node,
                 }
             }

@@ -5,47 +5,46 @@ use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::leases::{Holder, grant, lease_exists};
+use super::leases::{LeaseHolder, grant_with_key, lease_exists};
 use super::process::{Proxy, free_address};
-use crate::support::{TestCluster, test_dir, until};
+use crate::support::{TestCluster, test_dir, wait_until};
 
 /// Arguments that make this test binary run only the test below, which keeps lease 1 alive at the address in
-/// the environment variable [`HOLDS_AT`]. The script `tests/full` skips that test by name.
-pub(super) const HOLDER: [&str; 4] = [
+/// the variable [`HOLDER_ADDRESS_VAR`]. The script `tests/full` skips that test by name.
+pub(super) const HOLDER_ARGS: [&str; 4] = [
     "--exact",
     "proxy::program::keeps_a_lease_until_it_is_killed",
     "--ignored",
     "--nocapture",
 ];
-pub(super) const HOLDS_AT: &str = "QUORATE_TEST_HOLDS_AT";
+pub(super) const HOLDER_ADDRESS_VAR: &str = "QUORATE_TEST_HOLDS_AT";
 
 #[tokio::test]
 #[ignore = "other tests start it as a process"]
 async fn keeps_a_lease_until_it_is_killed() {
-    let address = std::env::var(HOLDS_AT).unwrap();
-    let _holder = Holder::new(&address, 1).await;
+    let address = std::env::var(HOLDER_ADDRESS_VAR).unwrap();
+    let _holder = LeaseHolder::new(&address, 1).await;
     // A second lease, which is not kept alive, signals that the program is ready.
-    grant(&address, 2).await;
+    grant_with_key(&address, 2).await;
     println!("holding");
     std::future::pending::<()>().await;
 }
 
-/// Starts a proxy whose program holds lease 1 and has a child. Returns the process ids of the program and the
-/// child.
-async fn with_program(cluster: &TestCluster, directory: &Path) -> (Proxy, Pid, Pid) {
+/// The program holds lease 1 and has a child. Returns the proxy, the program's pid and the child's pid.
+async fn start_proxy_with_program(cluster: &TestCluster, directory: &Path) -> (Proxy, Pid, Pid) {
     let (address, pids) = (free_address(), directory.join("pids"));
     let script = format!(
-        r#"sleep 600 & echo $$ $! > {}; {HOLDS_AT}={address} exec "$@""#,
+        r#"sleep 600 & echo $$ $! > {}; {HOLDER_ADDRESS_VAR}={address} exec "$@""#,
         pids.display()
     );
     let test_program = std::env::current_exe().unwrap();
     let arguments = [
         &["--", "sh", "-c", &script, "sh", test_program.to_str().unwrap()][..],
-        &HOLDER,
+        &HOLDER_ARGS,
     ]
     .concat();
     let proxy = Proxy::spawn(address, &cluster.seeds(), &arguments);
-    until(async || lease_exists(&cluster.seeds()[0], 2).await).await;
+    wait_until(async || lease_exists(&cluster.seeds()[0], 2).await).await;
     let pids = std::fs::read_to_string(pids).unwrap();
     let mut pids = pids
         .split_whitespace()
@@ -63,11 +62,11 @@ async fn only_the_leases_that_a_program_keeps_alive_end_with_it() {
     // Early revocation is off in this cluster, so only the proxy can end a lease early.
     let (cluster, directory) = (TestCluster::start(1).await, test_dir());
     let direct = &cluster.seeds()[0];
-    let (mut proxy, program, child) = with_program(&cluster, directory.path()).await;
-    let _unrelated_holder = Holder::new(&proxy.address, 3).await;
+    let (mut proxy, program, child) = start_proxy_with_program(&cluster, directory.path()).await;
+    let _unrelated_holder = LeaseHolder::new(&proxy.address, 3).await;
     kill_process(program, Signal::KILL).unwrap();
     let killed = Instant::now();
-    until(async || !lease_exists(direct, 1).await).await;
+    wait_until(async || !lease_exists(direct, 1).await).await;
     println!("the lease ended {:?} after the kill", killed.elapsed());
     assert!(!is_running(child), "the program's child outlived the lease");
     assert_eq!(proxy.exited().await.code(), Some(128 + 9));
@@ -78,10 +77,10 @@ async fn only_the_leases_that_a_program_keeps_alive_end_with_it() {
 async fn signals_are_forwarded_to_the_program_and_it_dies_with_the_proxy() {
     for (signal, code) in [(Signal::TERM, Some(128 + 15)), (Signal::KILL, None)] {
         let (cluster, directory) = (TestCluster::start(1).await, test_dir());
-        let (mut proxy, program, child) = with_program(&cluster, directory.path()).await;
+        let (mut proxy, program, child) = start_proxy_with_program(&cluster, directory.path()).await;
         proxy.signal(signal);
         assert_eq!(proxy.exited().await.code(), code);
-        until(async || !is_running(program) && !is_running(child)).await;
+        wait_until(async || !is_running(program) && !is_running(child)).await;
         assert_eq!(lease_exists(&cluster.seeds()[0], 1).await, signal == Signal::KILL);
     }
 }

@@ -4,8 +4,8 @@
 //! Meanwhile segments are flushed, compacted and moved, and Quorate replicas are killed. When a query node
 //! dies, rows may be missing until other nodes have loaded its segments, but no row is ever counted twice.
 //!
-//! The query nodes are SDK workers in this process. [`Nodes`] stands in for their memory, their files and the
-//! message queue.
+//! The query nodes are SDK workers in this process. [`QueryNodes`] stands in for their memory, their files
+//! and the message queue.
 
 mod nodes;
 mod writer;
@@ -16,32 +16,31 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_client::{Client, v1};
-use quorate_workers::{Name, Simulation};
+use quorate_workers::{SimulationConfig, WorkerName};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::support::{LONG_TIMEOUT, TestCluster, kill};
-use nodes::Nodes;
+use nodes::QueryNodes;
 use writer::Writer;
 
-const BOOKS: &str = "books";
+const COLLECTION: &str = "books";
 const SHARDS: u32 = 2;
 const REPLICAS: u32 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts a simulated proxy that counts rows until it is aborted or a check fails.
-fn start_searching(nodes: &Arc<Nodes>, client: &Client) -> JoinHandle<()> {
+fn start_searching(nodes: &Arc<QueryNodes>, client: &Client) -> JoinHandle<()> {
     let (nodes, client) = (Arc::clone(nodes), client.clone());
     tokio::spawn(async move {
         loop {
-            nodes.count(&client).await;
+            nodes.search_all_shards(&client).await;
             sleep(Duration::from_millis(2)).await;
         }
     })
 }
 
-/// Returns a node that leads shard 0 in one of the collection's replicas.
-fn leader_of_shard_0(nodes: &Nodes) -> String {
+fn leader_of_shard_0(nodes: &QueryNodes) -> String {
     let states = nodes.states();
     let first = states.shard_leaders.keys().find(|(_, _, shard)| *shard == 0);
     first.expect("shard 0 has a leader").0.clone()
@@ -51,12 +50,12 @@ fn leader_of_shard_0(nodes: &Nodes) -> String {
 async fn search_always_finds_each_row_exactly_once() {
     let cluster = TestCluster::start(3).await;
     let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
-    let nodes = Arc::new(Nodes::default());
+    let nodes = Arc::new(QueryNodes::default());
     nodes.is_degraded.store(true, Ordering::SeqCst);
-    let name = Name::with_default_prefix(v1::WorkerKind::DataNode, 1);
-    let simulation = Simulation {
+    let name = WorkerName::with_default_prefix(v1::WorkerKind::DataNode, 1);
+    let simulation = SimulationConfig {
         speed: 20.0,
-        ..Simulation::default()
+        ..SimulationConfig::default()
     };
     let _data = quorate_workers::start(&client, &name, simulation, |_| {}, |worker| worker)
         .await

@@ -8,18 +8,17 @@ use std::time::{Duration, Instant};
 use quorate_client::{Client, Place, Shard, ShardView, Worker, v1};
 use tokio::time::sleep;
 
-use super::{BOOKS, POLL_INTERVAL, REPLICAS, SHARDS};
+use super::{COLLECTION, POLL_INTERVAL, REPLICAS, SHARDS};
 use crate::support::LONG_TIMEOUT;
 
 const SEGMENT_LOAD_TIME: Duration = Duration::from_millis(10);
 
 /// All query nodes, and the rows that arrived through the channels.
 #[derive(Default)]
-pub(super) struct Nodes {
+pub(super) struct QueryNodes {
     states: Mutex<NodeStates>,
     /// Whether a node has died and its assignments are not fully restored yet.
     pub(super) is_degraded: AtomicBool,
-    /// The number of searches that found every row.
     pub(super) complete_searches: AtomicU64,
 }
 
@@ -36,20 +35,18 @@ pub(super) struct NodeStates {
 /// A shard leader: the node's name, the replica id and the shard.
 pub(super) type LeaderKey = (String, u64, u32);
 
-/// The result of searching one shard.
 #[derive(Debug)]
-struct Found {
+struct SearchResult {
     rows: u64,
     /// Segments that have no node, or whose node has not loaded them.
     missing: Vec<u64>,
 }
 
-/// A search that missed rows.
 #[derive(Debug)]
-struct Missed {
+struct IncompleteSearch {
     /// `None` if the node does not lead the shard.
-    found: Option<Found>,
-    view: Option<Arc<ShardView>>,
+    found: Option<SearchResult>,
+    segment_map: Option<Arc<ShardView>>,
     /// The number of rows that the search should have found.
     expected: u64,
     /// Whether the nodes were degraded when the search began.
@@ -57,20 +54,20 @@ struct Missed {
 }
 
 impl NodeStates {
-    /// Searches a shard through its leader's view (which node serves each segment). The leader has consumed
-    /// the whole channel, so it has all rows of the segments that it serves itself (`is_here`).
-    fn search(&self, shard: u32, leader: &Shard) -> (Found, Arc<ShardView>) {
-        let view = leader.view();
+    /// Searches a shard through its leader's segment map. The leader has consumed the whole channel, so it
+    /// has all rows of the segments that it serves itself.
+    fn search(&self, shard: u32, leader: &Shard) -> (SearchResult, Arc<ShardView>) {
+        let segment_map = leader.view();
         let channel = self.channels.get(&shard).into_iter().flatten();
         let rows_at_leader = channel
-            .filter(|(id, _)| view.is_here(**id))
+            .filter(|(id, _)| segment_map.is_searched_on_leader(**id))
             .map(|(_, rows)| rows)
             .sum();
-        let mut found = Found {
+        let mut found = SearchResult {
             rows: rows_at_leader,
             missing: Vec::new(),
         };
-        for segment in view.segments() {
+        for segment in segment_map.segments() {
             match segment.place {
                 Place::Growing | Place::Leader => {}
                 Place::Node(node) if self.loaded.contains(&(node.name.clone(), segment.id)) => {
@@ -79,11 +76,11 @@ impl NodeStates {
                 Place::Node(_) | Place::Nobody => found.missing.push(segment.id),
             }
         }
-        (found, view)
+        (found, segment_map)
     }
 }
 
-impl Nodes {
+impl QueryNodes {
     pub(super) fn states(&self) -> MutexGuard<'_, NodeStates> {
         self.states.lock().unwrap()
     }
@@ -147,7 +144,7 @@ impl Nodes {
 
     async fn leaders(&self, client: &Client) -> BTreeSet<LeaderKey> {
         let request = v1::GetShardLeadersRequest {
-            collection: BOOKS.to_owned(),
+            collection: COLLECTION.to_owned(),
             ..Default::default()
         };
         let shards = client.query().get_shard_leaders(request).await.unwrap().shards;
@@ -163,34 +160,36 @@ impl Nodes {
 
     /// Searches every shard in every replica, as a proxy does. Returns a description of what is missing, if
     /// anything. Panics if a row is found twice, or if one is missing although no node has died.
-    pub(super) async fn count(&self, client: &Client) -> Option<String> {
+    pub(super) async fn search_all_shards(&self, client: &Client) -> Option<String> {
         let leaders = self.leaders(client).await;
         let has_all_leaders = leaders.len() == (SHARDS * REPLICAS) as usize;
         let mut missing = (!has_all_leaders).then(|| format!("the only leaders are {leaders:?}"));
         for leader in leaders {
-            let mut previous_view = None;
-            while let Err(missed) = self.search(&leader) {
-                let is_same_view = previous_view == Some(missed.view.clone());
+            let mut previous_map = None;
+            while let Err(incomplete) = self.search(&leader) {
+                let is_same_map = previous_map == Some(incomplete.segment_map.clone());
                 assert!(
-                    !is_same_view || missed.was_degraded,
-                    "rows are missed by {leader:?}: {missed:#?}"
+                    !is_same_map || incomplete.was_degraded,
+                    "rows are missed by {leader:?}: {incomplete:#?}"
                 );
-                // A node may have just released a segment. Retry with the newest view, or give up if the
-                // leader has changed.
-                if is_same_view || missed.view.is_none() || !self.leaders(client).await.contains(&leader) {
-                    missing = Some(format!("{leader:?}: {missed:?}"));
+                // A node may have just unloaded a segment. Retry with the new map if the leader is the same.
+                if is_same_map
+                    || incomplete.segment_map.is_none()
+                    || !self.leaders(client).await.contains(&leader)
+                {
+                    missing = Some(format!("{leader:?}: {incomplete:?}"));
                     break;
                 }
-                previous_view = Some(missed.view);
+                previous_map = Some(incomplete.segment_map);
             }
         }
         missing
     }
 
-    fn search(&self, leader: &LeaderKey) -> Result<(), Missed> {
+    fn search(&self, leader: &LeaderKey) -> Result<(), IncompleteSearch> {
         let was_degraded = self.is_degraded.load(Ordering::SeqCst);
         let states = self.states();
-        let mut missed = Missed {
+        let mut incomplete = IncompleteSearch {
             found: None,
             expected: states
                 .channels
@@ -198,28 +197,28 @@ impl Nodes {
                 .into_iter()
                 .flat_map(|rows| rows.values())
                 .sum(),
-            view: None,
+            segment_map: None,
             was_degraded,
         };
         if let Some(shard) = states.shard_leaders.get(leader) {
-            let (found, view) = states.search(leader.2, shard);
+            let (found, segment_map) = states.search(leader.2, shard);
             assert!(
-                found.rows <= missed.expected,
-                "{leader:?} finds rows twice: {found:?} {missed:?} {view:#?}"
+                found.rows <= incomplete.expected,
+                "{leader:?} finds rows twice: {found:?} {incomplete:?} {segment_map:#?}"
             );
-            if found.rows == missed.expected && found.missing.is_empty() {
+            if found.rows == incomplete.expected && found.missing.is_empty() {
                 self.complete_searches.fetch_add(1, Ordering::Relaxed);
                 return Ok(());
             }
-            (missed.found, missed.view) = (Some(found), Some(view));
+            (incomplete.found, incomplete.segment_map) = (Some(found), Some(segment_map));
         }
-        Err(missed)
+        Err(incomplete)
     }
 
     /// Waits until other nodes have taken over everything from the killed ones.
     pub(super) async fn wait_until_recovered(&self, client: &Client, when: &str) {
         let begun = Instant::now();
-        while let Some(missing) = self.count(client).await {
+        while let Some(missing) = self.search_all_shards(client).await {
             assert!(begun.elapsed() < LONG_TIMEOUT, "{when}: {missing}");
             sleep(POLL_INTERVAL).await;
         }

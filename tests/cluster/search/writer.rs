@@ -7,22 +7,22 @@ use futures_util::TryStreamExt;
 use quorate_client::{Client, Worker, v1};
 use tokio::time::sleep;
 
-use super::nodes::Nodes;
-use super::{BOOKS, POLL_INTERVAL, REPLICAS, SHARDS};
+use super::nodes::QueryNodes;
+use super::{COLLECTION, POLL_INTERVAL, REPLICAS, SHARDS};
 use crate::support::{LONG_TIMEOUT, create_collection};
 
 const ROWS_PER_INSERT: u64 = 1_000;
 
 pub(super) struct Writer {
     client: Client,
-    nodes: Arc<Nodes>,
+    nodes: Arc<QueryNodes>,
     collection: u64,
     partition: u64,
 }
 
 impl Writer {
-    pub(super) async fn new(client: &Client, nodes: &Arc<Nodes>) -> Self {
-        let (collection, partition) = create_collection(client, BOOKS, SHARDS).await;
+    pub(super) async fn new(client: &Client, nodes: &Arc<QueryNodes>) -> Self {
+        let (collection, partition) = create_collection(client, COLLECTION, SHARDS).await;
         Self {
             client: client.clone(),
             nodes: Arc::clone(nodes),
@@ -83,7 +83,6 @@ impl Writer {
         }
     }
 
-    /// Compacts each shard's flushed segments into one.
     pub(super) async fn compact(&self) {
         for shard in 0..SHARDS {
             let inputs = self.segments(shard, v1::SegmentState::Flushed).await;
@@ -118,7 +117,7 @@ impl Writer {
 
     pub(super) async fn load(&self) {
         let load = v1::LoadCollectionRequest {
-            collection: BOOKS.to_owned(),
+            collection: COLLECTION.to_owned(),
             replicas: REPLICAS,
             ..Default::default()
         };

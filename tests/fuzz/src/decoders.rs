@@ -3,20 +3,20 @@
 use std::convert::Infallible;
 
 use quorate_format::envelope;
-use quorate_format::raft::{Membership, Small, Vote};
+use quorate_format::raft::{Membership, RaftMetadata, Vote};
 use quorate_format::v1;
 use quorate_machine::{Machine, decode_outcome};
 use quorate_store::{SnapshotEncoder, SnapshotFile, SnapshotMeta};
 use quorate_types::{Index, Position};
 
-use crate::input::pieces;
+use crate::input::split_messages;
 
 /// Applies the input as a sequence of log entries, and checks that the state stays consistent.
 pub fn entry(data: &[u8]) {
     let mut machine = Machine::genesis();
     let mut index = 0;
-    for piece in pieces(data) {
-        if machine.apply(Index(index), piece).is_ok() {
+    for message in split_messages(data) {
+        if machine.apply(Index(index), message).is_ok() {
             index += 1;
         }
     }
@@ -29,18 +29,18 @@ pub fn entry(data: &[u8]) {
     assert_eq!(decoded.digest(), machine.digest(), "the restored state differs");
 }
 
-/// Decodes the input as each type that is stored in an envelope (a format byte and a message, which `seal`
-/// writes and `open` reads), and checks that decoded values survive a round trip.
+/// Decodes the input as each type that is stored as a format byte followed by a message, and checks that
+/// decoded values survive a round trip.
 pub fn envelope(data: &[u8]) {
-    fn round_trip<T: Small + PartialEq>(data: &[u8]) {
-        if let Ok(value) = T::open(data) {
-            assert!(T::open(&value.seal()).is_ok_and(|decoded| decoded == value));
+    fn round_trip<T: RaftMetadata + PartialEq>(data: &[u8]) {
+        if let Ok(value) = T::decode(data) {
+            assert!(T::decode(&value.encode()).is_ok_and(|decoded| decoded == value));
         }
     }
     round_trip::<Vote>(data);
     round_trip::<Position>(data);
     round_trip::<Membership>(data);
-    let _ = envelope::open::<v1::Entry>(data);
+    let _ = envelope::decode::<v1::Entry>(data);
     let _ = decode_outcome(data);
 }
 
@@ -55,8 +55,8 @@ pub fn snapshot(data: &[u8]) {
         file.extend_from_slice(data);
     } else {
         let mut encoder = SnapshotEncoder::new(SnapshotMeta::default(), &mut file);
-        for piece in pieces(data) {
-            if encoder.push(piece, &mut file).is_err() {
+        for message in split_messages(data) {
+            if encoder.push(message, &mut file).is_err() {
                 return;
             }
         }

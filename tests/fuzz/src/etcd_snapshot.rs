@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io::Cursor;
 
-use quorate_import::Checksum;
+use quorate_import::ChecksumPolicy;
 use quorate_machine::Machine;
 
 const REAL_SNAPSHOT: &[u8] = include_bytes!("../../../crates/import/tests/snapshots/etcd-3.5.db");
@@ -16,7 +16,7 @@ pub fn etcd_snapshot(data: &[u8]) {
         edited[usize::from(u16::from_le_bytes([*low, *high])) % REAL_SNAPSHOT.len()] = *byte;
     }
     for file in [data, edited.as_slice()] {
-        if let Ok(snapshot) = quorate_import::read(Cursor::new(file), Checksum::Skip, &mut |_| {}) {
+        if let Ok(snapshot) = quorate_import::read(Cursor::new(file), ChecksumPolicy::Skip, &mut |_| {}) {
             snapshot.image.audit().expect("the state is consistent");
             let records = snapshot.image.snapshot_records().map(Ok::<_, Infallible>);
             Machine::restore(records).expect("a replica can read the state");

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
-use crate::generate::{entries, log, step};
+use crate::generate::{encode_log, random_log, random_step};
 use crate::generate_kv::{kv_command, kv_lease_command};
 use crate::naive;
 use crate::naive_catalog::catalog_command;
@@ -27,26 +27,26 @@ fn generate_values<S: Strategy>(data: &[u8], strategy: &S) -> Vec<S::Value> {
 }
 
 /// Checks that any log leads to a consistent state that survives a snapshot.
-pub fn laws(data: &[u8]) {
+pub fn consistency(data: &[u8]) {
     let (first, rest) = data.split_at(data.len().min(SEED_BYTES));
-    let mut log = generate_values(first, &log()).concat();
-    log.extend(generate_values(rest, &step()));
-    let mut pieces = Vec::new();
-    for entry in entries(&log) {
+    let mut log = generate_values(first, &random_log()).concat();
+    log.extend(generate_values(rest, &random_step()));
+    let mut input = Vec::new();
+    for entry in encode_log(&log) {
         let length = u16::try_from(entry.len()).expect("random commands are small");
-        pieces.extend_from_slice(&length.to_le_bytes());
-        pieces.extend_from_slice(&entry);
+        input.extend_from_slice(&length.to_le_bytes());
+        input.extend_from_slice(&entry);
     }
-    crate::decoders::entry(&pieces);
+    crate::decoders::entry(&input);
 }
 
 /// Checks etcd transactions against a naive model.
 pub fn keys(data: &[u8]) {
     let command = prop_oneof![4 => kv_command(), 1 => kv_lease_command()];
-    naive::keys(&generate_values(data, &command)).unwrap_or_else(|why| panic!("{why}"));
+    naive::check_kv(&generate_values(data, &command)).unwrap_or_else(|why| panic!("{why}"));
 }
 
 /// Checks the catalog against a naive model.
 pub fn catalog(data: &[u8]) {
-    naive::catalog(&generate_values(data, &catalog_command())).unwrap_or_else(|why| panic!("{why}"));
+    naive::check_catalog(&generate_values(data, &catalog_command())).unwrap_or_else(|why| panic!("{why}"));
 }

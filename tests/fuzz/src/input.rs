@@ -1,14 +1,13 @@
-//! Splits a target's input into several messages.
+//! Splits a fuzz target's input into several messages.
 
-/// Splits the input into pieces, each with a two-byte length prefix. The last piece is cut short if the input
-/// ends early.
-pub(crate) fn pieces(mut data: &[u8]) -> Vec<&[u8]> {
-    let mut pieces = Vec::new();
+/// Parses the input as messages that are each preceded by a two-byte length. The last may be truncated.
+pub(crate) fn split_messages(mut data: &[u8]) -> Vec<&[u8]> {
+    let mut messages = Vec::new();
     while let [low, high, rest @ ..] = data {
         let length = usize::from(u16::from_le_bytes([*low, *high])).min(rest.len());
-        let (piece, after) = rest.split_at(length);
-        pieces.push(piece);
+        let (message, after) = rest.split_at(length);
+        messages.push(message);
         data = after;
     }
-    pieces
+    messages
 }

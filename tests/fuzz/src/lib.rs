@@ -12,30 +12,30 @@
 //! | [`request`] | raw messages to any method of either API, on a replica's client port |
 //! | [`peer`] | raw messages to any method on a replica's peer port |
 //! | [`config`] | the configuration file |
-//! | [`laws`] | random seeds that generate log entries; the resulting state must be consistent |
+//! | [`consistency`] | random seeds that generate log entries; the resulting state must be consistent |
 //! | [`keys`] | seeds of etcd transactions, checked against a naive model |
 //! | [`catalog`] | seeds of catalog commands, checked against a naive model |
 
 mod decoders;
 mod etcd_snapshot;
-#[path = "../../../crates/machine/tests/laws/generate.rs"]
+#[path = "../../../crates/machine/tests/properties/generate.rs"]
 mod generate;
-#[path = "../../../crates/machine/tests/laws/generate_kv.rs"]
+#[path = "../../../crates/machine/tests/properties/generate_kv.rs"]
 mod generate_kv;
 mod generated;
 mod input;
-#[path = "../../../crates/machine/tests/laws/naive.rs"]
+#[path = "../../../crates/machine/tests/properties/naive.rs"]
 mod naive;
-#[path = "../../../crates/machine/tests/laws/naive_catalog.rs"]
+#[path = "../../../crates/machine/tests/properties/naive_catalog.rs"]
 mod naive_catalog;
-#[path = "../../../crates/machine/tests/laws/naive_kv.rs"]
+#[path = "../../../crates/machine/tests/properties/naive_kv.rs"]
 mod naive_kv;
 mod pipes;
 mod replica;
 
 pub use decoders::{config, entry, envelope, snapshot};
 pub use etcd_snapshot::etcd_snapshot;
-pub use generated::{catalog, keys, laws};
+pub use generated::{catalog, consistency, keys};
 pub use replica::{peer, request};
 
 /// A fuzz target, which takes arbitrary bytes and panics if it finds a bug.
@@ -45,11 +45,11 @@ pub type Target = fn(&[u8]);
 pub const TARGETS: [(&str, Target); 10] = [
     ("catalog", catalog),
     ("config", config),
+    ("consistency", consistency),
     ("entry", entry),
     ("envelope", envelope),
     ("etcd_snapshot", etcd_snapshot),
     ("keys", keys),
-    ("laws", laws),
     ("peer", peer),
     ("request", request),
     ("snapshot", snapshot),

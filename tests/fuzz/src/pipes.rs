@@ -15,9 +15,9 @@ const BACKLOG: usize = 16;
 
 /// The listeners, by address.
 #[derive(Debug, Default)]
-pub(crate) struct Pipes(Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>);
+pub(crate) struct PipeNetwork(Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>);
 
-impl Network for Pipes {
+impl Network for PipeNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         let resolved = address.parse().map_err(io::Error::other);
         Box::pin(async { Ok(vec![resolved?]) })

@@ -9,7 +9,8 @@ use bytes::{Buf, BufMut, Bytes};
 use http::uri::PathAndQuery;
 use prost_reflect::DescriptorPool;
 use quorate::{
-    Clock, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, chain,
+    Clock, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network,
+    format_error_chain,
 };
 use quorate_host::{channel_endpoint, connect_lazy, entropy};
 use tokio::time::{Instant, timeout};
@@ -18,8 +19,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use crate::input::pieces;
-use crate::pipes::Pipes;
+use crate::input::split_messages;
+use crate::pipes::PipeNetwork;
 
 const CLIENT_ADDRESS: &str = "127.0.0.1:1";
 const PEER_ADDRESS: &str = "127.0.0.1:2";
@@ -78,22 +79,22 @@ fn run(data: &[u8], address: &str, methods: &[PathAndQuery]) {
         .build()
         .expect("a runtime");
     runtime.block_on(async {
-        let network: Arc<dyn Network> = Arc::new(Pipes::default());
+        let network: Arc<dyn Network> = Arc::new(PipeNetwork::default());
         let coordinator = start(&network).await;
         coordinator.ready().await.expect("the replica becomes ready");
         let endpoint = channel_endpoint(address, TIMEOUT).expect("an address");
         let channel = connect_lazy(&endpoint, Arc::clone(&network));
         let metadata = metadata(&coordinator);
-        for call in pieces(data).into_iter().take(CALLS_MAX) {
+        for call in split_messages(data).into_iter().take(CALLS_MAX) {
             let Some((method, messages)) = call.split_first() else {
                 continue;
             };
             let path = methods[usize::from(*method) % methods.len()].clone();
-            send_call(channel.clone(), path, metadata.clone(), pieces(messages)).await;
+            send_call(channel.clone(), path, metadata.clone(), split_messages(messages)).await;
         }
         if address == CLIENT_ADDRESS {
             if let Some(fault) = coordinator.replica().fault().borrow().as_ref() {
-                panic!("a call stopped the replica: {}", chain(&**fault));
+                panic!("a call stopped the replica: {}", format_error_chain(&**fault));
             }
             let state = coordinator
                 .replica()
@@ -174,7 +175,6 @@ impl Clock for PausedClock {
     }
 }
 
-/// A codec that passes message bytes through unchanged.
 #[derive(Debug, Clone, Copy)]
 struct RawCodec;
 

@@ -14,11 +14,10 @@ use super::FaultInjector;
 use crate::network::{SimNetwork, member_config};
 use crate::wall_clock::SimClock;
 
-const HOSTS: [&str; 5] = ["copy0", "copy1", "copy2", "copy3", "copy4"];
+const COPY_HOSTS: [&str; 5] = ["copy0", "copy1", "copy2", "copy3", "copy4"];
 /// The time between taking the copies and starting them, long enough for peers to recognize them as stale.
 const START_DELAY: Duration = Duration::from_secs(3);
-/// How often the false source address changes.
-const HINT_EVERY: Duration = Duration::from_secs(2);
+const FAKE_SOURCE_INTERVAL: Duration = Duration::from_secs(2);
 
 const NEW_ADDRESSES: &str = "copies of all disks start under other addresses";
 const CLONES: &str = "copies of all disks start with the originals' configuration";
@@ -28,7 +27,7 @@ pub(super) struct Copies {
     /// A separate generator, so that a seed's other faults do not depend on the copies.
     rng: StdRng,
     stage: Stage,
-    next: Duration,
+    next_at: Duration,
 }
 
 enum Stage {
@@ -40,27 +39,27 @@ enum Stage {
 impl Copies {
     pub(super) fn new(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed ^ 0xc0b1);
-        let next = Duration::from_millis(rng.random_range(1_000..8_000));
+        let next_at = Duration::from_millis(rng.random_range(1_000..8_000));
         let stage = Stage::NotTaken;
-        Self { rng, stage, next }
+        Self { rng, stage, next_at }
     }
 }
 
 impl FaultInjector {
     pub(super) fn step_copies(&mut self, sim: &mut turmoil::Sim<'_>) {
-        if sim.elapsed() < self.copies.next {
+        if sim.elapsed() < self.copies.next_at {
             return;
         }
-        let mut pause = HINT_EVERY;
+        let mut pause = FAKE_SOURCE_INTERVAL;
         match std::mem::replace(&mut self.copies.stage, Stage::Running) {
             Stage::NotTaken => {
                 self.copies.stage = Stage::Taken(self.disks().map(copy_of).collect());
                 pause = START_DELAY;
             }
             Stage::Taken(disks) => self.start_copies(sim, disks),
-            Stage::Running => self.give_wrong_hint(sim),
+            Stage::Running => self.fake_source_address(sim),
         }
-        self.copies.next = sim.elapsed() + pause;
+        self.copies.next_at = sim.elapsed() + pause;
     }
 
     fn start_copies(&mut self, sim: &mut turmoil::Sim<'_>, disks: Vec<MemoryDisk>) {
@@ -68,20 +67,20 @@ impl FaultInjector {
         // it, so clones are used only in runs whose faults never stop a replica.
         let is_clone = self.targets.breaks_only_liveness;
         let originals: Vec<_> = self.targets.hosts.iter().map(|target| target.name).collect();
-        let hosts = if is_clone { &originals[..] } else { &HOSTS[..] };
+        let hosts = if is_clone { &originals[..] } else { &COPY_HOSTS[..] };
         let list: Vec<MemberConfig> = originals
             .iter()
             .zip(hosts)
             .map(|(name, host)| member_config(name, host))
             .collect();
-        for ((name, host), disk) in originals.iter().copied().zip(HOSTS).zip(disks) {
+        for ((name, host), disk) in originals.iter().copied().zip(COPY_HOSTS).zip(disks) {
             let (list, oracle) = (list.clone(), self.targets.oracle.clone());
-            let rules = self.targets.rules.clone();
+            let net_faults = self.targets.net_faults.clone();
             sim.host(host, move || {
                 let (list, oracle, disk) = (list.clone(), oracle.clone(), disk.clone());
                 let network = SimNetwork {
                     host: host.to_owned(),
-                    rules: rules.clone(),
+                    net_faults: net_faults.clone(),
                 };
                 async move {
                     let copy = Coordinator::builder()
@@ -104,18 +103,18 @@ impl FaultInjector {
         }
         let what = if is_clone { CLONES } else { NEW_ADDRESSES };
         self.count(what);
-        self.note(sim, what);
+        self.trace(sim, what);
     }
 
     /// Falsifies the source address of liveness links, which peers use as a hint of the sender's address.
-    fn give_wrong_hint(&mut self, sim: &turmoil::Sim<'_>) {
+    fn fake_source_address(&mut self, sim: &turmoil::Sim<'_>) {
         let index = self.copies.rng.random_range(0..self.targets.hosts.len());
         let source = match self.copies.rng.random_range(0..4) {
             0 => self.name(index),
-            _ => HOSTS[index],
+            _ => COPY_HOSTS[index],
         };
-        self.targets.rules.set_source(sim.lookup(source));
-        self.note(sim, &format!("liveness links seem to come from {source}"));
+        self.targets.net_faults.fake_source_ip(sim.lookup(source));
+        self.trace(sim, &format!("liveness links seem to come from {source}"));
     }
 }
 

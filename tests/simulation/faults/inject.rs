@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::{CONGESTED_BYTES_PER_SECOND, FaultInjector, FaultKind, SLOW, WIPED};
+use super::{CONGESTED_BYTES_PER_SECOND, FaultInjector, FaultKind, SLOW_NETWORK_LATENCY, VOLUME_LOST_LABEL};
 
 /// The largest forward jump of a clock. The log's timestamps follow that clock, and then stall until the
 /// other clocks catch up.
@@ -23,19 +23,19 @@ impl FaultInjector {
         if active.any(|(_, fault)| *fault == FaultKind::StallBeforeBlackout) {
             return;
         }
-        let host = self.pick();
+        let host = self.pick_host();
         let name = self.name(host);
-        let mut until = now + Duration::from_millis(self.rng.random_range(100..2_500));
-        let down = self.active.iter().filter_map(|(_, fault)| fault.down()).count();
-        let is_down = self.active.iter().any(|(_, fault)| fault.down() == Some(host));
+        let mut ends_at = now + Duration::from_millis(self.rng.random_range(100..2_500));
+        let stopped_count = self.stopped_hosts().count();
+        let is_stopped = self.stopped_hosts().any(|stopped| stopped == host);
         let is_active = |kind: fn(FaultKind) -> bool| self.active.iter().any(|(_, fault)| kind(*fault));
         let skips_network_faults = self.targets.has_reliable_network || is_active(FaultKind::affects_network);
         let links_are_broken = is_active(|fault| matches!(fault, FaultKind::LivenessLinks));
         let disk_is_broken = is_active(FaultKind::affects_disks);
-        let clock_is_wrong = is_active(|fault| matches!(fault, FaultKind::Clock(_)));
+        let clock_is_wrong = is_active(|fault| matches!(fault, FaultKind::ClockJump(_)));
         // Occasionally take several replicas down at once. The cluster may then be unavailable, but must lose
         // nothing.
-        let may_stop = !is_down && (down == 0 || self.rng.random_range(0..5) == 0);
+        let may_stop = !is_stopped && (stopped_count == 0 || self.rng.random_range(0..5) == 0);
         let roll = if self.targets.breaks_only_liveness {
             LIVENESS_ROLL
         } else if self.targets.has_large_values && self.injected.is_empty() {
@@ -48,11 +48,11 @@ impl FaultInjector {
             // The silence lasts about as long as the failure detector's threshold, so that a leader returns
             // before, during or after its replacement.
             0..=7 if !skips_network_faults => {
-                for other in self.others(host, false) {
+                for other in self.peers_of(host) {
                     sim.hold(name, other);
                 }
-                until = now + Duration::from_millis(self.rng.random_range(60..250));
-                (format!("{name} is briefly silent"), FaultKind::Delayed(host))
+                ends_at = now + Duration::from_millis(self.rng.random_range(60..250));
+                (format!("{name} is briefly silent"), FaultKind::MessagesHeld(host))
             }
             0..=21 if may_stop => {
                 self.kill(sim, host);
@@ -62,51 +62,51 @@ impl FaultInjector {
                 self.lose_power(sim, host);
                 (format!("{name} loses power"), FaultKind::PowerLost(host))
             }
-            31..=33 if down == 0 && !skips_network_faults => {
+            31..=33 if stopped_count == 0 && !skips_network_faults => {
                 self.all_lose_power(sim);
                 return;
             }
-            34..=37 if down == 0 && !skips_network_faults && !disk_is_broken => {
+            34..=37 if stopped_count == 0 && !skips_network_faults && !disk_is_broken => {
                 for target in &self.targets.hosts {
                     target.disk.stall(true);
                 }
-                until = now + Duration::from_millis(self.rng.random_range(50..500));
+                ends_at = now + Duration::from_millis(self.rng.random_range(50..500));
                 ("all disks stall".to_owned(), FaultKind::StallBeforeBlackout)
             }
             38..=43 if may_stop => {
                 self.targets.hosts[host].stop.send_replace(true);
-                until += Duration::from_secs(1);
+                ends_at += Duration::from_secs(1);
                 (format!("{name} is asked to stop"), FaultKind::Stopping(host))
             }
             44..=55 if !skips_network_faults => {
                 // Some partitions are so short that only a few messages are lost.
                 if self.rng.random_range(0..4) == 0 {
-                    until = now + Duration::from_millis(self.rng.random_range(1..20));
+                    ends_at = now + Duration::from_millis(self.rng.random_range(1..20));
                 }
-                (self.partition_at_random(sim, host), FaultKind::Cut)
+                (self.partition_at_random(sim, host), FaultKind::Partition)
             }
             CONGESTION_ROLL..=64 if !skips_network_faults && self.targets.has_large_values => {
                 self.targets
-                    .rules
-                    .limit(sim.lookup(name), CONGESTED_BYTES_PER_SECOND);
-                until += Duration::from_secs(2);
+                    .net_faults
+                    .limit_bandwidth(sim.lookup(name), CONGESTED_BYTES_PER_SECOND);
+                ends_at += Duration::from_secs(2);
                 (format!("the link of {name} is congested"), FaultKind::Congested)
             }
             56..=60 if !skips_network_faults => {
-                for other in self.others(host, false) {
+                for other in self.peers_of(host) {
                     sim.hold(name, other);
                 }
                 (
                     format!("messages between {name} and the other replicas are delayed"),
-                    FaultKind::Delayed(host),
+                    FaultKind::MessagesHeld(host),
                 )
             }
             61..=66 if !skips_network_faults => {
-                sim.set_max_message_latency(SLOW);
-                ("the network is slow".to_owned(), FaultKind::Slow)
+                sim.set_max_message_latency(SLOW_NETWORK_LATENCY);
+                ("the network is slow".to_owned(), FaultKind::SlowNetwork)
             }
             LIVENESS_ROLL..=78 if !links_are_broken => {
-                (self.break_links(sim, host), FaultKind::LivenessLinks)
+                (self.break_liveness_links(sim, host), FaultKind::LivenessLinks)
             }
             79..=80 if !disk_is_broken => {
                 let sync = Duration::from_millis(self.rng.random_range(50..800));
@@ -114,15 +114,15 @@ impl FaultInjector {
             }
             81..=85 if !disk_is_broken => {
                 self.targets.hosts[host].disk.stall(true);
-                (format!("the disk of {name} stalls"), FaultKind::Stalled(host))
+                (format!("the disk of {name} stalls"), FaultKind::DiskStalled(host))
             }
-            86..=89 if !disk_is_broken && down == 0 => {
+            86..=89 if !disk_is_broken && stopped_count == 0 => {
                 self.targets.hosts[host].disk.fail_writes(true);
                 (format!("the disk of {name} fails"), FaultKind::DiskFails(host))
             }
             90..=93 if !skips_network_faults && !disk_is_broken => {
                 self.targets.hosts[host].disk.stall(true);
-                for other in self.others(host, true) {
+                for other in self.peers_and_clients_of(host) {
                     sim.hold(name, other);
                 }
                 (format!("{name} is frozen"), FaultKind::Paused(host))
@@ -134,14 +134,14 @@ impl FaultInjector {
                     .store(ahead_ms, Ordering::Relaxed);
                 (
                     format!("the clock of {name} jumps by {ahead_ms} ms"),
-                    FaultKind::Clock(host),
+                    FaultKind::ClockJump(host),
                 )
             }
             98..=99 if self.may_wipe && self.active.is_empty() => {
                 self.may_wipe = false;
                 self.kill(sim, host);
                 self.targets.hosts[host].disk.wipe();
-                self.count(WIPED);
+                self.count(VOLUME_LOST_LABEL);
                 (
                     format!("{name} is killed, and its volume is lost"),
                     FaultKind::Killed(host),
@@ -150,7 +150,7 @@ impl FaultInjector {
             _ => return,
         };
         self.count(fault.description());
-        self.note(sim, &what);
-        self.active.push((until, fault));
+        self.trace(sim, &what);
+        self.active.push((ends_at, fault));
     }
 }

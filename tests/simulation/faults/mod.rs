@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 
-use super::network::Rules;
+use super::network::NetworkFaults;
 use super::oracle::Oracle;
 use super::phases;
 use copies::Copies;
@@ -24,24 +24,23 @@ use slow_disks::SlowPeriod;
 
 /// The time of the first fault, by which the cluster has formed.
 const FIRST_FAULT_AT: Duration = Duration::from_secs(2);
-/// The maximum message latency while the network is slow.
-const SLOW: Duration = Duration::from_millis(90);
+const SLOW_NETWORK_LATENCY: Duration = Duration::from_millis(90);
 const CONGESTED_BYTES_PER_SECOND: u32 = 300_000;
 /// The maximum skew of a healthy clock, in either direction.
 const SKEW_MS: i64 = 300;
 
 /// The name in reports of a power loss of all replicas. Each host also gets a [`FaultKind::PowerLost`].
-const BLACKOUT: &str = "power cut of all replicas at once";
+const BLACKOUT_LABEL: &str = "power cut of all replicas at once";
 /// The name under which a wiped volume is counted. It comes with a [`FaultKind::Killed`].
-const WIPED: &str = "volume lost";
+const VOLUME_LOST_LABEL: &str = "volume lost";
 
 /// The targets of the faults, and the run's restrictions on them.
-pub(crate) struct Targets {
-    pub(crate) hosts: Vec<Target>,
+pub(crate) struct FaultTargets {
+    pub(crate) hosts: Vec<ReplicaControl>,
     /// The client hosts. The last one only reads.
     pub(crate) clients: Vec<String>,
-    pub(crate) rules: Rules,
-    pub(crate) oracle: Oracle, // Checks the invariants and logs the run.
+    pub(crate) net_faults: NetworkFaults,
+    pub(crate) oracle: Oracle,
     /// The maximum message latency while the network is healthy.
     pub(crate) latency_max: Duration,
     /// This run has no network faults.
@@ -54,7 +53,7 @@ pub(crate) struct Targets {
     pub(crate) has_slow_period: bool,
 }
 
-pub(crate) struct Target {
+pub(crate) struct ReplicaControl {
     pub(crate) name: &'static str,
     pub(crate) disk: MemoryDisk,
     /// Setting this to true asks the replica to shut down gracefully.
@@ -77,63 +76,50 @@ enum FaultKind {
     Killed(usize),
     /// The host is down and does not respond at all.
     PowerLost(usize),
-    /// The process was asked to shut down gracefully.
     Stopping(usize),
     /// Messages between replicas, and perhaps clients, are lost.
-    Cut,
-    /// Messages between replicas are delayed until the fault ends.
-    Delayed(usize),
-    /// All messages have high latency.
-    Slow,
+    Partition,
+    MessagesHeld(usize),
+    SlowNetwork,
     /// One replica's calls to its peers share a link with little bandwidth.
     Congested,
     /// Liveness links, over which replicas detect each other's crashes, are silent or are refused.
     LivenessLinks,
-    /// The disk does not respond until the fault ends.
-    Stalled(usize),
+    DiskStalled(usize),
     SlowDisks,
     /// The process appears frozen to the others: its messages are held and its disk is stalled.
     Paused(usize),
     DiskFails(usize),
-    /// The wall clock is wrong.
-    Clock(usize),
+    ClockJump(usize),
     /// All disks stall, and then all hosts lose power. This exposes writes that were acknowledged before they
     /// were synced.
     StallBeforeBlackout,
 }
 
 impl FaultKind {
-    /// Returns the fault's name in reports.
     fn description(self) -> &'static str {
         match self {
             Self::Killed(_) => "process killed",
             Self::PowerLost(_) => "power cut: a write is torn, and unsynced data is lost",
             Self::Stopping(_) => "graceful shutdown",
-            Self::Cut => "partition: full, partial or one-way",
-            Self::Delayed(_) => "messages held",
-            Self::Slow => "network slow",
+            Self::Partition => "partition: full, partial or one-way",
+            Self::MessagesHeld(_) => "messages held",
+            Self::SlowNetwork => "network slow",
             Self::Congested => "link congested",
             Self::LivenessLinks => "liveness links silent, or refused by a live process",
-            Self::Stalled(_) => "disk stalls",
+            Self::DiskStalled(_) => "disk stalls",
             Self::SlowDisks => "all disks slow",
             Self::Paused(_) => "process frozen",
             Self::DiskFails(_) => "disk fails writes",
-            Self::Clock(_) => "clock jumps",
+            Self::ClockJump(_) => "clock jumps",
             Self::StallBeforeBlackout => "all disks stall, then all lose power",
-        }
-    }
-
-    fn down(self) -> Option<usize> {
-        match self {
-            Self::Killed(host) | Self::PowerLost(host) | Self::Stopping(host) => Some(host),
-            _ => None,
         }
     }
 
     fn affects_disks(self) -> bool {
         matches!(
             self,
-            Self::Stalled(_) | Self::SlowDisks | Self::Paused(_) | Self::DiskFails(_)
+            Self::DiskStalled(_) | Self::SlowDisks | Self::Paused(_) | Self::DiskFails(_)
         )
     }
 
@@ -141,9 +127,9 @@ impl FaultKind {
         matches!(
             self,
             Self::PowerLost(_)
-                | Self::Cut
-                | Self::Delayed(_)
-                | Self::Slow
+                | Self::Partition
+                | Self::MessagesHeld(_)
+                | Self::SlowNetwork
                 | Self::Congested
                 | Self::Paused(_)
         )
@@ -151,37 +137,36 @@ impl FaultKind {
 }
 
 pub(crate) struct FaultInjector {
-    targets: Targets,
+    targets: FaultTargets,
     rng: StdRng,
-    next: Duration,
+    next_at: Duration,
     /// The active faults, each with the time at which it heals.
     active: Vec<(Duration, FaultKind)>,
     /// The number of injected faults, by description.
     pub(crate) injected: BTreeMap<&'static str, u64>,
     /// At most one volume is wiped in a run, because a second could lose acknowledged writes.
     may_wipe: bool,
-    /// The faults that involve copies of data directories.
     copies: Copies,
     slow_period: Option<SlowPeriod>,
 }
 
 impl FaultInjector {
     /// `may_wipe` must be false if anything else in the run removes members permanently.
-    pub(crate) fn new(seed: u64, targets: Targets, may_wipe: bool) -> Self {
+    pub(crate) fn new(seed: u64, targets: FaultTargets, may_wipe: bool) -> Self {
         targets
             .oracle
-            .invariants(|all| all.forbids_transfers = targets.has_slow_period);
+            .invariants(|checks| checks.forbids_transfers = targets.has_slow_period);
         let mut faults = Self {
             targets,
             rng: StdRng::seed_from_u64(seed),
-            next: FIRST_FAULT_AT,
+            next_at: FIRST_FAULT_AT,
             active: Vec::new(),
             injected: BTreeMap::new(),
             may_wipe,
             copies: Copies::new(seed),
             slow_period: None,
         };
-        (0..faults.targets.hosts.len()).for_each(|host| faults.set_clock(host));
+        (0..faults.targets.hosts.len()).for_each(|host| faults.reset_clock(host));
         faults
     }
 
@@ -191,7 +176,7 @@ impl FaultInjector {
         let are_faults_over = now >= phases::faults_end();
         let (expired, keep) = std::mem::take(&mut self.active)
             .into_iter()
-            .partition(|(until, _)| are_faults_over || *until <= now);
+            .partition(|(ends_at, _)| are_faults_over || *ends_at <= now);
         self.active = keep;
         for (_, fault) in expired {
             self.heal(sim, fault);
@@ -202,10 +187,10 @@ impl FaultInjector {
         if self.active.iter().any(|(_, fault)| fault.affects_network()) {
             self.targets
                 .oracle
-                .invariants(|all| all.sessions.network_is_broken(now));
+                .invariants(|checks| checks.sessions.record_network_fault(now));
         }
         self.step_copies(sim);
-        if self.step_slow_period(sim) || now < self.next || are_faults_over {
+        if self.step_slow_period(sim) || now < self.next_at || are_faults_over {
             return;
         }
         if self.targets.has_slow_period && self.injected.is_empty() {
@@ -215,32 +200,41 @@ impl FaultInjector {
         }
         // A slow period leaves less time for the other faults.
         let pause_max_ms = if self.targets.has_slow_period { 900 } else { 1_800 };
-        self.next = now + Duration::from_millis(self.rng.random_range(200..pause_max_ms));
+        self.next_at = now + Duration::from_millis(self.rng.random_range(200..pause_max_ms));
     }
 
     pub(crate) fn disks(&self) -> impl Iterator<Item = &MemoryDisk> {
         self.targets.hosts.iter().map(|target| &target.disk)
     }
 
+    fn stopped_hosts(&self) -> impl Iterator<Item = usize> {
+        self.active.iter().filter_map(|(_, fault)| match *fault {
+            FaultKind::Killed(host) | FaultKind::PowerLost(host) | FaultKind::Stopping(host) => Some(host),
+            _ => None,
+        })
+    }
+
     fn count(&mut self, what: &'static str) {
         *self.injected.entry(what).or_default() += 1;
     }
 
-    fn note(&self, sim: &turmoil::Sim<'_>, what: &str) {
-        self.targets.oracle.note(sim.elapsed(), &format!("fault: {what}"));
+    fn trace(&self, sim: &turmoil::Sim<'_>, what: &str) {
+        self.targets
+            .oracle
+            .trace(sim.elapsed(), &format!("fault: {what}"));
     }
 
     fn name(&self, host: usize) -> &'static str {
         self.targets.hosts[host].name
     }
 
-    /// Returns the names of all replicas except `host`, and optionally those of the clients.
-    fn others(&self, host: usize, with_clients: bool) -> Vec<String> {
+    fn peers_of(&self, host: usize) -> Vec<String> {
         let hosts = self.targets.hosts.iter().map(|target| target.name.to_owned());
-        let others = hosts.filter(|other| other != self.name(host));
-        others
-            .chain(self.targets.clients.iter().filter(|_| with_clients).cloned())
-            .collect()
+        hosts.filter(|other| other != self.name(host)).collect()
+    }
+
+    fn peers_and_clients_of(&self, host: usize) -> Vec<String> {
+        [self.peers_of(host), self.targets.clients.clone()].concat()
     }
 
     fn leader(&self) -> Option<usize> {
@@ -249,7 +243,7 @@ impl FaultInjector {
     }
 
     /// Picks the host for a fault, with a bias towards the leader.
-    fn pick(&mut self) -> usize {
+    fn pick_host(&mut self) -> usize {
         let leader = self.leader();
         let any = self.rng.random_range(0..self.targets.hosts.len());
         match leader {
@@ -258,8 +252,7 @@ impl FaultInjector {
         }
     }
 
-    /// Resets a host's clock to a small random skew.
-    fn set_clock(&mut self, host: usize) {
+    fn reset_clock(&mut self, host: usize) {
         let ahead_ms = self.rng.random_range(-SKEW_MS..SKEW_MS);
         self.targets.hosts[host]
             .clock_ahead_ms
@@ -270,7 +263,7 @@ impl FaultInjector {
         match fault {
             FaultKind::Killed(host) => self.restart(sim, host),
             FaultKind::PowerLost(host) => {
-                for other in self.others(host, true) {
+                for other in self.peers_and_clients_of(host) {
                     // If both hosts are without power, the link between them is repaired when the second one
                     // returns.
                     let is_without_power =
@@ -283,59 +276,59 @@ impl FaultInjector {
             }
             FaultKind::Stopping(host) => {
                 if sim.is_host_running(self.name(host)) {
-                    self.note(sim, &format!("{} has not stopped and is killed", self.name(host)));
+                    self.trace(sim, &format!("{} has not stopped and is killed", self.name(host)));
                     self.kill(sim, host);
                 }
                 self.restart(sim, host);
             }
-            FaultKind::Cut => {
-                self.note(sim, "the network heals");
+            FaultKind::Partition => {
+                self.trace(sim, "the network heals");
                 for host in 0..self.targets.hosts.len() {
-                    for other in self.others(host, true) {
+                    for other in self.peers_and_clients_of(host) {
                         self.repair(sim, self.name(host), &other);
                     }
                 }
             }
-            FaultKind::Delayed(host) => {
-                self.note(sim, "the delayed messages arrive");
-                for other in self.others(host, false) {
+            FaultKind::MessagesHeld(host) => {
+                self.trace(sim, "the delayed messages arrive");
+                for other in self.peers_of(host) {
                     sim.release(self.name(host), other);
                 }
             }
-            FaultKind::Slow => {
-                self.note(sim, "the network is fast again");
+            FaultKind::SlowNetwork => {
+                self.trace(sim, "the network is fast again");
                 sim.set_max_message_latency(self.targets.latency_max);
             }
             FaultKind::Congested => {
-                self.note(sim, "the link has its bandwidth again");
-                self.targets.rules.clear_limit();
+                self.trace(sim, "the link has its bandwidth again");
+                self.targets.net_faults.clear_bandwidth_limit();
             }
             FaultKind::LivenessLinks => {
-                self.note(sim, "liveness links heal");
-                self.targets.rules.clear_links();
+                self.trace(sim, "liveness links heal");
+                self.targets.net_faults.clear_link_faults();
             }
-            FaultKind::Stalled(host) => {
-                self.note(sim, &format!("the disk of {} resumes", self.name(host)));
+            FaultKind::DiskStalled(host) => {
+                self.trace(sim, &format!("the disk of {} resumes", self.name(host)));
                 self.targets.hosts[host].disk.stall(false);
             }
             FaultKind::SlowDisks => {
-                self.note(sim, "the disks are fast again");
+                self.trace(sim, "the disks are fast again");
                 self.disks().for_each(|disk| disk.slow_down(Duration::ZERO));
             }
             FaultKind::Paused(host) => {
-                self.note(sim, &format!("{} resumes", self.name(host)));
+                self.trace(sim, &format!("{} resumes", self.name(host)));
                 self.targets.hosts[host].disk.stall(false);
-                for other in self.others(host, true) {
+                for other in self.peers_and_clients_of(host) {
                     sim.release(self.name(host), other);
                 }
             }
             FaultKind::DiskFails(host) => {
-                self.note(sim, &format!("the disk of {} works again", self.name(host)));
+                self.trace(sim, &format!("the disk of {} works again", self.name(host)));
                 self.targets.hosts[host].disk.fail_writes(false);
             }
-            FaultKind::Clock(host) => {
-                self.note(sim, &format!("the clock of {} is right again", self.name(host)));
-                self.set_clock(host);
+            FaultKind::ClockJump(host) => {
+                self.trace(sim, &format!("the clock of {} is right again", self.name(host)));
+                self.reset_clock(host);
             }
             FaultKind::StallBeforeBlackout => {
                 if sim.elapsed() < phases::faults_end() {

@@ -4,11 +4,11 @@
 use rand::RngExt;
 
 use super::FaultInjector;
-use crate::network::Rule;
+use crate::network::LinkFault;
 
 impl FaultInjector {
     pub(super) fn cut(&self, sim: &turmoil::Sim<'_>, one: &str, other: &str) {
-        self.targets.rules.cut(sim.lookup(one), sim.lookup(other));
+        self.targets.net_faults.cut(sim.lookup(one), sim.lookup(other));
         if self.is_client_link(one, other) {
             sim.hold(one, other);
         } else {
@@ -27,7 +27,7 @@ impl FaultInjector {
     }
 
     pub(super) fn repair(&self, sim: &turmoil::Sim<'_>, one: &str, other: &str) {
-        self.targets.rules.heal(sim.lookup(one), sim.lookup(other));
+        self.targets.net_faults.heal(sim.lookup(one), sim.lookup(other));
         if self.is_client_link(one, other) {
             sim.release(one, other);
         } else {
@@ -37,11 +37,10 @@ impl FaultInjector {
 
     pub(super) fn partition_at_random(&mut self, sim: &turmoil::Sim<'_>, host: usize) -> String {
         let name = self.name(host);
-        // The second argument of `others` says whether to include the client hosts.
-        let others = self.others(host, false);
+        let others = self.peers_of(host);
         match self.rng.random_range(0..8) {
             0 => {
-                for other in self.others(host, true) {
+                for other in self.peers_and_clients_of(host) {
                     self.cut(sim, name, &other);
                 }
                 format!("{name} is cut off from all replicas and clients")
@@ -60,12 +59,12 @@ impl FaultInjector {
             // Leave one reader with the old leader while the others elect a new one. That reader must not see
             // stale data.
             3..=5 => {
-                let mut others_and_clients = self.others(host, true);
+                let mut others_and_clients = self.peers_and_clients_of(host);
                 let reader = others_and_clients.pop().unwrap_or_default();
                 for other in &others_and_clients {
                     self.cut(sim, name, other);
                 }
-                for other in self.others(host, false) {
+                for other in self.peers_of(host) {
                     self.cut(sim, &reader, &other);
                 }
                 format!("{name} and {reader} are cut off from all others")
@@ -74,7 +73,7 @@ impl FaultInjector {
             6 => {
                 for other in others {
                     self.targets
-                        .rules
+                        .net_faults
                         .cut(sim.lookup(name), sim.lookup(other.as_str()));
                     sim.partition_oneway(name, other);
                 }
@@ -83,7 +82,7 @@ impl FaultInjector {
             _ => {
                 for other in others {
                     self.targets
-                        .rules
+                        .net_faults
                         .cut(sim.lookup(name), sim.lookup(other.as_str()));
                     sim.partition_oneway(other, name);
                 }
@@ -92,35 +91,36 @@ impl FaultInjector {
         }
     }
 
-    pub(super) fn break_links(&mut self, sim: &turmoil::Sim<'_>, host: usize) -> String {
+    pub(super) fn break_liveness_links(&mut self, sim: &turmoil::Sim<'_>, host: usize) -> String {
         let name = self.name(host);
-        let rules = self.targets.rules.clone();
-        let set = |from: &str, to: &str, rule| rules.set_link(sim.lookup(from), sim.lookup(to), rule);
+        let net_faults = self.targets.net_faults.clone();
+        let set =
+            |from: &str, to: &str, fault| net_faults.set_link_fault(sim.lookup(from), sim.lookup(to), fault);
         match self.rng.random_range(0..4) {
             0 => {
                 for from in 0..self.targets.hosts.len() {
-                    for to in self.others(from, false) {
-                        set(self.name(from), &to, Rule::Silent);
+                    for to in self.peers_of(from) {
+                        set(self.name(from), &to, LinkFault::Silent);
                     }
                 }
                 "all liveness links are silent".to_owned()
             }
             1 => {
-                for to in self.others(host, false) {
-                    set(name, &to, Rule::Refused);
+                for to in self.peers_of(host) {
+                    set(name, &to, LinkFault::Refused);
                 }
                 format!("{name} is refused by the liveness ports of the other, live replicas")
             }
             2 => {
-                for from in self.others(host, false) {
-                    set(&from, name, Rule::Refused);
+                for from in self.peers_of(host) {
+                    set(&from, name, LinkFault::Refused);
                 }
                 format!("{name} is alive, but its liveness port refuses all peers")
             }
             _ => {
-                let others = self.others(host, false);
+                let others = self.peers_of(host);
                 let from = &others[self.rng.random_range(0..others.len())];
-                set(from, name, Rule::Refused);
+                set(from, name, LinkFault::Refused);
                 format!("{name} is alive, but its liveness port refuses {from}")
             }
         }

@@ -5,27 +5,29 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::{BLACKOUT, ExitReason, FaultInjector, FaultKind};
+use super::{BLACKOUT_LABEL, ExitReason, FaultInjector, FaultKind};
 
 impl FaultInjector {
     pub(super) fn restart(&self, sim: &mut turmoil::Sim<'_>, host: usize) {
-        self.note(sim, &format!("{} starts again", self.name(host)));
+        self.trace(sim, &format!("{} starts again", self.name(host)));
         let target = &self.targets.hosts[host];
         target.stop.send_replace(false);
-        self.targets.rules.set_running(sim.lookup(target.name), true);
+        self.targets.net_faults.set_running(sim.lookup(target.name), true);
         sim.bounce(target.name);
     }
 
     pub(super) fn kill(&self, sim: &mut turmoil::Sim<'_>, host: usize) {
         let target = &self.targets.hosts[host];
-        self.targets.rules.set_running(sim.lookup(target.name), false);
+        self.targets
+            .net_faults
+            .set_running(sim.lookup(target.name), false);
         target.disk.crash_in_flight();
         sim.crash(target.name);
     }
 
     pub(super) fn lose_power(&mut self, sim: &mut turmoil::Sim<'_>, host: usize) {
         // Cut the network first, so that peers do not see the connections close.
-        for other in self.others(host, true) {
+        for other in self.peers_and_clients_of(host) {
             self.cut(sim, self.name(host), &other);
         }
         let target = &self.targets.hosts[host];
@@ -39,8 +41,8 @@ impl FaultInjector {
             let restart_at = sim.elapsed() + Duration::from_millis(self.rng.random_range(100..1_500));
             self.active.push((restart_at, FaultKind::PowerLost(host)));
         }
-        self.count(BLACKOUT);
-        self.note(sim, "all replicas lose power");
+        self.count(BLACKOUT_LABEL);
+        self.trace(sim, "all replicas lose power");
     }
 
     /// Acts as the service manager: restarts a replica that exited by itself, with an empty volume if it was
@@ -54,13 +56,13 @@ impl FaultInjector {
         let Some(exit_reason) = exit_reason else {
             return;
         };
-        if !self.active.iter().any(|(_, fault)| fault.down() == Some(host)) {
+        if !self.stopped_hosts().any(|stopped| stopped == host) {
             self.kill(sim, host);
             let restart_at = sim.elapsed() + Duration::from_millis(self.rng.random_range(50..500));
             self.active.push((restart_at, FaultKind::Killed(host)));
         }
         if exit_reason == ExitReason::RemovedFromCluster {
-            self.note(sim, &format!("{} gets an empty volume", self.name(host)));
+            self.trace(sim, &format!("{} gets an empty volume", self.name(host)));
             self.targets.hosts[host].disk.wipe();
         }
     }

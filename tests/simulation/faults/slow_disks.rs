@@ -21,8 +21,8 @@ const ELECTIONS_AFTER_KILL_MAX: u64 = 3;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SlowPeriod {
-    sync: Duration,
-    until: Duration,
+    sync_delay: Duration,
+    ends_at: Duration,
     initial_term: u64,
     kills_leader_at: Option<Duration>,
     elections_max: u64,
@@ -32,24 +32,24 @@ pub(super) struct SlowPeriod {
 
 impl FaultInjector {
     /// Slows every disk down, and returns the line for the trace.
-    pub(super) fn slow_down_disks(&self, sync: Duration) -> String {
-        self.disks().for_each(|disk| disk.slow_down(sync));
-        format!("every sync takes {} ms longer", sync.as_millis())
+    pub(super) fn slow_down_disks(&self, sync_delay: Duration) -> String {
+        self.disks().for_each(|disk| disk.slow_down(sync_delay));
+        format!("every sync takes {} ms longer", sync_delay.as_millis())
     }
 
     pub(super) fn begin_slow_period(&mut self, sim: &turmoil::Sim<'_>) {
         let now = sim.elapsed();
-        let sync = Duration::from_millis(self.rng.random_range(SYNC_MS));
-        let until = now + sync * PERIOD_SYNCS;
-        let what = self.slow_down_disks(sync);
-        self.note(sim, &what);
+        let sync_delay = Duration::from_millis(self.rng.random_range(SYNC_MS));
+        let ends_at = now + sync_delay * PERIOD_SYNCS;
+        let description = self.slow_down_disks(sync_delay);
+        self.trace(sim, &description);
         self.count(FaultKind::SlowDisks.description());
-        self.active.push((until, FaultKind::SlowDisks));
+        self.active.push((ends_at, FaultKind::SlowDisks));
         self.slow_period = Some(SlowPeriod {
-            sync,
-            until,
+            sync_delay,
+            ends_at,
             initial_term: self.highest_term(),
-            kills_leader_at: self.rng.random_bool(0.5).then_some(now + sync * 2),
+            kills_leader_at: self.rng.random_bool(0.5).then_some(now + sync_delay * 2),
             elections_max: 0,
             acknowledged: None,
         });
@@ -65,19 +65,19 @@ impl FaultInjector {
             && let Some(leader) = self.leader()
         {
             self.kill(sim, leader);
-            self.note(sim, &format!("{} is killed", self.name(leader)));
+            self.trace(sim, &format!("{} is killed", self.name(leader)));
             self.count(FaultKind::Killed(leader).description());
-            self.active.push((period.until, FaultKind::Killed(leader)));
+            self.active.push((period.ends_at, FaultKind::Killed(leader)));
             period.elections_max = ELECTIONS_AFTER_KILL_MAX;
         }
-        if now + period.sync * LAST_SYNCS >= period.until {
+        if now + period.sync_delay * LAST_SYNCS >= period.ends_at {
             period.acknowledged.get_or_insert_with(|| oracle.acknowledged());
         }
-        if now < period.until {
+        if now < period.ends_at {
             self.slow_period = Some(period);
             return true;
         }
-        oracle.invariants(|all| all.forbids_transfers = false); // Allow leadership transfers again.
+        oracle.invariants(|checks| checks.forbids_transfers = false); // Allow leadership transfers again.
         let elections = self.highest_term() - period.initial_term;
         if elections > period.elections_max {
             oracle.violation(format!("{elections} elections while all disks were slow"));

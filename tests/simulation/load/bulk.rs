@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::{ClientContext, between_ms, must_succeed_from, now};
+use super::{ClientContext, now, random_ms, recovery_deadline};
 use crate::phases;
 
 const KEYS: usize = 100;
@@ -28,9 +28,9 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(context: &ClientContext) {
     let (mut fill_byte, mut finished) = (0_u8, 0);
-    while now() < phases::load_until() {
+    while now() < phases::load_end() {
         fill_byte = fill_byte.wrapping_add(1);
-        let must_succeed = now() >= must_succeed_from();
+        let must_succeed = now() >= recovery_deadline();
         let outcome = timeout(ROUND_TIMEOUT, round(context, fill_byte)).await;
         match outcome.unwrap_or_else(|_| Err(Status::deadline_exceeded("the round timed out"))) {
             Ok(()) => finished += 1,
@@ -39,9 +39,9 @@ pub(super) async fn run(context: &ClientContext) {
             }
             Err(_) => context.oracle.count_failed_call(),
         }
-        sleep(between_ms(200, 1_500)).await;
+        sleep(random_ms(200, 1_500)).await;
     }
-    context.note(&format!("{finished} rounds of bulk work were checked"));
+    context.trace(&format!("{finished} rounds of bulk work were checked"));
     if finished == 0 {
         context.violation("no round of bulk work finished: the run tested too little");
     }

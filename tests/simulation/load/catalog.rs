@@ -1,4 +1,4 @@
-//! Catalog clients. They create and drop partitions ("names"), increment counters in collection properties,
+//! Catalog clients. They create and drop partitions, increment counters in collection properties,
 //! rename collections, allocate ids and timestamps, check their reads, and occasionally request a leadership
 //! transfer. They report each call to the `Oracle`, which checks the results and collects violations.
 
@@ -10,7 +10,7 @@ use quorate_client::{Client, Error, v1};
 use quorate_host::entropy;
 use tokio::time::sleep;
 
-use super::{CALL_TIMEOUT, ClientContext, between_ms, must_succeed_from, now, one_line};
+use super::{CALL_TIMEOUT, ClientContext, error_line, now, random_ms, recovery_deadline};
 use crate::oracle::Oracle;
 use crate::phases;
 
@@ -20,10 +20,11 @@ pub(crate) const READERS: usize = 2;
 /// The number of responses that each client must get long after the faults have ended.
 const RESPONSES_AFTER_FAULTS_MIN: u64 = 10;
 const COLLECTION: &str = "things";
+const UNUSED_PARTITION: &str = "p9_1";
 /// A reader abandons a read after this long, and sends a new one.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn collection(name: String) -> v1::CreateCollectionRequest {
+pub(super) fn create_request(name: String) -> v1::CreateCollectionRequest {
     let field = |name: &str, data_type: v1::DataType| v1::Field {
         name: name.to_owned(),
         data_type: data_type.into(),
@@ -57,26 +58,26 @@ pub(crate) async fn run(number: usize, context: ClientContext) -> turmoil::Resul
         oracle: context.oracle,
         serial: 0,
         counter: 0,
-        own_names: Vec::new(),
+        partitions: Vec::new(),
         rename_state: None,
     };
     while let Err(error) = actor
         .client
         .root()
-        .create_collection(collection(COLLECTION.to_owned()))
+        .create_collection(create_request(COLLECTION.to_owned()))
         .await
     {
-        actor.note(&format!("setup failed: {}", one_line(&error)));
+        actor.trace(&format!("setup failed: {}", error_line(&error)));
     }
     let mut responses_after_faults = 0;
-    while now() < phases::load_until() {
+    while now() < phases::load_end() {
         let began = now();
         let succeeded = if is_reader {
             actor.read().await
         } else {
             actor.random_call().await
         };
-        if began >= must_succeed_from() {
+        if began >= recovery_deadline() {
             if succeeded {
                 responses_after_faults += 1;
             } else {
@@ -85,7 +86,7 @@ pub(crate) async fn run(number: usize, context: ClientContext) -> turmoil::Resul
                 ));
             }
         }
-        sleep(between_ms(5, 45)).await;
+        sleep(random_ms(5, 45)).await;
     }
     if responses_after_faults < RESPONSES_AFTER_FAULTS_MIN {
         let why = format!(
@@ -108,30 +109,30 @@ struct CatalogClient {
     /// The number of the current counter. After an unknown outcome the client starts a new counter, because
     /// the old write may still be applied at any time.
     counter: u64,
-    own_names: Vec<String>,
+    partitions: Vec<String>,
     /// The collection that this client renames repeatedly: its number, and how often it has been renamed.
     rename_state: Option<(u64, u64)>,
 }
 
 impl CatalogClient {
-    fn note(&self, what: &str) {
+    fn trace(&self, what: &str) {
         self.oracle
-            .note(now(), &format!("client {}: {what}", self.number));
+            .trace(now(), &format!("client {}: {what}", self.number));
     }
 
     /// Records the outcome of a call, and returns whether it succeeded.
     fn record_outcome<T>(&self, what: &str, outcome: &Result<T, Error>) -> bool {
         match outcome {
-            Ok(_) => self.note(what),
+            Ok(_) => self.trace(what),
             Err(error) => {
                 self.oracle.count_failed_call();
-                self.note(&format!("{what} failed: {}", one_line(error)));
+                self.trace(&format!("{what} failed: {}", error_line(error)));
                 // Every request here is valid, so a rejection means that a write was duplicated or lost.
                 if !matches!(error, Error::Unavailable { .. }) {
                     self.oracle.violation(format!(
                         "client {}: {what} was rejected: {}",
                         self.number,
-                        one_line(error)
+                        error_line(error)
                     ));
                 }
             }
@@ -148,8 +149,8 @@ impl CatalogClient {
             61..=67 => self.allocate().await,
             68..=75 => self.take_timestamps().await,
             76..=85 => self.read_counters().await,
-            86..=98 => self.read_name().await,
-            _ if self.oracle.invariants(|all| all.forbids_transfers) => self.read_name().await,
+            86..=98 => self.read_partition().await,
+            _ if self.oracle.invariants(|checks| checks.forbids_transfers) => self.read_partition().await,
             _ => self.transfer().await,
         }
     }
@@ -157,7 +158,7 @@ impl CatalogClient {
     async fn read(&self) -> bool {
         match entropy::random_u64() % 5 {
             0 | 1 => self.read_counters().await,
-            2 | 3 => self.read_name().await,
+            2 | 3 => self.read_partition().await,
             _ => self.take_timestamps().await,
         }
     }
@@ -174,17 +175,17 @@ impl CatalogClient {
         let outcome = self.client.root().create_partition(request).await;
         if outcome.is_ok() {
             self.oracle.created(&name);
-            self.own_names.push(name.clone());
+            self.partitions.push(name.clone());
         }
         self.record_outcome(&format!("create {name}"), &outcome)
     }
 
     async fn drop_partition(&mut self) -> bool {
-        if self.own_names.is_empty() {
+        if self.partitions.is_empty() {
             return true;
         }
-        let choice = entropy::random_u64() % self.own_names.len() as u64;
-        let name = self.own_names.swap_remove(usize::try_from(choice).unwrap_or(0));
+        let choice = entropy::random_u64() % self.partitions.len() as u64;
+        let name = self.partitions.swap_remove(usize::try_from(choice).unwrap_or(0));
         self.oracle.begin_drop(&name);
         let request = v1::DropPartitionRequest {
             collection: COLLECTION.to_owned(),
@@ -223,7 +224,7 @@ impl CatalogClient {
             let outcome = self
                 .client
                 .root()
-                .create_collection(collection(name(serial, 0)))
+                .create_collection(create_request(name(serial, 0)))
                 .await;
             if outcome.is_ok() {
                 self.rename_state = Some((serial, 0));
@@ -257,12 +258,12 @@ impl CatalogClient {
     async fn take_timestamps(&self) -> bool {
         let count = 1 + u32::try_from(entropy::random_u64() % 1_000).unwrap_or(0);
         // The new timestamps must be above all that any client has received so far.
-        let lower_bound = self.oracle.invariants(|all| all.timestamps.floor());
+        let lower_bound = self.oracle.invariants(|checks| checks.timestamps.floor());
         let outcome = self.client.timestamps().take(count).await;
         if let Ok(taken) = &outcome {
             let result = self
                 .oracle
-                .invariants(|all| all.timestamps.record(lower_bound, taken.clone()));
+                .invariants(|checks| checks.timestamps.record(lower_bound, taken.clone()));
             self.oracle.check(result);
         }
         let first = outcome.as_ref().ok().map(|taken| taken.start);
@@ -290,12 +291,12 @@ impl CatalogClient {
         )
     }
 
-    async fn read_name(&self) -> bool {
+    async fn read_partition(&self) -> bool {
         let start = self.oracle.begin_read();
         let name = self
             .oracle
-            .some_name(entropy::random_u64())
-            .unwrap_or_else(|| "p9_1".to_owned());
+            .pick_partition(entropy::random_u64())
+            .unwrap_or_else(|| UNUSED_PARTITION.to_owned());
         let request = v1::HasPartitionRequest {
             collection: COLLECTION.to_owned(),
             name: name.clone(),
@@ -303,7 +304,7 @@ impl CatalogClient {
         };
         let outcome = self.client.root().has_partition(request).await;
         if let Ok(response) = &outcome {
-            self.oracle.check_name(&start, &name, response.exists);
+            self.oracle.check_partition(&start, &name, response.exists);
         }
         self.record_outcome(&format!("read {name}"), &outcome)
     }
@@ -311,8 +312,8 @@ impl CatalogClient {
     /// Requests a leadership transfer. A failure is harmless, because there may be no eligible target.
     async fn transfer(&self) -> bool {
         match self.client.cluster().transfer_leadership(None).await {
-            Ok(leader) => self.note(&format!("transferred to {}", leader.node)),
-            Err(error) => self.note(&format!("no transfer: {}", one_line(&error))),
+            Ok(leader) => self.trace(&format!("transferred to {}", leader.node)),
+            Err(error) => self.trace(&format!("no transfer: {}", error_line(&error))),
         }
         true
     }
@@ -326,11 +327,11 @@ impl CatalogClient {
                 let names: Vec<String> = listed.into_iter().map(|partition| partition.name).collect();
                 let names: Vec<String> = names.into_iter().filter(|name| name != "_default").collect();
                 self.oracle.check_listing(&start, &names);
-                self.note(&format!("{} names exist", names.len()));
+                self.trace(&format!("{} partitions exist", names.len()));
             }
             Err(error) => self
                 .oracle
-                .violation(format!("the final listing failed: {}", one_line(&error))),
+                .violation(format!("the final listing failed: {}", error_line(&error))),
         }
     }
 }

@@ -10,7 +10,7 @@ use quorate_testkit::invariant::rows::ReportedRows;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::{between_ms, now, one_line};
+use super::{error_line, now, random_ms};
 use crate::oracle::Oracle;
 
 const BINLOG_FIELD_ID: u64 = 100;
@@ -53,7 +53,6 @@ impl Consumers {
 
 pub(super) struct ChannelConsumer {
     pub(super) client: Client,
-    /// Collects the simulation's log and checks its invariants.
     pub(super) oracle: Oracle,
     pub(super) fence: Fence,
     /// A fence is a session's id and epoch, sent as a fencing token. This one is from the previous session.
@@ -65,12 +64,12 @@ pub(super) struct ChannelConsumer {
 impl ChannelConsumer {
     async fn consume(self) {
         loop {
-            sleep(between_ms(100, 600)).await;
+            sleep(random_ms(100, 600)).await;
             if let Err(error) = self.process_segments().await {
                 // The next iteration retries whatever failed.
                 let (collection, shard) = (self.collection, self.shard);
-                let what = format!("channel {collection}/{shard}: {}", one_line(&error));
-                self.oracle.note(now(), &what);
+                let what = format!("channel {collection}/{shard}: {}", error_line(&error));
+                self.oracle.trace(now(), &what);
             }
         }
     }
@@ -104,12 +103,12 @@ impl ChannelConsumer {
 
     async fn write(&self, segment: &v1::Segment, rows: u64) -> Result<(), Error> {
         let id = self.client.ids().take(1).await?.start;
-        self.rows(|tracker| tracker.reported(id, rows));
+        self.with_tracker(|tracker| tracker.reported(id, rows));
         let report = segment_report(segment, Some((id, rows)));
         let times = 1 + entropy::random_u64() % 2;
         for _ in 0..times {
             if self.save(self.fence, report.clone()).await? {
-                self.rows(|tracker| tracker.counted(id));
+                self.with_tracker(|tracker| tracker.accepted(id));
             }
         }
         Ok(())
@@ -125,7 +124,7 @@ impl ChannelConsumer {
             _ => fence,
         };
         let id = self.client.ids().take(1).await?.start;
-        self.rows(|tracker| tracker.forged(id));
+        self.with_tracker(|tracker| tracker.reported_with_stale_epoch(id));
         if self.save(fence, segment_report(segment, Some((id, 1)))).await? {
             let what = format!(
                 "a report under {fence:?} was accepted; the live session is {:?}",
@@ -136,9 +135,9 @@ impl ChannelConsumer {
         Ok(())
     }
 
-    fn rows(&self, update: impl FnOnce(&mut ReportedRows)) {
+    fn with_tracker(&self, update: impl FnOnce(&mut ReportedRows)) {
         self.oracle
-            .invariants(|all| update(all.rows.entry(self.collection).or_default()));
+            .invariants(|checks| update(checks.rows.entry(self.collection).or_default()));
     }
 
     /// Sends a report, and returns whether the cluster accepted it.

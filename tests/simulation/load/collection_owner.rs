@@ -11,7 +11,7 @@ use quorate_testkit::invariant::rows::ReportedRows;
 use tokio::time::sleep;
 
 use super::channel::binlog;
-use super::{CALL_TIMEOUT, ClientContext, between_ms, catalog, now, one_line};
+use super::{CALL_TIMEOUT, ClientContext, catalog, error_line, now, random_ms};
 use crate::oracle::Oracle;
 use crate::phases;
 
@@ -29,8 +29,7 @@ struct Owner {
     oracle: Oracle,
     collection: u64,
     partitions: Vec<u64>,
-    /// The name of the temporary collection, while it exists.
-    temporary: Option<String>,
+    temp_collection: Option<String>,
     serial: u64,
 }
 
@@ -40,32 +39,32 @@ pub(super) async fn run(context: &ClientContext) -> Result<(), Error> {
         oracle: context.oracle.clone(),
         collection: 0,
         partitions: Vec::new(),
-        temporary: None,
+        temp_collection: None,
         serial: 0,
     };
     while let Err(error) = owner.set_up().await {
-        owner.note(&format!("setup failed: {}", one_line(&error)));
+        owner.trace(&format!("setup failed: {}", error_line(&error)));
         sleep(POLL_INTERVAL).await;
     }
     while now() < phases::faults_end() + CHANGES_AFTER_FAULTS {
         let (what, outcome) = owner.random_change().await;
         let outcome = outcome.map_or_else(
-            |error| format!(" failed: {}", one_line(&error)),
+            |error| format!(" failed: {}", error_line(&error)),
             |()| String::new(),
         );
-        owner.note(&format!("{what}{outcome}"));
-        sleep(between_ms(20, 120)).await;
+        owner.trace(&format!("{what}{outcome}"));
+        sleep(random_ms(20, 120)).await;
     }
     let mut unfinished = "no replica responds".to_owned();
-    while now() < phases::load_until() {
-        match owner.unfinished().await {
+    while now() < phases::load_end() {
+        match owner.find_unfinished_work().await {
             Ok(None) => {
-                owner.note("the collection is flushed, indexed and loaded");
+                owner.trace("the collection is flushed, indexed and loaded");
                 owner.client.close().await;
                 return Ok(());
             }
             Ok(Some(what)) => unfinished = what,
-            Err(error) => unfinished = one_line(&error),
+            Err(error) => unfinished = error_line(&error),
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -77,15 +76,15 @@ pub(super) async fn run(context: &ClientContext) -> Result<(), Error> {
 }
 
 impl Owner {
-    fn note(&self, what: &str) {
-        self.oracle.note(now(), &format!("owner: {what}"));
+    fn trace(&self, what: &str) {
+        self.oracle.trace(now(), &format!("owner: {what}"));
     }
 
     async fn set_up(&mut self) -> Result<(), Error> {
         if self.collection == 0 {
             let request = v1::CreateCollectionRequest {
                 shards: SHARDS,
-                ..catalog::collection(COLLECTION.to_owned())
+                ..catalog::create_request(COLLECTION.to_owned())
             };
             self.collection = self.client.root().create_collection(request).await?.collection_id;
         }
@@ -167,7 +166,7 @@ impl Owner {
 
     /// Creates and loads the temporary collection, or releases and drops it if it exists.
     async fn toggle_temporary(&mut self) -> Result<(), Error> {
-        if let Some(name) = self.temporary.take() {
+        if let Some(name) = self.temp_collection.take() {
             let release = v1::ReleaseCollectionRequest {
                 collection: name.clone(),
                 ..Default::default()
@@ -181,13 +180,13 @@ impl Owner {
         }
         self.serial += 1;
         let name = format!("passing{}", self.serial);
-        let request = catalog::collection(name.clone());
+        let request = catalog::create_request(name.clone());
         self.client.root().create_collection(request).await?;
         let load = v1::LoadCollectionRequest {
             collection: name.clone(),
             ..Default::default()
         };
-        self.temporary = Some(name);
+        self.temp_collection = Some(name);
         self.client.query().load_collection(load).await.map(drop)
     }
 
@@ -205,7 +204,7 @@ impl Owner {
         let logs = || inputs.iter().flat_map(|input| &input.binlogs);
         let rows = logs().map(|log| log.rows).sum();
         let merged = logs().map(|log| log.id).collect();
-        self.rows(|tracker| tracker.merged(binlog_id, merged));
+        self.with_tracker(|tracker| tracker.merged(binlog_id, merged));
         let input = |input: &&v1::Segment| v1::CompactionInput {
             segment_id: input.id,
             version: input.version,
@@ -243,13 +242,13 @@ impl Owner {
         Ok(segments)
     }
 
-    fn rows<T>(&self, access: impl FnOnce(&mut ReportedRows) -> T) -> T {
+    fn with_tracker<T>(&self, access: impl FnOnce(&mut ReportedRows) -> T) -> T {
         self.oracle
-            .invariants(|all| access(all.rows.entry(self.collection).or_default()))
+            .invariants(|checks| access(checks.rows.entry(self.collection).or_default()))
     }
 
     /// Describes what is still unfinished. If everything is finished, checks the rows and returns `None`.
-    async fn unfinished(&self) -> Result<Option<String>, Error> {
+    async fn find_unfinished_work(&self) -> Result<Option<String>, Error> {
         use v1::SegmentState::{Flushed, Flushing, Growing, Sealed};
         self.flush().await?;
         let unflushed = self.segments(&[Growing, Sealed, Flushing]).await?;
@@ -290,7 +289,8 @@ impl Owner {
             ..Default::default()
         };
         let counted = self.client.data().get_collection_statistics(request).await?.rows;
-        let (reports, mut violations) = self.rows(|tracker| (tracker.count(), tracker.check(&listed)));
+        let (reports, mut violations) =
+            self.with_tracker(|tracker| (tracker.count(), tracker.check(&listed)));
         if counted != rows {
             violations.push(format!(
                 "the collection counts {counted} rows; its segments have {rows}"
@@ -301,7 +301,7 @@ impl Owner {
                 "only {reports} row reports were accepted: the run tested too little"
             ));
         }
-        self.note(&format!(
+        self.trace(&format!(
             "{rows} rows of {reports} reports in {} segments",
             segments.len()
         ));

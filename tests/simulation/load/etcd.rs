@@ -1,5 +1,4 @@
-//! etcd clients that use keys, transactions, watches and leases, with the same checks as in tests of real
-//! processes.
+//! etcd clients that use keys, transactions, watches and leases, checked as in the tests of real processes.
 
 use std::time::Duration;
 
@@ -39,7 +38,7 @@ async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError>
     };
     let load =
         EtcdLoad::start_with_network(context.network.clone(), &context.seeds, options, START_TIMEOUT).await?;
-    sleep(phases::load_until().saturating_sub(now())).await;
+    sleep(phases::load_end().saturating_sub(now())).await;
     let recorded = load.finish(FINISH_TIMEOUT).await?;
     let mut violations: Vec<String> = recorded.violations().iter().map(ToString::to_string).collect();
     violations.extend(recorded.leases.lost.clone());
@@ -53,7 +52,7 @@ async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError>
         .count() as u64;
     context.oracle.add_checked_calls(succeeded);
     let events = recorded.record.history.len();
-    context.note(&format!(
+    context.trace(&format!(
         "{succeeded} etcd calls and {events} events were checked, {:?}",
         recorded.leases
     ));

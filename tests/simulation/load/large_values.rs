@@ -1,5 +1,4 @@
-//! Writes large values at each replica, so that appends and snapshots take many packets and fill a congested
-//! link.
+//! Writes large values at each replica, so that appends and snapshots span many packets and fill a slow link.
 
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use quorate_kv::{KvOp, KvPut, KvTxn};
 use quorate_machine::Command;
 use tokio::time::{Instant, sleep};
 
-use super::{CALL_TIMEOUT, between_ms, must_succeed_from, now};
+use super::{CALL_TIMEOUT, now, random_ms, recovery_deadline};
 use crate::oracle::Oracle;
 use crate::phases;
 
@@ -20,7 +19,7 @@ const STARTUP: Duration = Duration::from_secs(2);
 /// Writes until the workload ends, and never returns. The oracle checks the values through state digests.
 pub(crate) async fn large_values(name: &'static str, replica: &Replica, oracle: &Oracle) {
     sleep(STARTUP).await;
-    while now() < phases::load_until() {
+    while now() < phases::load_end() {
         let put = KvPut {
             key: format!("large/{name}").into(),
             value: vec![7; (entropy::random_u64() % BYTES_MAX) as usize].into(),
@@ -34,14 +33,14 @@ pub(crate) async fn large_values(name: &'static str, replica: &Replica, oracle: 
             success: vec![KvOp::Put(put)],
             failure: Vec::new(),
         });
-        let must_succeed = now() >= must_succeed_from() && replica.readiness() == Readiness::Ready;
+        let must_succeed = now() >= recovery_deadline() && replica.readiness() == Readiness::Ready;
         let written = replica
             .propose_anywhere(command, Instant::now() + CALL_TIMEOUT)
             .await;
         if must_succeed && !matches!(written, Ok((Ok(_), _))) {
             oracle.violation(format!("{name} cannot write a large value: {written:?}"));
         }
-        sleep(between_ms(1_000, 4_000)).await;
+        sleep(random_ms(1_000, 4_000)).await;
     }
     std::future::pending().await
 }

@@ -20,14 +20,14 @@ use quorate_host::{Network, entropy};
 use super::oracle::Oracle;
 use super::phases::{self, now};
 
-pub(crate) use catalog::{CLIENTS, READERS, run as client};
+pub(crate) use catalog::{CLIENTS, READERS, run as run_catalog_client};
 pub(crate) use large_values::large_values;
 
 pub(crate) const WORKER_HOSTS: usize = 2;
 /// A client abandons a call after this long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What a client host needs: the cluster's addresses, its view of the network, and the oracle (checker).
+/// What a client host needs: the cluster's addresses, its view of the network, and the test oracle.
 #[derive(Clone)]
 pub(crate) struct ClientContext {
     /// The replicas' addresses.
@@ -49,13 +49,13 @@ impl ClientContext {
         self.oracle.violation(what);
     }
 
-    fn note(&self, what: &str) {
-        self.oracle.note(now(), what);
+    fn trace(&self, what: &str) {
+        self.oracle.trace(now(), what);
     }
 }
 
 /// Runs a collection's owner, two watchers, and the operator that manages the membership.
-pub(crate) async fn owner(context: ClientContext, changes_members: bool) -> turmoil::Result {
+pub(crate) async fn run_owner(context: ClientContext, changes_members: bool) -> turmoil::Result {
     let (owned, ..) = tokio::join!(
         collection_owner::run(&context),
         watcher::run("watcher 0", &context),
@@ -65,8 +65,8 @@ pub(crate) async fn owner(context: ClientContext, changes_members: bool) -> turm
     Ok(owned?)
 }
 
-pub(crate) async fn etcd(context: ClientContext, compacts: bool) -> turmoil::Result {
-    if compacts {
+pub(crate) async fn run_etcd(context: ClientContext, uses_bulk_client: bool) -> turmoil::Result {
+    if uses_bulk_client {
         bulk::run(&context).await
     } else {
         etcd::run(&context).await
@@ -74,22 +74,21 @@ pub(crate) async fn etcd(context: ClientContext, compacts: bool) -> turmoil::Res
     Ok(())
 }
 
-/// Runs a host with workers and a candidate for a role (a leased, exclusive lock).
-pub(crate) async fn worker_host(number: usize, context: ClientContext) -> turmoil::Result {
+/// Runs a host with workers and a candidate for an elected role.
+pub(crate) async fn run_worker_host(number: usize, context: ClientContext) -> turmoil::Result {
     tokio::join!(workers::run(number, &context), roles::run(number, &context));
     Ok(())
 }
 
-/// Returns the time from which every call must succeed: the faults have ended, and TCP has recovered from
-/// them.
-fn must_succeed_from() -> Duration {
+/// Every call must succeed from this time on: the faults have ended, and TCP has recovered from them.
+fn recovery_deadline() -> Duration {
     phases::faults_end() + Duration::from_secs(5)
 }
 
-fn between_ms(least: u64, most: u64) -> Duration {
+fn random_ms(least: u64, most: u64) -> Duration {
     Duration::from_millis(least + entropy::random_u64() % (most - least))
 }
 
-fn one_line(error: &Error) -> String {
+fn error_line(error: &Error) -> String {
     error.to_string().replace('\n', " ")
 }

@@ -7,21 +7,20 @@ use quorate_client::v1;
 use quorate_host::entropy;
 use tokio::time::sleep;
 
-use super::{CALL_TIMEOUT, ClientContext, between_ms, now, one_line};
+use super::{CALL_TIMEOUT, ClientContext, error_line, now, random_ms};
 use crate::phases;
 
-/// No member is removed within this time of the end of the faults, so that all can rejoin before the run
-/// ends.
+/// No member is removed this close to the end of the faults, so that all can rejoin before the run ends.
 const REJOIN_TIME: Duration = Duration::from_secs(6);
 
 pub(super) async fn run(context: &ClientContext, changes_members: bool) {
     let client = match context.client(CALL_TIMEOUT) {
         Ok(client) => client,
-        Err(error) => return context.violation(format!("operator: {}", one_line(&error))),
+        Err(error) => return context.violation(format!("operator: {}", error_line(&error))),
     };
-    let removes_until = phases::faults_end() - REJOIN_TIME;
-    while now() < phases::load_until() {
-        sleep(between_ms(500, 1_500)).await;
+    let removals_end = phases::faults_end() - REJOIN_TIME;
+    while now() < phases::load_end() {
+        sleep(random_ms(500, 1_500)).await;
         let members = client.members();
         let learners = members.iter().filter(|member| !member.voter);
         let learners: Vec<u64> = learners.map(|member| member.node_id).collect();
@@ -30,7 +29,7 @@ pub(super) async fn run(context: &ClientContext, changes_members: bool) {
                 promote: learners,
                 ..Default::default()
             }
-        } else if changes_members && members.len() == context.seeds.len() && now() < removes_until {
+        } else if changes_members && members.len() == context.seeds.len() && now() < removals_end {
             let index = entropy::random_u64() % members.len() as u64;
             let remove = members[usize::try_from(index).unwrap_or(0)].node_id;
             v1::ChangeMembersRequest {
@@ -43,8 +42,8 @@ pub(super) async fn run(context: &ClientContext, changes_members: bool) {
         };
         let what = format!("promote {:?}, remove {:?}", change.promote, change.remove);
         let outcome = client.cluster().change_members(change).await;
-        let outcome = outcome.map_or_else(|error| one_line(&error), |_| "done".to_owned());
-        context.note(&format!("operator: {what}: {outcome}"));
+        let outcome = outcome.map_or_else(|error| error_line(&error), |_| "done".to_owned());
+        context.trace(&format!("operator: {what}: {outcome}"));
     }
     let members = client.members();
     let voters = members.iter().filter(|member| member.voter).count();

@@ -1,5 +1,4 @@
-//! A candidate for a role (a leased, exclusive lock). At random times it transfers or revokes the role, or
-//! crashes.
+//! A candidate for an elected role. At random times it transfers or revokes the role, or crashes.
 
 use std::time::Duration;
 
@@ -7,7 +6,7 @@ use quorate_client::{Candidate, Client, RoleState};
 use quorate_host::entropy;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{CALL_TIMEOUT, ClientContext, between_ms, now, one_line};
+use super::{CALL_TIMEOUT, ClientContext, error_line, now, random_ms};
 use crate::phases;
 
 const ROLE: &str = "simulated";
@@ -19,10 +18,10 @@ pub(super) async fn run(number: usize, context: &ClientContext) {
     let client = match context.client(CALL_TIMEOUT) {
         Ok(client) => client,
         Err(error) => {
-            return context.violation(format!("candidate {number}: {}", one_line(&error)));
+            return context.violation(format!("candidate {number}: {}", error_line(&error)));
         }
     };
-    let end = Instant::now() + phases::load_until().saturating_sub(now());
+    let end = Instant::now() + phases::load_end().saturating_sub(now());
     tokio::select! {
         biased;
         () = sleep_until(end) => {}
@@ -30,7 +29,7 @@ pub(super) async fn run(number: usize, context: &ClientContext) {
     }
     let (renewed_at, count) = context
         .oracle
-        .invariants(|all| (all.grants.renewed_at, all.grants.count));
+        .invariants(|checks| (checks.grants.renewed_at, checks.grants.count));
     if renewed_at + TTL < now() || count < GRANTS_MIN {
         let what = format!("the role had {count} grants, and was last held at {renewed_at:?}");
         context.violation(what);
@@ -44,12 +43,12 @@ async fn campaign(number: usize, client: &Client, context: &ClientContext) {
     loop {
         let campaign = client.roles().campaign(ROLE, name.as_str()).ttl(TTL);
         let Ok(candidate) = campaign.priority(number as u32).preempt_after(TTL).start().await else {
-            sleep(between_ms(100, 300)).await;
+            sleep(random_ms(100, 300)).await;
             continue;
         };
         let random_actions = async {
             loop {
-                sleep(between_ms(1_000, 3_000)).await;
+                sleep(random_ms(1_000, 3_000)).await;
                 match entropy::random_u64() % 3 {
                     _ if now() >= phases::faults_end() => {}
                     0 => return,
@@ -61,12 +60,12 @@ async fn campaign(number: usize, client: &Client, context: &ClientContext) {
         tokio::select! {
             biased;
             () = record_grants(&name, &candidate, context) => {}
-            () = random_actions => context.note(&format!("{name} crashes")),
+            () = random_actions => context.trace(&format!("{name} crashes")),
         }
     }
 }
 
-/// Records each grant (tenure of the role), and releases it as soon as it is no longer active.
+/// Records each grant of the role, and releases it as soon as it is no longer active.
 async fn record_grants(name: &str, candidate: &Candidate, context: &ClientContext) {
     let mut states = candidate.state();
     loop {
@@ -75,11 +74,13 @@ async fn record_grants(name: &str, candidate: &Candidate, context: &ClientContex
             let deadline = now() + Instant::from_std(grant.deadline).duration_since(Instant::now());
             let held = context
                 .oracle
-                .invariants(|all| all.grants.record(grant.token, now(), deadline));
+                .invariants(|checks| checks.grants.record(grant.token, now(), deadline));
             context.oracle.check(held);
         } else if let Some(grant) = state.grant() {
-            context.note(&format!("{name} releases the role"));
-            context.oracle.invariants(|all| all.grants.released(grant.token));
+            context.trace(&format!("{name} releases the role"));
+            context
+                .oracle
+                .invariants(|checks| checks.grants.record_release(grant.token));
             candidate.release(grant.token);
         }
         if states.changed().await.is_err() {

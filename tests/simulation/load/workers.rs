@@ -12,8 +12,8 @@ use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
 use super::channel::{ChannelConsumer, Consumers};
-use super::{CALL_TIMEOUT, ClientContext, between_ms, now, one_line};
-use crate::invariants::exclusive;
+use super::{CALL_TIMEOUT, ClientContext, error_line, now, random_ms};
+use crate::invariants::exclusive_work_item;
 use crate::oracle::Oracle;
 use crate::phases;
 
@@ -27,7 +27,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const FAIL_ONE_IN: u64 = 30;
 /// Returns the time at which the workers stop. They outlive the clients that wait for their results.
 fn stop_time() -> Duration {
-    phases::load_until() + Duration::from_millis(500)
+    phases::load_end() + Duration::from_millis(500)
 }
 
 pub(super) async fn run(number: usize, context: &ClientContext) {
@@ -55,7 +55,7 @@ async fn run_worker(kind: v1::WorkerKind, number: usize, context: &ClientContext
         };
         match process.await {
             Ok(fence) => previous_fence = Some(fence),
-            Err(error) => context.note(&format!("{name} does not start: {}", one_line(&error))),
+            Err(error) => context.trace(&format!("{name} does not start: {}", error_line(&error))),
         }
     }
 }
@@ -95,9 +95,9 @@ async fn run_process(
         session_id: worker.session().id(),
         epoch: worker.session().epoch(),
     };
-    context.note(&format!("{name} runs with {fence:?}"));
+    context.trace(&format!("{name} runs with {fence:?}"));
     let mut states = worker.state();
-    let ends_at = now() + between_ms(1_000, 12_000);
+    let ends_at = now() + random_ms(1_000, 12_000);
     let ends_at = if ends_at < phases::faults_end() {
         ends_at
     } else {
@@ -108,7 +108,9 @@ async fn run_process(
     let how = match session_end {
         Ok(state) => {
             if state.is_ok_and(|state| *state == WorkerState::Fenced) {
-                let result = context.oracle.invariants(|all| all.sessions.fenced(name, now()));
+                let result = context
+                    .oracle
+                    .invariants(|checks| checks.sessions.check_fenced(name, now()));
                 context.oracle.check(result);
             }
             "lost its session".to_owned()
@@ -124,7 +126,7 @@ async fn run_process(
         },
     };
     process.end(fence);
-    context.note(&format!("{name} {how}"));
+    context.trace(&format!("{name} {how}"));
     Ok(fence)
 }
 
@@ -134,7 +136,7 @@ impl WorkerProcess {
         self.has_ended.store(true, Ordering::Relaxed);
         self.consumers.end_all();
         self.oracle
-            .invariants(|all| all.holders.gone((fence.session_id, fence.epoch.0)));
+            .invariants(|checks| checks.holders.release_all((fence.session_id, fence.epoch.0)));
     }
 
     fn has_ended(&self) -> bool {
@@ -153,11 +155,11 @@ impl WorkerProcess {
         let _ = self.fence.set(fence);
         let holder = (fence.session_id, fence.epoch.0);
         // For work that only one worker may hold at a time, the oracle checks that holders never overlap.
-        let exclusive = exclusive(&work);
+        let exclusive = exclusive_work_item(&work);
         if let Some(work) = &exclusive {
-            self.oracle.invariants(|all| all.holders.take(work, holder));
+            self.oracle.invariants(|checks| checks.holders.take(work, holder));
         }
-        sleep(between_ms(1, 60)).await;
+        sleep(random_ms(1, 60)).await;
         let fails = entropy::random_u64().is_multiple_of(FAIL_ONE_IN);
         if work.kind() == v1::WorkKind::DataChannel && !fails {
             self.consumers.begin(ChannelConsumer {
@@ -172,7 +174,8 @@ impl WorkerProcess {
         }
         if let Some(work) = &exclusive {
             // The assignment failed, or the index build has finished.
-            self.oracle.invariants(|all| all.holders.leave(work, holder));
+            self.oracle
+                .invariants(|checks| checks.holders.release(work, holder));
         }
         if fails {
             self.consumers.end(work.collection_id, work.shard);
@@ -192,10 +195,11 @@ impl WorkerProcess {
         if work.kind() == v1::WorkKind::DataChannel {
             self.consumers.end(work.collection_id, work.shard);
         }
-        sleep(between_ms(1, 10)).await;
-        if let (Some(work), Some(fence)) = (exclusive(&work), self.fence.get()) {
+        sleep(random_ms(1, 10)).await;
+        if let (Some(work), Some(fence)) = (exclusive_work_item(&work), self.fence.get()) {
             let holder = (fence.session_id, fence.epoch.0);
-            self.oracle.invariants(|all| all.holders.leave(&work, holder));
+            self.oracle
+                .invariants(|checks| checks.holders.release(&work, holder));
         }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct Round {
     pub(super) peak_bytes: u64,
 }
 
-const HEAD: [&str; 8] = [
+const COLUMNS: [&str; 8] = [
     "keys",
     "step",
     "system",
@@ -79,9 +79,8 @@ pub(crate) fn table(rounds: &[Round]) -> String {
             }
         }
     }
-    let title =
-        "bulk work beside a small writer: medians in ms; elections and peak memory are of whole rounds";
-    format!("{title}\n{}", text_table(&HEAD.map(str::to_owned), &rows))
+    let title = "bulk operations while a client writes small keys: medians in ms; elections and peak memory are of whole rounds";
+    format!("{title}\n{}", text_table(&COLUMNS.map(str::to_owned), &rows))
 }
 
 /// One JSON object for each step of each round.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::system::channel;
 
-const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE_BETWEEN_PUTS: Duration = Duration::from_millis(10);
 const PUT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Writer {
@@ -58,7 +58,7 @@ async fn write(
     while stopped.try_recv() == Err(TryRecvError::Empty) {
         for client in &mut clients {
             longest = longest.max(put(client).await?);
-            sleep(PAUSE).await;
+            sleep(PAUSE_BETWEEN_PUTS).await;
         }
     }
     Ok(longest)
@@ -73,7 +73,7 @@ async fn put(client: &mut KvClient<tonic::transport::Channel>) -> Result<Duratio
     let began = Instant::now();
     let attempts = async {
         while client.put(request.clone()).await.is_err() {
-            sleep(PAUSE).await;
+            sleep(PAUSE_BETWEEN_PUTS).await;
         }
     };
     match timeout(PUT_TIMEOUT, attempts).await {

@@ -34,17 +34,17 @@ pub(crate) struct KillResults {
     pub(crate) known_endpoints: Endpoints,
     pub(crate) rounds: u32,
     /// For each round, the time from the kill to the first acknowledgement of a put sent after it.
-    pub(crate) gaps_ns: Vec<u64>,
+    pub(crate) outages_ns: Vec<u64>,
     /// For each round, the longest time between two acknowledgements.
-    pub(crate) silences_ns: Vec<u64>,
-    pub(crate) slowest_ns: Vec<u64>, // For each round, the latency of the slowest put.
+    pub(crate) longest_between_acks_ns: Vec<u64>,
+    pub(crate) slowest_puts_ns: Vec<u64>, // For each round, the latency of the slowest put.
     /// Rounds in which the system did not recover from the kill in time.
     pub(crate) unrecovered: u32,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,
     pub(crate) puts: u64,
     /// Puts that were sent more than a millisecond late.
-    pub(crate) late: u64,
+    pub(crate) sent_late: u64,
 }
 
 impl KillResults {
@@ -57,26 +57,26 @@ impl KillResults {
             kind,
             known_endpoints,
             rounds: 0,
-            gaps_ns: Vec::new(),
-            silences_ns: Vec::new(),
-            slowest_ns: Vec::new(),
+            outages_ns: Vec::new(),
+            longest_between_acks_ns: Vec::new(),
+            slowest_puts_ns: Vec::new(),
             unrecovered: 0,
             failed: 0,
             first_failure: None,
             puts: 0,
-            late: 0,
+            sent_late: 0,
         }
     }
 
-    pub(crate) fn gap_ms(&self) -> Option<Percentiles> {
-        Percentiles::of_ns(&self.gaps_ns)
+    pub(crate) fn outage_ms(&self) -> Option<Percentiles> {
+        Percentiles::of_ns(&self.outages_ns)
     }
 
-    pub(crate) fn silence_ms(&self) -> Option<Percentiles> {
-        Percentiles::of_ns(&self.silences_ns)
+    pub(crate) fn longest_between_acks_ms(&self) -> Option<Percentiles> {
+        Percentiles::of_ns(&self.longest_between_acks_ns)
     }
 
-    pub(crate) fn slowest_ms(&self) -> Option<Percentiles> {
-        Percentiles::of_ns(&self.slowest_ns)
+    pub(crate) fn slowest_put_ms(&self) -> Option<Percentiles> {
+        Percentiles::of_ns(&self.slowest_puts_ns)
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the rounds of the kill benchmark: each kills the leader during puts and measures the outage (gap).
+//! Runs the rounds of the kill benchmark: each kills the leader during puts and measures the outage.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_bench::BenchError;
 use quorate_bench::parts::{
-    GapRule, OpenLoop, Records, Target, gap, longest_silence, now_ns, recovered_at_ns,
+    OpenLoop, OutageRule, WriteRecords, WriteTarget, longest_ack_interval, measure_outage, now_ns,
+    recovered_at_ns,
 };
 use tokio::time::{sleep, timeout};
 
@@ -18,6 +19,7 @@ use crate::load::VALUE_BYTES;
 use crate::system::System;
 
 const PERIOD: Duration = Duration::from_millis(1);
+/// A put that is sent this long after its scheduled time counts as late.
 const LATE_THRESHOLD_NS: u64 = 1_000_000;
 /// The minimum number of acknowledged puts before the kill.
 const WARM_UP_PUTS: usize = 500;
@@ -26,7 +28,7 @@ const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the measurement continues after recovery, to catch a second outage.
 const TIME_AFTER_RECOVERY: Duration = Duration::from_millis(500);
-/// The timeout of a put, such as a real program would set.
+/// A typical client timeout for a put.
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(systems: &[System], rounds: u32) -> Result<Vec<KillResults>, BenchError> {
@@ -65,10 +67,10 @@ async fn round(system: &System, kills: &mut KillResults) -> Result<(), BenchErro
             ),
         ));
     }
-    let fault_ns = now_ns();
+    let kill_started_ns = now_ns();
     system.kill(leader)?;
-    let killed_ns = now_ns();
-    let first_ack = load.wait_for(|records| recovered_at_ns(records.writes(), killed_ns));
+    let kill_finished_ns = now_ns();
+    let first_ack = load.wait_for(|records| recovered_at_ns(records.writes(), kill_finished_ns));
     let recovered = timeout(RECOVERY_TIMEOUT, first_ack)
         .await
         .ok()
@@ -77,7 +79,7 @@ async fn round(system: &System, kills: &mut KillResults) -> Result<(), BenchErro
     sleep(TIME_AFTER_RECOVERY).await;
     let end_ns = now_ns();
     let records = load.finish().await?;
-    record_round(kills, &records, (fault_ns, killed_ns, end_ns));
+    record_round(kills, &records, (kill_started_ns, kill_finished_ns, end_ns));
     kills.unrecovered += u32::from(!recovered);
     system.restart(leader).await
 }
@@ -92,19 +94,33 @@ fn endpoints(addresses: &[String], leader: usize, known_endpoints: Endpoints) ->
     }
 }
 
-fn record_round(kills: &mut KillResults, records: &Records, (fault_ns, killed_ns, end_ns): (u64, u64, u64)) {
+fn record_round(
+    kills: &mut KillResults,
+    records: &WriteRecords,
+    (kill_started_ns, kill_finished_ns, end_ns): (u64, u64, u64),
+) {
     let writes = records.writes();
     kills.rounds += 1;
-    let outage = gap(GapRule::FaultToAck, writes, fault_ns, killed_ns, end_ns);
-    kills.gaps_ns.extend(outage.map(|gap| gap.ns));
-    let silence = longest_silence(writes, fault_ns, end_ns);
-    kills.silences_ns.extend(silence.map(|gap| gap.ns));
-    let took = writes
+    let outage = measure_outage(
+        OutageRule::FaultToAck,
+        writes,
+        kill_started_ns,
+        kill_finished_ns,
+        end_ns,
+    );
+    kills
+        .outages_ns
+        .extend(outage.map(|interval| interval.duration_ns));
+    let between_acks = longest_ack_interval(writes, kill_started_ns, end_ns);
+    kills
+        .longest_between_acks_ns
+        .extend(between_acks.map(|interval| interval.duration_ns));
+    let latencies_ns = writes
         .iter()
         .filter_map(|write| Some(write.acked_ns()?.saturating_sub(write.sent_ns)));
-    kills.slowest_ns.extend(took.max());
+    kills.slowest_puts_ns.extend(latencies_ns.max());
     kills.puts += writes.len() as u64;
-    kills.late += records.late(LATE_THRESHOLD_NS);
+    kills.sent_late += records.late_count(LATE_THRESHOLD_NS);
     for (_, why) in records.failed() {
         kills.failed += 1;
         kills.first_failure.get_or_insert_with(|| why.to_owned());
@@ -117,7 +133,7 @@ struct Puts {
     sent: AtomicU64,
 }
 
-impl Target for Puts {
+impl WriteTarget for Puts {
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>> {
         let mut client = self.client.clone();
         let key = format!("bench/kill/{}", self.sent.fetch_add(1, Ordering::Relaxed) % 1_000);
@@ -135,7 +151,7 @@ impl Target for Puts {
 
 #[cfg(test)]
 mod tests {
-    use quorate_bench::parts::{Write, WriteOutcome};
+    use quorate_bench::parts::{WriteOutcome, WriteRecord};
 
     use super::*;
     use crate::plan::SystemKind;
@@ -154,10 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn round_records_gap_slowest_put_and_failures() {
-        let mut records = Records::default();
+    fn round_records_outage_slowest_put_and_failures() {
+        let mut records = WriteRecords::default();
         let ms = 1_000_000;
-        // The kill lasts from 100 to 101 ms, and the gap (outage) ends at 130 ms. One put was in flight, and
+        // The kill lasts from 100 to 101 ms, and the outage ends at 130 ms. One put was in flight, and
         // one failed.
         for (sent, at) in [
             (98, Some(99)),
@@ -166,7 +182,7 @@ mod tests {
             (103, Some(130)),
             (130, Some(131)),
         ] {
-            records.add(Write {
+            records.add(WriteRecord {
                 sequence: sent,
                 due_ns: sent * ms,
                 sent_ns: sent * ms,
@@ -183,9 +199,12 @@ mod tests {
         }
         let mut kills = KillResults::new(SystemKind::Etcd, Endpoints::All);
         record_round(&mut kills, &records, (100 * ms, 101 * ms, 200 * ms));
-        assert_eq!(kills.gaps_ns, [30 * ms]);
-        assert_eq!(kills.slowest_ns, [301 * ms]);
-        assert_eq!((kills.rounds, kills.failed, kills.puts, kills.late), (1, 1, 5, 0));
+        assert_eq!(kills.outages_ns, [30 * ms]);
+        assert_eq!(kills.slowest_puts_ns, [301 * ms]);
+        assert_eq!(
+            (kills.rounds, kills.failed, kills.puts, kills.sent_late),
+            (1, 1, 5, 0)
+        );
         assert_eq!(kills.first_failure.as_deref(), Some("gone"));
     }
 }

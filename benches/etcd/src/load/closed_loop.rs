@@ -14,6 +14,7 @@ use tonic::Status;
 
 use crate::cpu;
 use crate::figures::{Measurement, Results, Sample, Window};
+use crate::proc_status::ContextSwitches;
 use crate::system::System;
 
 /// How long the load runs before a measurement begins.
@@ -39,22 +40,24 @@ pub(super) async fn closed_loop<C: Caller>(
     for caller in callers {
         tasks.spawn(repeat(caller, Arc::clone(&stop)));
     }
-    let window = window(system, duration).await;
+    let window = measure_window(system, duration).await;
     stop.store(true, Ordering::Relaxed);
     let results = join_clients(tasks, "no response").await;
     Measurement { window, results }
 }
 
-/// Waits for the warm-up, and then measures the processor time used during `duration`.
-pub(super) async fn window(system: &System, duration: Duration) -> Window {
+/// Waits for the warm-up, and then measures the processor time and context switches during `duration`.
+pub(super) async fn measure_window(system: &System, duration: Duration) -> Window {
     let (servers, client) = (system.pids(), [std::process::id()]);
     sleep(WARM_UP).await;
+    let switches_before = ContextSwitches::read(&servers);
     let (begin_ns, servers_before, client_before) = (now_ns(), cpu::used(&servers), cpu::used(&client));
     sleep(duration).await;
     Window {
         end_ns: now_ns(),
-        servers: cpu::used(&servers).saturating_sub(servers_before),
-        client: cpu::used(&client).saturating_sub(client_before),
+        servers_cpu: cpu::used(&servers).saturating_sub(servers_before),
+        client_cpu: cpu::used(&client).saturating_sub(client_before),
+        server_switches: ContextSwitches::read(&servers).since(&switches_before),
         begin_ns,
     }
 }
@@ -63,9 +66,9 @@ pub(super) async fn window(system: &System, duration: Duration) -> Window {
 /// counts as one failure.
 pub(super) async fn join_clients(mut tasks: JoinSet<Results>, timeout_reason: &str) -> Results {
     let mut all = Results::default();
-    let until = tokio::time::Instant::now() + DRAIN_TIMEOUT;
+    let deadline = tokio::time::Instant::now() + DRAIN_TIMEOUT;
     loop {
-        match timeout_at(until, tasks.join_next()).await {
+        match timeout_at(deadline, tasks.join_next()).await {
             Ok(Some(Ok(results))) => all.add(results),
             Ok(Some(Err(error))) => all.fail(error.to_string()),
             Ok(None) => return all,
@@ -88,9 +91,12 @@ async fn repeat<C: Caller>(mut caller: C, stop: Arc<AtomicBool>) -> Results {
         let sent_ns = now_ns();
         match caller.call(iteration).await {
             Ok(()) => {
-                let at_ns = now_ns();
-                let latency_ns = at_ns.saturating_sub(sent_ns);
-                results.samples.push(Sample { at_ns, latency_ns });
+                let completed_ns = now_ns();
+                let latency_ns = completed_ns.saturating_sub(sent_ns);
+                results.samples.push(Sample {
+                    completed_ns,
+                    latency_ns,
+                });
             }
             Err(status) => {
                 results.fail(format!("{:?}: {}", status.code(), status.message()));

@@ -25,7 +25,7 @@ const PREFIX_BYTES: usize = 5;
 /// An HTTP/2 connection for calls of one method. Clones share it.
 #[derive(Clone)]
 pub(super) struct Connection {
-    requests: SendRequest<Bytes>,
+    request_sender: SendRequest<Bytes>,
     head: Request<()>,
 }
 
@@ -45,7 +45,8 @@ impl Connection {
             let handshake = Builder::new().handshake(stream).await;
             handshake.map_err(|error| connect_error(&error))
         });
-        let (requests, connection) = dialled.await.map_err(|_| connect_error(&"does not respond"))??;
+        let (request_sender, connection) =
+            dialled.await.map_err(|_| connect_error(&"does not respond"))??;
         // The connection's error is dropped here, because its calls fail with the same error.
         connection_tasks.spawn(async move { drop(connection.await) });
         let head = Request::builder()
@@ -55,18 +56,18 @@ impl Connection {
             .header(TE, HeaderValue::from_static("trailers"))
             .body(())
             .map_err(|error| connect_error(&error))?;
-        Ok(Self { requests, head })
+        Ok(Self { request_sender, head })
     }
 
     pub(super) async fn call<Response: Message + Default>(
         &mut self,
         request: &impl Message,
     ) -> Result<Response, Status> {
-        poll_fn(|context| self.requests.poll_ready(context))
+        poll_fn(|context| self.request_sender.poll_ready(context))
             .await
             .map_err(unavailable)?;
         let (response, mut body) = self
-            .requests
+            .request_sender
             .send_request(self.head.clone(), false)
             .map_err(unavailable)?;
         body.send_data(frame(request)?, true).map_err(unavailable)?;

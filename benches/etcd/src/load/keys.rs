@@ -25,13 +25,24 @@ pub(super) fn key(client: usize, iteration: usize) -> Bytes {
 }
 
 /// The number of keys that one list call reads: those that share all but their last two digits.
-pub(super) const LISTED_KEYS: usize = 100;
+pub(super) const LIST_KEYS: usize = 100;
 
-/// The start and end of the range of [`LISTED_KEYS`] keys that contains this call's key.
-pub(super) fn listed_range(client: usize, iteration: usize) -> (Bytes, Bytes) {
+/// The start and end of the range of [`LIST_KEYS`] keys that contains this call's key.
+pub(super) fn list_range(client: usize, iteration: usize) -> (Bytes, Bytes) {
     let key = key(client, iteration);
     let prefix = key.slice(..key.len() - 2);
     let end = [&prefix[..], b":"].concat(); // `:` follows `9` in ASCII.
+    (prefix, end.into())
+}
+
+pub(super) const SMALL_LIST_KEYS: usize = 4;
+
+/// The start and end of a range of [`SMALL_LIST_KEYS`] keys: the first of those that share all but the last digit
+/// with this call's key.
+pub(super) fn small_list_range(client: usize, iteration: usize) -> (Bytes, Bytes) {
+    let key = key(client, iteration);
+    let prefix = key.slice(..key.len() - 1);
+    let end = [&prefix[..], SMALL_LIST_KEYS.to_string().as_bytes()].concat();
     (prefix, end.into())
 }
 

@@ -16,7 +16,7 @@ use crate::plan::Op;
 /// A client that sends one kind of KV request over raw HTTP/2 connections.
 pub(super) struct KvCaller {
     op: Op,
-    number: usize,
+    client_index: usize,
     /// Usually one connection. If there are fewer clients than members, the client rotates through several,
     /// as etcd's own client does.
     connections: Vec<Connection>,
@@ -32,32 +32,32 @@ pub(super) fn method(op: Op) -> &'static str {
 }
 
 pub(super) fn callers(op: Op, connections: &[Connection], clients: usize) -> Vec<KvCaller> {
-    let caller = |number: usize| KvCaller {
+    let caller = |client_index: usize| KvCaller {
         op,
-        number,
-        connections: connections_of(connections, number, clients),
+        client_index,
+        connections: connections_of(connections, client_index, clients),
         value: value(),
     };
     (0..clients).map(caller).collect()
 }
 
-/// The connections that client `number` of `clients` uses.
-pub(super) fn connections_of<T: Clone>(connections: &[T], number: usize, clients: usize) -> Vec<T> {
+/// The connections that client `client_index` of `clients` uses.
+pub(super) fn connections_of<T: Clone>(connections: &[T], client_index: usize, clients: usize) -> Vec<T> {
     if clients < connections.len() {
         return connections
             .iter()
-            .skip(number)
+            .skip(client_index)
             .step_by(clients)
             .cloned()
             .collect();
     }
-    let own = connections.get(number % connections.len().max(1));
+    let own = connections.get(client_index % connections.len().max(1));
     own.into_iter().cloned().collect()
 }
 
 impl Caller for KvCaller {
     async fn call(&mut self, iteration: usize) -> Result<(), Status> {
-        let key = key(self.number, iteration);
+        let key = key(self.client_index, iteration);
         let index = iteration % self.connections.len();
         let connection = &mut self.connections[index];
         match self.op {
@@ -133,9 +133,9 @@ mod tests {
             ("as many clients as connections", 2, 3, &['c']),
             ("more clients than connections", 4, 9, &['b']),
         ];
-        for (name, number, clients, want) in cases {
+        for (name, client_index, clients, want) in cases {
             assert_eq!(
-                connections_of(&['a', 'b', 'c'], *number, *clients),
+                connections_of(&['a', 'b', 'c'], *client_index, *clients),
                 *want,
                 "{name}"
             );

@@ -74,6 +74,10 @@ impl Fixture {
                 connection_tasks.shutdown().await;
                 Ok(measurement)
             }
+            op @ Op::PutAtLeader => {
+                let callers = tonic_client::callers(op, &[system.leader_channel().await?], clients);
+                Ok(closed_loop(system, callers, duration).await)
+            }
             op => {
                 let callers = tonic_client::callers(op, &connections(system, clients)?, clients);
                 Ok(closed_loop(system, callers, duration).await)

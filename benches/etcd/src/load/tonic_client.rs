@@ -8,7 +8,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::closed_loop::Caller;
-use super::keys::{LISTED_KEYS, key, listed_range, value};
+use super::keys::{LIST_KEYS, SMALL_LIST_KEYS, key, list_range, small_list_range, value};
 use super::kv::{connections_of, get, put, txn};
 use crate::plan::Op;
 
@@ -17,7 +17,7 @@ const LARGE_VALUE_BYTES: usize = 64 * 1024;
 
 pub(super) struct TonicCaller {
     op: Op,
-    number: usize,
+    client_index: usize,
     /// If there are fewer clients than members, each client rotates through several members.
     clients: Vec<KvClient<Channel>>,
     value: Bytes,
@@ -28,10 +28,10 @@ pub(super) fn callers(op: Op, channels: &[Channel], clients: usize) -> Vec<Tonic
         Op::PutLarge => Bytes::from(vec![b'v'; LARGE_VALUE_BYTES]),
         _ => value(),
     };
-    let caller = |number| TonicCaller {
+    let caller = |client_index| TonicCaller {
         op,
-        number,
-        clients: connections_of(channels, number, clients)
+        client_index,
+        clients: connections_of(channels, client_index, clients)
             .into_iter()
             .map(KvClient::new)
             .collect(),
@@ -48,24 +48,24 @@ fn operation(request: Request) -> RequestOp {
 
 impl Caller for TonicCaller {
     async fn call(&mut self, iteration: usize) -> Result<(), Status> {
-        let (number, value) = (self.number, self.value.clone());
+        let (client_index, value) = (self.client_index, self.value.clone());
         let member = iteration % self.clients.len();
         let client = &mut self.clients[member];
         let is_expected = match self.op {
-            Op::Put => client
-                .put(put(key(number, iteration), value))
+            Op::Put | Op::PutAtLeader => client
+                .put(put(key(client_index, iteration), value))
                 .await?
                 .get_ref()
                 .header
                 .is_some(),
             // Use separate keys, so that reads still find values of the usual size.
             Op::PutLarge => {
-                let key = format!("bench/large/{number}").into();
+                let key = format!("bench/large/{client_index}").into();
                 client.put(put(key, value)).await?.get_ref().header.is_some()
             }
             Op::Txn => {
                 client
-                    .txn(txn(key(number, iteration), value))
+                    .txn(txn(key(client_index, iteration), value))
                     .await?
                     .get_ref()
                     .succeeded
@@ -73,15 +73,15 @@ impl Caller for TonicCaller {
             Op::ReadTxn => {
                 let request = TxnRequest {
                     success: vec![operation(Request::RequestRange(get(
-                        key(number, iteration),
+                        key(client_index, iteration),
                         false,
                     )))],
-                    ..txn(key(number, iteration), value)
+                    ..txn(key(client_index, iteration), value)
                 };
                 client.txn(request).await?.get_ref().responses.len() == 1
             }
             Op::BatchTxn => {
-                let keys = (0..PUTS_PER_TXN).map(|index| key(number, iteration * PUTS_PER_TXN + index));
+                let keys = (0..PUTS_PER_TXN).map(|index| key(client_index, iteration * PUTS_PER_TXN + index));
                 let request = TxnRequest {
                     success: keys
                         .map(|key| operation(Request::RequestPut(put(key, value.clone()))))
@@ -90,16 +90,19 @@ impl Caller for TonicCaller {
                 };
                 client.txn(request).await?.get_ref().responses.len() == PUTS_PER_TXN
             }
-            Op::List => {
-                let (key, range_end) = listed_range(number, iteration);
+            Op::List | Op::ListSmall => {
+                let ((key, range_end), expected_keys) = match self.op {
+                    Op::List => (list_range(client_index, iteration), LIST_KEYS),
+                    _ => (small_list_range(client_index, iteration), SMALL_LIST_KEYS),
+                };
                 let request = RangeRequest {
                     range_end,
                     ..get(key, false)
                 };
-                client.range(request).await?.get_ref().kvs.len() == LISTED_KEYS
+                client.range(request).await?.get_ref().kvs.len() == expected_keys
             }
             op => {
-                let request = get(key(number, iteration), op == Op::GetSerializable);
+                let request = get(key(client_index, iteration), op == Op::GetSerializable);
                 client.range(request).await?.get_ref().kvs.len() == 1
             }
         };

@@ -15,7 +15,7 @@ use quorate_api::etcdserverpb::watch_client::WatchClient;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{PutRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use quorate_bench::BenchError;
-use quorate_bench::parts::{OpenLoop, Target, now_ns};
+use quorate_bench::parts::{OpenLoop, WriteTarget, now_ns};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -23,7 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::closed_loop::{join_clients, window};
+use super::closed_loop::{join_clients, measure_window};
 use super::keys::VALUE_BYTES;
 use crate::figures::{Measurement, Results, Sample};
 use crate::system::System;
@@ -62,11 +62,11 @@ pub(super) async fn measure(
         let opened = joined?;
         let opened = opened.map_err(|_| BenchError::Etcd("watches are not created".to_owned()))?;
         let stream = opened.map_err(BenchError::etcd("watch"))?;
-        tasks.spawn(stream.events(put_count.clone()));
+        tasks.spawn(stream.receive_events(put_count.clone()));
     }
     let period = Duration::from_secs(1) / u32::try_from(puts_per_second(watchers)).unwrap_or(1);
     let load = OpenLoop::start(Arc::new(Puts(KvClient::new(channels[0].clone()))), period)?;
-    let window = window(system, duration).await;
+    let window = measure_window(system, duration).await;
     let records = load.finish().await?;
     puts.send_replace(Some(records.acked().count() as u64));
     let mut results = join_clients(tasks, "events are missing").await;
@@ -79,7 +79,7 @@ pub(super) async fn measure(
 /// Sends puts whose value starts with the current time.
 struct Puts(KvClient<Channel>);
 
-impl Target for Puts {
+impl WriteTarget for Puts {
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>> {
         let mut client = self.0.clone();
         async move {
@@ -98,7 +98,7 @@ impl Target for Puts {
     }
 }
 
-struct Stream {
+struct WatchStream {
     watchers: u64,
     /// Keeps the stream open.
     _requests: mpsc::Sender<WatchRequest>,
@@ -107,17 +107,17 @@ struct Stream {
 
 /// Creates `watchers` watches on one stream. Queues the first request before awaiting the response headers,
 /// because etcd sends them only with its first response.
-async fn open(channel: Channel, watchers: usize) -> Result<Stream, Status> {
+async fn open(channel: Channel, watchers: usize) -> Result<WatchStream, Status> {
     let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
     // Cannot fail, because the channel is empty.
-    let _ = requests.try_send(create());
+    let _ = requests.try_send(create_request());
     let responses = WatchClient::new(channel)
         .watch(ReceiverStream::new(request_queue))
         .await?;
     let mut responses = responses.into_inner();
     for watcher in 0..watchers {
         if watcher > 0 {
-            let sent = requests.send(create()).await;
+            let sent = requests.send(create_request()).await;
             sent.map_err(|_| Status::unavailable("the stream is gone"))?;
         }
         let response = responses.message().await?;
@@ -125,14 +125,14 @@ async fn open(channel: Channel, watchers: usize) -> Result<Stream, Status> {
             return Err(Status::internal("a watch is not created"));
         }
     }
-    Ok(Stream {
+    Ok(WatchStream {
         watchers: watchers as u64,
         _requests: requests,
         responses,
     })
 }
 
-fn create() -> WatchRequest {
+fn create_request() -> WatchRequest {
     WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
             key: Bytes::from_static(KEY),
@@ -141,9 +141,9 @@ fn create() -> WatchRequest {
     }
 }
 
-impl Stream {
+impl WatchStream {
     /// Records events until every watch has received one for each put.
-    async fn events(mut self, mut puts: watch::Receiver<Option<u64>>) -> Results {
+    async fn receive_events(mut self, mut puts: watch::Receiver<Option<u64>>) -> Results {
         let (mut results, mut seen) = (Results::default(), 0);
         loop {
             let expected = puts.borrow_and_update().map(|puts| puts * self.watchers);
@@ -154,13 +154,13 @@ impl Stream {
                 response = self.responses.message() => response,
                 Ok(()) = puts.changed(), if expected.is_none() => continue,
             };
-            let at_ns = now_ns();
+            let completed_ns = now_ns();
             match response {
                 Ok(Some(response)) if !response.canceled => {
                     seen += response.events.len() as u64;
                     results
                         .samples
-                        .extend(response.events.iter().map(|event| sample(event, at_ns)));
+                        .extend(response.events.iter().map(|event| sample(event, completed_ns)));
                 }
                 Ok(_) => {
                     results.fail("a watch or its stream ended");
@@ -175,13 +175,13 @@ impl Stream {
     }
 }
 
-fn sample(event: &quorate_api::mvccpb::Event, at_ns: u64) -> Sample {
+fn sample(event: &quorate_api::mvccpb::Event, completed_ns: u64) -> Sample {
     let value = event.kv.as_ref().map(|kv| &kv.value);
     let timestamp = value.and_then(|value| value.first_chunk::<8>());
-    let sent_ns = timestamp.map_or(at_ns, |timestamp| u64::from_be_bytes(*timestamp));
+    let sent_ns = timestamp.map_or(completed_ns, |timestamp| u64::from_be_bytes(*timestamp));
     Sample {
-        at_ns,
-        latency_ns: at_ns.saturating_sub(sent_ns),
+        completed_ns,
+        latency_ns: completed_ns.saturating_sub(sent_ns),
     }
 }
 
@@ -227,7 +227,7 @@ mod tests {
             assert_eq!(
                 sample(&event, 10),
                 Sample {
-                    at_ns: 10,
+                    completed_ns: 10,
                     latency_ns
                 },
                 "{name}"

@@ -18,9 +18,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::endpoint::{Endpoint, is_leader};
-use crate::open_loop::Target;
+use crate::open_loop::WriteTarget;
 
-/// The interval between status requests while the leader is unknown.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 /// A status request that takes longer is retried.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -55,7 +54,7 @@ pub(super) struct Client {
     prober: JoinHandle<()>,
 }
 
-pub(super) struct Puts {
+pub(super) struct PutWriter {
     pub(super) prefix: String,
     pub(super) client: Arc<Client>,
 }
@@ -64,8 +63,8 @@ impl Client {
     pub(super) fn new(endpoints: Arc<[Endpoint]>) -> Self {
         let (publisher, leaders) = watch::channel(None);
         // A failed or slow put sends its leader here to request a probe. One pending request is enough.
-        let (probe_requests, requested) = mpsc::channel(1);
-        let prober = tokio::spawn(probe(Arc::clone(&endpoints), requested, publisher));
+        let (probe_requests, request_receiver) = mpsc::channel(1);
+        let prober = tokio::spawn(probe(Arc::clone(&endpoints), request_receiver, publisher));
         Self {
             endpoints,
             leaders,
@@ -148,7 +147,7 @@ impl Drop for Client {
     }
 }
 
-impl Target for Puts {
+impl WriteTarget for PutWriter {
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>> {
         let client = Arc::clone(&self.client);
         let request = PutRequest {
@@ -167,7 +166,7 @@ pub(super) fn key(prefix: &str, sequence: u64) -> Vec<u8> {
 /// Finds the leader, and repeats the search whenever a put to that leader fails or is slow.
 async fn probe(
     endpoints: Arc<[Endpoint]>,
-    mut requested: mpsc::Receiver<LeaderId>,
+    mut request_receiver: mpsc::Receiver<LeaderId>,
     leaders: watch::Sender<Option<Leader>>,
 ) {
     let mut generation = 0;
@@ -182,7 +181,7 @@ async fn probe(
         // Limits the probe rate when the member is still the leader but some puts fail or are slow.
         sleep(PROBE_INTERVAL).await;
         loop {
-            match requested.recv().await {
+            match request_receiver.recv().await {
                 Some(id) if id == (member, term) => break,
                 Some(_) => {}
                 None => return,

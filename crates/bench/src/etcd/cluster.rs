@@ -11,43 +11,41 @@ use futures_util::future::BoxFuture;
 use quorate_api::etcdserverpb::{DeleteRangeRequest, MoveLeaderRequest, RangeRequest};
 use rustix::process::Signal;
 
-use super::client::{Client, Puts, key};
+use super::client::{Client, PutWriter, key};
 use super::endpoint::{Endpoint, member_id, wait_for_stable_leader};
-use super::members::{Member, Members};
-use super::timing::Timing;
+use super::members::{EtcdMember, EtcdMembers};
+use super::timing::EtcdTiming;
 use crate::checker::{Anomalies, check_versions};
 use crate::error::BenchError;
 use crate::fault::LeaderFault;
-use crate::open_loop::Target;
-use crate::record::Records;
-use crate::system::{Leadership, System};
+use crate::open_loop::WriteTarget;
+use crate::record::WriteRecords;
+use crate::system::{Leadership, SystemUnderTest};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const KEYS_PER_PAGE: i64 = 10_000;
 
 pub(crate) struct EtcdCluster {
-    timing: Timing,
-    members: Members,
+    timing: EtcdTiming,
+    members: EtcdMembers,
     /// Connections for status requests and checks, separate from the measured client's.
-    control: Arc<[Endpoint]>,
+    control_endpoints: Arc<[Endpoint]>,
     client: Arc<Client>,
-    rounds: AtomicU64,
-    prefix: Mutex<String>, // The key prefix of the current round (one injected fault).
+    rounds_started: AtomicU64,
+    round_prefix: Mutex<String>,
 }
 
 impl EtcdCluster {
     /// Starts the members and waits until all of them follow one leader and have caught up with it.
     pub(crate) async fn start(
         program: &Path,
-        timing: Timing,
+        timing: EtcdTiming,
         members: usize,
         directory: &Path,
     ) -> Result<Self, BenchError> {
-        let members = Members::new(program, timing, members, directory)?;
-        let (control, measured) = (
-            Endpoint::all(members.addresses())?,
-            Endpoint::all(members.addresses())?,
-        );
+        let members = EtcdMembers::new(program, timing, members, directory)?;
+        let control_endpoints = Endpoint::connect_all(members.addresses())?;
+        let measured = Endpoint::connect_all(members.addresses())?;
         for member in members.all() {
             member.start()?;
         }
@@ -55,17 +53,17 @@ impl EtcdCluster {
         let cluster = Self {
             timing,
             members,
-            control,
+            control_endpoints,
             client,
-            rounds: AtomicU64::new(0),
-            prefix: Mutex::new(String::new()),
+            rounds_started: AtomicU64::new(0),
+            round_prefix: Mutex::new(String::new()),
         };
         cluster.poll_until_stable(START_TIMEOUT).await?;
         Ok(cluster)
     }
 
     async fn poll_until_stable(&self, max_wait: Duration) -> Result<Leadership, BenchError> {
-        wait_for_stable_leader(self.timing.name(), &self.control, max_wait).await
+        wait_for_stable_leader(self.timing.name(), &self.control_endpoints, max_wait).await
     }
 
     async fn transfer(&self, leader: usize) -> Result<(), BenchError> {
@@ -81,17 +79,17 @@ impl EtcdCluster {
     }
 
     fn endpoint(&self, member: usize) -> Result<&Endpoint, BenchError> {
-        self.control
+        self.control_endpoints
             .get(member)
             .ok_or_else(|| BenchError::Internal(format!("there is no etcd member {member}")))
     }
 
-    fn prefix(&self) -> MutexGuard<'_, String> {
-        self.prefix.lock().unwrap_or_else(PoisonError::into_inner)
+    fn round_prefix(&self) -> MutexGuard<'_, String> {
+        self.round_prefix.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn check_round(&self, records: &Records) -> Result<Anomalies, BenchError> {
-        let prefix = self.prefix().clone();
+    async fn check_round(&self, records: &WriteRecords) -> Result<Anomalies, BenchError> {
+        let prefix = self.round_prefix().clone();
         let failed = BenchError::etcd("check the round");
         let leader = self.poll_until_stable(START_TIMEOUT).await?.leader;
         let mut kv = self.endpoint(leader)?.kv();
@@ -128,7 +126,7 @@ impl EtcdCluster {
     }
 }
 
-impl System for EtcdCluster {
+impl SystemUnderTest for EtcdCluster {
     fn name(&self) -> &str {
         self.timing.name()
     }
@@ -137,10 +135,11 @@ impl System for EtcdCluster {
         self.poll_until_stable(max_wait).boxed()
     }
 
-    fn start_round(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>> {
-        let prefix = format!("round/{:08}/", self.rounds.fetch_add(1, Ordering::Relaxed));
-        self.prefix().clone_from(&prefix);
-        let puts: Arc<dyn Target> = Arc::new(Puts {
+    fn start_round(&self) -> BoxFuture<'_, Result<Arc<dyn WriteTarget>, BenchError>> {
+        let round = self.rounds_started.fetch_add(1, Ordering::Relaxed);
+        let prefix = format!("round/{round:08}/");
+        self.round_prefix().clone_from(&prefix);
+        let puts: Arc<dyn WriteTarget> = Arc::new(PutWriter {
             prefix,
             client: Arc::clone(&self.client),
         });
@@ -172,7 +171,7 @@ impl System for EtcdCluster {
         .boxed()
     }
 
-    fn failover_steps(
+    fn failover_phases(
         &self,
         _leadership: Leadership,
     ) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
@@ -187,12 +186,12 @@ impl System for EtcdCluster {
         }
     }
 
-    fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Anomalies, BenchError>> {
+    fn check<'a>(&'a self, records: &'a WriteRecords) -> BoxFuture<'a, Result<Anomalies, BenchError>> {
         self.check_round(records).boxed()
     }
 
     fn pid(&self, member: usize) -> Option<u32> {
-        self.members.get(member).ok().and_then(Member::pid)
+        self.members.get(member).ok().and_then(EtcdMember::pid)
     }
 
     fn stop(self: Box<Self>) -> BoxFuture<'static, ()> {

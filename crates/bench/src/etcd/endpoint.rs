@@ -28,7 +28,7 @@ pub struct Endpoint(Channel);
 
 impl Endpoint {
     /// One endpoint for each address.
-    pub fn all(addresses: &[String]) -> Result<Arc<[Self]>, BenchError> {
+    pub fn connect_all(addresses: &[String]) -> Result<Arc<[Self]>, BenchError> {
         let connect = |address: &String| {
             let endpoint = channel_endpoint(address, CONNECT_TIMEOUT);
             let endpoint = endpoint.map_err(|error| BenchError::Etcd(format!("{address}: {error}")))?;

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use super::timing::Timing;
+use super::timing::EtcdTiming;
 use crate::error::BenchError;
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,13 +22,13 @@ const CANDIDATE_PORTS: std::ops::Range<u16> = 10_000..14_980;
 const PORT_ATTEMPTS: usize = 200;
 
 /// The members of one etcd cluster. Dropping it kills those that are still running.
-pub struct Members {
-    members: Vec<Member>,
+pub struct EtcdMembers {
+    members: Vec<EtcdMember>,
     addresses: Vec<String>,
 }
 
 /// One member, running or not.
-pub struct Member {
+pub struct EtcdMember {
     name: String,
     program: PathBuf,
     arguments: Vec<String>,
@@ -36,14 +36,14 @@ pub struct Member {
     child: Mutex<Option<Child>>,
 }
 
-impl Members {
-    /// Configures a cluster with this many members, without starting them.
-    pub fn new(program: &Path, timing: Timing, members: usize, directory: &Path) -> Result<Self, BenchError> {
-        let directory = directory.join(timing.name());
+impl EtcdMembers {
+    /// Configures a cluster of `count` members, without starting them.
+    pub fn new(program: &Path, timing: EtcdTiming, count: usize, dir: &Path) -> Result<Self, BenchError> {
+        let directory = dir.join(timing.name());
         std::fs::create_dir_all(&directory)
             .map_err(|cause| BenchError::io("make a directory for etcd", cause))?;
-        let ports = free_ports(2 * members)?;
-        let (clients, peers) = ports.split_at(members);
+        let ports = free_ports(2 * count)?;
+        let (clients, peers) = ports.split_at(count);
         let url = |port: &u16| format!("http://127.0.0.1:{port}");
         let initial: Vec<String> = peers
             .iter()
@@ -67,7 +67,7 @@ impl Members {
             ];
             arguments.extend(timing.flags().iter().map(|&flag| flag.to_owned()));
             let log = directory.join(format!("{name}.log"));
-            Member {
+            EtcdMember {
                 name,
                 program: program.to_owned(),
                 arguments,
@@ -83,7 +83,7 @@ impl Members {
 
     /// All members.
     #[must_use]
-    pub fn all(&self) -> &[Member] {
+    pub fn all(&self) -> &[EtcdMember] {
         &self.members
     }
 
@@ -94,7 +94,7 @@ impl Members {
     }
 
     /// The member with this index.
-    pub fn get(&self, member: usize) -> Result<&Member, BenchError> {
+    pub fn get(&self, member: usize) -> Result<&EtcdMember, BenchError> {
         self.members
             .get(member)
             .ok_or_else(|| BenchError::Internal(format!("there is no etcd member {member}")))
@@ -110,7 +110,7 @@ impl Members {
     }
 }
 
-impl Member {
+impl EtcdMember {
     /// Starts the member, with its data from any earlier run.
     pub fn start(&self) -> Result<(), BenchError> {
         let failed = |cause| BenchError::io(format!("start etcd member {}", self.name), cause);

@@ -10,5 +10,5 @@ mod timing;
 
 pub(crate) use cluster::EtcdCluster;
 pub use endpoint::{Endpoint, wait_for_stable_leader};
-pub use members::{Member, Members};
-pub use timing::Timing;
+pub use members::{EtcdMember, EtcdMembers};
+pub use timing::EtcdTiming;

@@ -6,11 +6,11 @@ use std::io::{Write, stderr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{EtcdCluster, Timing};
+use super::{EtcdCluster, EtcdTiming};
 use crate::fault::LeaderFault;
 use crate::round;
 use crate::stall_monitor::StallMonitor;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 fn program() -> Option<PathBuf> {
     let Some(directory) = std::env::var_os("QUORATE_ETCD_BIN").map(PathBuf::from) else {
@@ -33,7 +33,7 @@ fn program() -> Option<PathBuf> {
 async fn etcd_recovers_from_each_fault() {
     let Some(program) = program() else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let cluster = EtcdCluster::start(&program, Timing::Default, 3, directory.path())
+    let cluster = EtcdCluster::start(&program, EtcdTiming::Default, 3, directory.path())
         .await
         .expect("etcd starts");
     let monitor = StallMonitor::start(directory.path()).expect("starts");
@@ -42,7 +42,7 @@ async fn etcd_recovers_from_each_fault() {
             .await
             .expect("a round");
         eprintln!("{fault}: {round:?}");
-        assert!(round.gap.is_some(), "{fault}: writes did not resume: {round:?}");
+        assert!(round.outage.is_some(), "{fault}: no recovery: {round:?}");
         assert_eq!((round.failed, round.anomalies.lost), (0, 0), "{fault}: {round:?}");
     }
     Box::new(cluster).stop().await;
@@ -52,7 +52,7 @@ async fn etcd_recovers_from_each_fault() {
 async fn etcd_accepts_the_fast_timing_flags() {
     let Some(program) = program() else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let cluster = EtcdCluster::start(&program, Timing::Fast, 3, directory.path())
+    let cluster = EtcdCluster::start(&program, EtcdTiming::Fast, 3, directory.path())
         .await
         .expect("etcd starts and elects a leader");
     Box::new(cluster).stop().await;

@@ -2,14 +2,14 @@
 
 /// etcd's heartbeat interval and election timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Timing {
+pub enum EtcdTiming {
     /// etcd's defaults: heartbeat 100 ms, election 1,000 ms.
     Default,
     /// The fastest practical settings: heartbeat 10 ms, election 50 ms.
     Fast,
 }
 
-impl Timing {
+impl EtcdTiming {
     pub(crate) const ALL: [Self; 2] = [Self::Default, Self::Fast];
 
     pub(crate) fn name(self) -> &'static str {

@@ -8,42 +8,41 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryStreamExt};
 use quorate_client::{Client, Writes, v1};
-use quorate_local::{Cluster, Plan, Process, State};
+use quorate_local::{Cluster, ClusterConfig, Process, ProcessState};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::catalog::{create_database, small_collection};
-use super::target::{DATABASE, Layout, Stream, partition_path};
+use super::target::{DATABASE, RoundLayout, RoundWriter, partition_path};
 use crate::checker::Anomalies;
 use crate::error::BenchError;
 use crate::fault::LeaderFault;
-use crate::open_loop::Target;
-use crate::record::Records;
-use crate::system::{Leadership, System};
+use crate::open_loop::WriteTarget;
+use crate::record::WriteRecords;
+use crate::system::{Leadership, SystemUnderTest};
 
-pub(crate) const NAME: &str = "quorate";
+pub(crate) const SYSTEM_NAME: &str = "quorate";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// A status request that takes longer is retried.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The deadline of calls that prepare and check rounds. They are not measured, so it is generous.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a replica may take to exit after SIGTERM before the round fails.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct QuorateCluster {
     cluster: Cluster,
-    /// The client for status requests, and for preparing and checking rounds (one injected fault each).
+    /// The client for status requests, and for preparing and checking rounds.
     control: Client,
     /// The client whose write outages are measured. It has its own connections.
-    measured: Client,
+    measured_client: Client,
     writes: Writes,
-    rounds: AtomicU64,
-    round: Mutex<Option<Round>>,
+    rounds_started: AtomicU64,
+    round: Mutex<Option<CurrentRound>>,
 }
 
 #[derive(Debug, Clone)]
-struct Round {
-    layout: Layout,
+struct CurrentRound {
+    layout: RoundLayout,
     id_before: u64,
 }
 
@@ -55,27 +54,27 @@ impl QuorateCluster {
         profile: Option<&str>,
         directory: &Path,
     ) -> Result<Self, BenchError> {
-        let mut plan = Plan::new(program, directory.join(NAME)).replicas(replicas);
+        let mut config = ClusterConfig::new(program, directory.join(SYSTEM_NAME)).replicas(replicas);
         if let Some(profile) = profile {
-            plan = plan.profile(profile);
+            config = config.profile(profile);
         }
-        let cluster = Cluster::start(plan).await?;
+        let cluster = Cluster::start(config).await?;
         cluster.ready(START_TIMEOUT).await?;
         let connect = || Client::connect(cluster.seeds()).map_err(BenchError::call("connect to the cluster"));
-        let (control, measured) = (connect()?.with_deadline(CONTROL_TIMEOUT), connect()?);
-        let writes = measured.writes();
+        let (control, measured_client) = (connect()?.with_deadline(CONTROL_TIMEOUT), connect()?);
+        let writes = measured_client.writes();
         create_database(&control, DATABASE).await?;
         Ok(Self {
             cluster,
             control,
-            measured,
+            measured_client,
             writes,
-            rounds: AtomicU64::new(0),
+            rounds_started: AtomicU64::new(0),
             round: Mutex::new(None),
         })
     }
 
-    pub(crate) fn control(&self) -> &Client {
+    pub(crate) fn control_client(&self) -> &Client {
         &self.control
     }
 
@@ -98,7 +97,7 @@ impl QuorateCluster {
         let client = self.control.with_deadline(STATUS_TIMEOUT);
         let mut statuses = Vec::new();
         for process in self.cluster.processes() {
-            if process.state() != State::Running {
+            if process.state() != ProcessState::Running {
                 return Err(format!("replica {}: {:?}", process.name(), process.state()));
             }
             let status = client.cluster().status(process.node()).await;
@@ -151,14 +150,14 @@ impl QuorateCluster {
                 Err(why) => why,
             };
             if started.elapsed() > max_wait {
-                return Err(BenchError::not_ready(NAME, max_wait, why));
+                return Err(BenchError::not_ready(SYSTEM_NAME, max_wait, why));
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn begin_round(&self) -> Result<Arc<dyn Target>, BenchError> {
-        let layout = Layout::new(self.rounds.fetch_add(1, Ordering::Relaxed));
+    async fn begin_round(&self) -> Result<Arc<dyn WriteTarget>, BenchError> {
+        let layout = RoundLayout::new(self.rounds_started.fetch_add(1, Ordering::Relaxed));
         for name in layout.collections() {
             let created = self
                 .control
@@ -168,12 +167,12 @@ impl QuorateCluster {
             created.map_err(BenchError::call("create the round's collections"))?;
         }
         let id_before = self.allocate_id().await?;
-        *self.round.lock().unwrap_or_else(PoisonError::into_inner) = Some(Round {
+        *self.round.lock().unwrap_or_else(PoisonError::into_inner) = Some(CurrentRound {
             layout: layout.clone(),
             id_before,
         });
         let writes = self.writes.clone();
-        Ok(Arc::new(Stream { layout, writes }))
+        Ok(Arc::new(RoundWriter { layout, writes }))
     }
 
     async fn allocate_id(&self) -> Result<u64, BenchError> {
@@ -186,7 +185,7 @@ impl QuorateCluster {
         Ok(ids.start)
     }
 
-    async fn check_round(&self, records: &Records) -> Result<Anomalies, BenchError> {
+    async fn check_round(&self, records: &WriteRecords) -> Result<Anomalies, BenchError> {
         let round = self.round.lock().unwrap_or_else(PoisonError::into_inner).take();
         let round =
             round.ok_or_else(|| BenchError::Internal("a round was checked before it started".to_owned()))?;
@@ -226,8 +225,7 @@ impl QuorateCluster {
         Ok(anomalies)
     }
 
-    /// The names and times of the steps by which the successor of `leadership` took over.
-    async fn next_leader_steps(&self, leadership: Leadership) -> Result<Vec<(String, u64)>, BenchError> {
+    async fn next_leader_phases(&self, leadership: Leadership) -> Result<Vec<(String, u64)>, BenchError> {
         let started = Instant::now();
         while started.elapsed() < STATUS_TIMEOUT * 5 {
             let leader = self.control.leader().borrow().clone();
@@ -250,14 +248,14 @@ impl QuorateCluster {
             }
             sleep(POLL_INTERVAL).await;
         }
-        // The round is still valid without steps. The report then shows the steps of the other rounds.
+        // The round is still valid without phases. The report then shows the phases of the other rounds.
         Ok(Vec::new())
     }
 
     async fn wait_for_clean_exit(&self, process: &Process) -> Result<(), BenchError> {
         let ended = timeout(SHUTDOWN_TIMEOUT, process.exited()).await;
         match (ended, process.state()) {
-            (Ok(()), State::Exited(exit_status)) if exit_status.ends_with(": 0") => Ok(()),
+            (Ok(()), ProcessState::Exited(exit_status)) if exit_status.ends_with(": 0") => Ok(()),
             (Ok(()), state) => Err(shutdown_error(process, &format!("ended in state {state:?}"))),
             (Err(_), _) => Err(shutdown_error(
                 process,
@@ -269,7 +267,7 @@ impl QuorateCluster {
 
 fn shutdown_error(process: &Process, what: &str) -> BenchError {
     BenchError::not_ready(
-        NAME,
+        SYSTEM_NAME,
         SHUTDOWN_TIMEOUT,
         format!(
             "replica {} was sent SIGTERM and {what}; its log is {}",
@@ -279,16 +277,16 @@ fn shutdown_error(process: &Process, what: &str) -> BenchError {
     )
 }
 
-impl System for QuorateCluster {
+impl SystemUnderTest for QuorateCluster {
     fn name(&self) -> &str {
-        NAME
+        SYSTEM_NAME
     }
 
     fn wait_until_stable(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>> {
         self.poll_until_stable(max_wait).boxed()
     }
 
-    fn start_round(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>> {
+    fn start_round(&self) -> BoxFuture<'_, Result<Arc<dyn WriteTarget>, BenchError>> {
         self.begin_round().boxed()
     }
 
@@ -323,11 +321,11 @@ impl System for QuorateCluster {
         .boxed()
     }
 
-    fn failover_steps(
+    fn failover_phases(
         &self,
         leadership: Leadership,
     ) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
-        self.next_leader_steps(leadership).boxed()
+        self.next_leader_phases(leadership).boxed()
     }
 
     fn restore(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError> {
@@ -339,7 +337,7 @@ impl System for QuorateCluster {
         }
     }
 
-    fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Anomalies, BenchError>> {
+    fn check<'a>(&'a self, records: &'a WriteRecords) -> BoxFuture<'a, Result<Anomalies, BenchError>> {
         self.check_round(records).boxed()
     }
 
@@ -352,12 +350,12 @@ impl System for QuorateCluster {
             let Self {
                 cluster,
                 control,
-                measured,
+                measured_client,
                 writes,
                 ..
             } = *self;
             drop(writes);
-            measured.close().await;
+            measured_client.close().await;
             control.close().await;
             cluster.stop(Duration::from_secs(10)).await;
         }

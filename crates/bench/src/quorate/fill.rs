@@ -35,7 +35,7 @@ pub(crate) async fn create_objects(
     let make_request = |number: u64| small_collection(OBJECTS_DATABASE, format!("c{number}"));
     let meter = ProgressMeter::new(progress, "preloading objects", objects);
     fill(
-        cluster.control(),
+        cluster.control_client(),
         OBJECTS_DATABASE,
         collections,
         SMALL_IN_FLIGHT,
@@ -55,7 +55,7 @@ pub(crate) async fn create_ballast(
     let meter = ProgressMeter::new(progress, "loading ballast, MB", megabytes);
     let report_progress = |done: u64| meter.update(megabytes * done / collections);
     fill(
-        cluster.control(),
+        cluster.control_client(),
         BALLAST_DATABASE,
         collections,
         LARGE_IN_FLIGHT,

@@ -7,7 +7,7 @@ mod restart;
 mod target;
 
 pub(crate) use catalog::{create_database, small_collection};
-pub(crate) use cluster::{NAME, QuorateCluster};
+pub(crate) use cluster::{QuorateCluster, SYSTEM_NAME};
 pub(crate) use fill::{create_ballast, create_objects};
 pub(crate) use restart::measure_restarts;
 pub(crate) use target::ROUND_CAPACITY;

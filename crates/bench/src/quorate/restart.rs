@@ -9,7 +9,7 @@ use crate::clock::now_ns;
 use crate::error::BenchError;
 use crate::fault::LeaderFault;
 use crate::http::get;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 /// The interval between readiness checks, which limits the resolution of the result.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

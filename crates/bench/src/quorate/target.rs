@@ -1,4 +1,4 @@
-//! The writes that the failover benchmark sends to Quorate in one round (one injected fault).
+//! The writes that the failover benchmark sends to Quorate in one round.
 //!
 //! Writes alternate between allocating an id and creating a partition. Both take one id from the cluster's
 //! counter (see [`crate::checker`]). The number of partitions is limited per collection and in total, so each
@@ -10,31 +10,31 @@ use futures_util::future::BoxFuture;
 use quorate_client::{Writes, v1};
 use quorate_types::limits::PARTITIONS_PER_COLLECTION_MAX;
 
-use crate::checker::{Acked, History};
-use crate::open_loop::Target;
-use crate::record::Records;
+use crate::checker::{AckedWrite, History};
+use crate::open_loop::WriteTarget;
+use crate::record::WriteRecords;
 
 pub(super) const DATABASE: &str = "bench";
 const ROUND_COLLECTIONS: u64 = 2;
 /// Partitions that a round creates per collection. This is a little below the limit, which includes the
 /// default partition.
-const PARTITIONS: u64 = PARTITIONS_PER_COLLECTION_MAX as u64 - 96;
+const PARTITIONS_PER_COLLECTION: u64 = PARTITIONS_PER_COLLECTION_MAX as u64 - 96;
 /// How much of the cluster-wide limit on shards times partitions one round can use.
 pub(crate) const ROUND_CAPACITY: u64 = ROUND_COLLECTIONS * PARTITIONS_PER_COLLECTION_MAX as u64;
 
 /// Names a round's collections, and maps each sequence number to a write.
 #[derive(Debug, Clone)]
-pub(super) struct Layout {
+pub(super) struct RoundLayout {
     round: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Kind {
+enum WriteKind {
     AllocateId,
     CreatePartition { collection: String, partition: String },
 }
 
-impl Layout {
+impl RoundLayout {
     pub(super) fn new(round: u64) -> Self {
         Self { round }
     }
@@ -47,12 +47,12 @@ impl Layout {
         format!("round_{}_{number}", self.round)
     }
 
-    fn kind(&self, sequence: u64) -> Kind {
-        let (index, number) = (sequence / 2, sequence / 2 / PARTITIONS);
+    fn kind(&self, sequence: u64) -> WriteKind {
+        let (index, number) = (sequence / 2, sequence / 2 / PARTITIONS_PER_COLLECTION);
         if sequence.is_multiple_of(2) || number >= ROUND_COLLECTIONS {
-            return Kind::AllocateId;
+            return WriteKind::AllocateId;
         }
-        Kind::CreatePartition {
+        WriteKind::CreatePartition {
             collection: self.collection(number),
             partition: format!("w{index}"),
         }
@@ -61,8 +61,8 @@ impl Layout {
     /// The name of the partition that a write creates, if any. It is unique within the round.
     fn created_partition(&self, sequence: u64) -> Option<String> {
         match self.kind(sequence) {
-            Kind::AllocateId => None,
-            Kind::CreatePartition {
+            WriteKind::AllocateId => None,
+            WriteKind::CreatePartition {
                 collection,
                 partition,
             } => Some(partition_path(&collection, &partition)),
@@ -71,8 +71,13 @@ impl Layout {
 
     /// Combines the round's writes with the ids allocated before and after them, and the partitions that the
     /// cluster lists.
-    pub(super) fn history(&self, records: &Records, ids: (u64, u64), listed: Vec<(String, u64)>) -> History {
-        let acked = records.acked().map(|(sequence, id)| Acked {
+    pub(super) fn history(
+        &self,
+        records: &WriteRecords,
+        ids: (u64, u64),
+        listed: Vec<(String, u64)>,
+    ) -> History {
+        let acked = records.acked().map(|(sequence, id)| AckedWrite {
             id,
             partition: self.created_partition(sequence),
         });
@@ -89,30 +94,28 @@ impl Layout {
     }
 }
 
-/// A name for a partition that is unique within the round.
 pub(super) fn partition_path(collection: &str, partition: &str) -> String {
     format!("{collection}/{partition}")
 }
 
-/// Sends the writes of a round on one write stream.
-pub(super) struct Stream {
-    pub(super) layout: Layout,
+pub(super) struct RoundWriter {
+    pub(super) layout: RoundLayout,
     pub(super) writes: Writes,
 }
 
-impl Target for Stream {
+impl WriteTarget for RoundWriter {
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>> {
         let (kind, writes) = (self.layout.kind(sequence), self.writes.clone());
         async move {
             match kind {
-                Kind::AllocateId => {
+                WriteKind::AllocateId => {
                     let request = v1::AllocIdRequest {
                         request: None,
                         count: 1,
                     };
                     Ok(writes.send(request).await?.await?.first)
                 }
-                Kind::CreatePartition {
+                WriteKind::CreatePartition {
                     collection,
                     partition,
                 } => {
@@ -139,21 +142,21 @@ mod tests {
 
     #[test]
     fn writes_alternate_until_the_collections_are_full() {
-        let layout = Layout::new(7);
-        let partition = |collection: &str, partition: &str| Kind::CreatePartition {
+        let layout = RoundLayout::new(7);
+        let partition = |collection: &str, partition: &str| WriteKind::CreatePartition {
             collection: collection.to_owned(),
             partition: partition.to_owned(),
         };
         let cases = [
-            (0, Kind::AllocateId),
+            (0, WriteKind::AllocateId),
             (1, partition("round_7_0", "w0")),
-            (2, Kind::AllocateId),
+            (2, WriteKind::AllocateId),
             (3, partition("round_7_0", "w1")),
             (7_999, partition("round_7_0", "w3999")),
-            (8_000, Kind::AllocateId),
+            (8_000, WriteKind::AllocateId),
             (8_001, partition("round_7_1", "w4000")),
             (15_999, partition("round_7_1", "w7999")),
-            (16_001, Kind::AllocateId),
+            (16_001, WriteKind::AllocateId),
         ];
         for (sequence, want) in cases {
             assert_eq!(layout.kind(sequence), want, "{sequence}");
@@ -162,10 +165,10 @@ mod tests {
 
     #[test]
     fn collections_stay_below_the_partition_limit() {
-        let layout = Layout::new(0);
+        let layout = RoundLayout::new(0);
         let mut partitions: BTreeMap<String, usize> = BTreeMap::new();
         for sequence in 0..100_000 {
-            if let Kind::CreatePartition { collection, .. } = layout.kind(sequence) {
+            if let WriteKind::CreatePartition { collection, .. } = layout.kind(sequence) {
                 *partitions.entry(collection).or_default() += 1;
             }
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_client::{Client, Error, v1};
-use quorate_types::limits::{ASSIGNMENTS_PER_REQUEST_MAX, INDEX_ROWS_MIN, ROWS_PER_ASSIGNMENT_MAX};
+use quorate_types::limits::{INDEX_ROWS_MIN, ROW_ASSIGNMENTS_PER_REQUEST_MAX, ROWS_PER_ASSIGNMENT_MAX};
 use tokio::time::{Instant, sleep};
 
 use crate::error::BenchError;
@@ -24,7 +24,6 @@ const ROWS: u64 = INDEX_ROWS_MIN;
 const FILE_BYTES: u64 = 500_000;
 /// The ids of the two system fields and of a small collection's two fields.
 const FIELDS: [u64; 4] = [0, 1, 100, 101];
-/// How long the data nodes may take to flush all reserved rows.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -113,7 +112,7 @@ async fn create_unsplit(client: &Client, number: u64, segments: u64) -> Result<U
         });
     }
     debug_assert!(
-        wanted.len() <= ASSIGNMENTS_PER_REQUEST_MAX,
+        wanted.len() <= ROW_ASSIGNMENTS_PER_REQUEST_MAX,
         "the rows fit in one request"
     );
     let request = v1::AssignSegmentRequest {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::leader::metrics;
+use super::leader::leader_metrics;
 use crate::error::BenchError;
 use crate::host_stats::busy_cores;
 use crate::quorate::QuorateCluster;
@@ -18,7 +18,6 @@ const QUIET_PERIOD: Duration = Duration::from_secs(2);
 const ASSIGN_TIMEOUT_PER_1000_SEGMENTS: Duration = Duration::from_secs(5);
 const ASSIGN_TIMEOUT_MIN: Duration = Duration::from_secs(300);
 const BASELINE_TIME: Duration = Duration::from_secs(5);
-/// The length of each sample that is compared with the baseline.
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
 /// Samples vary, so a sample counts as idle up to the baseline times this factor, plus `TOLERANCE_CORES`.
 const TOLERANCE_FACTOR: f64 = 1.5;
@@ -70,7 +69,7 @@ pub(super) async fn wait_until_assigned(cluster: &QuorateCluster, segments: u64)
     let max_wait = ASSIGN_TIMEOUT_MIN.max(ASSIGN_TIMEOUT_PER_1000_SEGMENTS.saturating_mul(thousands));
     let (started, mut last_revision, mut quiet_since) = (Instant::now(), 0.0, Instant::now());
     while quiet_since.elapsed() < QUIET_PERIOD {
-        let metrics = metrics(cluster).await?;
+        let metrics = leader_metrics(cluster).await?;
         let (unassigned, revision) = (metrics.sum("quorate_free_works"), metrics.sum("quorate_revision"));
         if unassigned > 0.0 || revision > last_revision {
             (last_revision, quiet_since) = (revision, Instant::now());

@@ -1,10 +1,10 @@
 //! The workers benchmark: the coordinator of a large vector database, with many collections, segments and
 //! workers.
 //!
-//! The failover gap (the client's write outage) is measured as in `quorate bench failover`, on the same
-//! cluster when it is empty and when it is full. The workers follow the real protocol and run in separate
-//! processes; the query node that is killed has a process to itself. A segment counts as reassigned once a
-//! linearizable read shows its new owner. Rows, files and searches are not simulated.
+//! The write outage of a failover is measured as in `quorate bench failover`, on the same cluster when it is
+//! empty and when it is full. The workers follow the real protocol and run in separate processes; the query
+//! node that is killed has a process to itself. A segment counts as reassigned once a linearizable read shows
+//! its new owner. Rows, files and searches are not simulated.
 
 mod fill;
 mod idle;
@@ -26,13 +26,13 @@ use crate::host_stats;
 use crate::percentile::{Percentiles, milliseconds};
 use crate::progress::Progress;
 use crate::quorate::QuorateCluster;
-use crate::round::{self, Round};
+use crate::round::{self, RoundResult};
 use crate::stall_monitor::StallMonitor;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 use crate::worker_pool::{WorkerPool, WorkerSpec};
 
 use idle::{IdleCpu, wait_until_assigned};
-use leader::{STABLE_TIMEOUT, leader_memory_bytes, metrics};
+use leader::{STABLE_TIMEOUT, leader_memory_bytes, leader_metrics};
 pub use options::WorkerOptions;
 pub use report::WorkerReport;
 
@@ -47,8 +47,7 @@ const GRACE_MS: f64 = 1_000.0;
 /// otherwise idle, and can wait for minutes while a replica reloads a million segments. With a TTL such as 30
 /// s, they would lose their sessions, and each new leader would reassign all segments.
 const TTL: Duration = Duration::from_secs(600);
-/// The query node that is killed.
-const VICTIM: &str = "victim";
+const KILLED_NODE_NAME: &str = "victim";
 
 /// Runs the workers benchmark and reports its progress. Dropping the future kills the processes that it
 /// started.
@@ -69,7 +68,7 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
         .map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
     progress(format!("started {} replicas", options.replicas));
     let mut pool = WorkerPool::new(options.program.clone(), &cluster.seeds());
-    let empty = kill_rounds(&cluster, &pool, options.rounds, &monitor, progress).await?;
+    let empty_rounds = kill_rounds(&cluster, &pool, options.rounds, &monitor, progress).await?;
 
     let started = Instant::now();
     let without_workers = leader_memory_bytes(&cluster).await?;
@@ -77,7 +76,7 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
     pool.wait_for_sessions(options.workers, JOIN_TIMEOUT).await?;
     let with_workers = leader_memory_bytes(&cluster).await?;
     progress(format!("{} workers have joined", options.workers));
-    let client = cluster.control();
+    let client = cluster.control_client();
     Box::pin(fill::fill(
         client,
         options.collections,
@@ -113,24 +112,24 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
     wait_until_assigned(&cluster, options.segments).await?;
 
     pool.lower_priority().await?;
-    let filled = kill_rounds(&cluster, &pool, options.rounds, &monitor, progress).await?;
+    let full_rounds = kill_rounds(&cluster, &pool, options.rounds, &monitor, progress).await?;
     drop(pool);
     cluster.stop().await;
-    let failures = empty.iter().chain(&filled).map(failure_count).sum();
+    let failures = empty_rounds.iter().chain(&full_rounds).map(failure_count).sum();
     data_dir.finish(failures == 0, progress);
     Ok(WorkerReport {
-        empty: gaps(&empty),
-        filled: gaps(&filled),
+        empty_outage_ms: outages(&empty_rounds),
+        full_outage_ms: outages(&full_rounds),
         failures,
         fill_s,
         bytes_per_segment: with_segments.saturating_sub(with_workers) / options.segments,
         bytes_per_worker: with_workers.saturating_sub(without_workers) / options.workers as u64,
         planner_cpu: [idle, busy],
         victim_segments,
-        reassigned_ms: milliseconds(crate::clock::ns(reassigned)),
+        reassigned_ms: milliseconds(crate::clock::to_ns(reassigned)),
         grace_ms: GRACE_MS,
         options: options.clone(),
-        load: [load_before, host_stats::load_average()],
+        load_averages: [load_before, host_stats::load_average()],
         at_unix_ms: host_stats::unix_ms(),
     })
 }
@@ -143,36 +142,36 @@ async fn kill_rounds(
     rounds: u32,
     monitor: &StallMonitor,
     progress: &Progress,
-) -> Result<Vec<Round>, BenchError> {
+) -> Result<Vec<RoundResult>, BenchError> {
     let (mut done, idle_cpu) = (Vec::new(), IdleCpu::measure(cluster, pool).await);
     for number in 1..=rounds {
         idle_cpu.wait_until_idle(cluster, pool, STABLE_TIMEOUT).await?;
         let round = Box::pin(round::run(cluster, LeaderFault::Sigkill, STABLE_TIMEOUT, monitor)).await?;
-        let gap = round.gap_ns().map_or(0.0, milliseconds);
-        let steps = round.steps.iter();
-        let steps: Vec<String> = steps
+        let outage = round.outage_ns().map_or(0.0, milliseconds);
+        let phases = round.phases.iter();
+        let phases: Vec<String> = phases
             .map(|(name, ns)| format!("{name} {:.1}", milliseconds(*ns)))
             .collect();
-        let stall_note = match round.stalled_ns {
+        let stall_note = match round.longest_stall_ns {
             0 => String::new(),
             ns => format!("; the host stalled for {:.1} ms", milliseconds(ns)),
         };
         progress(format!(
-            "kill {number} of {rounds}: {gap:.1} ms ({}){stall_note}",
-            steps.join(", ")
+            "kill {number} of {rounds}: {outage:.1} ms ({}){stall_note}",
+            phases.join(", ")
         ));
         done.push(round);
     }
     Ok(done)
 }
 
-fn gaps(rounds: &[Round]) -> Option<Percentiles> {
-    let gaps: Vec<u64> = rounds.iter().filter_map(Round::gap_ns).collect();
-    Percentiles::of_ns(&gaps)
+fn outages(rounds: &[RoundResult]) -> Option<Percentiles> {
+    let outages: Vec<u64> = rounds.iter().filter_map(RoundResult::outage_ns).collect();
+    Percentiles::of_ns(&outages)
 }
 
-fn failure_count(round: &Round) -> u64 {
-    round.failed + round.anomalies.lost + round.anomalies.duplicated + u64::from(round.gap.is_none())
+fn failure_count(round: &RoundResult) -> u64 {
+    round.failed + round.anomalies.lost + round.anomalies.duplicated + u64::from(round.outage.is_none())
 }
 
 /// The numbers of segments assigned to the victim and to the other live query nodes.
@@ -184,7 +183,7 @@ async fn segments_served(client: &Client) -> Result<(u64, u64), BenchError> {
         let segments: u64 = segments.map(|load| load.count).sum();
         let session = worker.session.and_then(|session| session.worker);
         Ok(match session {
-            Some(worker) if worker.name.starts_with(VICTIM) => (victim + segments, others),
+            Some(worker) if worker.name.starts_with(KILLED_NODE_NAME) => (victim + segments, others),
             Some(_) => (victim, others + segments),
             None => (victim, others),
         })
@@ -196,7 +195,7 @@ async fn segments_served(client: &Client) -> Result<(u64, u64), BenchError> {
 /// collection continuously.
 async fn planner_cpu(cluster: &QuorateCluster, writer: Option<&Client>) -> Result<f64, BenchError> {
     const NAME: &str = "quorate_planning_seconds_sum";
-    let (started, before) = (Instant::now(), metrics(cluster).await?.sum(NAME));
+    let (started, before) = (Instant::now(), leader_metrics(cluster).await?.sum(NAME));
     match writer {
         None => sleep(PLANNER_SAMPLE_TIME).await,
         Some(client) => {
@@ -211,7 +210,7 @@ async fn planner_cpu(cluster: &QuorateCluster, writer: Option<&Client>) -> Resul
             }
         }
     }
-    let after = metrics(cluster).await?.sum(NAME);
+    let after = leader_metrics(cluster).await?.sum(NAME);
     Ok((after - before) / started.elapsed().as_secs_f64())
 }
 
@@ -227,7 +226,7 @@ fn spawn_workers(options: &WorkerOptions, pool: &mut WorkerPool) -> Result<(), B
         ("data", "data", data),
         ("index", "index", index),
         ("query", "query", options.query_nodes - 1),
-        ("query", VICTIM, 1),
+        ("query", KILLED_NODE_NAME, 1),
     ];
     for (kind, name, count) in kinds.into_iter().filter(|(_, _, count)| *count > 0) {
         let spec = WorkerSpec {

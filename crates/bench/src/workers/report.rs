@@ -12,10 +12,10 @@ use crate::table::text_table;
 /// The results of the workers benchmark.
 #[derive(Debug, Clone)]
 pub struct WorkerReport {
-    /// The client's write outage (gap) when the leader of the empty cluster is killed, in milliseconds.
-    pub(super) empty: Option<Percentiles>,
+    /// The client's write outage when the leader of the empty cluster is killed, in milliseconds.
+    pub(super) empty_outage_ms: Option<Percentiles>,
     /// The same outage after the cluster was populated.
-    pub(super) filled: Option<Percentiles>,
+    pub(super) full_outage_ms: Option<Percentiles>,
     /// The total of failed calls, lost writes, duplicated writes and unrecovered rounds.
     pub(super) failures: u64,
     /// Seconds from starting the workers until every segment was indexed and served.
@@ -26,14 +26,13 @@ pub struct WorkerReport {
     pub(super) bytes_per_worker: u64,
     /// The fraction of a core used to assign work to workers, with 0 and with 100 catalog changes per second.
     pub(super) planner_cpu: [f64; 2],
-    /// Segments of the query node that was killed.
-    pub(super) victim_segments: u64,
+    pub(super) victim_segments: u64, // Those of the query node that was killed.
     /// Milliseconds from that node's death until all its segments were reassigned.
     pub(super) reassigned_ms: f64,
     /// The part of `reassigned_ms` in which the leader waited for that node to reconnect.
     pub(super) grace_ms: f64,
     pub(super) options: WorkerOptions,
-    pub(super) load: [Option<f64>; 2], // The load average before and after the run.
+    pub(super) load_averages: [Option<f64>; 2], // Before and after the run.
     pub(super) at_unix_ms: u64,
 }
 
@@ -69,18 +68,18 @@ impl WorkerReport {
             self.victim_segments,
             self.grace_ms,
         );
-        let row = |name: &str, gap: &Percentiles| {
-            let figures = [gap.p50, gap.p90, gap.max].map(|ms| format!("{ms:.1}"));
+        let row = |name: &str, outage: &Percentiles| {
+            let figures = [outage.p50, outage.p90, outage.max].map(|ms| format!("{ms:.1}"));
             std::iter::once(name.to_owned())
                 .chain(figures)
                 .collect::<Vec<String>>()
         };
-        if let (Some(empty), Some(filled)) = (&self.empty, &self.filled) {
+        if let (Some(empty), Some(full)) = (&self.empty_outage_ms, &self.full_outage_ms) {
             let head = ["leader killed", "p50", "p90", "max"].map(str::to_owned);
-            let rows = [row("empty cluster", empty), row("full cluster", filled)];
+            let rows = [row("empty cluster", empty), row("full cluster", full)];
             let _ = write!(
                 text,
-                "\ngap in ms, as the client saw it\n{}",
+                "\noutage in ms, as the client saw it\n{}",
                 text_table(&head, &rows)
             );
         }
@@ -90,6 +89,8 @@ impl WorkerReport {
     /// Formats the report as one newline-terminated line of JSON.
     #[must_use]
     pub fn json_line(&self) -> String {
+        let [before, after] = self.load_averages;
+        let [empty, full] = [self.empty_outage_ms, self.full_outage_ms].map(|ms| ms.map(Percentiles::json));
         let line: Value = json!({
             "bench": "workers",
             "collections": self.options.collections,
@@ -104,11 +105,11 @@ impl WorkerReport {
             "left": self.victim_segments,
             "reassigned_ms": self.reassigned_ms,
             "grace_ms": self.grace_ms,
-            "gap_ms": { "empty": self.empty.map(Percentiles::json), "filled": self.filled.map(Percentiles::json) },
+            "gap_ms": { "empty": empty, "filled": full },
             "rounds": self.options.rounds,
             "wrong": self.failures,
             "replicas": self.options.replicas,
-            "load": { "before": self.load[0], "after": self.load[1], "cores": host_stats::cores() },
+            "load": { "before": before, "after": after, "cores": host_stats::cores() },
             "commit": self.options.commit,
             "at_unix_ms": self.at_unix_ms,
         });
@@ -124,8 +125,8 @@ mod tests {
     #[test]
     fn report_is_formatted_as_table_and_json() {
         let report = WorkerReport {
-            empty: Percentiles::of_ns(&[6_000_000]),
-            filled: Percentiles::of_ns(&[7_000_000, 8_000_000]),
+            empty_outage_ms: Percentiles::of_ns(&[6_000_000]),
+            full_outage_ms: Percentiles::of_ns(&[7_000_000, 8_000_000]),
             failures: 0,
             fill_s: 9,
             bytes_per_segment: 599,
@@ -135,7 +136,7 @@ mod tests {
             reassigned_ms: 1_234.0,
             grace_ms: 1_000.0,
             options: options(),
-            load: [Some(0.5), None],
+            load_averages: [Some(0.5), None],
             at_unix_ms: 7,
         };
         let want = "        1000 segments of 10 collections, indexed and served by 4 of 12 workers after 9 s
@@ -143,7 +144,7 @@ mod tests {
          0.1 % of a core for planning while nothing changes, 4.0 % with 100 changes a second
         1234 ms to reassign the 50 segments of a killed query node, including a grace period of 1000 ms
 
-gap in ms, as the client saw it
+outage in ms, as the client saw it
 leader killed  p50  p90  max
 empty cluster  6.0  6.0  6.0
 full cluster   7.0  8.0  8.0

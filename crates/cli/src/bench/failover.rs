@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_bench::{LeaderFault, Options};
+use quorate_bench::{FailoverOptions, LeaderFault};
 use tracing_subscriber::EnvFilter;
 
-use super::harness::{ResultFlags, program, progress, run_interruptible};
+use super::harness::{ResultFlags, current_exe, progress, run_interruptible};
 use crate::exit::Failure;
 
 #[derive(Debug, Args)]
@@ -75,8 +75,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     if let Some(filter) = &arguments.log {
         start_logging(filter)?;
     }
-    let options = Options {
-        program: program()?,
+    let options = FailoverOptions {
+        program: current_exe()?,
         replicas: arguments.replicas,
         rounds: arguments.rounds,
         faults: arguments.faults,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 use quorate_bench::{BenchError, Progress};
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 
 use crate::exit::Failure;
 
@@ -42,7 +42,7 @@ enum Output {
 }
 
 impl ResultFlags {
-    pub(super) fn append(&self, lines: &str) -> Result<(), Failure> {
+    pub(super) fn append_json(&self, lines: &str) -> Result<(), Failure> {
         let Some(path) = &self.json else {
             return Ok(());
         };
@@ -53,7 +53,7 @@ impl ResultFlags {
 
     /// Appends the JSON lines to the `--json` file, and prints the result in the chosen format.
     pub(super) fn write_result(&self, table: String, lines: String) -> Result<(), Failure> {
-        self.append(&lines)?;
+        self.append_json(&lines)?;
         let text = match self.output {
             Output::Table => table,
             Output::Json => lines,
@@ -70,7 +70,7 @@ pub(super) async fn run_interruptible<T>(
     tokio::select! {
         report = benchmark => report.map_err(|error| match error {
             BenchError::Usage(line) => Failure::Usage(line),
-            error => Failure::Failed(chain(&error)),
+            error => Failure::Failed(format_error_chain(&error)),
         }),
         // Dropping the benchmark's future stops its cluster.
         _ = tokio::signal::ctrl_c() => Err(Failure::Failed("interrupted; nothing was recorded".to_owned())),
@@ -81,7 +81,7 @@ pub(super) fn progress() -> Progress {
     Arc::new(|line| eprintln!("{line}"))
 }
 
-pub(super) fn program() -> Result<PathBuf, Failure> {
+pub(super) fn current_exe() -> Result<PathBuf, Failure> {
     let program = std::env::current_exe();
     program.map_err(|error| Failure::Failed(format!("cannot find the path of this executable: {error}")))
 }

@@ -40,7 +40,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         Benchmark::Workers(arguments) => &arguments.result,
     };
     // Check that the `--json` file is writable before the long run.
-    result.append("")?;
+    result.append_json("")?;
     // The replicas and the workers inherit the limit.
     raise_open_files_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();

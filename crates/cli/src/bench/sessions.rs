@@ -6,7 +6,7 @@ use clap::Args;
 use quorate_bench::SessionOptions;
 use quorate_config::value::{millis, seconds};
 
-use super::harness::{ResultFlags, program, progress, run_interruptible};
+use super::harness::{ResultFlags, current_exe, progress, run_interruptible};
 use crate::exit::Failure;
 
 #[derive(Debug, Args)]
@@ -41,12 +41,12 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let options = SessionOptions {
-        program: program()?,
+        program: current_exe()?,
         replicas: arguments.replicas,
         sessions: arguments.sessions,
         connections: arguments.connections.unwrap_or(arguments.sessions),
         keep_alive: Duration::from_millis(arguments.keep_alive_ms),
-        time: Duration::from_secs(arguments.seconds),
+        duration: Duration::from_secs(arguments.seconds),
         commit: arguments.result.commit.clone(),
     };
     let report = run_interruptible(Box::pin(quorate_bench::sessions(&options, &progress()))).await?;

@@ -6,7 +6,7 @@ use clap::Args;
 use quorate_bench::TimestampOptions;
 use quorate_config::value::seconds;
 
-use super::harness::{ResultFlags, program, progress, run_interruptible};
+use super::harness::{ResultFlags, current_exe, progress, run_interruptible};
 use crate::exit::Failure;
 
 #[derive(Debug, Args)]
@@ -33,9 +33,9 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let options = TimestampOptions {
-        program: program()?,
+        program: current_exe()?,
         replicas: arguments.replicas,
-        time: Duration::from_secs(arguments.seconds),
+        duration: Duration::from_secs(arguments.seconds),
         streams: arguments.streams,
         kills: arguments.deaths,
         commit: arguments.result.commit.clone(),

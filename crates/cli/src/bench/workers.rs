@@ -3,7 +3,7 @@
 use clap::Args;
 use quorate_bench::WorkerOptions;
 
-use super::harness::{ResultFlags, program, progress, run_interruptible};
+use super::harness::{ResultFlags, current_exe, progress, run_interruptible};
 use crate::exit::Failure;
 
 #[derive(Debug, Args)]
@@ -38,7 +38,7 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let options = WorkerOptions {
-        program: program()?,
+        program: current_exe()?,
         replicas: arguments.replicas,
         collections: arguments.collections,
         segments: arguments.segments,

@@ -2,11 +2,11 @@
 
 use quorate_client::{Client, v1};
 
-use super::read::{Freshness, Paged, pages};
+use super::read::{ListingPage, StaleFlag, paginate};
 use super::view;
 use crate::exit::Failure;
 use crate::output::Output;
-use crate::selector::InDatabase;
+use crate::selector::DatabaseFlag;
 use crate::write_result::{print_done, print_dropped};
 
 #[derive(Debug, clap::Subcommand)]
@@ -20,7 +20,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "NAME")]
         collection: String,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
     },
     /// Drop an alias; the collection is not affected
     #[command(after_help = "Example: quorate catalog alias drop latest")]
@@ -28,7 +28,7 @@ pub(super) enum Command {
         /// Alias name
         name: String,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
     },
     /// Point an alias at another collection
     #[command(after_help = "Example: quorate catalog alias alter latest --collection books2")]
@@ -39,7 +39,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "NAME")]
         collection: String,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
     },
     /// Show one alias
     #[command(after_help = "Example: quorate catalog alias describe latest")]
@@ -47,9 +47,9 @@ pub(super) enum Command {
         /// Alias name
         name: String,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
     /// Check whether an alias exists; prints true or false
     #[command(after_help = "Example: quorate catalog alias has latest")]
@@ -57,9 +57,9 @@ pub(super) enum Command {
         /// Alias name
         name: String,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
     /// List the aliases of a collection or of a whole database
     #[command(after_help = "Example: quorate catalog alias list --collection books")]
@@ -68,9 +68,9 @@ pub(super) enum Command {
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         collection: String,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
 }
 
@@ -119,35 +119,35 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
         Command::Describe {
             name,
             scope,
-            freshness,
+            stale_flag,
         } => {
             let request = v1::DescribeAliasRequest {
                 database: scope.database,
                 alias: name,
             };
-            let (response, read_info) = freshness.reader(client).describe_alias(request).await?;
+            let (response, read_info) = stale_flag.reader(client).describe_alias(request).await?;
             let alias = response.alias.unwrap_or_default();
             read_info.print_result(output, view::Alias::of(&alias), || view::describe_alias(&alias))
         }
         Command::Has {
             name,
             scope,
-            freshness,
+            stale_flag,
         } => {
             let request = v1::HasAliasRequest {
                 database: scope.database,
                 alias: name,
             };
-            let (response, read_info) = freshness.reader(client).has_alias(request).await?;
+            let (response, read_info) = stale_flag.reader(client).has_alias(request).await?;
             read_info.print_existence(output, response.exists)
         }
         Command::List {
             collection,
             scope,
-            freshness,
+            stale_flag,
         } => {
-            let reader = freshness.reader(client);
-            let rows = pages(|page| {
+            let reader = stale_flag.reader(client);
+            let rows = paginate(|page| {
                 let reader = reader.clone();
                 let request = v1::ListAliasesRequest {
                     database: scope.database.clone(),
@@ -156,14 +156,14 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 };
                 async move {
                     let (response, read_info) = reader.list_aliases(request).await?;
-                    Ok(Paged {
+                    Ok(ListingPage {
                         rows: response.aliases,
                         next_token: response.next_token,
                         read_info,
                     })
                 }
             });
-            output.listing(rows, view::Alias::of).await
+            output.print_stream(rows, view::Alias::of).await
         }
     }
 }

@@ -7,12 +7,12 @@ use quorate_client::{Client, v1};
 use serde::Serialize;
 
 use super::property::{self, Property, to_map};
-use super::read::{Freshness, Paged, pages};
+use super::read::{ListingPage, StaleFlag, paginate};
 use super::{schema, view};
 use crate::exit::Failure;
 use crate::output::Output;
-use crate::selector::InDatabase;
-use crate::write_result::{print_done, print_dropped, sentence};
+use crate::selector::DatabaseFlag;
+use crate::write_result::{outcome_line, print_done, print_dropped};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -24,7 +24,7 @@ pub(super) enum Command {
         /// Collection name
         name: String,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
     },
     /// Set and remove properties of a collection, or change its description
     #[command(
@@ -39,7 +39,7 @@ pub(super) enum Command {
         /// New collection name
         new_name: String,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
         /// Database to move the collection to
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         to_database: String,
@@ -56,9 +56,9 @@ pub(super) enum Command {
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
         id: Option<u64>,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
     /// Check whether a collection exists; prints true or false
     #[command(after_help = "Example: quorate catalog collection has books")]
@@ -66,17 +66,17 @@ pub(super) enum Command {
         /// Collection name or alias
         name: String,
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
     /// List the collections of a database
     #[command(after_help = "Example: quorate catalog collection list --database library --output json")]
     List {
         #[command(flatten)]
-        scope: InDatabase,
+        scope: DatabaseFlag,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
 }
 
@@ -98,7 +98,7 @@ pub(super) struct Create {
     /// Collection name
     name: String,
     #[command(flatten)]
-    scope: InDatabase,
+    scope: DatabaseFlag,
     /// Schema field; repeatable
     #[arg(
         long = "field",
@@ -136,7 +136,7 @@ pub(super) struct Alter {
     /// Collection name or alias
     name: String,
     #[command(flatten)]
-    scope: InDatabase,
+    scope: DatabaseFlag,
     /// A property to set; repeatable
     #[arg(
         long,
@@ -191,10 +191,10 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 collection_id: response.collection_id,
                 shards: response.shards.iter().map(view::Shard::of).collect(),
             };
-            output.result(&created, || {
+            output.print(&created, || {
                 let (id, shards) = (response.collection_id, response.shards.len());
                 let plural = if shards == 1 { "" } else { "s" };
-                sentence(
+                outcome_line(
                     "collection",
                     &name,
                     &format!("was created with id {id} and {shards} shard{plural}"),
@@ -246,14 +246,14 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
             name,
             id,
             scope,
-            freshness,
+            stale_flag,
         } => {
             let request = v1::DescribeCollectionRequest {
                 database: scope.database,
                 name: name.unwrap_or_default(),
                 collection_id: id.unwrap_or_default(),
             };
-            let (response, read_info) = freshness.reader(client).describe_collection(request).await?;
+            let (response, read_info) = stale_flag.reader(client).describe_collection(request).await?;
             let collection = response.collection.unwrap_or_default();
             read_info.print_result(output, view::Collection::of(&collection), || {
                 view::describe_collection(&collection)
@@ -262,18 +262,18 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
         Command::Has {
             name,
             scope,
-            freshness,
+            stale_flag,
         } => {
             let request = v1::HasCollectionRequest {
                 database: scope.database,
                 name,
             };
-            let (response, read_info) = freshness.reader(client).has_collection(request).await?;
+            let (response, read_info) = stale_flag.reader(client).has_collection(request).await?;
             read_info.print_existence(output, response.exists)
         }
-        Command::List { scope, freshness } => {
-            let reader = freshness.reader(client);
-            let rows = pages(|page| {
+        Command::List { scope, stale_flag } => {
+            let reader = stale_flag.reader(client);
+            let rows = paginate(|page| {
                 let reader = reader.clone();
                 let request = v1::ListCollectionsRequest {
                     database: scope.database.clone(),
@@ -281,14 +281,14 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 };
                 async move {
                     let (response, read_info) = reader.list_collections(request).await?;
-                    Ok(Paged {
+                    Ok(ListingPage {
                         rows: response.collections,
                         next_token: response.next_token,
                         read_info,
                     })
                 }
             });
-            output.listing(rows, view::Collection::of).await
+            output.print_stream(rows, view::Collection::of).await
         }
     }
 }

@@ -3,7 +3,7 @@
 use quorate_client::{Client, v1};
 
 use super::property::{self, Property, to_map};
-use super::read::{Freshness, Paged, pages};
+use super::read::{ListingPage, StaleFlag, paginate};
 use super::view;
 use crate::exit::Failure;
 use crate::output::Output;
@@ -44,7 +44,7 @@ pub(super) enum Command {
         /// Database name
         name: String,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
     /// Check whether a database exists; prints true or false
     #[command(after_help = "Example: quorate catalog database has library")]
@@ -52,13 +52,13 @@ pub(super) enum Command {
         /// Database name
         name: String,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
     /// List all databases
     #[command(after_help = "Example: quorate catalog database list --output json")]
     List {
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
 }
 
@@ -93,34 +93,34 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
             root_coord.alter_database(request).await?;
             print_done(output, "database", &name, "was altered")
         }
-        Command::Describe { name, freshness } => {
+        Command::Describe { name, stale_flag } => {
             let request = v1::DescribeDatabaseRequest { name };
-            let (response, read_info) = freshness.reader(client).describe_database(request).await?;
+            let (response, read_info) = stale_flag.reader(client).describe_database(request).await?;
             let database = response.database.unwrap_or_default();
             read_info.print_result(output, view::Database::of(&database), || {
                 view::describe_database(&database)
             })
         }
-        Command::Has { name, freshness } => {
+        Command::Has { name, stale_flag } => {
             let request = v1::HasDatabaseRequest { name };
-            let (response, read_info) = freshness.reader(client).has_database(request).await?;
+            let (response, read_info) = stale_flag.reader(client).has_database(request).await?;
             read_info.print_existence(output, response.exists)
         }
-        Command::List { freshness } => {
-            let reader = freshness.reader(client);
-            let rows = pages(|page| {
+        Command::List { stale_flag } => {
+            let reader = stale_flag.reader(client);
+            let rows = paginate(|page| {
                 let reader = reader.clone();
                 async move {
                     let request = v1::ListDatabasesRequest { page: Some(page) };
                     let (response, read_info) = reader.list_databases(request).await?;
-                    Ok(Paged {
+                    Ok(ListingPage {
                         rows: response.databases,
                         next_token: response.next_token,
                         read_info,
                     })
                 }
             });
-            output.listing(rows, view::Database::of).await
+            output.print_stream(rows, view::Database::of).await
         }
     }
 }

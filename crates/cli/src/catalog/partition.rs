@@ -2,7 +2,7 @@
 
 use quorate_client::{Client, v1};
 
-use super::read::{Freshness, Paged, pages};
+use super::read::{ListingPage, StaleFlag, paginate};
 use super::view;
 use crate::exit::Failure;
 use crate::output::Output;
@@ -35,7 +35,7 @@ pub(super) enum Command {
         #[command(flatten)]
         selector: CollectionFlag,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
     /// Check whether a partition exists; prints true or false
     #[command(after_help = "Example: quorate catalog partition has y2026 --collection books")]
@@ -45,7 +45,7 @@ pub(super) enum Command {
         #[command(flatten)]
         selector: CollectionFlag,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
     /// List the partitions of a collection
     #[command(after_help = "Example: quorate catalog partition list --collection books")]
@@ -53,7 +53,7 @@ pub(super) enum Command {
         #[command(flatten)]
         selector: CollectionFlag,
         #[command(flatten)]
-        freshness: Freshness,
+        stale_flag: StaleFlag,
     },
 }
 
@@ -83,14 +83,14 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
         Command::Describe {
             name,
             selector,
-            freshness,
+            stale_flag,
         } => {
             let request = v1::DescribePartitionRequest {
                 database: selector.database,
                 collection: selector.collection,
                 name,
             };
-            let (response, read_info) = freshness.reader(client).describe_partition(request).await?;
+            let (response, read_info) = stale_flag.reader(client).describe_partition(request).await?;
             let partition = response.partition.unwrap_or_default();
             read_info.print_result(output, view::Partition::of(&partition), || {
                 view::describe_partition(&partition)
@@ -99,19 +99,19 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
         Command::Has {
             name,
             selector,
-            freshness,
+            stale_flag,
         } => {
             let request = v1::HasPartitionRequest {
                 database: selector.database,
                 collection: selector.collection,
                 name,
             };
-            let (response, read_info) = freshness.reader(client).has_partition(request).await?;
+            let (response, read_info) = stale_flag.reader(client).has_partition(request).await?;
             read_info.print_existence(output, response.exists)
         }
-        Command::List { selector, freshness } => {
-            let reader = freshness.reader(client);
-            let rows = pages(|page| {
+        Command::List { selector, stale_flag } => {
+            let reader = stale_flag.reader(client);
+            let rows = paginate(|page| {
                 let reader = reader.clone();
                 let request = v1::ListPartitionsRequest {
                     database: selector.database.clone(),
@@ -120,14 +120,14 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 };
                 async move {
                     let (response, read_info) = reader.list_partitions(request).await?;
-                    Ok(Paged {
+                    Ok(ListingPage {
                         rows: response.partitions,
                         next_token: response.next_token,
                         read_info,
                     })
                 }
             });
-            output.listing(rows, view::Partition::of).await
+            output.print_stream(rows, view::Partition::of).await
         }
     }
 }

@@ -13,12 +13,12 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::exit::Failure;
-use crate::output::time::millis;
-use crate::output::{Output, note};
+use crate::output::time::format_ms;
+use crate::output::{Output, print_note};
 
 /// The flag that allows a stale read.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct Freshness {
+pub(super) struct StaleFlag {
     /// Read from any replica, even if there is no leader; the result may miss recent writes
     #[arg(long)]
     stale: bool,
@@ -44,7 +44,7 @@ pub(super) struct ReadInfo {
 
 /// The JSON output of a read: its result, and the state that it was served from.
 #[derive(Debug, Serialize)]
-struct Read<V> {
+struct ReadOutput<V> {
     #[serde(flatten)]
     view: V,
     read: ReadInfo,
@@ -54,7 +54,7 @@ struct Read<V> {
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct LeaderContact(Option<Duration>);
 
-macro_rules! reads {
+macro_rules! impl_reader_methods {
     ($($method:ident($request:ident) -> $response:ident;)*) => {
         impl Reader {
             $(
@@ -74,7 +74,7 @@ macro_rules! reads {
     };
 }
 
-reads! {
+impl_reader_methods! {
     describe_database(DescribeDatabaseRequest) -> DescribeDatabaseResponse;
     has_database(HasDatabaseRequest) -> HasDatabaseResponse;
     list_databases(ListDatabasesRequest) -> ListDatabasesResponse;
@@ -89,7 +89,7 @@ reads! {
     list_aliases(ListAliasesRequest) -> ListAliasesResponse;
 }
 
-impl Freshness {
+impl StaleFlag {
     pub(super) fn reader(self, client: &Client) -> Reader {
         if self.stale {
             Reader::AnyReplica(client.stale_root())
@@ -118,19 +118,18 @@ impl ReadInfo {
         view: impl Serialize,
         show: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
-        output.result(&Read { view, read: self }, show)?;
+        output.print(&ReadOutput { view, read: self }, show)?;
         self.note_staleness();
         Ok(())
     }
 
-    /// Prints the result of a `has` command.
     pub(super) fn print_existence(self, output: &Output, exists: bool) -> Result<(), Failure> {
         self.print_result(output, json!({ "exists": exists }), || format!("{exists}\n"))
     }
 
     fn note_staleness(self) {
         if let Some(text) = self.staleness() {
-            note(&text);
+            print_note(&text);
         }
     }
 
@@ -141,7 +140,7 @@ impl ReadInfo {
         }
         let age = self.leader_contact_ms.map_or_else(
             || "the replica did not report its last contact with the leader".to_owned(),
-            |ms| format!("the replica last heard from the leader {} ago", millis(ms)),
+            |ms| format!("the replica last heard from the leader {} ago", format_ms(ms)),
         );
         Some(format!(
             "stale read: revision {}, log index {}; {age}",
@@ -150,17 +149,16 @@ impl ReadInfo {
     }
 }
 
-/// A page of a listing, and the token of the next page.
-pub(super) struct Paged<T> {
+pub(super) struct ListingPage<T> {
     pub(super) rows: Vec<T>,
     pub(super) next_token: String,
     pub(super) read_info: ReadInfo,
 }
 
 /// Streams the rows of all pages. `fetch` requests one page.
-pub(super) fn pages<T, Fut>(fetch: impl Fn(v1::Page) -> Fut) -> impl Stream<Item = Result<T, Error>>
+pub(super) fn paginate<T, Fut>(fetch: impl Fn(v1::Page) -> Fut) -> impl Stream<Item = Result<T, Error>>
 where
-    Fut: Future<Output = Result<Paged<T>, Error>>,
+    Fut: Future<Output = Result<ListingPage<T>, Error>>,
 {
     let start = (VecDeque::new(), Some(String::new()), fetch);
     stream::try_unfold(start, |(mut rows, mut next, fetch)| async move {
@@ -201,12 +199,12 @@ mod tests {
 
     /// Each page is (its token, its rows, the next token).
     async fn list_all(pages: &[(&str, &[u32], &str)]) -> Result<Vec<u32>, Error> {
-        super::pages(|page: v1::Page| {
+        super::paginate(|page: v1::Page| {
             let (_, rows, next) = pages.iter().find(|(token, ..)| *token == page.token).unwrap();
             let (rows, next_token) = (rows.to_vec(), (*next).to_owned());
             let read_info = ReadInfo::new(None, None);
             async move {
-                Ok(Paged {
+                Ok(ListingPage {
                     rows,
                     next_token,
                     read_info,

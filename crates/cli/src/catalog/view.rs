@@ -9,10 +9,10 @@ use quorate_client::v1;
 use super::property;
 use super::schema::{Schema, show_default};
 use crate::output::json_view::json_view;
-use crate::output::table::{Column, Table, left, pairs, right};
-use crate::output::text::cut;
-use crate::output::time::utc;
-use crate::output::{Listed, enum_name};
+use crate::output::table::{Column, Table, key_value_table, left, right};
+use crate::output::text::truncate;
+use crate::output::time::format_utc;
+use crate::output::{TableRow, enum_name};
 
 /// Free text in a table is truncated to this many characters. JSON has the full text.
 const TEXT_MAX: usize = 60;
@@ -59,35 +59,35 @@ json_view! {
     }
 }
 
-impl Listed for Database {
+impl TableRow for Database {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("NAME"), |row| row.name.clone()),
         (right("ID"), |row| row.database_id.to_string()),
-        (left("CREATED"), |row| utc(row.created_at_ms)),
+        (left("CREATED"), |row| format_utc(row.created_at_ms)),
         (left("PROPERTIES"), |row| {
-            cut(&property::show(&row.properties), TEXT_MAX)
+            truncate(&property::show(&row.properties), TEXT_MAX)
         }),
     ];
 }
 
 pub(super) fn describe_database(database: &v1::Database) -> String {
-    pairs(&[
+    key_value_table(&[
         ("database", database.name.clone()),
         ("id", database.id.to_string()),
-        ("created", utc(database.created_at_ms)),
+        ("created", format_utc(database.created_at_ms)),
         ("properties", property::show(&database.properties)),
     ])
 }
 
-impl Listed for Collection {
+impl TableRow for Collection {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("NAME"), |row| row.name.clone()),
         (right("ID"), |row| row.collection_id.to_string()),
         (right("FIELDS"), |row| row.schema.field_count().to_string()),
         (right("SHARDS"), |row| row.shards.len().to_string()),
         (right("PARTITIONS"), |row| row.partitions.to_string()),
-        (left("CREATED"), |row| utc(row.created_at_ms)),
-        (left("ALIASES"), |row| cut(&row.aliases.join(", "), TEXT_MAX)),
+        (left("CREATED"), |row| format_utc(row.created_at_ms)),
+        (left("ALIASES"), |row| truncate(&row.aliases.join(", "), TEXT_MAX)),
     ];
 }
 
@@ -98,12 +98,12 @@ pub(super) fn describe_collection(collection: &v1::Collection) -> String {
     let shards: Vec<String> = shards
         .map(|shard| format!("{} on {}", shard.virtual_channel, shard.physical_channel))
         .collect();
-    let head = pairs(&[
+    let head = key_value_table(&[
         ("collection", collection.name.clone()),
         ("id", collection.id.to_string()),
         ("database", format!("id {}", collection.database_id)),
         ("description", collection.description.clone()),
-        ("created", utc(collection.created_at_ms)),
+        ("created", format_utc(collection.created_at_ms)),
         (
             "consistency",
             enum_name::consistency(collection.consistency_level),
@@ -125,15 +125,15 @@ pub(super) fn describe_collection(collection: &v1::Collection) -> String {
         left("DESCRIPTION"),
     ]);
     for field in &schema.fields {
-        fields.row(vec![
+        fields.add_row(vec![
             field.id.to_string(),
             field.name.clone(),
             enum_name::data_type(field.data_type),
             options(field),
-            cut(&field.description, TEXT_MAX),
+            truncate(&field.description, TEXT_MAX),
         ]);
     }
-    format!("{head}\n{}", fields.take())
+    format!("{head}\n{}", fields.take_text())
 }
 
 /// A field's options, in the syntax of `--field`.
@@ -162,31 +162,31 @@ fn options(field: &v1::Field) -> String {
     let numbers = numbers.iter().filter(|(_, number)| *number != 0);
     options.extend(numbers.map(|(option, number)| format!("{option}={number}")));
     if let Some(default) = &field.default_value {
-        options.push(format!("default={}", cut(&show_default(default), TEXT_MAX)));
+        options.push(format!("default={}", truncate(&show_default(default), TEXT_MAX)));
     }
     let properties = field.properties.iter();
-    options.extend(properties.map(|(key, value)| format!("property.{key}={}", cut(value, TEXT_MAX))));
+    options.extend(properties.map(|(key, value)| format!("property.{key}={}", truncate(value, TEXT_MAX))));
     options.join(",")
 }
 
-impl Listed for Partition {
+impl TableRow for Partition {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("NAME"), |row| row.name.clone()),
         (right("ID"), |row| row.partition_id.to_string()),
-        (left("CREATED"), |row| utc(row.created_at_ms)),
+        (left("CREATED"), |row| format_utc(row.created_at_ms)),
     ];
 }
 
 pub(super) fn describe_partition(partition: &v1::Partition) -> String {
-    pairs(&[
+    key_value_table(&[
         ("partition", partition.name.clone()),
         ("id", partition.id.to_string()),
         ("collection", format!("id {}", partition.collection_id)),
-        ("created", utc(partition.created_at_ms)),
+        ("created", format_utc(partition.created_at_ms)),
     ])
 }
 
-impl Listed for Alias {
+impl TableRow for Alias {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("NAME"), |row| row.name.clone()),
         (left("COLLECTION"), |row| row.collection.clone()),
@@ -195,7 +195,7 @@ impl Listed for Alias {
 }
 
 pub(super) fn describe_alias(alias: &v1::Alias) -> String {
-    pairs(&[
+    key_value_table(&[
         ("alias", alias.name.clone()),
         ("collection", alias.collection_name.clone()),
         ("collection id", alias.collection_id.to_string()),
@@ -207,7 +207,7 @@ pub(super) fn describe_alias(alias: &v1::Alias) -> String {
 mod tests {
     use super::super::schema::parse_field;
     use super::*;
-    use crate::output::{json_line, tabled};
+    use crate::output::{json_line, to_table};
 
     fn books() -> v1::Collection {
         let fields = [
@@ -318,7 +318,7 @@ mod tests {
         };
         let cases = [
             (
-                tabled(&[Database::of(&database)]),
+                to_table(&[Database::of(&database)]),
                 "NAME     ID  CREATED               PROPERTIES\ndefault   1  1970-01-01 00:00:00Z  a=b\\n\n",
             ),
             (
@@ -330,12 +330,12 @@ mod tests {
                 "{\"database_id\":1,\"name\":\"default\",\"properties\":{\"a\":\"b\\n\"},\"created_at_ms\":0}\n",
             ),
             (
-                tabled(&[Collection::of(&books())]),
+                to_table(&[Collection::of(&books())]),
                 "NAME    ID  FIELDS  SHARDS  PARTITIONS  CREATED               ALIASES\n\
                  books  446       4       1          16  2026-11-21 07:03:42Z  latest, shelf\n",
             ),
             (
-                tabled(&[Partition::of(&partition)]),
+                to_table(&[Partition::of(&partition)]),
                 "NAME      ID  CREATED\n_default   7  18446744073709551615 ms\n",
             ),
             (
@@ -348,7 +348,7 @@ mod tests {
                  \"created_at_ms\":18446744073709551615}\n",
             ),
             (
-                tabled(&[Alias::of(&alias)]),
+                to_table(&[Alias::of(&alias)]),
                 "NAME    COLLECTION  COLLECTION ID\nlatest  books                 446\n",
             ),
             (

@@ -89,7 +89,6 @@ impl ClusterDir {
         &self.path
     }
 
-    /// Whether the directory is removed at exit.
     pub(super) fn is_temporary(&self) -> bool {
         self.temporary.is_some()
     }

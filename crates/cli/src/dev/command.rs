@@ -1,23 +1,21 @@
-//! Parses the commands of `quorate dev`: keys on the live screen, or lines on standard input.
+//! Parses the commands of `quorate dev`: key presses on the live screen, or lines on standard input.
 
 use crossterm::event::{KeyCode, KeyModifiers};
 
 use super::event::Action;
 
-/// The most characters of invalid input that an error repeats.
-const ECHO_CHARS_MAX: usize = 40;
+const QUOTED_INPUT_CHARS_MAX: usize = 40;
 
-/// The commands, as one line of help.
 pub(super) const HELP: &str = "kill|pause|resume|stop|start NAME|leader, kill worker|WORKER, transfer [NAME], status, help, quit (stop is SIGTERM, pause SIGSTOP)";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Command {
     /// Act on a replica. Never holds [`Action::Transfer`].
-    Act(Action, Target),
+    Replica(Action, ReplicaRef),
     /// Kill the worker with the most assignments.
     KillWorker,
     /// Transfer leadership to this replica, or else to the most up-to-date one.
-    Transfer(Option<Target>),
+    Transfer(Option<ReplicaRef>),
     /// Select the replica at this index.
     Select(usize),
     /// Move the selection by this many rows.
@@ -27,9 +25,8 @@ pub(super) enum Command {
     Quit,
 }
 
-/// The replica that a command refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Target {
+pub(super) enum ReplicaRef {
     Leader,
     Selected,
     Named(String),
@@ -38,7 +35,7 @@ pub(super) enum Target {
 /// Parses a line. Returns `None` for an empty one.
 pub(super) fn parse_line(text: &str) -> Result<Option<Command>, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
-    let action = |action, name: &str| Ok(Some(Command::Act(action, target(name))));
+    let action = |action, name: &str| Ok(Some(Command::Replica(action, target(name))));
     match words.as_slice() {
         [] => Ok(None),
         ["kill", "worker"] => Ok(Some(Command::KillWorker)),
@@ -66,35 +63,35 @@ pub(super) fn parse_key(code: KeyCode, modifiers: KeyModifiers) -> Option<Comman
     if modifiers.contains(KeyModifiers::CONTROL) {
         return (code == KeyCode::Char('c')).then_some(Command::Quit);
     }
-    let action = |action| Some(Command::Act(action, Target::Selected));
+    let action = |action| Some(Command::Replica(action, ReplicaRef::Selected));
     match code {
         KeyCode::Char(digit @ '1'..='5') => Some(Command::Select(usize::from(digit as u8 - b'1'))),
         KeyCode::Up => Some(Command::MoveSelection(-1)),
         KeyCode::Down => Some(Command::MoveSelection(1)),
         KeyCode::Char('k') => action(Action::Kill),
-        KeyCode::Char('K') => Some(Command::Act(Action::Kill, Target::Leader)),
+        KeyCode::Char('K') => Some(Command::Replica(Action::Kill, ReplicaRef::Leader)),
         KeyCode::Char('w') => Some(Command::KillWorker),
         KeyCode::Char('s') => action(Action::Pause),
         KeyCode::Char('c') => action(Action::Resume),
         KeyCode::Char('t') => action(Action::Terminate),
         KeyCode::Char('r') => action(Action::Start),
-        KeyCode::Char('l') => Some(Command::Transfer(Some(Target::Selected))),
+        KeyCode::Char('l') => Some(Command::Transfer(Some(ReplicaRef::Selected))),
         KeyCode::Char('q') => Some(Command::Quit),
         _ => None,
     }
 }
 
-fn target(name: &str) -> Target {
+fn target(name: &str) -> ReplicaRef {
     match name {
-        "leader" => Target::Leader,
-        name => Target::Named(name.to_owned()),
+        "leader" => ReplicaRef::Leader,
+        name => ReplicaRef::Named(name.to_owned()),
     }
 }
 
 /// Truncates the user's input and replaces its control characters, for use in an error.
 pub(super) fn printable_prefix(text: &str) -> String {
     let printable = text.chars().map(|c| if c.is_control() { '?' } else { c });
-    printable.take(ECHO_CHARS_MAX).collect()
+    printable.take(QUOTED_INPUT_CHARS_MAX).collect()
 }
 
 #[cfg(test)]
@@ -103,20 +100,20 @@ mod tests {
 
     #[test]
     fn lines_are_parsed() {
-        let named = |name: &str| Target::Named(name.to_owned());
+        let named = |name: &str| ReplicaRef::Named(name.to_owned());
         let cases = [
             ("", None),
             ("   ", None),
-            ("kill a", Some(Command::Act(Action::Kill, named("a")))),
+            ("kill a", Some(Command::Replica(Action::Kill, named("a")))),
             (
                 "  kill   leader ",
-                Some(Command::Act(Action::Kill, Target::Leader)),
+                Some(Command::Replica(Action::Kill, ReplicaRef::Leader)),
             ),
             ("kill worker", Some(Command::KillWorker)),
-            ("pause b", Some(Command::Act(Action::Pause, named("b")))),
-            ("resume b", Some(Command::Act(Action::Resume, named("b")))),
-            ("stop c", Some(Command::Act(Action::Terminate, named("c")))),
-            ("start c", Some(Command::Act(Action::Start, named("c")))),
+            ("pause b", Some(Command::Replica(Action::Pause, named("b")))),
+            ("resume b", Some(Command::Replica(Action::Resume, named("b")))),
+            ("stop c", Some(Command::Replica(Action::Terminate, named("c")))),
+            ("start c", Some(Command::Replica(Action::Start, named("c")))),
             ("transfer", Some(Command::Transfer(None))),
             ("transfer b", Some(Command::Transfer(Some(named("b"))))),
             ("status", Some(Command::Status)),
@@ -150,20 +147,20 @@ mod tests {
 
     #[test]
     fn keys_map_to_commands() {
-        let selected = |action| Some(Command::Act(action, Target::Selected));
+        let selected = |action| Some(Command::Replica(action, ReplicaRef::Selected));
         let cases = [
             ('1', Some(Command::Select(0))),
             ('5', Some(Command::Select(4))),
             ('6', None),
             ('0', None),
             ('k', selected(Action::Kill)),
-            ('K', Some(Command::Act(Action::Kill, Target::Leader))),
+            ('K', Some(Command::Replica(Action::Kill, ReplicaRef::Leader))),
             ('w', Some(Command::KillWorker)),
             ('s', selected(Action::Pause)),
             ('c', selected(Action::Resume)),
             ('t', selected(Action::Terminate)),
             ('r', selected(Action::Start)),
-            ('l', Some(Command::Transfer(Some(Target::Selected)))),
+            ('l', Some(Command::Transfer(Some(ReplicaRef::Selected)))),
             ('q', Some(Command::Quit)),
             ('x', None),
         ];

@@ -25,7 +25,7 @@ pub(super) enum Event {
     ReadFailed(String),
     Worker {
         number: usize,
-        session: Session,
+        session: SessionState,
     },
     Assignments {
         number: usize,
@@ -35,8 +35,7 @@ pub(super) enum Event {
         replica: usize,
         action: Action,
     },
-    Message(Tone, String),
-    /// `quorate dev` entered another stage of its life cycle.
+    Message(Style, String),
     Stage(Stage),
     /// Only advances the clock.
     Tick,
@@ -54,13 +53,12 @@ pub(super) enum RunState {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LeaderTerm {
-    /// The leader's node id.
-    pub(super) node: u64,
+    pub(super) node: u64, // The leader's node id.
     pub(super) term: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Session {
+pub(super) enum SessionState {
     Connecting,
     /// The cluster has confirmed the session.
     Ready {
@@ -78,13 +76,12 @@ pub(super) enum Session {
 pub(super) struct AssignmentCounts {
     pub(super) channels: usize,
     pub(super) segments: usize,
-    /// Index tasks.
-    pub(super) tasks: usize,
+    pub(super) index_tasks: usize,
 }
 
 impl AssignmentCounts {
     pub(super) fn total(self) -> usize {
-        self.channels + self.segments + self.tasks
+        self.channels + self.segments + self.index_tasks
     }
 }
 
@@ -112,9 +109,8 @@ pub(super) enum Stage {
     Stopping,
 }
 
-/// The style of a piece of text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tone {
+pub(super) enum Style {
     Plain,
     Dim,
     Bold,

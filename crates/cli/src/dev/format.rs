@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Formats a duration in a unit that suits its size: `1.2 ms`, `340 ms`, `2.5 s`, `3:20`.
-pub(super) fn short(duration: Duration) -> String {
+pub(super) fn format_duration(duration: Duration) -> String {
     let ms = duration.as_secs_f64() * 1e3;
     if ms < 99.95 {
         format!("{ms:.1} ms")
@@ -12,12 +12,12 @@ pub(super) fn short(duration: Duration) -> String {
     } else if ms < 99_950.0 {
         format!("{:.1} s", ms / 1e3)
     } else {
-        clock(duration)
+        format_clock(duration)
     }
 }
 
 /// Formats a duration as `M:SS`, or as `H:MM:SS` from one hour on.
-pub(super) fn clock(duration: Duration) -> String {
+pub(super) fn format_clock(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (hours, minutes, seconds) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
     if hours > 0 {
@@ -27,8 +27,7 @@ pub(super) fn clock(duration: Duration) -> String {
     }
 }
 
-/// Formats a number with commas as thousands separators.
-pub(super) fn count(number: u64) -> String {
+pub(super) fn format_count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (index, digit) in digits.chars().enumerate() {
@@ -58,7 +57,7 @@ mod tests {
             (3_725_000_000, "1:02:05"),
         ];
         for (us, want) in cases {
-            assert_eq!(short(Duration::from_micros(us)), want, "{us} us");
+            assert_eq!(format_duration(Duration::from_micros(us)), want, "{us} us");
         }
     }
 
@@ -70,7 +69,7 @@ mod tests {
             (1_000, "1,000"),
             (12_345_678, "12,345,678"),
         ] {
-            assert_eq!(count(number), want);
+            assert_eq!(format_count(number), want);
         }
     }
 }

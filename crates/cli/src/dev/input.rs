@@ -1,7 +1,7 @@
-//! Reads the user's input on its own thread: keys on a terminal, lines otherwise.
+//! Reads the user's input on its own thread: key presses on a terminal, lines otherwise.
 //!
 //! The thread exits soon after [`Input::finish`], even without input. Overlong lines are truncated. When the
-//! queue is full, keys are dropped and lines wait.
+//! queue is full, key presses are dropped, and the line reader blocks.
 
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -16,8 +16,7 @@ use tokio::sync::mpsc;
 use super::command::{self, Command};
 
 const QUEUE_CAPACITY: usize = 64;
-/// How often the thread checks whether it should exit.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const LINE_BYTES_MAX: usize = 1_024;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -36,8 +35,8 @@ pub(super) struct Input {
 }
 
 impl Input {
-    pub(super) fn keys() -> Self {
-        Self::new(read_keys)
+    pub(super) fn key_presses() -> Self {
+        Self::new(read_key_presses)
     }
 
     /// Reads lines from standard input. End of file is not reported, so the cluster outlives a piped script.
@@ -76,9 +75,9 @@ impl Input {
     }
 }
 
-fn read_keys(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
+fn read_key_presses(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
     while !should_stop.load(Ordering::Acquire) {
-        let input = match crossterm::event::poll(POLL_INTERVAL) {
+        let input = match crossterm::event::poll(STOP_CHECK_INTERVAL) {
             Ok(false) => continue,
             Ok(true) => match crossterm::event::read() {
                 Ok(TerminalEvent::Key(key)) if key.kind != KeyEventKind::Release => {
@@ -91,7 +90,7 @@ fn read_keys(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
             Err(_) => return,
         };
         if let Some(input) = input {
-            // Drop the key if the queue is full.
+            // Drop the key press if the queue is full.
             let _ = sender.try_send(input);
         }
     }
@@ -99,11 +98,11 @@ fn read_keys(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
 
 fn read_lines(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
     let stdin = std::io::stdin();
-    let mut lines = Lines::default();
+    let mut lines = LineSplitter::default();
     let mut bytes = [0; 4_096];
     let wait = Timespec {
         tv_sec: 0,
-        tv_nsec: i64::from(POLL_INTERVAL.subsec_nanos()),
+        tv_nsec: i64::from(STOP_CHECK_INTERVAL.subsec_nanos()),
     };
     while !should_stop.load(Ordering::Acquire) {
         // Poll first, because a blocking read could not be interrupted.
@@ -121,7 +120,7 @@ fn read_lines(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
         let complete = if read == 0 {
             lines.finish()
         } else {
-            lines.feed(&bytes[..read])
+            lines.push(&bytes[..read])
         };
         for line in complete {
             let input = match command::parse_line(&line) {
@@ -140,12 +139,12 @@ fn read_lines(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
 }
 
 #[derive(Debug, Default)]
-struct Lines {
+struct LineSplitter {
     partial: Vec<u8>,
 }
 
-impl Lines {
-    fn feed(&mut self, bytes: &[u8]) -> Vec<String> {
+impl LineSplitter {
+    fn push(&mut self, bytes: &[u8]) -> Vec<String> {
         let mut complete = Vec::new();
         for byte in bytes {
             if *byte == b'\n' {
@@ -160,7 +159,7 @@ impl Lines {
 
     /// At end of file, returns the last line even though no newline ends it.
     fn finish(&mut self) -> Vec<String> {
-        self.feed(b"\n")
+        self.push(b"\n")
     }
 }
 
@@ -170,15 +169,15 @@ mod tests {
 
     #[test]
     fn byte_stream_is_split_into_lines() {
-        let mut unterminated = Lines::default();
-        assert!(unterminated.feed(b"quit").is_empty());
+        let mut unterminated = LineSplitter::default();
+        assert!(unterminated.push(b"quit").is_empty());
         assert_eq!(unterminated.finish(), ["quit"]);
 
-        let mut lines = Lines::default();
-        assert_eq!(lines.feed(b"kill a\npau"), ["kill a"]);
-        assert_eq!(lines.feed(b"se b\n\n\xff\n"), ["pause b", "", "\u{fffd}"]);
+        let mut lines = LineSplitter::default();
+        assert_eq!(lines.push(b"kill a\npau"), ["kill a"]);
+        assert_eq!(lines.push(b"se b\n\n\xff\n"), ["pause b", "", "\u{fffd}"]);
         let long = vec![b'x'; 5_000];
-        assert!(lines.feed(&long).is_empty());
-        assert_eq!(lines.feed(b"\n"), ["x".repeat(LINE_BYTES_MAX)]);
+        assert!(lines.push(&long).is_empty());
+        assert_eq!(lines.push(b"\n"), ["x".repeat(LINE_BYTES_MAX)]);
     }
 }

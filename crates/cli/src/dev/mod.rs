@@ -8,8 +8,6 @@ mod arguments;
 mod cluster_dir;
 mod command;
 mod event;
-#[cfg(test)]
-mod example;
 mod format;
 mod input;
 mod monotonic_time;
@@ -20,6 +18,8 @@ mod run;
 mod screen;
 mod state;
 mod terminal;
+#[cfg(test)]
+mod test_support;
 mod ui;
 mod workload;
 

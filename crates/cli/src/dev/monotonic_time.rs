@@ -20,12 +20,12 @@ impl MonotonicTime {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    pub(super) fn after(self, offset: Duration) -> Self {
+    pub(super) fn plus(self, offset: Duration) -> Self {
         let offset = u64::try_from(offset.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(offset))
     }
 
-    pub(super) fn before(self, offset: Duration) -> Self {
+    pub(super) fn minus(self, offset: Duration) -> Self {
         let offset = u64::try_from(offset.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_sub(offset))
     }

@@ -1,7 +1,7 @@
 //! Writes standard output on its own thread, so that a blocked terminal or pipe blocks nothing else.
 //!
 //! Queued output is written in order. When the queue is full, new output is dropped: the next frame redraws
-//! the whole screen anyway, and [`Output::text`] reports how many lines were lost.
+//! the whole screen anyway, and [`Output::write_line`] reports how many lines were lost.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -12,8 +12,7 @@ use std::time::Duration;
 const QUEUED_LINES_MAX: usize = 1_024;
 /// On the live screen, one frame waits while another is written.
 const QUEUED_FRAMES_MAX: usize = 1;
-/// How long to wait at exit for a blocked output.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Output {
@@ -62,7 +61,7 @@ impl Output {
         self.closed.load(Ordering::Acquire)
     }
 
-    pub(super) fn text(&mut self, line: &str) {
+    pub(super) fn write_line(&mut self, line: &str) {
         let line = match self.lost_lines {
             0 => format!("{line}\n"),
             lost => format!("({lost} lines were dropped because the output was not being read)\n{line}\n"),
@@ -74,7 +73,7 @@ impl Output {
     }
 
     /// Queues a frame, or drops it if another is already waiting.
-    pub(super) fn frame(&self, frame: Vec<u8>) {
+    pub(super) fn write_frame(&self, frame: Vec<u8>) {
         let _ = self.sender.try_send(frame);
     }
 
@@ -83,6 +82,6 @@ impl Output {
         let Self { sender, done, .. } = self;
         drop(sender);
         // If the output is blocked, give up; the thread ends with the process.
-        let _ = done.recv_timeout(FLUSH_TIMEOUT);
+        let _ = done.recv_timeout(EXIT_FLUSH_TIMEOUT);
     }
 }

@@ -17,10 +17,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The event queue. It is bounded, and senders wait when it is full.
-pub(super) type Events = mpsc::Sender<(MonotonicTime, Event)>;
+pub(super) type EventSender = mpsc::Sender<(MonotonicTime, Event)>;
 
 /// Sends an event with the current time. Returns false if the receiver is gone.
-pub(super) async fn emit(events: &Events, event: Event) -> bool {
+pub(super) async fn emit(events: &EventSender, event: Event) -> bool {
     events.send((MonotonicTime::now(), event)).await.is_ok()
 }
 
@@ -29,7 +29,7 @@ pub(super) fn start(
     tasks: &mut JoinSet<()>,
     client: &Client,
     nodes: impl Iterator<Item = NodeId>,
-    events: &Events,
+    events: &EventSender,
 ) {
     for (replica, node) in nodes.enumerate() {
         tasks.spawn(poll_status(
@@ -42,7 +42,7 @@ pub(super) fn start(
     tasks.spawn(watch_leader(client.clone(), events.clone()));
 }
 
-async fn poll_status(client: Client, replica: usize, node: NodeId, events: Events) {
+async fn poll_status(client: Client, replica: usize, node: NodeId, events: EventSender) {
     let mut ticker = interval(POLL_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -55,7 +55,7 @@ async fn poll_status(client: Client, replica: usize, node: NodeId, events: Event
     }
 }
 
-async fn watch_leader(client: Client, events: Events) {
+async fn watch_leader(client: Client, events: EventSender) {
     let mut leaders = client.leader();
     loop {
         let leader = leaders.borrow_and_update().clone();

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate_local::{Cluster, LocalError, Process, State as ProcessState};
-use quorate_types::chain;
+use quorate_local::{Cluster, LocalError, Process, ProcessState};
+use quorate_types::format_error_chain;
 
-use super::event::{Action, Event, RunState, Tone};
+use super::event::{Action, Event, RunState, Style};
 use super::monotonic_time::MonotonicTime;
 use super::state::State;
 
@@ -51,15 +51,15 @@ impl ProcessControl {
                         "replica {} is paused; it will exit when it is resumed",
                         process.name()
                     );
-                    state.apply(at, Event::Message(Tone::Warn, text));
+                    state.apply(at, Event::Message(Style::Warn, text));
                 }
             }
             Err(LocalError::Running(_)) if action == Action::Start && self.exiting.contains(&index) => {
                 self.deferred_starts.insert(index);
                 let text = format!("replica {} will be started after it has exited", process.name());
-                state.apply(at, Event::Message(Tone::Dim, text));
+                state.apply(at, Event::Message(Style::Dim, text));
             }
-            Err(error) => state.apply(at, Event::Message(Tone::Bad, chain(&error))),
+            Err(error) => state.apply(at, Event::Message(Style::Bad, format_error_chain(&error))),
         }
         self.poll(cluster, state);
     }

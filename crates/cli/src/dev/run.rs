@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_config::address::CLIENT_PORT;
-use quorate_local::{Cluster, LocalError, Plan};
+use quorate_local::{Cluster, ClusterConfig, LocalError};
 use quorate_types::NodeId;
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::arguments::Arguments;
 use super::cluster_dir::{ClusterDir, ClusterDirError};
-use super::command::{Command, HELP, Target};
-use super::event::{Action, Event, Stage, Tone};
+use super::command::{Command, HELP, ReplicaRef};
+use super::event::{Action, Event, Stage, Style};
 use super::input::UserInput;
 use super::monotonic_time::MonotonicTime;
-use super::poll::{self, Events, emit};
+use super::poll::{self, EventSender, emit};
 use super::process_control::ProcessControl;
 use super::state::{self, Settings, State};
 use super::ui::{self, Ui};
@@ -29,15 +29,11 @@ use super::workload::{catalog, reads, rows, workers, writes};
 use crate::exit::Failure;
 use crate::signals::Signals;
 
-/// How long the cluster may take to become ready.
-const START_TIMEOUT: Duration = Duration::from_secs(90);
+const READY_TIMEOUT: Duration = Duration::from_secs(90);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the replicas may take to shut down gracefully.
-const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long the workers may take to close their sessions.
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How often the processes are checked and the screen is redrawn.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const REPLICA_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
+const SESSION_CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 const QUEUED_EVENTS_MAX: usize = 1_024;
 const BATCH_EVENTS_MAX: usize = 256;
 
@@ -108,11 +104,11 @@ async fn run_cluster(
     );
     let program = std::env::current_exe()
         .map_err(|error| Failure::Failed(format!("cannot find this program's executable: {error}")))?;
-    let plan = Plan::new(program, dir.path())
+    let config = ClusterConfig::new(program, dir.path())
         .replicas(replicas)
         .client_port(port)
         .profile(&arguments.profile.to_string());
-    let cluster = Cluster::start(plan)
+    let cluster = Cluster::start(config)
         .await
         .map_err(|error| local_failure(&error))?;
     let result = Runner::new(&cluster, usize::from(arguments.workers), ui, state)
@@ -129,10 +125,10 @@ async fn run_cluster(
 async fn stop(cluster: Cluster, is_data_discarded: bool, signals: &mut Signals) {
     if is_data_discarded {
         kill(&cluster);
-        cluster.stop(STOP_TIMEOUT).await;
+        cluster.stop(REPLICA_SHUTDOWN_TIMEOUT).await;
         return;
     }
-    let graceful = cluster.stop(STOP_TIMEOUT);
+    let graceful = cluster.stop(REPLICA_SHUTDOWN_TIMEOUT);
     tokio::select! {
         () = graceful => {}
         // On a second signal, stop waiting. Dropping the cluster kills the remaining processes.
@@ -155,12 +151,12 @@ struct Runner<'a> {
     ui: &'a mut Ui,
     state: &'a mut State,
     processes: ProcessControl,
-    events: Events,
+    events: EventSender,
     event_receiver: mpsc::Receiver<(MonotonicTime, Event)>,
     tasks: JoinSet<()>,
     workers: JoinSet<()>,
     worker_count: usize,
-    control: watch::Sender<workers::Control>,
+    control: watch::Sender<workers::WorkerControl>,
 }
 
 impl<'a> Runner<'a> {
@@ -184,9 +180,9 @@ impl<'a> Runner<'a> {
             tasks: JoinSet::new(),
             workers: JoinSet::new(),
             worker_count,
-            control: watch::Sender::new(workers::Control {
+            control: watch::Sender::new(workers::WorkerControl {
                 is_shutting_down: false,
-                kills: vec![0; worker_count],
+                kill_counts: vec![0; worker_count],
             }),
         })
     }
@@ -208,7 +204,7 @@ impl<'a> Runner<'a> {
                 .send_modify(|control| control.is_shutting_down = true);
             let closed = async { while self.workers.join_next().await.is_some() {} };
             // Sessions that could not be closed expire by themselves.
-            let _ = timeout(CLOSE_TIMEOUT, closed).await;
+            let _ = timeout(SESSION_CLOSE_TIMEOUT, closed).await;
         }
         self.workers.shutdown().await;
         self.tasks.shutdown().await;
@@ -224,7 +220,7 @@ impl<'a> Runner<'a> {
             name: process.name().to_owned(),
             client_address: process.client_address(),
             http_address: process.http_address(),
-            log: process.log_path().display().to_string(),
+            log_path: process.log_path().display().to_string(),
         });
         self.state.set_replicas(replicas);
         for process in self.cluster.processes() {
@@ -235,7 +231,7 @@ impl<'a> Runner<'a> {
                 process.http_address(),
                 process.log_path().display()
             );
-            self.add_message(Tone::Dim, text);
+            self.add_message(Style::Dim, text);
         }
         self.processes.poll(self.cluster, self.state);
         set_stage(
@@ -245,12 +241,13 @@ impl<'a> Runner<'a> {
         );
     }
 
-    fn add_message(&mut self, tone: Tone, text: String) {
-        self.state.apply(MonotonicTime::now(), Event::Message(tone, text));
+    fn add_message(&mut self, style: Style, text: String) {
+        self.state
+            .apply(MonotonicTime::now(), Event::Message(style, text));
     }
 
     async fn event_loop(&mut self, signals: &mut Signals) -> Result<(), Failure> {
-        let mut ticker = interval(POLL_INTERVAL);
+        let mut ticker = interval(REFRESH_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::new();
         let mut prepare = Box::pin(prepare(self.cluster, self.client.clone(), self.events.clone()));
@@ -289,7 +286,7 @@ impl<'a> Runner<'a> {
 
     /// Starts the workers and the load, once the cluster is ready and has its catalog.
     fn start_load(&mut self, catalog_summary: String) {
-        self.add_message(Tone::Dim, catalog_summary);
+        self.add_message(Style::Dim, catalog_summary);
         for number in 0..self.worker_count {
             let control = self.control.subscribe();
             self.workers.spawn(workers::run(
@@ -309,16 +306,16 @@ impl<'a> Runner<'a> {
         }
         let seeds = self.cluster.seeds().join(",");
         if let Some(first) = self.cluster.processes().first() {
-            self.add_message(Tone::Plain, format!("console http://{}/", first.http_address()));
+            self.add_message(Style::Plain, format!("console http://{}/", first.http_address()));
         }
-        self.add_message(Tone::Plain, format!("etcd endpoints {seeds}"));
-        self.add_message(Tone::Plain, format!("seeds {seeds}"));
+        self.add_message(Style::Plain, format!("etcd endpoints {seeds}"));
+        self.add_message(Style::Plain, format!("seeds {seeds}"));
         self.add_message(
-            Tone::Plain,
+            Style::Plain,
             format!("in another terminal: quorate status --seeds {seeds}"),
         );
         set_stage(self.ui, self.state, Stage::Running);
-        self.add_message(Tone::Good, "running; try: kill leader".to_owned());
+        self.add_message(Style::Good, "running; try: kill leader".to_owned());
     }
 
     /// Returns true if the user wants to quit.
@@ -326,7 +323,7 @@ impl<'a> Runner<'a> {
         let command = match input {
             UserInput::Command(command) => command,
             UserInput::Invalid(help) => {
-                self.add_message(Tone::Bad, help);
+                self.add_message(Style::Bad, help);
                 return false;
             }
             UserInput::Resized => return false,
@@ -335,25 +332,27 @@ impl<'a> Runner<'a> {
             Command::Quit => return true,
             Command::Select(index) => self.state.select(index),
             Command::MoveSelection(by) => self.state.move_selection(by),
-            Command::Help => self.add_message(Tone::Plain, HELP.to_owned()),
+            Command::Help => self.add_message(Style::Plain, HELP.to_owned()),
             Command::Status => {
                 self.ui.print_messages(self.state);
                 self.ui.report(self.state);
             }
-            Command::Act(..) | Command::Transfer(_) if !is_ready => {
-                self.add_message(Tone::Bad, "not yet: the cluster is still starting".to_owned());
+            Command::Replica(..) | Command::Transfer(_) if !is_ready => {
+                self.add_message(Style::Bad, "not yet: the cluster is still starting".to_owned());
             }
             Command::KillWorker => match self.state.workers.busiest() {
                 Some(number) => self.kill_worker(number),
-                None => self.add_message(Tone::Bad, "no worker has an assignment".to_owned()),
+                None => self.add_message(Style::Bad, "no worker has an assignment".to_owned()),
             },
-            Command::Act(Action::Kill, Target::Named(name)) if self.state.workers.named(&name).is_some() => {
-                let number = self.state.workers.named(&name);
+            Command::Replica(Action::Kill, ReplicaRef::Named(name))
+                if self.state.workers.find_by_name(&name).is_some() =>
+            {
+                let number = self.state.workers.find_by_name(&name);
                 number.into_iter().for_each(|number| self.kill_worker(number));
             }
-            Command::Act(action, target) => match self.state.index_of(&target) {
+            Command::Replica(action, target) => match self.state.index_of(&target) {
                 Ok(index) => self.processes.act(self.cluster, self.state, action, index),
-                Err(why) => self.add_message(Tone::Bad, why),
+                Err(why) => self.add_message(Style::Bad, why),
             },
             Command::Transfer(target) => self.transfer(target),
         }
@@ -361,26 +360,27 @@ impl<'a> Runner<'a> {
     }
 
     fn kill_worker(&mut self, number: usize) {
-        self.add_message(Tone::Bold, format!("kill -9 worker {}", workers::name(number)));
+        let name = workers::worker_name(number);
+        self.add_message(Style::Bold, format!("kill -9 worker {name}"));
         self.control.send_modify(|control| {
-            if let Some(kills) = control.kills.get_mut(number) {
+            if let Some(kills) = control.kill_counts.get_mut(number) {
                 *kills += 1;
             }
         });
     }
 
-    fn transfer(&mut self, target: Option<Target>) {
-        let leader = self.state.index_of(&Target::Leader);
+    fn transfer(&mut self, target: Option<ReplicaRef>) {
+        let leader = self.state.index_of(&ReplicaRef::Leader);
         let to = match target.map(|target| (self.state.index_of(&target), target)) {
             None => None,
             // The transfer key was pressed on the leader itself, so let the cluster choose the target.
-            Some((index, Target::Selected)) if index == leader => None,
+            Some((index, ReplicaRef::Selected)) if index == leader => None,
             Some((Ok(index), _)) => self.cluster.processes().get(index),
-            Some((Err(why), _)) => return self.add_message(Tone::Bad, why),
+            Some((Err(why), _)) => return self.add_message(Style::Bad, why),
         };
         let replica = match leader {
             Ok(leader) => leader,
-            Err(why) => return self.add_message(Tone::Bad, why),
+            Err(why) => return self.add_message(Style::Bad, why),
         };
         self.state.apply(
             MonotonicTime::now(),
@@ -404,7 +404,7 @@ impl<'a> Runner<'a> {
                 // Ignore the result: sending the event fails only during shutdown.
                 emit(
                     &events,
-                    Event::Message(Tone::Bad, format!("the leadership transfer failed: {error}")),
+                    Event::Message(Style::Bad, format!("the leadership transfer failed: {error}")),
                 )
                 .await;
             }
@@ -413,9 +413,9 @@ impl<'a> Runner<'a> {
 }
 
 /// Waits until the cluster is ready, creates the demo catalog, and returns a summary of it.
-async fn prepare(cluster: &Cluster, client: Client, events: Events) -> Result<String, Failure> {
+async fn prepare(cluster: &Cluster, client: Client, events: EventSender) -> Result<String, Failure> {
     cluster
-        .ready(START_TIMEOUT)
+        .ready(READY_TIMEOUT)
         .await
         .map_err(|error| local_failure(&error))?;
     emit(
@@ -423,7 +423,7 @@ async fn prepare(cluster: &Cluster, client: Client, events: Events) -> Result<St
         Event::Stage(Stage::Starting("creating the demo catalog".to_owned())),
     )
     .await;
-    let client = client.with_deadline(START_TIMEOUT);
+    let client = client.with_deadline(READY_TIMEOUT);
     let created = catalog::create(&client).await;
     created.map_err(|error| Failure::Failed(format!("cannot create the demo catalog: {error}")))
 }
@@ -448,8 +448,8 @@ fn dir_failure(error: ClusterDirError) -> Failure {
 
 fn local_failure(error: &LocalError) -> Failure {
     match error {
-        LocalError::NotReady { .. } => Failure::Unavailable(chain(error)),
-        _ => Failure::Failed(chain(error)),
+        LocalError::NotReady { .. } => Failure::Unavailable(format_error_chain(error)),
+        _ => Failure::Failed(format_error_chain(error)),
     }
 }
 

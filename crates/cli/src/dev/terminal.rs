@@ -14,11 +14,10 @@ use crossterm::terminal::{
 };
 use crossterm::{execute, queue};
 
-use super::event::Tone;
+use super::event::Style;
 use super::screen::Line;
 
-/// Used if the terminal does not report its size.
-const SIZE_DEFAULT: (u16, u16) = (80, 24);
+const FALLBACK_SIZE: (u16, u16) = (80, 24);
 
 static IS_RAW_MODE: AtomicBool = AtomicBool::new(false);
 
@@ -28,7 +27,7 @@ pub(super) fn is_attached() -> bool {
 }
 
 pub(super) fn size() -> (usize, usize) {
-    let (columns, lines) = crossterm::terminal::size().unwrap_or(SIZE_DEFAULT);
+    let (columns, lines) = crossterm::terminal::size().unwrap_or(FALLBACK_SIZE);
     (usize::from(columns), usize::from(lines))
 }
 
@@ -71,7 +70,7 @@ fn restore() {
     }
 }
 
-/// Encodes the lines as one frame. Tones become colours if `colours` is set.
+/// Encodes the lines as one frame. Styles become colours if `colours` is set.
 pub(super) fn frame(lines: &[Line], colours: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     // Writing to memory does not fail.
@@ -90,11 +89,11 @@ fn draw(bytes: &mut Vec<u8>, lines: &[Line], colours: bool) -> io::Result<()> {
         // Clear the row before printing. After a full-width row the cursor stays on the last character, so
         // clearing afterwards would erase that character.
         queue!(bytes, MoveTo(0, row), Clear(ClearType::UntilNewLine))?;
-        for (tone, text) in &line.pieces {
-            if let Some(attribute) = attribute(*tone) {
+        for (style, text) in &line.spans {
+            if let Some(attribute) = attribute(*style) {
                 queue!(bytes, SetAttribute(attribute))?;
             }
-            if colours && let Some(colour) = colour(*tone) {
+            if colours && let Some(colour) = colour(*style) {
                 queue!(bytes, SetForegroundColor(colour))?;
             }
             queue!(bytes, Print(text), ResetColor, SetAttribute(Attribute::Reset))?;
@@ -104,20 +103,20 @@ fn draw(bytes: &mut Vec<u8>, lines: &[Line], colours: bool) -> io::Result<()> {
     bytes.flush()
 }
 
-fn attribute(tone: Tone) -> Option<Attribute> {
-    match tone {
-        Tone::Bold | Tone::Bad => Some(Attribute::Bold),
-        Tone::Dim => Some(Attribute::Dim),
-        Tone::Plain | Tone::Good | Tone::Warn => None,
+fn attribute(style: Style) -> Option<Attribute> {
+    match style {
+        Style::Bold | Style::Bad => Some(Attribute::Bold),
+        Style::Dim => Some(Attribute::Dim),
+        Style::Plain | Style::Good | Style::Warn => None,
     }
 }
 
-fn colour(tone: Tone) -> Option<Color> {
-    match tone {
-        Tone::Good => Some(Color::Green),
-        Tone::Warn => Some(Color::Yellow),
-        Tone::Bad => Some(Color::Red),
-        Tone::Plain | Tone::Dim | Tone::Bold => None,
+fn colour(style: Style) -> Option<Color> {
+    match style {
+        Style::Good => Some(Color::Green),
+        Style::Warn => Some(Color::Yellow),
+        Style::Bad => Some(Color::Red),
+        Style::Plain | Style::Dim | Style::Bold => None,
     }
 }
 
@@ -127,7 +126,7 @@ mod tests {
 
     #[test]
     fn nothing_is_cleared_after_the_text() {
-        let lines = [Line::new(Tone::Plain, "x".repeat(80))];
+        let lines = [Line::new(Style::Plain, "x".repeat(80))];
         let frame = String::from_utf8(frame(&lines, true)).expect("UTF-8");
         // The escape sequences that clear a line and the screen end in K and J.
         let (_, after) = frame.rsplit_once('x').expect("the frame contains the line");
@@ -137,7 +136,7 @@ mod tests {
     #[test]
     fn frame_has_colour_codes_only_if_colours_are_enabled() {
         let lines = [Line {
-            pieces: vec![(Tone::Good, "leader a".to_owned())],
+            spans: vec![(Style::Good, "leader a".to_owned())],
         }];
         let with = String::from_utf8(frame(&lines, true)).expect("UTF-8");
         let without = String::from_utf8(frame(&lines, false)).expect("UTF-8");

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::event::Tone;
+use super::event::Style;
 use super::input::{Input, UserInput};
 use super::monotonic_time::MonotonicTime;
 use super::output::Output;
@@ -34,7 +34,7 @@ impl Ui {
         }
         let raw = Some(RawMode::enter()?);
         Ok(Self {
-            input: Input::keys(),
+            input: Input::key_presses(),
             output: Output::frames(),
             raw,
             colours: terminal::uses_colours(),
@@ -56,7 +56,7 @@ impl Ui {
         if self.raw.is_none() {
             for message in &messages {
                 self.output
-                    .text(&screen::message_line(state, message).plain_text());
+                    .write_line(&screen::message_line(state, message).plain_text());
             }
         }
     }
@@ -65,7 +65,7 @@ impl Ui {
     pub(super) fn draw(&self, state: &State) {
         if self.raw.is_some() {
             let (columns, lines) = terminal::size();
-            self.output.frame(terminal::frame(
+            self.output.write_frame(terminal::frame(
                 &screen::screen(state, columns, lines),
                 self.colours,
             ));
@@ -76,7 +76,7 @@ impl Ui {
     pub(super) fn report(&mut self, state: &State) {
         if self.raw.is_none() {
             for line in screen::report(state, LINE_MODE_WIDTH) {
-                self.output.text(&line.plain_text());
+                self.output.write_line(&line.plain_text());
             }
         }
     }
@@ -96,7 +96,7 @@ impl Ui {
             output = Output::lines();
         }
         for line in last_lines {
-            output.text(&Line::new(Tone::Plain, line).plain_text());
+            output.write_line(&Line::new(Style::Plain, line).plain_text());
         }
         output.finish();
     }

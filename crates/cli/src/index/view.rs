@@ -6,10 +6,10 @@ use quorate_client::v1;
 
 use crate::catalog::property;
 use crate::output::json_view::json_view;
-use crate::output::table::{Column, left, pairs, right};
-use crate::output::text::cut;
-use crate::output::time::utc;
-use crate::output::{Listed, enum_name};
+use crate::output::table::{Column, key_value_table, left, right};
+use crate::output::text::truncate;
+use crate::output::time::format_utc;
+use crate::output::{TableRow, enum_name};
 
 /// Free text in a table is truncated to this many characters. JSON has the full text.
 const TEXT_MAX: usize = 60;
@@ -52,7 +52,7 @@ json_view! {
     }
 }
 
-impl Listed for Index {
+impl TableRow for Index {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("NAME"), |row| row.name.clone()),
         (right("ID"), |row| row.index_id.to_string()),
@@ -60,13 +60,13 @@ impl Listed for Index {
         (left("TYPE"), |row| row.index_type.clone()),
         (left("METRIC"), |row| row.metric_type.clone()),
         (left("PARAMETERS"), |row| {
-            cut(&property::show(&row.params), TEXT_MAX)
+            truncate(&property::show(&row.params), TEXT_MAX)
         }),
     ];
 }
 
 pub(super) fn describe(index: &v1::IndexInfo) -> String {
-    pairs(&[
+    key_value_table(&[
         ("name", index.name.clone()),
         ("id", index.id.to_string()),
         ("field", index.field.clone()),
@@ -74,11 +74,11 @@ pub(super) fn describe(index: &v1::IndexInfo) -> String {
         ("metric", index.metric_type.clone()),
         ("parameters", property::show(&index.params)),
         ("version", index.version.to_string()),
-        ("created", utc(index.created_at_ms)),
+        ("created", format_utc(index.created_at_ms)),
     ])
 }
 
-impl Listed for Progress {
+impl TableRow for Progress {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("INDEX"), |row| row.index.name.clone()),
         (left("STATE"), |row| row.state.clone()),
@@ -88,25 +88,25 @@ impl Listed for Progress {
         (right("SEGMENTS"), |row| row.segments.to_string()),
         (right("INDEXED"), |row| row.indexed_segments.to_string()),
         (right("FAILED"), |row| row.failed_segments.to_string()),
-        (left("LAST FAILURE"), |row| cut(&row.failure, TEXT_MAX)),
+        (left("LAST FAILURE"), |row| truncate(&row.failure, TEXT_MAX)),
     ];
 }
 
-impl Listed for SegmentBuild {
+impl TableRow for SegmentBuild {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (right("SEGMENT"), |row| row.segment_id.to_string()),
         (left("STATE"), |row| row.state.clone()),
         (right("ROWS"), |row| row.rows.to_string()),
         (right("FILES"), |row| row.files.len().to_string()),
         (right("BYTES"), |row| row.bytes.to_string()),
-        (left("LAST FAILURE"), |row| cut(&row.failure, TEXT_MAX)),
+        (left("LAST FAILURE"), |row| truncate(&row.failure, TEXT_MAX)),
     ];
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{json_line, tabled};
+    use crate::output::{json_line, to_table};
 
     fn index() -> v1::IndexInfo {
         v1::IndexInfo {
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn index_as_text_and_json() {
         assert_eq!(
-            tabled(&[Index::of(&index())]),
+            to_table(&[Index::of(&index())]),
             "NAME  ID  FIELD  TYPE  METRIC  PARAMETERS\n\
              vec    4  vec    HNSW  COSINE  M=16\n"
         );
@@ -156,7 +156,7 @@ mod tests {
             failure: "no\u{7} room".to_owned(),
         };
         assert_eq!(
-            tabled(&[Progress::of(&progress)]),
+            to_table(&[Progress::of(&progress)]),
             "INDEX  STATE        ROWS  INDEXED  PENDING  SEGMENTS  INDEXED  FAILED  LAST FAILURE\n\
              vec    in_progress   100       50       50         4        2       0  no\\u{7} room\n"
         );
@@ -169,7 +169,7 @@ mod tests {
             bytes: 7,
         };
         assert_eq!(
-            tabled(&[SegmentBuild::of(&segment)]),
+            to_table(&[SegmentBuild::of(&segment)]),
             "SEGMENT  STATE     ROWS  FILES  BYTES  LAST FAILURE\n      9  finished   100      1      7\n"
         );
     }

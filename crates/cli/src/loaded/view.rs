@@ -5,8 +5,8 @@ use serde::Serialize;
 
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, or_dash, right};
-use crate::output::time::utc;
-use crate::output::{Listed, enum_name};
+use crate::output::time::format_utc;
+use crate::output::{TableRow, enum_name};
 
 json_view! {
     pub(super) struct Progress from progress: v1::LoadProgress {
@@ -22,8 +22,8 @@ json_view! {
         collection_id: u64,
         name: String,
         replicas: u32,
-        /// Only some of the partitions are loaded.
-        partly: bool,
+        #[serde(rename = "partly")]
+        partially_loaded: bool = collection.partly,
         since_ms: u64,
         #[serde(flatten)]
         progress: Progress = Progress::of(&collection.progress.unwrap_or_default()),
@@ -36,7 +36,7 @@ json_view! {
         progress: Progress = Progress::of(&partition.progress.unwrap_or_default()),
     }
 
-    pub(crate) struct Node from node: v1::QueryNode {
+    pub(crate) struct QueryNode from node: v1::QueryNode {
         worker_id: u64,
         name: String,
         address: String,
@@ -46,38 +46,38 @@ json_view! {
     pub(crate) struct Replica from replica: v1::CollectionReplica {
         replica_id: u64,
         resource_group: String,
-        nodes: Vec<Node> = replica.nodes.iter().map(Node::of).collect(),
+        nodes: Vec<QueryNode> = replica.nodes.iter().map(QueryNode::of).collect(),
     }
 
     pub(crate) struct LoadedSegment from segment: v1::LoadedSegment {
         segment_id: u64,
         rows: u64,
         state: &'static str = match (segment.leaving, segment.served) {
-            (true, _) => "leaving",
+            (true, _) => "leaving", // The node must release the segment.
             (false, true) => "served",
             (false, false) if segment.node.is_some() => "loading",
             (false, false) => "waiting",
         },
-        node: Option<Node> = segment.node.as_ref().map(Node::of),
+        node: Option<QueryNode> = segment.node.as_ref().map(QueryNode::of),
         failure: String,
     }
 
     /// A query node's report that it leads a shard, as `quorate watch` prints it.
-    pub(crate) struct Leadership from leadership: v1::ShardLeadership {
+    pub(crate) struct ShardLeadershipView from leadership: v1::ShardLeadership {
         collection_id: u64,
         replica_id: u64,
         shard: u32,
         worker_id: u64,
         epoch: u64,
-        leaving: bool,
+        leaving: bool, // The node must release the shard.
     }
 
     /// The partitions and replicas in which a collection is loaded, as `quorate watch` prints it.
     pub(crate) struct Load from load: v1::Load {
         collection_id: u64,
         /// If true, all partitions except `partition_ids` are loaded, including future ones.
-        /// Otherwise only those are.
-        all_but: bool,
+        #[serde(rename = "all_but")]
+        excludes_partition_ids: bool = load.all_but,
         partition_ids: Vec<u64>,
         replicas: Vec<LoadedReplica> = load.replicas.iter().map(LoadedReplica::of).collect(),
         since_ms: u64,
@@ -94,7 +94,7 @@ json_view! {
 pub(crate) struct Leader {
     channel: String,
     replica_id: Option<u64>,
-    node: Option<Node>,
+    node: Option<QueryNode>,
 }
 
 impl Progress {
@@ -117,7 +117,7 @@ impl Progress {
     }
 }
 
-impl Listed for Collection {
+impl TableRow for Collection {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("COLLECTION"), |row| row.name.clone()),
         (left("STATE"), |row| row.progress.state.clone()),
@@ -126,13 +126,13 @@ impl Listed for Collection {
         (right("SEGMENTS"), |row| row.progress.segments_cell()),
         (right("REPLICAS"), |row| row.replicas.to_string()),
         (left("PARTITIONS"), |row| {
-            if row.partly { "some" } else { "all" }.to_owned()
+            if row.partially_loaded { "some" } else { "all" }.to_owned()
         }),
-        (left("SINCE"), |row| utc(row.since_ms)),
+        (left("SINCE"), |row| format_utc(row.since_ms)),
     ];
 }
 
-impl Listed for Partition {
+impl TableRow for Partition {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("PARTITION"), |row| row.name.clone()),
         (left("STATE"), |row| row.progress.state.clone()),
@@ -142,7 +142,7 @@ impl Listed for Partition {
     ];
 }
 
-impl Listed for Node {
+impl TableRow for QueryNode {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("NODE"), |row| row.name.clone()),
         (left("ADDRESS"), |row| row.address.clone()),
@@ -151,7 +151,7 @@ impl Listed for Node {
     ];
 }
 
-impl Listed for Replica {
+impl TableRow for Replica {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (right("REPLICA"), |row| row.replica_id.to_string()),
         (left("RESOURCE GROUP"), |row| row.resource_group.clone()),
@@ -163,7 +163,7 @@ impl Listed for Replica {
 }
 
 impl Leader {
-    /// One row for each of the shard's leaders, or a single empty row if it has none.
+    /// One row for each of the shard's leaders, or one row without a leader if it has none.
     pub(crate) fn of(shard: &v1::ShardLeaders) -> Vec<Self> {
         let leaderless = Self {
             channel: shard.channel.clone(),
@@ -176,13 +176,13 @@ impl Leader {
         let leader = |leader: &v1::ShardLeader| Self {
             channel: shard.channel.clone(),
             replica_id: Some(leader.replica_id),
-            node: leader.node.as_ref().map(Node::of),
+            node: leader.node.as_ref().map(QueryNode::of),
         };
         shard.leaders.iter().map(leader).collect()
     }
 }
 
-impl Listed for Leader {
+impl TableRow for Leader {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("CHANNEL"), |row| row.channel.clone()),
         (right("REPLICA"), |row| or_dash(row.replica_id)),
@@ -195,7 +195,7 @@ impl Listed for Leader {
     ];
 }
 
-impl Listed for LoadedSegment {
+impl TableRow for LoadedSegment {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (right("SEGMENT"), |row| row.segment_id.to_string()),
         (right("ROWS"), |row| row.rows.to_string()),
@@ -210,7 +210,7 @@ impl Listed for LoadedSegment {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{json_line, tabled};
+    use crate::output::{json_line, to_table};
 
     fn node() -> Option<v1::QueryNode> {
         Some(v1::QueryNode {
@@ -246,7 +246,7 @@ mod tests {
             partly: true,
         };
         assert_eq!(
-            tabled(&[Collection::of(&collection)]),
+            to_table(&[Collection::of(&collection)]),
             "COLLECTION  STATE    LOADED  SHARDS  SEGMENTS  REPLICAS  PARTITIONS  SINCE\n\
              books       loading    62 %     4/4       4/9         2  some        2026-11-21 07:03:42Z\n"
         );
@@ -272,7 +272,7 @@ mod tests {
         });
         let leaders: Vec<_> = shards.iter().flat_map(Leader::of).collect();
         assert_eq!(
-            tabled(&leaders),
+            to_table(&leaders),
             "CHANNEL  REPLICA  LEADER   ADDRESS\n\
              c0             7  q1\\u{7}  h:1\n\
              c1             -  -        -\n"

@@ -4,7 +4,7 @@ use quorate_client::v1;
 use serde::Serialize;
 
 use crate::exit::Failure;
-use crate::output::Listed;
+use crate::output::TableRow;
 use crate::output::table::{Column, left, right};
 
 /// A learner at most this many entries behind counts as caught up. The leader makes the final check.
@@ -32,7 +32,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    fn role(&self) -> &'static str {
+    fn raft_role(&self) -> &'static str {
         match (self.leader, self.voter) {
             (true, _) => "leader",
             _ if !self.started => "unstarted",
@@ -42,11 +42,11 @@ impl Member {
     }
 }
 
-impl Listed for Member {
+impl TableRow for Member {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("name"), |row| row.name.clone()),
         (right("node"), |row| row.node_id.to_string()),
-        (left("role"), |row| row.role().to_owned()),
+        (left("role"), |row| row.raft_role().to_owned()),
         (left("connected"), |row| {
             if row.connected { "yes" } else { "no" }.to_owned()
         }),
@@ -88,7 +88,7 @@ impl MemberList {
         Self(members.iter().map(member).collect())
     }
 
-    /// Appends the pending members, except those that have joined since they were listed.
+    /// Appends the members that were added but have not started, unless they have joined in the meantime.
     pub(super) fn with_unstarted(mut self, mut pending: Vec<v1::PendingMember>) -> Self {
         pending.retain(|pending| self.0.iter().all(|member| member.node_id != pending.node_id));
         self.0.extend(pending.into_iter().map(|pending| Member {
@@ -100,7 +100,7 @@ impl MemberList {
         self
     }
 
-    pub(super) fn has(&self, name_or_id: &str) -> bool {
+    pub(super) fn contains(&self, name_or_id: &str) -> bool {
         !self.find(name_or_id).is_empty()
     }
 
@@ -121,9 +121,8 @@ impl MemberList {
             .collect()
     }
 
-    /// Resolves a name or node id to the node id of exactly one member.
-    pub(super) fn node(&self, text: &str) -> Result<u64, Failure> {
-        match self.find(text)[..] {
+    pub(super) fn resolve_id(&self, name_or_id: &str) -> Result<u64, Failure> {
+        match self.find(name_or_id)[..] {
             [member] => Ok(member.node_id),
             [] => {
                 let known: Vec<String> = self
@@ -132,16 +131,16 @@ impl MemberList {
                     .map(|member| format!("{} ({})", member.name, member.node_id))
                     .collect();
                 Err(Failure::Usage(format!(
-                    "{text}: no member has this name or node id; the members are {}",
+                    "{name_or_id}: no member has this name or node id; the members are {}",
                     known.join(", ")
                 )))
             }
-            [..] => Err(ambiguous(text, &self.find(text))),
+            [..] => Err(ambiguous_name_error(name_or_id, &self.find(name_or_id))),
         }
     }
 
-    pub(super) fn nodes(&self, names: &[String]) -> Result<Vec<u64>, Failure> {
-        names.iter().map(|name| self.node(name)).collect()
+    pub(super) fn resolve_ids(&self, names: &[String]) -> Result<Vec<u64>, Failure> {
+        names.iter().map(|name| self.resolve_id(name)).collect()
     }
 
     /// Why one of `names` cannot be promoted yet, or `None` if all can.
@@ -156,7 +155,7 @@ impl MemberList {
                     Some(behind) if behind > LAG_ENTRIES_MAX => format!("{name} is {behind} entries behind"),
                     Some(_) => continue,
                 },
-                [..] => return Err(ambiguous(name, &self.find(name))),
+                [..] => return Err(ambiguous_name_error(name, &self.find(name))),
             };
             return Ok(Some(why));
         }
@@ -164,7 +163,7 @@ impl MemberList {
     }
 }
 
-fn ambiguous(text: &str, members: &[&Member]) -> Failure {
+fn ambiguous_name_error(text: &str, members: &[&Member]) -> Failure {
     let ids: Vec<String> = members.iter().map(|member| member.node_id.to_string()).collect();
     Failure::Usage(format!(
         "{text}: several members have this name (nodes {}); use the node id",
@@ -260,7 +259,7 @@ mod tests {
             ("-1", Err("no member has this name")),
         ];
         for (text, want) in cases {
-            match (list.node(text), want) {
+            match (list.resolve_id(text), want) {
                 (Ok(node), Ok(want)) => assert_eq!(node, want, "{text}"),
                 (Err(Failure::Usage(line)), Err(want)) => assert!(line.contains(want), "{text}: {line}"),
                 (got, _) => panic!("{text}: {got:?}"),

@@ -18,13 +18,13 @@ macro_rules! enum_names {
 }
 
 enum_names! {
-    role: v1::Role, "ROLE_";
+    raft_role: v1::Role, "ROLE_";
     change_reason: v1::LeaderChangeReason, "LEADER_CHANGE_REASON_";
     data_type: v1::DataType, "DATA_TYPE_";
     consistency: v1::ConsistencyLevel, "CONSISTENCY_LEVEL_";
     worker_kind: v1::WorkerKind, "WORKER_KIND_";
     work_kind: v1::WorkKind, "WORK_KIND_";
-    standing: v1::explanation::Standing, "STANDING_";
+    assignment_state: v1::explanation::Standing, "STANDING_";
     load_state: v1::LoadState, "LOAD_STATE_";
     index_state: v1::IndexState, "INDEX_STATE_";
     resource_kind: v1::ResourceKind, "RESOURCE_KIND_";
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn known_values_are_named_and_unknown_values_show_their_number() {
         let cases = [
-            (role(v1::Role::Leader.into()), "leader"),
+            (raft_role(v1::Role::Leader.into()), "leader"),
             (change_reason(v1::LeaderChangeReason::Transfer.into()), "transfer"),
             (data_type(v1::DataType::Bfloat16Vector.into()), "bfloat16_vector"),
             (consistency(v1::ConsistencyLevel::Bounded.into()), "bounded"),
@@ -48,9 +48,9 @@ mod tests {
             (index_state(v1::IndexState::InProgress.into()), "in_progress"),
             (resource_kind(v1::ResourceKind::Alias.into()), "alias"),
             (work_kind(v1::WorkKind::IndexTask.into()), "index_task"),
-            (standing(v1::explanation::Standing::Free.into()), "free"),
-            (role(0), "unspecified"),
-            (role(99), "unknown(99)"),
+            (assignment_state(v1::explanation::Standing::Free.into()), "free"),
+            (raft_role(0), "unspecified"),
+            (raft_role(99), "unknown(99)"),
             (data_type(i32::MIN), "unknown(-2147483648)"),
         ];
         for (got, want) in cases {

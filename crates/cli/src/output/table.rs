@@ -2,7 +2,7 @@
 
 use comfy_table::{CellAlignment, ColumnConstraint, Width, presets};
 
-use super::text::{cut, plain};
+use super::text::{escape_control_chars, truncate};
 
 const COLUMN_GAP: u16 = 2;
 /// Longer cells are cut, because the renderer counts widths in 16 bits.
@@ -44,19 +44,21 @@ impl Table {
         }
     }
 
-    /// Adds a row. Missing cells are empty.
-    pub(crate) fn row(&mut self, cells: Vec<String>) {
-        let escaped = cells.iter().map(|cell| cut(&plain(cell), CELL_CHARS_MAX));
+    /// Missing cells are empty.
+    pub(crate) fn add_row(&mut self, cells: Vec<String>) {
+        let escaped = cells
+            .iter()
+            .map(|cell| truncate(&escape_control_chars(cell), CELL_CHARS_MAX));
         self.rows.push(escaped.collect());
     }
 
-    /// The number of rows added since the last [`Self::take`].
-    pub(crate) fn rows(&self) -> usize {
+    /// The number of rows added since the last [`Self::take_text`].
+    pub(crate) fn row_count(&self) -> usize {
         self.rows.len()
     }
 
     /// Renders and removes the rows. The first chunk starts with the headings.
-    pub(crate) fn take(&mut self) -> String {
+    pub(crate) fn take_text(&mut self) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING);
         if self.widths.is_none() {
@@ -78,17 +80,15 @@ impl Table {
     }
 }
 
-/// One name and value per line, with the values aligned.
-pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
+pub(crate) fn key_value_table(pairs: &[(&str, String)]) -> String {
     let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + usize::from(COLUMN_GAP);
-    let line = |(name, value): &(&str, String)| format!("{name:<width$}{}", plain(value));
+    let line = |(name, value): &(&str, String)| format!("{name:<width$}{}", escape_control_chars(value));
     pairs
         .iter()
         .map(|pair| format!("{}\n", line(pair).trim_end()))
         .collect()
 }
 
-/// Formats the value, or `-` for `None`.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
@@ -104,19 +104,19 @@ mod tests {
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {
         let mut table = Table::new(&[left("NAME"), right("ID"), left("WHAT")]);
-        table.row(cells(&["bücher", "7", ""]));
-        table.row(cells(&["b", "1234", "two\nlines \u{1b}[2J"]));
+        table.add_row(cells(&["bücher", "7", ""]));
+        table.add_row(cells(&["b", "1234", "two\nlines \u{1b}[2J"]));
         assert_eq!(
-            table.take(),
+            table.take_text(),
             "NAME      ID  WHAT\n\
              bücher     7\n\
              b       1234  two\\nlines \\u{1b}[2J\n"
         );
-        table.row(cells(&["a longer one", "1", "x"]));
-        table.row(cells(&["本"]));
-        table.row(cells(&["本本", "2"]));
+        table.add_row(cells(&["a longer one", "1", "x"]));
+        table.add_row(cells(&["本"]));
+        table.add_row(cells(&["本本", "2"]));
         assert_eq!(
-            table.take(),
+            table.take_text(),
             "a longer one     1  x\n本\n本本             2\n",
             "later chunks keep at least the widths of the first"
         );
@@ -124,17 +124,17 @@ mod tests {
 
     #[test]
     fn an_empty_table_has_headings() {
-        assert_eq!(Table::new(&[left("NAME"), right("ID")]).take(), "NAME  ID\n");
+        assert_eq!(Table::new(&[left("NAME"), right("ID")]).take_text(), "NAME  ID\n");
     }
 
     #[test]
     fn pairs_are_aligned() {
-        let text = pairs(&[
+        let text = key_value_table(&[
             ("id", "7".to_owned()),
             ("description", "a\rb".to_owned()),
             ("none", String::new()),
         ]);
         assert_eq!(text, "id           7\ndescription  a\\rb\nnone\n");
-        assert_eq!(pairs(&[]), "");
+        assert_eq!(key_value_table(&[]), "");
     }
 }

@@ -1,31 +1,29 @@
-//! Formats dates, always in UTC, and durations.
+//! Formats dates, always in UTC, and durations, in the unit that suits their size.
 
 use prost_types::Timestamp;
 
-/// The last millisecond of the year 9999. Later values are shown as numbers.
-const LAST_MS: u64 = 253_402_300_799_999;
+/// Later times are shown as numbers.
+const YEAR_9999_END_MS: u64 = 253_402_300_799_999;
 
 /// A Unix time, as `2026-11-21 07:03:42Z`.
-pub(crate) fn utc(unix_ms: u64) -> String {
-    if unix_ms > LAST_MS {
+pub(crate) fn format_utc(unix_ms: u64) -> String {
+    if unix_ms > YEAR_9999_END_MS {
         return format!("{unix_ms} ms");
     }
     let seconds = (unix_ms / 1000).cast_signed();
     Timestamp { seconds, nanos: 0 }.to_string().replace('T', " ")
 }
 
-/// A duration in microseconds, in the unit that suits it.
-pub(crate) fn micros(us: u64) -> String {
+pub(crate) fn format_us(us: u64) -> String {
     match us {
         0..1_000 => format!("{us} us"),
         1_000..10_000 => format!("{}.{} ms", us / 1_000, us % 1_000 / 100),
         10_000..1_000_000 => format!("{} ms", us / 1_000),
-        _ => millis(us / 1_000),
+        _ => format_ms(us / 1_000),
     }
 }
 
-/// A duration in milliseconds, in the unit that suits it.
-pub(crate) fn millis(ms: u64) -> String {
+pub(crate) fn format_ms(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {
         0 => format!("{ms} ms"),
@@ -50,12 +48,12 @@ mod tests {
             (951_868_800_000, "2000-03-01 00:00:00Z"),
             (1_795_244_622_123, "2026-11-21 07:03:42Z"),
             (4_107_542_400_000, "2100-03-01 00:00:00Z"),
-            (LAST_MS, "9999-12-31 23:59:59Z"),
-            (LAST_MS + 1, "253402300800000 ms"),
+            (YEAR_9999_END_MS, "9999-12-31 23:59:59Z"),
+            (YEAR_9999_END_MS + 1, "253402300800000 ms"),
             (u64::MAX, "18446744073709551615 ms"),
         ];
         for (unix_ms, want) in cases {
-            assert_eq!(utc(unix_ms), want);
+            assert_eq!(format_utc(unix_ms), want);
         }
     }
 
@@ -75,8 +73,8 @@ mod tests {
             (u64::MAX, "213503982 d"),
         ];
         for (us, want) in cases {
-            assert_eq!(micros(us), want);
+            assert_eq!(format_us(us), want);
         }
-        assert_eq!(millis(20), "20 ms");
+        assert_eq!(format_ms(20), "20 ms");
     }
 }

@@ -3,23 +3,23 @@
 use clap::{Arg, Command};
 use quorate_config::environment::Environment;
 
-use super::{code, header, row};
+use super::{as_code, table_header, table_row};
 use crate::{connect, serve};
 
 pub(super) fn page() -> String {
     let mut root = crate::command(&Environment::default()).disable_help_subcommand(true);
     root.build();
     let mut page = format!("# Command line\n\n{}\n\n", root.get_about().unwrap());
-    page += &header(&["Command", "Description"]);
+    page += &table_header(&["Command", "Description"]);
     for command in root.get_subcommands() {
         let name = command.get_name();
         let about = command.get_about().unwrap().to_string();
-        page += &row(&[&format!("[`{name}`](#quorate-{name})"), &about]);
+        page += &table_row(&[&format!("[`{name}`](#quorate-{name})"), &about]);
     }
     page += &format!("\n```text\n{}\n```\n", root.get_after_help().unwrap());
     page += "\n## Connection flags\n\nEvery command that connects to a cluster takes these flags.\n\n";
     let status = root.find_subcommand("status").unwrap();
-    let is_connection_flag = |flag: &&Arg| flag.get_help_heading() == Some(connect::HEADING);
+    let is_connection_flag = |flag: &&Arg| flag.get_help_heading() == Some(connect::HELP_HEADING);
     page += &table(status.get_arguments().filter(is_connection_flag));
     for command in root.get_subcommands() {
         section(command, "quorate", &mut page);
@@ -42,9 +42,9 @@ fn section(command: &Command, parent: &str, page: &mut String) {
     }
     *page += "```\n";
     let shared = [
-        (connect::HEADING, "the [connection flags](#connection-flags)"),
+        (connect::HELP_HEADING, "the [connection flags](#connection-flags)"),
         (
-            serve::flags::HEADING,
+            serve::flags::HELP_HEADING,
             "every [setting](configuration.md#settings) as a flag",
         ),
     ];
@@ -78,17 +78,17 @@ fn section(command: &Command, parent: &str, page: &mut String) {
 }
 
 /// Whether `flag` has the help heading of the connection flags without being one of them. clap gives that
-/// heading to every flag that is declared after the flattened `Connection`.
+/// heading to every flag that is declared after the flattened `ConnectionFlags`.
 fn only_inherits_heading(flag: &Arg) -> bool {
-    let connection = <connect::Connection as clap::Args>::augment_args(Command::new(""));
-    flag.get_help_heading() == Some(connect::HEADING)
+    let connection = <connect::ConnectionFlags as clap::Args>::augment_args(Command::new(""));
+    flag.get_help_heading() == Some(connect::HELP_HEADING)
         && connection
             .get_arguments()
             .all(|shared| shared.get_id() != flag.get_id())
 }
 
 fn table<'a>(flags: impl Iterator<Item = &'a Arg>) -> String {
-    header(&["Argument", "Description"]) + &flags.map(flag_row).collect::<String>()
+    table_header(&["Argument", "Description"]) + &flags.map(flag_row).collect::<String>()
 }
 
 fn flag_row(flag: &Arg) -> String {
@@ -104,11 +104,11 @@ fn flag_row(flag: &Arg) -> String {
     if flag.get_action().takes_values() {
         let values = flag.get_possible_values();
         if !values.is_empty() {
-            let names = code(values.iter().map(|value| value.get_name()));
+            let names = as_code(values.iter().map(|value| value.get_name()));
             sentences.push(format!("Values: {names}"));
         }
         let defaults = flag.get_default_values().iter().filter(|value| !value.is_empty());
-        let defaults = code(defaults.map(|value| value.display()));
+        let defaults = as_code(defaults.map(|value| value.display()));
         if !defaults.is_empty() && !flag.is_hide_default_value_set() {
             sentences.push(format!("Default: {defaults}"));
         }
@@ -118,5 +118,5 @@ fn flag_row(flag: &Arg) -> String {
             .map(|name| format!("Environment: `{}`", name.display())),
     );
     let description: String = sentences.iter().map(|sentence| format!("{sentence}. ")).collect();
-    row(&[&code(names), &description])
+    table_row(&[&as_code(names), &description])
 }

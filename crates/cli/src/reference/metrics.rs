@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use quorate::Coordinator;
 use quorate_client::Client;
-use quorate_config::parse_list;
+use quorate_config::parse_replicas;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::{code, header, row};
+use super::{as_code, table_header, table_row};
 
 const INTRODUCTION: &str = "\
 # Metrics
@@ -30,7 +30,7 @@ pub(super) async fn page() -> String {
         |(name, ports): (&str, &[u16])| format!("{name}=127.0.0.1:{}/{}/{},", ports[0], ports[1], ports[2]);
     let names = ["a", "b", "c"];
     let list: String = names.into_iter().zip(ports.chunks(3)).map(entry).collect();
-    let list = parse_list(&list, None).unwrap();
+    let list = parse_replicas(&list, None).unwrap();
     let mut replicas = Vec::new();
     for name in names {
         let builder = Coordinator::builder().name(name).replicas(list.clone());
@@ -53,13 +53,13 @@ async fn complete_table(replicas: &[Coordinator]) -> String {
     for replica in replicas {
         replica.ready().await.unwrap();
     }
-    let client = Client::builder([&replicas[0].listed().client_address]).deadline(TIMEOUT);
+    let client = Client::builder([&replicas[0].member_config().client_address]).deadline(TIMEOUT);
     // Campaign in a role election, so that the `quorate_role_*` metrics have samples.
     let campaign = client.connect().unwrap().roles().campaign("role", "holder");
     let _candidate = Box::pin(campaign.start()).await.unwrap();
     loop {
         for replica in replicas {
-            let address = &replica.listed().client_address;
+            let address = &replica.member_config().client_address;
             // Make one call, so that the per-method gRPC metrics have samples.
             request(address, "POST /v3/maintenance/status").await;
             let table = table(&request(address, "GET /metrics").await);
@@ -91,9 +91,9 @@ fn table(text: &str) -> Option<String> {
         samples.first()?;
         let suffix = if kind == "counter" { "_total" } else { "" };
         let name = format!("`{name}{suffix}`");
-        rows.insert(row(&[&name, kind, &labels(&samples), help]));
+        rows.insert(table_row(&[&name, kind, &labels(&samples), help]));
     }
-    Some(header(&["Metric", "Type", "Labels", "Description"]) + &String::from_iter(rows))
+    Some(table_header(&["Metric", "Type", "Labels", "Description"]) + &String::from_iter(rows))
 }
 
 fn labels(samples: &[&str]) -> String {
@@ -113,7 +113,7 @@ fn labels(samples: &[&str]) -> String {
         "Local" | "Remote" | "cluster_version" | "holder" | "node" | "role" | "server_id"
         | "server_version" | "version" => format!("`{name}`"),
         _ if str::starts_with(name, "grpc_") => format!("`{name}`"),
-        _ => format!("`{name}`: {}", code(values)),
+        _ => format!("`{name}`: {}", as_code(values)),
     };
     labels.into_iter().map(describe).collect::<Vec<_>>().join("; ")
 }

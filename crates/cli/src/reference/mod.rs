@@ -27,8 +27,7 @@ fn check(name: &str, page: &str) {
     );
 }
 
-/// One row of a Markdown table.
-fn row(cells: &[&str]) -> String {
+fn table_row(cells: &[&str]) -> String {
     let cell = |text: &&str| {
         Vec::from_iter(text.split_whitespace())
             .join(" ")
@@ -37,13 +36,12 @@ fn row(cells: &[&str]) -> String {
     format!("| {} |\n", cells.iter().map(cell).collect::<Vec<_>>().join(" | "))
 }
 
-/// The first two lines of a Markdown table.
-fn header(titles: &[&str]) -> String {
-    row(titles) + &row(&vec!["---"; titles.len()])
+fn table_header(titles: &[&str]) -> String {
+    table_row(titles) + &table_row(&vec!["---"; titles.len()])
 }
 
 /// Formats each word as Markdown inline code, and joins them with commas.
-fn code(words: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
+fn as_code(words: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
     let words = words.into_iter().map(|word| format!("`{word}`"));
     words.collect::<Vec<_>>().join(", ")
 }

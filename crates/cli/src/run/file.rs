@@ -1,6 +1,5 @@
-//! Parses the TOML file of `quorate run --config`, which lists the roles to supervise. A role is a service
-//! with one elected active host. Each table `[roles.NAME]` is turned into flags and parsed like a command
-//! line.
+//! Parses the TOML file of `quorate run --config`, which lists elected roles: services with one active host.
+//! Each table `[roles.NAME]` is turned into flags and parsed like a command line.
 
 use std::fs;
 use std::path::Path;
@@ -138,6 +137,6 @@ fn clap_error_message(error: clap::Error) -> String {
             let key = flag.to_string().trim_start_matches('-').replace('-', "_");
             format!("unknown setting {key:?}; the keys are the flags of `quorate run --help`")
         }
-        _ => usage::failure(&error).to_string(),
+        _ => usage::to_failure(&error).to_string(),
     }
 }

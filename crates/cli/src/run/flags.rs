@@ -25,7 +25,7 @@ pub(super) fn checks_group() -> ArgGroup {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RoleFlags {
-    /// The candidate with the highest priority gets a vacant role
+    /// When no host holds the role, the candidate with the highest priority gets it
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     priority: u32,
 
@@ -37,7 +37,7 @@ pub(super) struct RoleFlags {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = delay, requires = "preempt")]
     preempt_delay: Duration,
 
-    /// How long the holder may stay active without a renewal, from 1s to 30s
+    /// How long the holder may stay active without renewing its lease, from 1s to 30s
     #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = ttl)]
     ttl: Duration,
 
@@ -66,7 +66,7 @@ pub(super) struct RoleFlags {
     #[arg(long, value_name = "COMMAND", group = "service", value_parser = NonEmptyStringValueParser::new())]
     on_change: Option<String>,
 
-    /// A hook that takes longer is killed and has failed
+    /// The time after which a hook is killed and counts as failed
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = positive)]
     hook_timeout: Duration,
 
@@ -74,8 +74,8 @@ pub(super) struct RoleFlags {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = delay)]
     stop_timeout: Duration,
 
-    /// If renewals fail, send SIGTERM this long before the deadline, and SIGKILL half as long before it. The default is a
-    /// fifth of --ttl
+    /// If the lease cannot be renewed, send SIGTERM this long before it expires, and SIGKILL half as long
+    /// before it expires. The default is a fifth of --ttl
     #[arg(long, value_name = "DURATION", value_parser = positive)]
     stop_margin: Option<Duration>,
 
@@ -94,8 +94,8 @@ pub(super) struct RoleFlags {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct CheckFlags {
-    /// A shell command that must keep exiting with 0, or the role moves. With a program or --on-active, only the holder runs
-    /// it. May be repeated
+    /// A shell command that checks health; if it fails, another host gets the role. With a program or
+    /// --on-active, only the holder runs it, and otherwise it is a host check. May be repeated
     #[arg(long, value_name = "COMMAND", group = "checks", value_parser = NonEmptyStringValueParser::new())]
     check: Vec<String>,
 
@@ -107,7 +107,7 @@ pub(super) struct CheckFlags {
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = positive, requires = "checks")]
     check_interval: Duration,
 
-    /// A check that takes longer has failed
+    /// The time after which a check counts as failed
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = positive, requires = "checks")]
     check_timeout: Duration,
 
@@ -119,7 +119,7 @@ pub(super) struct CheckFlags {
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = count(), requires = "checks")]
     check_successes: u32,
 
-    /// While a check that standbys run fails, lower the priority by this much and keep campaigning. Use it with --preempt
+    /// While a host check fails, lower the priority by this much but keep campaigning. Use it with --preempt
     #[arg(long, value_name = "NUMBER", value_parser = count(), requires = "checks")]
     check_weight: Option<u32>,
 

@@ -20,12 +20,12 @@ enum Message {
 }
 
 #[derive(Clone)]
-pub(super) struct Log {
+pub(super) struct NonBlockingLog {
     queue: SyncSender<Message>,
     dropped: Arc<AtomicU64>,
 }
 
-impl Log {
+impl NonBlockingLog {
     pub(super) fn start() -> Result<Self, Failure> {
         let (queue, messages) = mpsc::sync_channel(QUEUED_LINES_MAX);
         let dropped = Arc::new(AtomicU64::new(0));
@@ -75,7 +75,7 @@ impl Log {
 }
 
 /// The tracing subscriber passes one whole line per `write` call, so each call queues one line.
-impl Write for Log {
+impl Write for NonBlockingLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.send(line.to_vec());
         Ok(line.len())

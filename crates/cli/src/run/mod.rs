@@ -10,22 +10,22 @@ use std::path::PathBuf;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use quorate_supervisor::{Connect, Error, Settings};
+use quorate_supervisor::{ClientFactory, Error, Settings};
 use tokio::runtime::Builder;
 
 use self::flags::{CheckFlags, RoleFlags};
-use self::log::Log;
-use crate::connect::Connection;
+use self::log::NonBlockingLog;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
-use crate::output::text::plain;
+use crate::output::text::escape_control_chars;
 
 const AFTER_HELP: &str = "\
-Every candidate runs the same command. One holds the role; the others wait.
+Every candidate host runs the same command. One is elected to hold the role; the others are standbys.
 
 The program, the hooks and the checks get QUORATE_FENCING_TOKEN, QUORATE_ROLE, QUORATE_CANDIDATE,
 QUORATE_VIP and QUORATE_INTERFACE. SIGTERM, SIGINT and SIGQUIT stop the program and release the
 role, and the exit code is then the program's. SIGHUP reloads --config. Without --config it is only
-passed on, like SIGUSR1 and SIGUSR2.
+forwarded to the program, like SIGUSR1 and SIGUSR2.
 
 Examples:
   quorate run --role scheduler -- ./scheduler --config scheduler.toml
@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE", group = "service", conflicts_with_all = ["RoleFlags", "CheckFlags"])]
     config: Option<PathBuf>,
 
-    /// Print a file for --config that corresponds to this keepalived.conf, name the lines that it leaves out, and exit
+    /// Translate this keepalived.conf into a file for --config, print it, report untranslated lines, and exit
     #[arg(
         long,
         value_name = "FILE",
@@ -67,17 +67,17 @@ pub(crate) struct Arguments {
     checks: CheckFlags,
 
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
 }
 
 pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     if let Some(path) = &arguments.from_keepalived {
-        return keepalived::print(path);
+        return keepalived::print_translation(path);
     }
     // Use one thread, so that a hung supervisor also stops renewing its lease, and loses the role.
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
-    let log = Log::start()?;
+    let log = NonBlockingLog::start()?;
     let result = runtime.block_on(async {
         match supervisor(arguments).map_err(Failure::Usage)?.await {
             Ok(code) => Ok(code),
@@ -88,7 +88,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     });
     // Send the error through the log, because writing to standard error directly could block forever.
     let code = result.unwrap_or_else(|failure| {
-        log.send(format!("quorate: {}\n", plain(&failure.to_string())).into_bytes());
+        log.send(format!("quorate: {}\n", escape_control_chars(&failure.to_string())).into_bytes());
         failure.code()
     });
     log.drain();
@@ -105,7 +105,7 @@ fn supervisor(arguments: Arguments) -> Result<LocalBoxFuture<'static, Result<u8,
         connection,
         ..
     } = arguments;
-    let connect: Connect = Box::new(move || connection.client().map_err(|failure| failure.to_string()));
+    let connect: ClientFactory = Box::new(move || connection.client().map_err(|failure| failure.to_string()));
     let Some(path) = config else {
         let settings = flags.into_settings(role.unwrap_or_default(), name, vec![checks])?;
         return Ok(quorate_supervisor::run(settings, connect, None));

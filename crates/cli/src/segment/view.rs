@@ -3,9 +3,9 @@
 use quorate_client::v1;
 
 use crate::output::json_view::json_view;
-use crate::output::table::{Column, Table, left, pairs, right};
-use crate::output::time::utc;
-use crate::output::{Listed, enum_name};
+use crate::output::table::{Column, Table, key_value_table, left, right};
+use crate::output::time::format_utc;
+use crate::output::{TableRow, enum_name};
 
 json_view! {
     pub(crate) struct Segment from segment: v1::Segment {
@@ -48,7 +48,7 @@ json_view! {
     }
 }
 
-impl Listed for Segment {
+impl TableRow for Segment {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (right("ID"), |row| row.segment_id.to_string()),
         (left("STATE"), |row| row.state.clone()),
@@ -56,7 +56,7 @@ impl Listed for Segment {
         (right("SHARD"), |row| row.shard.to_string()),
         (right("ROWS"), |row| row.rows.to_string()),
         (right("BYTES"), |row| row.bytes.to_string()),
-        (left("SINCE"), |row| utc(row.since_ms)),
+        (left("SINCE"), |row| format_utc(row.since_ms)),
     ];
 }
 
@@ -64,13 +64,13 @@ pub(super) fn describe_segment(segment: &v1::Segment) -> String {
     let state = enum_name::segment_state(segment.state);
     let mut lines = vec![
         ("segment", segment.id.to_string()),
-        ("state", format!("{state} since {}", utc(segment.since_ms))),
+        ("state", format!("{state} since {}", format_utc(segment.since_ms))),
         ("partition", segment.partition_id.to_string()),
         ("shard", segment.shard.to_string()),
         ("rows", segment.rows.to_string()),
         ("deleted rows", segment.deleted_rows.to_string()),
         ("bytes", segment.bytes.to_string()),
-        ("created", utc(segment.created_at_ms)),
+        ("created", format_utc(segment.created_at_ms)),
         ("checkpoint", segment.checkpoint.to_string()),
     ];
     if segment.rows_max > 0 {
@@ -93,7 +93,7 @@ pub(super) fn describe_segment(segment: &v1::Segment) -> String {
             .files
             .iter()
             .fold(0u64, |sum, file| sum.saturating_add(file.bytes));
-        table.row(vec![
+        table.add_row(vec![
             log.id.to_string(),
             enum_name::binlog_kind(log.kind),
             log.rows.to_string(),
@@ -101,10 +101,10 @@ pub(super) fn describe_segment(segment: &v1::Segment) -> String {
             bytes.to_string(),
         ]);
     }
-    let mut text = pairs(&lines);
-    if table.rows() > 0 {
+    let mut text = key_value_table(&lines);
+    if table.row_count() > 0 {
         text.push('\n');
-        text.push_str(&table.take());
+        text.push_str(&table.take_text());
     }
     text
 }
@@ -112,7 +112,7 @@ pub(super) fn describe_segment(segment: &v1::Segment) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{json_line, tabled};
+    use crate::output::{json_line, to_table};
 
     #[test]
     fn segment_as_text_and_json() {
@@ -140,7 +140,7 @@ mod tests {
         };
         segment.set_state(v1::SegmentState::Flushed);
         assert_eq!(
-            tabled(&[Segment::of(&segment)]),
+            to_table(&[Segment::of(&segment)]),
             "ID  STATE    PARTITION  SHARD  ROWS  BYTES  SINCE\n\
              12  flushed          3      1    40   1000  2026-11-21 07:03:42Z\n"
         );

@@ -5,8 +5,7 @@ use std::ffi::OsString;
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use quorate_config::{RawSettings, SETTINGS, Setting};
 
-/// The heading of the settings in help.
-pub(crate) const HEADING: &str = "Settings";
+pub(crate) const HELP_HEADING: &str = "Settings";
 
 /// The settings that were given as flags.
 #[derive(Debug, Default)]
@@ -24,7 +23,7 @@ fn flag(setting: &Setting) -> Arg {
             setting.variable(),
             default.unwrap_or_default()
         ))
-        .help_heading(HEADING);
+        .help_heading(HELP_HEADING);
     match setting.value_name {
         "BOOL" => flag.num_args(0..=1).default_missing_value("true"),
         "FILE" | "DIR" => flag.value_hint(ValueHint::AnyPath),

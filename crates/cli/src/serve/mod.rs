@@ -1,8 +1,7 @@
 //! `quorate serve`: runs one replica in this process.
 //!
 //! All settings are checked before any port or file is opened. SIGTERM and SIGINT shut down gracefully, and a
-//! second signal exits at once. A fault (a fatal error) also exits at once, so that the peers notice and fail
-//! over.
+//! second signal exits at once. So does a fatal error, so that the peers notice and fail over.
 
 pub(crate) mod flags;
 pub(crate) mod log;
@@ -20,7 +19,7 @@ use quorate_config::environment::Environment;
 use crate::exit::Failure;
 use flags::SettingFlags;
 pub(crate) use process::raise_open_files_limit;
-pub(crate) use run::failure;
+pub(crate) use run::to_failure;
 
 const AFTER_HELP: &str = "\
 Without arguments, this runs a single replica that serves the etcd API on 127.0.0.1:2379.
@@ -38,7 +37,7 @@ pub(crate) struct Arguments {
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Exit when this process, which must be the parent, exits
+    /// Exit when the parent process, which must have this id, exits
     #[arg(long, value_name = "PID", hide = true)]
     stop_with_parent: Option<u32>,
 
@@ -55,7 +54,7 @@ pub(crate) fn read_settings(
     let settings = Settings::read(flags.0, environment, file).map_err(Failure::Usage)?;
     Builder::from_settings(&settings)
         .check()
-        .map_err(|error| failure(&error))?;
+        .map_err(|error| to_failure(&error))?;
     Ok(settings)
 }
 
@@ -75,13 +74,14 @@ pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(),
     run_replica(Builder::from_settings(&settings), arguments.stop_with_parent)
 }
 
-/// Prepares the process, and runs the replica until a signal or a fault.
+/// Prepares the process, and runs the replica until a signal or a fatal error.
 pub(crate) fn run_replica(builder: Builder, stop_with_parent: Option<u32>) -> Result<(), Failure> {
     process::raise_open_files_limit();
     if let Some(parent) = stop_with_parent {
         process::stop_with_parent(parent)?;
     }
     process::exit_on_panic();
+    crate::allocator::switch_to_huge_pages_when_large();
     run::run(builder)
 }
 
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn a_boolean_flag_needs_no_value() {
         let settings = read("--name a --replicas a=x,b=y --join --require-login").unwrap();
-        assert!(settings.joins && settings.require_login);
+        assert!(settings.join_only && settings.require_login);
     }
 
     #[test]

@@ -11,8 +11,9 @@ use crate::exit::Failure;
 const OPEN_FILES_TARGET: u64 = 65_536;
 /// Below this, a replica accepts fewer client connections than its documented maximum (docs/limits.md).
 const OPEN_FILES_NEEDED: u64 = 17_664;
+const FATAL_ERROR_EXIT_CODE: i32 = 4;
 
-/// Kills this process when `parent` exits for any reason.
+/// Arranges for this process to be killed when `parent` exits for any reason.
 pub(crate) fn stop_with_parent(parent: u32) -> Result<(), Failure> {
     watch_parent(parent)
         .map_err(|error| Failure::Failed(format!("cannot watch the parent process: {error}")))?;
@@ -44,8 +45,7 @@ fn watch_parent(parent: u32) -> io::Result<()> {
     thread.spawn(watch).map(drop)
 }
 
-/// Raises the open file limit, as far as the hard limit allows. A limit that is too low only causes a
-/// warning.
+/// Raises the open file limit, as far as the hard limit allows. Warns if it is still too low.
 pub(crate) fn raise_open_files_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     let wanted = OPEN_FILES_TARGET.min(limit.maximum.unwrap_or(u64::MAX));
@@ -69,12 +69,12 @@ pub(crate) fn raise_open_files_limit() {
 pub(crate) fn exit_on_panic() {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if quorate::catches_panics() {
+        if quorate::current_thread_catches_panics() {
             tracing::warn!(%panic, "the store caught a panic");
             return;
         }
         default(panic);
         tracing::error!(%panic, "internal error; restart the replica and report this bug");
-        std::process::exit(4);
+        std::process::exit(FATAL_ERROR_EXIT_CODE);
     }));
 }

@@ -1,7 +1,7 @@
-//! Starts the replica, and runs it until a signal or a fault (a fatal error, such as a disk failure).
+//! Starts the replica, and runs it until a signal or a fatal error, such as a disk failure.
 
 use quorate::{Builder, StartError};
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use tokio::runtime::Handle;
 
 use super::notify;
@@ -18,7 +18,7 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
     // Handle signals before anything is opened, so that a signal during startup is not lost.
     let mut signals = Signals::interrupt_and_terminate()?;
     let coordinator = tokio::select! {
-        started = builder.clients_on(clients.clone()).start() => started.map_err(|error| failure(&error))?,
+        started = builder.clients_on(clients.clone()).start() => started.map_err(|error| to_failure(&error))?,
         name = signals.next() => {
             tracing::info!(signal = name, "stopped during startup");
             return Ok(());
@@ -33,14 +33,14 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
             }
             fault = coordinator.fault() => {
                 // Exit at once, because the peers take over only when this process is gone.
-                return Err(Failure::Fault(chain(&*fault)));
+                return Err(Failure::Fault(format_error_chain(&*fault)));
             }
             // A learner reports readiness too: its systemd start must finish before it can be promoted.
             ready = coordinator.replica().started(), if !is_ready => {
                 // An error here means a fault, which the `coordinator.fault()` branch reports.
                 if ready.is_ok() {
                     tracing::info!("ready: this replica is a member, has caught up, and knows the leader");
-                    notify::ready();
+                    notify::send_ready_to_systemd();
                 }
                 is_ready = true;
             }
@@ -55,8 +55,8 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
     }
 }
 
-pub(crate) fn failure(error: &StartError) -> Failure {
-    let line = chain(error);
+pub(crate) fn to_failure(error: &StartError) -> Failure {
+    let line = format_error_chain(error);
     match error {
         StartError::NoName
         | StartError::Name(_)

@@ -4,20 +4,20 @@
 
 use quorate_client::v1;
 use quorate_host::{Clock, SystemClock};
-use quorate_workers::{Activity, Name, Written};
+use quorate_workers::{Activity, WorkerName, WrittenBinlog};
 use serde::Serialize;
 
 use crate::output::enum_name;
 use crate::output::json_view::json_view;
 
 #[derive(Debug, Serialize)]
-pub(super) struct Line {
+pub(super) struct EventLine {
     worker: String,
     event: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    work: Option<Work>,
+    work: Option<AssignedItem>,
     /// The assignment's version, which increases when its content changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     generation: Option<u32>,
@@ -30,7 +30,7 @@ pub(super) struct Line {
 }
 
 #[derive(Debug, Serialize)]
-struct Work {
+struct AssignedItem {
     kind: String,
     collection_id: u64,
     replica_id: u64,
@@ -42,15 +42,15 @@ struct Work {
 
 json_view! {
     /// A batch of rows that a data node wrote.
-    struct Binlog from written: Written {
+    struct Binlog from written: WrittenBinlog {
         id: u64 = written.binlog_id,
         segment_id: u64,
         rows: u64,
     }
 }
 
-impl Line {
-    pub(super) fn new(name: &Name, event: &'static str) -> Self {
+impl EventLine {
+    pub(super) fn new(name: &WorkerName, event: &'static str) -> Self {
         Self {
             worker: name.to_string(),
             event,
@@ -68,13 +68,12 @@ impl Line {
         Self { epoch, ..self }
     }
 
-    /// Adds the number of assignments that were not handed over.
-    pub(super) fn with_remaining(self, left: usize) -> Self {
+    pub(super) fn with_assignments_left(self, left: usize) -> Self {
         let left = Some(left);
         Self { left, ..self }
     }
 
-    pub(super) fn of_assignment(name: &Name, activity: Activity, assignment: &v1::Assignment) -> Self {
+    pub(super) fn of_assignment(name: &WorkerName, activity: Activity, assignment: &v1::Assignment) -> Self {
         let (event, written) = match activity {
             Activity::Accepted => ("took", None),
             Activity::Wrote(written) => ("wrote", Some(written)),
@@ -84,7 +83,7 @@ impl Line {
         };
         let work_id = assignment.work.unwrap_or_default();
         let channel = assignment.channel.clone().unwrap_or_default();
-        let view = Work {
+        let view = AssignedItem {
             kind: enum_name::work_kind(work_id.kind),
             collection_id: work_id.collection_id,
             replica_id: work_id.replica_id,
@@ -136,7 +135,7 @@ mod tests {
 
     #[test]
     fn line_as_text_and_json() {
-        let name = Name::with_default_prefix(v1::WorkerKind::DataNode, 1);
+        let name = WorkerName::with_default_prefix(v1::WorkerKind::DataNode, 1);
         let work = v1::Assignment {
             work: Some(v1::Work {
                 kind: v1::WorkKind::DataChannel.into(),
@@ -150,17 +149,17 @@ mod tests {
             generation: 2,
             ..Default::default()
         };
-        let line = Line::of_assignment(&name, Activity::Accepted, &work);
+        let line = EventLine::of_assignment(&name, Activity::Accepted, &work);
         assert_eq!(line.text(), "data-1 took data channel q-dml_3_446v0\n");
         let json = json_line(&line).expect("JSON");
         let want = r#"{"worker":"data-1","event":"took","work":{"kind":"data_channel","collection_id":446,"#;
         assert!(json.starts_with(want), "{json}");
-        let written = Written {
+        let written = WrittenBinlog {
             segment_id: 9,
             binlog_id: 12,
             rows: 500,
         };
-        let line = Line::of_assignment(&name, Activity::Wrote(written), &work);
+        let line = EventLine::of_assignment(&name, Activity::Wrote(written), &work);
         assert_eq!(
             line.text(),
             "data-1 wrote 500 rows of segment 9 from data channel q-dml_3_446v0\n"
@@ -168,7 +167,7 @@ mod tests {
         let json = json_line(&line).expect("JSON");
         let want = r#""generation":2,"binlog":{"id":12,"segment_id":9,"rows":500},"monotonic_ns":"#;
         assert!(json.contains(want), "{json}");
-        let ended = Line::new(&name, "ended").with_remaining(3);
+        let ended = EventLine::new(&name, "ended").with_assignments_left(3);
         assert_eq!(
             ended.text(),
             "data-1 ended with 3 assignments not yet handed over\n"

@@ -4,26 +4,26 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_import::{Checksum, EtcdSnapshot, Progress};
-use quorate_types::chain;
+use quorate_import::{ChecksumPolicy, EtcdSnapshot, Progress};
+use quorate_types::format_error_chain;
 use quorate_types::limits::{COMMAND_BYTES_MAX, KV_LEASES_MAX, KV_ROLES_MAX, KV_USERS_MAX};
 use serde::Serialize;
 
-use super::source::Source;
-use super::view::bytes;
+use super::source::BackupSource;
+use super::view::format_size;
 use crate::exit::Failure;
-use crate::output::note;
-use crate::output::table::pairs;
+use crate::output::print_note;
+use crate::output::table::key_value_table;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 const LEASES_SHOWN_MAX: usize = 10;
 
 /// Reads the whole file, with progress and warnings on standard error.
-pub(super) fn read(source: &Source<'_>, skip_hash_check: bool) -> Result<EtcdSnapshot, Failure> {
+pub(super) fn read(source: &BackupSource<'_>, skip_hash_check: bool) -> Result<EtcdSnapshot, Failure> {
     let checksum = if skip_hash_check {
-        Checksum::Skip
+        ChecksumPolicy::Skip
     } else {
-        Checksum::Verify
+        ChecksumPolicy::Verify
     };
     let mut reported = Instant::now();
     let mut report = |progress: Progress| {
@@ -31,23 +31,25 @@ pub(super) fn read(source: &Source<'_>, skip_hash_check: bool) -> Result<EtcdSna
             return;
         }
         reported = Instant::now();
-        note(&match progress {
-            Progress::Hashing { done, total } => format!("hashed {} of {}", bytes(done), bytes(total)),
+        print_note(&match progress {
+            Progress::Hashing { done, total } => {
+                format!("hashed {} of {}", format_size(done), format_size(total))
+            }
             Progress::Reading { versions } => format!("read {versions} key revisions"),
         });
     };
     let snapshot = quorate_import::read_file(source.path(), checksum, &mut report).map_err(|error| {
-        let (name, why) = (source.name(), chain(&error));
+        let (name, why) = (source.name(), format_error_chain(&error));
         Failure::Failed(format!("{name} cannot be used as a snapshot of etcd: {why}"))
     })?;
     if skip_hash_check {
-        note(
+        print_note(
             "warning: the checksum was not verified. A member/snap/db lacks the writes that were only in etcd's WAL \
              or had not reached that member; compare its revision with the cluster's last one",
         );
     }
     for warning in warnings(&snapshot) {
-        note(&format!("warning: {warning}"));
+        print_note(&format!("warning: {warning}"));
     }
     Ok(snapshot)
 }
@@ -81,7 +83,7 @@ fn warnings(snapshot: &EtcdSnapshot) -> Vec<String> {
     if summary.largest_put_bytes > COMMAND_BYTES_MAX {
         warnings.push(format!(
             "a key with its value has {}; writing it again needs a --max-request-bytes above that",
-            bytes(summary.largest_put_bytes as u64)
+            format_size(summary.largest_put_bytes as u64)
         ));
     }
     let auth = image.kv_auth();
@@ -99,9 +101,8 @@ fn warnings(snapshot: &EtcdSnapshot) -> Vec<String> {
     warnings
 }
 
-/// A snapshot of etcd, as JSON.
 #[derive(Debug, Serialize)]
-pub(super) struct EtcdView {
+pub(super) struct EtcdSnapshotView {
     file: String,
     source: &'static str,
     bytes: u64,
@@ -118,7 +119,7 @@ pub(super) struct EtcdView {
     content_digest: String,
 }
 
-impl EtcdView {
+impl EtcdSnapshotView {
     pub(super) fn of(path: &Path, snapshot: &EtcdSnapshot, sha256_verified: bool) -> Self {
         let image = &snapshot.image;
         let auth = image.kv_auth();
@@ -151,10 +152,10 @@ impl EtcdView {
             0 => "never compacted".to_owned(),
             revision => format!("compacted at {revision}"),
         };
-        pairs(&[
+        key_value_table(&[
             (
                 "file",
-                format!("{}, {}, written by etcd", self.file, bytes(self.bytes)),
+                format!("{}, {}, written by etcd", self.file, format_size(self.bytes)),
             ),
             ("checksum", format!("{verified} (SHA-256 {})", self.sha256)),
             ("revision", format!("{}, {history}", self.etcd_revision)),
@@ -166,7 +167,7 @@ impl EtcdView {
             ),
             (
                 "memory",
-                format!("{} of --quota-backend-bytes", bytes(self.memory_bytes)),
+                format!("{} of --quota-backend-bytes", format_size(self.memory_bytes)),
             ),
             ("content digest", self.content_digest.clone()),
         ])

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use quorate::backup::LoadedBackup;
-use quorate_import::{Exported, export, is_etcd_file};
+use quorate_import::{ExportSummary, export, is_etcd_file};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-use super::source::Source;
-use super::temporary::{Temporary, cannot, check_writable};
-use super::view::bytes;
+use super::source::BackupSource;
+use super::temporary::{TempFile, check_writable, io_failure};
+use super::view::format_size;
 use crate::exit::Failure;
-use crate::output::text::plain;
-use crate::output::{Format, Output, note};
+use crate::output::text::escape_control_chars;
+use crate::output::{Format, Output, print_note};
 use crate::signals::Signals;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -35,9 +35,8 @@ pub(super) struct Export {
     output: Format,
 }
 
-/// An exported snapshot, as JSON.
 #[derive(Debug, Serialize)]
-struct View {
+struct ExportView {
     file: String,
     bytes: u64,
     etcd_revision: u64,
@@ -58,9 +57,9 @@ pub(super) async fn run(arguments: &Export) -> Result<(), Failure> {
     check_writable(&arguments.file, arguments.force)?;
     let backup = read(arguments)?;
 
-    let temporary = Temporary::at(&arguments.file)?;
+    let temporary = TempFile::for_target(&arguments.file)?;
     let mut signals = Signals::new()?;
-    let failed = |error| cannot("write", &temporary.path, &error);
+    let failed = |error| io_failure("write", &temporary.path, &error);
     let file = temporary.create().map_err(failed)?;
     let (image, (done, result)) = (backup.image().clone(), oneshot::channel());
     // Use a plain thread, because after a signal the runtime would wait for a blocking task to finish.
@@ -69,7 +68,7 @@ pub(super) async fn run(arguments: &Export) -> Result<(), Failure> {
         let exported = export(&image, &file, &mut |versions| {
             if reported.elapsed() >= PROGRESS_EVERY {
                 reported = Instant::now();
-                note(&format!("wrote {versions} key revisions"));
+                print_note(&format!("wrote {versions} key revisions"));
             }
         });
         let _ = done.send(exported.and_then(|exported| file.sync_all().map(|()| exported)));
@@ -80,18 +79,18 @@ pub(super) async fn run(arguments: &Export) -> Result<(), Failure> {
     };
     // Check again, because the file may have been created during the export.
     check_writable(&arguments.file, arguments.force)?;
-    temporary.install(&arguments.file)?;
+    temporary.persist(&arguments.file)?;
 
-    let view = View::of(arguments, &backup, &exported);
+    let view = ExportView::of(arguments, &backup, &exported);
     for what in &view.not_exported {
-        note(&format!("warning: not exported: {}", plain(what)));
+        print_note(&format!("warning: not exported: {}", escape_control_chars(what)));
     }
     let format = arguments.output;
-    Output { format }.result(&view, || view.show())
+    Output { format }.print(&view, || view.show())
 }
 
 fn read(arguments: &Export) -> Result<LoadedBackup, Failure> {
-    let source = Source::open(&arguments.backup, Some(&arguments.file))?;
+    let source = BackupSource::open(&arguments.backup, Some(&arguments.file))?;
     let name = source.name();
     if is_etcd_file(source.path()) {
         return Err(Failure::Usage(format!("{name} is already a snapshot of etcd")));
@@ -105,12 +104,12 @@ fn read(arguments: &Export) -> Result<LoadedBackup, Failure> {
             "the export would overwrite {name}; name another file"
         )));
     }
-    note(&format!("reading {name}"));
+    print_note(&format!("reading {name}"));
     LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))
 }
 
-impl View {
-    fn of(arguments: &Export, backup: &LoadedBackup, exported: &Exported) -> Self {
+impl ExportView {
+    fn of(arguments: &Export, backup: &LoadedBackup, exported: &ExportSummary) -> Self {
         let image = backup.image();
         let counts = image.counts();
         // State that etcd cannot store. The default database always exists, so it is not counted.
@@ -151,13 +150,13 @@ impl View {
         let line = format!(
             "{} ({}) has {} keys at revision {}, {} leases, {} users and {} roles; restore it with `etcdutl snapshot restore`",
             self.file,
-            bytes(self.bytes),
+            format_size(self.bytes),
             self.keys,
             self.etcd_revision,
             self.leases,
             self.users,
             self.roles
         );
-        plain(&line) + "\n"
+        escape_control_chars(&line) + "\n"
     }
 }

@@ -17,13 +17,13 @@ use quorate::backup::{LoadedBackup, inspect};
 use quorate::{Coordinator, MemberName};
 use quorate_import::is_etcd_file;
 
-use crate::connect::Connection;
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
-use crate::output::{Format, Output, note};
+use crate::output::{Format, Output, print_note};
 use crate::serve;
-use etcd::EtcdView;
-use source::Source;
-use view::{RestoredView, View, bytes};
+use etcd::EtcdSnapshotView;
+use source::BackupSource;
+use view::{BackupView, RestoredView, format_size};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -36,8 +36,8 @@ pub(crate) struct Arguments {
 enum Command {
     /// Save a backup of a running cluster, with every write acknowledged so far
     #[command(after_help = "\
-A file is read back and verified before it gets its name. A backup on standard output is not: verify it with
-`quorate snapshot inspect` where it is stored.
+The backup is written to FILE.tmp, read back and verified, and then renamed. A backup that goes to standard
+output is not verified: run `quorate snapshot inspect` on the stored copy.
 
 Examples:
   quorate snapshot save /backup/monday.snap --seeds 10.0.0.1:2379
@@ -64,7 +64,7 @@ replica alone: it would lack writes that it acknowledged. Restore the whole clus
     Restore(RestoreArguments),
     /// Convert a backup into a snapshot that etcd restores, with its keys, history, leases, users and roles
     #[command(after_help = "\
-What has no place in etcd, such as the catalog, is named on standard error.
+Data that etcd cannot store, such as the catalog, is left out and listed on standard error.
 
 Example:
   quorate snapshot export monday.snap etcd.db")]
@@ -82,17 +82,17 @@ struct Save {
     /// Treat FILE as a directory: save quorate-TIME.snap in it, then delete all but the newest COUNT of such files
     #[arg(long, value_name = "COUNT", conflicts_with = "force")]
     keep: Option<NonZeroUsize>,
-    /// With --keep, name the files TEXT-TIME.snap. Give each cluster that shares the directory its own
+    /// With --keep, name the files TEXT-TIME.snap. Clusters that share a directory need different prefixes
     #[arg(
         long,
         env = "QUORATE_BACKUP_PREFIX",
         value_name = "TEXT",
         default_value = "quorate",
-        value_parser = retention::prefix
+        value_parser = retention::parse_prefix
     )]
     prefix: String,
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionFlags,
 }
 
 #[derive(Debug, clap::Args)]
@@ -100,7 +100,7 @@ struct Inspect {
     /// The backup, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Accept a file of etcd's without a valid checksum, such as a stopped member's member/snap/db
+    /// Accept an etcd database without a valid checksum, such as a stopped member's member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
     /// Output format
@@ -108,9 +108,9 @@ struct Inspect {
     output: Format,
 }
 
-/// The settings of [`restore`]. [`RestoreArguments`] describes the fields.
+/// [`RestoreArguments`] describes the fields.
 #[derive(Debug)]
-pub(crate) struct Restore {
+pub(crate) struct RestoreOptions {
     pub(crate) file: PathBuf,
     pub(crate) data_dir: PathBuf,
     pub(crate) name: String,
@@ -149,13 +149,13 @@ struct RestoreArguments {
     /// Ignored: the log is always in the data directory
     #[arg(long, value_name = "DIR")]
     wal_dir: Option<PathBuf>,
-    /// Add this to the revision, so that it does not go back for clients; use the same amount on each replica
+    /// Add this to the revision, so that clients never see it decrease; use the same amount on each replica
     #[arg(long, value_name = "AMOUNT", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
     bump_revision: Option<u64>,
     /// Compact at the bumped revision, so that watchers read the keys again instead of missing writes
     #[arg(long, requires = "bump_revision")]
     mark_compacted: bool,
-    /// Accept a file of etcd's without a valid checksum, such as a stopped member's member/snap/db
+    /// Accept an etcd database without a valid checksum, such as a stopped member's member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
     /// Output format
@@ -165,7 +165,7 @@ struct RestoreArguments {
 
 impl RestoreArguments {
     /// Fills in etcdutl's defaults.
-    fn resolve(self) -> Result<Restore, Failure> {
+    fn resolve(self) -> Result<RestoreOptions, Failure> {
         let name = self.name.unwrap_or_else(|| "default".to_owned());
         let data_dir = self.data_dir.unwrap_or_else(|| format!("{name}.etcd").into());
         let (name, replicas) = match self.replicas {
@@ -175,13 +175,14 @@ impl RestoreArguments {
                     self.initial_cluster.as_deref(),
                     self.initial_advertise_peer_urls.as_deref(),
                 );
-                quorate_config::etcd::restored_cluster(&name, list, own_urls).map_err(Failure::Usage)?
+                quorate_config::etcd::replicas_from_etcdutl_flags(&name, list, own_urls)
+                    .map_err(Failure::Usage)?
             }
         };
         if self.wal_dir.is_some() {
-            note("ignoring --wal-dir: the log is always in the data directory");
+            print_note("ignoring --wal-dir: the log is always in the data directory");
         }
-        Ok(Restore {
+        Ok(RestoreOptions {
             file: self.file,
             data_dir,
             name,
@@ -210,23 +211,23 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 fn run_inspect(arguments: &Inspect) -> Result<(), Failure> {
-    let source = Source::open(&arguments.file, None)?;
+    let source = BackupSource::open(&arguments.file, None)?;
     let output = Output {
         format: arguments.output,
     };
     if is_etcd_file(source.path()) {
         let snapshot = etcd::read(&source, arguments.skip_hash_check)?;
-        let view = EtcdView::of(&arguments.file, &snapshot, !arguments.skip_hash_check);
-        return output.result(&view, || view.show());
+        let view = EtcdSnapshotView::of(&arguments.file, &snapshot, !arguments.skip_hash_check);
+        return output.print(&view, || view.show());
     }
     let contents = inspect(source.path()).map_err(|error| source.failure(&error))?;
-    let view = View::of(&arguments.file, &contents);
-    output.result(&view, || view.show())
+    let view = BackupView::of(&arguments.file, &contents);
+    output.print(&view, || view.show())
 }
 
 /// Checks that a backup, or a snapshot of etcd, can be restored.
 pub(crate) fn verify(file: &Path) -> Result<(), Failure> {
-    let source = Source::File(file);
+    let source = BackupSource::File(file);
     if is_etcd_file(file) {
         etcd::read(&source, false).map(drop)
     } else {
@@ -235,19 +236,19 @@ pub(crate) fn verify(file: &Path) -> Result<(), Failure> {
 }
 
 /// Creates one replica's data directory.
-pub(crate) async fn restore(arguments: Restore) -> Result<(), Failure> {
-    let members = quorate_config::parse_list(&arguments.replicas, None);
+pub(crate) async fn restore(arguments: RestoreOptions) -> Result<(), Failure> {
+    let members = quorate_config::parse_replicas(&arguments.replicas, None);
     let members = members.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     // Reject now what `serve` would reject later.
     let start = Coordinator::builder()
         .name(&arguments.name)
         .replicas(members.clone())
         .data_dir(&arguments.data_dir);
-    start.check().map_err(|error| serve::failure(&error))?;
+    start.check().map_err(|error| serve::to_failure(&error))?;
     let name = MemberName::new(arguments.name).map_err(|error| Failure::Usage(error.to_string()))?;
     target::warn_if_misplaced(&arguments.data_dir);
     let token = arguments.token.unwrap_or_default();
-    let source = Source::open(&arguments.file, Some(&arguments.data_dir))?;
+    let source = BackupSource::open(&arguments.file, Some(&arguments.data_dir))?;
     let is_import = is_etcd_file(source.path());
     let mut backup = if is_import {
         let snapshot = etcd::read(&source, arguments.skip_hash_check)?;
@@ -262,10 +263,10 @@ pub(crate) async fn restore(arguments: Restore) -> Result<(), Failure> {
         backup = backup.with_bumped_revisions(amount).ok_or_else(too_large)?;
     }
     if is_import {
-        note(&format!(
+        print_note(&format!(
             "writing the data directory; keys and history take {} of memory, and puts are rejected unless \
              --quota-backend-bytes is above that",
-            bytes(backup.image().kv_bytes())
+            format_size(backup.image().kv_bytes())
         ));
     }
     let restored = backup.restore(&arguments.data_dir, &name, &members, &token).await;
@@ -277,5 +278,5 @@ pub(crate) async fn restore(arguments: Restore) -> Result<(), Failure> {
         backup.image().kv_revision(),
     );
     let format = arguments.output;
-    Output { format }.result(&view, || view.show())
+    Output { format }.print(&view, || view.show())
 }

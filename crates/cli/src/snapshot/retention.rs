@@ -4,13 +4,13 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::output::note;
-use crate::output::time::utc;
+use crate::output::print_note;
+use crate::output::time::format_utc;
 
 /// The suffix of a backup's file name, where 0 stands for any digit. Other files are never touched.
 const PATTERN: &str = "-00000000T000000Z.snap";
 
-pub(super) fn prefix(text: &str) -> Result<String, String> {
+pub(super) fn parse_prefix(text: &str) -> Result<String, String> {
     match !text.is_empty()
         && text
             .chars()
@@ -22,7 +22,7 @@ pub(super) fn prefix(text: &str) -> Result<String, String> {
 }
 
 pub(super) fn file_name(prefix: &str, unix_ms: u64) -> String {
-    let time = utc(unix_ms).replace(['-', ':'], "").replace(' ', "T");
+    let time = format_utc(unix_ms).replace(['-', ':'], "").replace(' ', "T");
     format!("{prefix}-{time}.snap")
 }
 
@@ -45,7 +45,7 @@ pub(super) fn prune(directory: &Path, prefix: &str, saved: &str, keep: usize) ->
     });
     for name in others.skip(keep.saturating_sub(1)).chain(unfinished) {
         fs::remove_file(directory.join(name))?;
-        note(&format!("deleted {name}"));
+        print_note(&format!("deleted {name}"));
     }
     Ok(())
 }

@@ -6,19 +6,19 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate::backup::{BackupContents, inspect};
 use quorate_client::{Client, SnapshotDownload, v1};
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use tokio::time::Instant;
 
 use super::retention;
-use super::temporary::{Temporary, cannot, check_writable};
-use super::view::{View, bytes};
-use crate::connect::Connection;
+use super::temporary::{TempFile, check_writable, io_failure};
+use super::view::{BackupView, format_size};
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
-use crate::output::note;
+use crate::output::print_note;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
-pub(super) async fn run(path: &Path, force: bool, connection: &Connection) -> Result<(), Failure> {
+pub(super) async fn run(path: &Path, force: bool, connection: &ConnectionFlags) -> Result<(), Failure> {
     if path.as_os_str() == "-" {
         if io::stdout().is_terminal() {
             return Err(Failure::Usage(
@@ -31,8 +31,8 @@ pub(super) async fn run(path: &Path, force: bool, connection: &Connection) -> Re
     let client = connection.client()?;
     let saved = save(&client, path, force).await;
     client.close().await;
-    let view = View::of(path, &saved?);
-    connection.output().result(&view, || view.show())
+    let view = BackupView::of(path, &saved?);
+    connection.output().print(&view, || view.show())
 }
 
 /// Saves a backup named after the current time. Old backups are deleted only after the new one is verified.
@@ -40,7 +40,7 @@ pub(super) async fn run_in_directory(
     directory: &Path,
     prefix: &str,
     keep: usize,
-    connection: &Connection,
+    connection: &ConnectionFlags,
 ) -> Result<(), Failure> {
     if !directory.is_dir() {
         let name = directory.display();
@@ -52,25 +52,25 @@ pub(super) async fn run_in_directory(
     let name = retention::file_name(prefix, now.as_secs() * 1000);
     run(&directory.join(&name), false, connection).await?;
     retention::prune(directory, prefix, &name, keep)
-        .map_err(|error| cannot("delete old backups in", directory, &error))
+        .map_err(|error| io_failure("delete old backups in", directory, &error))
 }
 
 async fn save(client: &Client, path: &Path, force: bool) -> Result<BackupContents, Failure> {
     // Connect first, so that no file is touched if the cluster is unreachable.
     let mut download = client.snapshots().save().await?;
-    let temporary = Temporary::at(path)?;
-    let failed = |error| cannot("write", &temporary.path, &error);
+    let temporary = TempFile::for_target(path)?;
+    let failed = |error| io_failure("write", &temporary.path, &error);
     let mut file = temporary.create().map_err(failed)?;
     let written = receive(&mut download, &mut file, failed).await?;
     file.sync_all().map_err(failed)?;
-    let contents = inspect(&temporary.path).map_err(|error| Failure::Failed(chain(&error)))?;
+    let contents = inspect(&temporary.path).map_err(|error| Failure::Failed(format_error_chain(&error)))?;
     if !matches_summary(&contents, download.summary()) || contents.bytes != written {
         return Err(Failure::Failed(
             "the received backup does not match the leader's summary; run the command again".to_owned(),
         ));
     }
     check_writable(path, force)?;
-    temporary.install(path)?;
+    temporary.persist(path)?;
     Ok(contents)
 }
 
@@ -80,9 +80,9 @@ async fn stream(client: &Client) -> Result<(), Failure> {
     // Unlike for other commands, a closed pipe is an error: the backup is incomplete.
     let failed = |error| Failure::Failed(format!("cannot write the backup to standard output: {error}"));
     let written = receive(&mut download, &mut io::stdout(), failed).await?;
-    note(&format!(
+    print_note(&format!(
         "saved {} at revision {}",
-        bytes(written),
+        format_size(written),
         download.summary().revision
     ));
     Ok(())
@@ -101,10 +101,10 @@ async fn receive(
         written += chunk.len() as u64;
         if reported.elapsed() >= PROGRESS_EVERY {
             reported = Instant::now();
-            note(&format!(
+            print_note(&format!(
                 "received {}; the state has {}",
-                bytes(written),
-                bytes(download.summary().row_bytes)
+                format_size(written),
+                format_size(download.summary().row_bytes)
             ));
         }
     }

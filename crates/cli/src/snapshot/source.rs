@@ -4,18 +4,18 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use quorate::backup::BackupError;
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use tempfile::NamedTempFile;
 
 use crate::exit::Failure;
 
-pub(super) enum Source<'a> {
+pub(super) enum BackupSource<'a> {
     File(&'a Path),
     /// A copy of standard input, because the readers need a file.
     Stdin(NamedTempFile),
 }
 
-impl<'a> Source<'a> {
+impl<'a> BackupSource<'a> {
     /// Opens `path`, where `-` means standard input. Standard input is copied to the temporary directory or,
     /// if that is read-only, as in a pod, to the parent of `data_dir`.
     pub(super) fn open(path: &'a Path, data_dir: Option<&Path>) -> Result<Self, Failure> {
@@ -58,8 +58,10 @@ impl<'a> Source<'a> {
     /// The command's error for a failure to read or restore this backup.
     pub(super) fn failure(&self, error: &BackupError) -> Failure {
         let line = match self {
-            Self::File(_) => chain(error),
-            Self::Stdin(copy) => chain(error).replace(&copy.path().display().to_string(), "standard input"),
+            Self::File(_) => format_error_chain(error),
+            Self::Stdin(copy) => {
+                format_error_chain(error).replace(&copy.path().display().to_string(), "standard input")
+            }
         };
         match error {
             BackupError::List(_) => Failure::Usage(line),

@@ -4,7 +4,7 @@ use std::path::{Path, absolute};
 
 use quorate::backup::data_directory_around;
 
-use crate::output::note;
+use crate::output::print_note;
 
 /// The variable by which the container image and the Kubernetes manifests set the data directory of `serve`.
 const DATA_DIR_VARIABLE: &str = "QUORATE_DATA_DIR";
@@ -13,7 +13,7 @@ const DATA_DIR_VARIABLE: &str = "QUORATE_DATA_DIR";
 pub(super) fn warn_if_misplaced(target: &Path) {
     let name = target.display();
     if let Some(found) = data_directory_around(target) {
-        note(&format!(
+        print_note(&format!(
             "warning: {} is a replica's data directory, and {name} is not the same; to replace its data, move it \
              away and restore to its path",
             found.display()
@@ -23,7 +23,7 @@ pub(super) fn warn_if_misplaced(target: &Path) {
     if let Some(serve_dir) = std::env::var_os(DATA_DIR_VARIABLE).filter(|serve_dir| !serve_dir.is_empty())
         && resolve(serve_dir.as_ref()) != resolve(target)
     {
-        note(&format!(
+        print_note(&format!(
             "warning: `quorate serve` uses {} here ({DATA_DIR_VARIABLE}), and will not read a backup that is restored to {name}",
             serve_dir.display()
         ));

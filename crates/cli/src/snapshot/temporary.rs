@@ -8,18 +8,18 @@ use std::path::{Path, PathBuf};
 use crate::exit::Failure;
 
 /// A file next to the target, removed on drop unless it was renamed.
-pub(super) struct Temporary {
+pub(super) struct TempFile {
     pub(super) path: PathBuf,
 }
 
-impl Temporary {
-    pub(super) fn at(path: &Path) -> Result<Self, Failure> {
+impl TempFile {
+    pub(super) fn for_target(path: &Path) -> Result<Self, Failure> {
         let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(".tmp");
         let path = path.with_file_name(name);
         if path.is_dir() {
             let is_directory = io::ErrorKind::IsADirectory.into();
-            return Err(cannot("write", &path, &is_directory));
+            return Err(io_failure("write", &path, &is_directory));
         }
         Ok(Self { path })
     }
@@ -36,20 +36,20 @@ impl Temporary {
     }
 
     /// Renames the file to `path`, and syncs the directory.
-    pub(super) fn install(&self, path: &Path) -> Result<(), Failure> {
+    pub(super) fn persist(&self, path: &Path) -> Result<(), Failure> {
         let directory = match path.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             _ => Path::new("."),
         };
         fs::rename(&self.path, path)
             .and_then(|()| File::open(directory)?.sync_all())
-            .map_err(|error| cannot("create", path, &error))
+            .map_err(|error| io_failure("create", path, &error))
     }
 }
 
-impl Drop for Temporary {
+impl Drop for TempFile {
     fn drop(&mut self) {
-        // After `install` the file no longer exists. Otherwise it is incomplete, and must be removed.
+        // After `persist` the file no longer exists. Otherwise it is incomplete, and must be removed.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -70,6 +70,6 @@ pub(super) fn check_writable(path: &Path, force: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) fn cannot(what: &str, path: &Path, error: &io::Error) -> Failure {
+pub(super) fn io_failure(what: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::Failed(format!("cannot {what} {}: {error}", path.display()))
 }

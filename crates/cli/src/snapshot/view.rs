@@ -8,19 +8,18 @@ use quorate::{MemberName, Revision};
 use serde::Serialize;
 
 use crate::output::json_view::json_view;
-use crate::output::table::pairs;
-use crate::output::text::plain;
-use crate::output::time::utc;
+use crate::output::table::key_value_table;
+use crate::output::text::escape_control_chars;
+use crate::output::time::format_utc;
 
-/// A backup, as JSON.
 #[derive(Debug, Serialize)]
-pub(super) struct View {
+pub(super) struct BackupView {
     file: String,
     format: u16,
     bytes: u64,
     crc32: String,
     cluster_id: String,
-    release: String,
+    release: String, // The version of Quorate that wrote the backup.
     members: Vec<MemberView>,
     term: u64,
     index: u64,
@@ -49,7 +48,7 @@ json_view! {
     }
 }
 
-impl View {
+impl BackupView {
     pub(super) fn of(path: &Path, contents: &BackupContents) -> Self {
         let counts = contents.counts;
         Self {
@@ -82,7 +81,7 @@ impl View {
     pub(super) fn show(&self) -> String {
         let members: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
         let lines = [
-            ("file", format!("{}, {}", self.file, bytes(self.bytes))),
+            ("file", format!("{}, {}", self.file, format_size(self.bytes))),
             (
                 "checksums",
                 format!("valid (format {}, crc32 {})", self.format, self.crc32),
@@ -93,7 +92,7 @@ impl View {
             ),
             ("release", self.release.clone()),
             ("log", format!("up to index {} of term {}", self.index, self.term)),
-            ("last proposal", utc(self.log_time_unix_ms)),
+            ("last proposal", format_utc(self.log_time_unix_ms)),
             ("revision", self.revision.to_string()),
             ("feature level", self.feature_level.to_string()),
             ("state digest", self.state_digest.clone()),
@@ -114,16 +113,15 @@ impl View {
                 format!(
                     "{} ({}), {} changes in history",
                     self.rows,
-                    bytes(self.row_bytes),
+                    format_size(self.row_bytes),
                     self.history_changes
                 ),
             ),
         ];
-        pairs(&lines)
+        key_value_table(&lines)
     }
 }
 
-/// A restored replica, as JSON.
 #[derive(Debug, Serialize)]
 pub(super) struct RestoredView {
     cluster_id: String,
@@ -164,11 +162,11 @@ impl RestoredView {
             "{} is replica {} (node {}) of the new cluster {}, at revision {} (etcd revision {}); restore the other replicas, then start them all",
             self.data_dir, self.name, self.node_id, self.cluster_id, self.revision, self.etcd_revision
         );
-        plain(&line) + "\n"
+        escape_control_chars(&line) + "\n"
     }
 }
 
-pub(super) fn bytes(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     ByteSize(bytes).display().si().to_string()
 }
 
@@ -237,7 +235,7 @@ catalog         1 databases, 2 collections, 3 partitions, 4 aliases
 workers         5 sessions, 6 registered clients
 rows            8 (9.0 kB), 10 changes in history
 ";
-        let view = View::of(Path::new("x\u{1b}.snap"), &contents());
+        let view = BackupView::of(Path::new("x\u{1b}.snap"), &contents());
         assert_eq!(view.show(), want);
     }
 
@@ -254,7 +252,7 @@ rows            8 (9.0 kB), 10 changes in history
             r#""aliases":4,"sessions":5,"clients":6,"rows":8,"row_bytes":9000,"history_changes":10}"#,
             "\n"
         );
-        let view = View::of(Path::new("x.snap"), &contents());
+        let view = BackupView::of(Path::new("x.snap"), &contents());
         assert_eq!(json_line(&view).unwrap(), want);
     }
 }

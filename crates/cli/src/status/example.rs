@@ -68,7 +68,6 @@ pub(super) fn replica(node_id: u64, role: Role, applied: u64, digest: u8) -> Mem
     }
 }
 
-/// A replica that does not respond.
 pub(super) fn unreachable_replica(node_id: u64, why: &str) -> MemberStatus {
     let name = ["a", "b", "c", "d", "e"][node_id as usize - 1];
     MemberStatus {

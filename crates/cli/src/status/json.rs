@@ -8,12 +8,11 @@ use crate::output::enum_name;
 use crate::output::json_view::json_view;
 
 #[derive(Debug, Serialize)]
-pub(super) struct View {
+pub(super) struct ClusterView {
     cluster_id: String,
     /// `null` if no leader responds.
     leader: Option<LeaderView>,
-    /// Whether the replicas' state hashes are `equal` or `different`; `unknown` if no two are at the same
-    /// index.
+    /// Whether the state digests are `equal` or `different`; `unknown` if no two replicas are at one index.
     digests: &'static str,
     last_leader_change: Option<ChangeView>,
     replicas: Vec<ReplicaView>,
@@ -58,7 +57,7 @@ json_view! {
     }
 
     struct StatusView from status: v1::StatusResponse {
-        role: String = enum_name::role(status.role),
+        role: String = enum_name::raft_role(status.role),
         term: u64 = status.topology.as_ref().map_or(0, |topology| topology.term),
         version: String,
         boot_count: u64,
@@ -83,21 +82,21 @@ json_view! {
         flush_p99_us: u64,
         peers: Vec<PeerView> = status.peers.iter().map(PeerView::of).collect(),
         last_leader_change: Option<ChangeView> = status.last_leader_change.as_ref().map(ChangeView::of),
-        /// The fault that stopped the replica, or empty.
+        /// The fatal error that stopped the replica, or empty.
         fault: String,
         warnings: Vec<String>,
     }
 
     struct PeerView from peer: v1::PeerStatus {
         node_id: u64,
-        /// Whether the replica has a liveness connection to this peer.
+        /// Whether the replica has a crash-detection connection to this peer.
         linked: bool,
         round_trip_us: u64,
         matched_index: u64,
     }
 }
 
-impl View {
+impl ClusterView {
     pub(super) fn of(cluster: &ClusterStatus) -> Self {
         let leader = cluster.claimed_leader().map(|leading| LeaderView {
             node_id: leading.member.node_id,
@@ -160,6 +159,6 @@ mod tests {
             ),
             change = change
         );
-        assert_eq!(json_line(&View::of(&cluster)).unwrap(), want);
+        assert_eq!(json_line(&ClusterView::of(&cluster)).unwrap(), want);
     }
 }

@@ -8,8 +8,8 @@ use quorate_server::cluster_status::{ClusterStatus, Digests, MemberStatus};
 
 use crate::output::enum_name;
 use crate::output::table::{Table, left, right};
-use crate::output::text::{plain, wrapped};
-use crate::output::time::{micros, millis, utc};
+use crate::output::text::{escape_control_chars, wrap_words};
+use crate::output::time::{format_ms, format_us, format_utc};
 
 const WIDTH: usize = 80;
 /// The column at which the text after a label starts.
@@ -24,23 +24,23 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
         "cluster",
         &format!("{}, {total} replica{plural}", cluster.cluster_id()),
     );
-    page += &labelled_line("leader", &leader(cluster));
+    page += &labelled_line("leader", &describe_leader(cluster));
     if let Some(change) = cluster.last_change() {
         let (name, reason) = (
             cluster.name_of(change.node_id),
             enum_name::change_reason(change.reason),
         );
-        let (at, took) = (utc(change.at_unix_ms), micros(change.took_us));
-        let ago = millis(now_ms.saturating_sub(change.at_unix_ms));
+        let (at, took) = (format_utc(change.at_unix_ms), format_us(change.took_us));
+        let ago = format_ms(now_ms.saturating_sub(change.at_unix_ms));
         page += &labelled_line(
-            "change",
+            "elected",
             &format!(
-                "to {name} in term {} by {reason}, took {took}, {ago} ago ({at})",
+                "{name} in term {} (cause: {reason}), in {took}, {ago} ago at {at}",
                 change.term
             ),
         );
     }
-    page += &labelled_line("digests", &digests(&cluster.digests()));
+    page += &labelled_line("digests", &describe_digests(&cluster.digests()));
     page.push('\n');
     page += &tables(cluster).unwrap_or_else(|| paragraphs(cluster));
     let problems = problems(cluster);
@@ -51,7 +51,7 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
     page
 }
 
-fn leader(cluster: &ClusterStatus) -> String {
+fn describe_leader(cluster: &ClusterStatus) -> String {
     if let Some(leading) = cluster.claimed_leader() {
         let member = &leading.member;
         let majority_note = if cluster.leader_with_majority().is_none() {
@@ -77,8 +77,7 @@ fn leader(cluster: &ClusterStatus) -> String {
     }
 }
 
-/// Describes whether the replicas' state hashes agree.
-fn digests(digests: &Digests) -> String {
+fn describe_digests(digests: &Digests) -> String {
     match digests {
         Digests::Equal { index, replicas } => {
             format!("equal at log index {index} on {}", replicas.join(", "))
@@ -108,38 +107,38 @@ fn tables(cluster: &ClusterStatus) -> Option<String> {
         right("REVISION"),
         right("COLLECTIONS"),
         right("SESSIONS"),
-        right("FLUSH P50"),
-        right("FLUSH P99"),
+        right("FSYNC P50"),
+        right("FSYNC P99"),
         right("UP"),
     ]);
     for replica in &cluster.replicas {
         let Some(status) = replica.status() else {
-            log.row(vec![replica.name(), "unreachable".to_owned()]);
+            log.add_row(vec![replica.name(), "unreachable".to_owned()]);
             continue;
         };
-        log.row(vec![
+        log.add_row(vec![
             replica.name(),
-            enum_name::role(status.role),
+            enum_name::raft_role(status.role),
             replica.term().to_string(),
             status.last_log_index.to_string(),
             status.committed_index.to_string(),
             status.applied_index.to_string(),
             status.snapshot_index.to_string(),
         ]);
-        state.row(vec![
+        state.add_row(vec![
             replica.name(),
             status.revision.to_string(),
             status.collections.to_string(),
             status.sessions.to_string(),
-            flush(status.flush_p50_us),
-            flush(status.flush_p99_us),
-            millis(status.uptime_ms),
+            fsync_latency(status.flush_p50_us),
+            fsync_latency(status.flush_p99_us),
+            format_ms(status.uptime_ms),
         ]);
     }
-    let mut text = log.take();
-    if state.rows() > 0 {
+    let mut text = log.take_text();
+    if state.row_count() > 0 {
         text.push('\n');
-        text += &state.take();
+        text += &state.take_text();
     }
     let fits = text.lines().all(|line| line.chars().count() <= WIDTH);
     fits.then_some(text)
@@ -151,8 +150,8 @@ fn paragraphs(cluster: &ClusterStatus) -> String {
             None => "unreachable".to_owned(),
             Some(status) => replica_summary(replica, status),
         };
-        let text = plain(&format!("{}: {summary}", replica.name()));
-        wrapped(&text, WIDTH, INDENT) + "\n"
+        let text = escape_control_chars(&format!("{}: {summary}", replica.name()));
+        wrap_words(&text, WIDTH, INDENT) + "\n"
     };
     cluster.replicas.iter().map(paragraph).collect()
 }
@@ -160,8 +159,8 @@ fn paragraphs(cluster: &ClusterStatus) -> String {
 fn replica_summary(replica: &MemberStatus, status: &StatusResponse) -> String {
     format!(
         "{}, term {}; log: last {}, committed {}, applied {}, snapshot {}; revision {}, collections {}, sessions {}; \
-         flush p50 {}, p99 {}; up {}",
-        enum_name::role(status.role),
+         fsync p50 {}, p99 {}; up {}",
+        enum_name::raft_role(status.role),
         replica.term(),
         status.last_log_index,
         status.committed_index,
@@ -170,15 +169,15 @@ fn replica_summary(replica: &MemberStatus, status: &StatusResponse) -> String {
         status.revision,
         status.collections,
         status.sessions,
-        flush(status.flush_p50_us),
-        flush(status.flush_p99_us),
-        millis(status.uptime_ms)
+        fsync_latency(status.flush_p50_us),
+        fsync_latency(status.flush_p99_us),
+        format_ms(status.uptime_ms)
     )
 }
 
-/// Formats a disk flush latency. Zero means that nothing was measured yet.
-fn flush(us: u64) -> String {
-    if us == 0 { "-".to_owned() } else { micros(us) }
+/// Zero means that nothing was measured yet.
+fn fsync_latency(us: u64) -> String {
+    if us == 0 { "-".to_owned() } else { format_us(us) }
 }
 
 fn problems(cluster: &ClusterStatus) -> String {
@@ -204,7 +203,7 @@ fn problems(cluster: &ClusterStatus) -> String {
 }
 
 fn labelled_line(label: &str, text: &str) -> String {
-    let text = wrapped(&plain(text), WIDTH - INDENT, 0);
+    let text = wrap_words(&escape_control_chars(text), WIDTH - INDENT, 0);
     let text = text.replace('\n', &format!("\n{:INDENT$}", ""));
     format!("{label:<INDENT$}{text}\n")
 }
@@ -223,8 +222,8 @@ mod tests {
         let mut slow = replica(1, Role::Follower, 57, 1);
         if let Ok(status) = &mut slow.answer {
             status.warnings = vec![
-                "the disk takes 40 ms for half of its flushes, and an election can take ten times as long as it \
-                 should; use another disk"
+                "the median fsync takes 40 ms on this replica, and an election can take ten times as \
+                 long as it should; use another disk"
                     .to_owned(),
                 "node 3\n\u{1b}[2J cannot be reached".to_owned(),
             ];
@@ -240,7 +239,7 @@ mod tests {
         let want = "\
 cluster  abababababababababababababababab, 3 replicas
 leader   b (node 2) at 10.0.0.2:2379, term 7
-change   to b in term 7 by crash, took 9.1 ms, 12 s ago (2026-11-21 07:03:42Z)
+elected  b in term 7 (cause: crash), in 9.1 ms, 12 s ago at 2026-11-21 07:03:42Z
 digests  equal at log index 57 on a, b
 
 REPLICA  ROLE         TERM  LAST  COMMITTED  APPLIED  SNAPSHOT
@@ -248,11 +247,11 @@ a        follower        7    58         57       57        40
 b        leader          7    58         57       57        40
 c        unreachable
 
-REPLICA  REVISION  COLLECTIONS  SESSIONS  FLUSH P50  FLUSH P99     UP
+REPLICA  REVISION  COLLECTIONS  SESSIONS  FSYNC P50  FSYNC P99     UP
 a              21            3         5          -     1.1 ms  2 min
 b              21            3         5     120 us     1.1 ms  2 min
 
-warning  a: the disk takes 40 ms for half of its flushes, and an election can
+warning  a: the median fsync takes 40 ms on this replica, and an election can
          take ten times as long as it should; use another disk
 warning  a: node 3\\n\\u{1b}[2J cannot be reached
 error    c at 10.0.0.3:2379: connection refused
@@ -279,7 +278,7 @@ REPLICA  ROLE         TERM  LAST  COMMITTED  APPLIED  SNAPSHOT
 a        stopped         7    58         57       57        40
 b        unreachable
 
-REPLICA  REVISION  COLLECTIONS  SESSIONS  FLUSH P50  FLUSH P99     UP
+REPLICA  REVISION  COLLECTIONS  SESSIONS  FSYNC P50  FSYNC P99     UP
 a              21            3         5     120 us     1.1 ms  2 min
 
 fault    a: the log cannot be written: no space left on device

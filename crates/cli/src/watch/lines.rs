@@ -1,6 +1,6 @@
 //! Formats the output of `quorate watch` as text or JSON, with one line per event.
 //!
-//! The JSON is stable between releases. It has the resource before and after each change, while the
+//! The JSON is stable between versions. It has the resource before and after each change, while the
 //! text only names the resource.
 
 use quorate_client::WatchItem;
@@ -10,11 +10,11 @@ use serde::Serialize;
 use crate::catalog::view;
 use crate::exit::Failure;
 use crate::index::view::Index;
-use crate::loaded::{Leadership, Load};
+use crate::loaded::{Load, ShardLeadershipView};
 use crate::output::enum_name;
 use crate::output::json_line;
-use crate::output::text::plain;
-use crate::sessions;
+use crate::output::text::escape_control_chars;
+use crate::sessions::SessionView;
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
@@ -50,8 +50,8 @@ enum ResourceView {
     Collection(Box<view::Collection>),
     Partition(view::Partition),
     Alias(view::Alias),
-    Session(sessions::View),
-    ShardLeadership(Leadership),
+    Session(SessionView),
+    ShardLeadership(ShardLeadershipView),
     Load(Load),
     Index(Box<Index>),
     /// A kind that this version does not know.
@@ -62,7 +62,6 @@ enum ResourceView {
 #[derive(Debug)]
 pub(super) struct Formatter {
     json: bool,
-    /// The next events belong to the initial state.
     is_initial_state: bool,
     events_left: Option<u64>,
 }
@@ -76,7 +75,6 @@ impl Formatter {
         }
     }
 
-    /// Whether `--limit` events have been formatted.
     pub(super) fn is_limit_reached(&self) -> bool {
         self.events_left == Some(0)
     }
@@ -90,7 +88,7 @@ impl Formatter {
                         break;
                     }
                     self.events_left = self.events_left.map(|events_left| events_left - 1);
-                    lines += &self.event(event)?;
+                    lines += &self.format_event(event)?;
                 }
                 Ok(lines)
             }
@@ -116,7 +114,7 @@ impl Formatter {
         if self.json { json_line(line) } else { Ok(text()) }
     }
 
-    fn event(&self, event: &v1::Event) -> Result<String, Failure> {
+    fn format_event(&self, event: &v1::Event) -> Result<String, Failure> {
         let change = match (&event.before, &event.after) {
             (None, _) if self.is_initial_state => "present",
             (None, _) => "created",
@@ -141,7 +139,7 @@ impl Formatter {
         };
         let revision = event.revision;
         let line = format!("{revision:>8}  {change:<8}  {kind:<10}  {subject}");
-        Ok(plain(line.trim_end()) + "\n")
+        Ok(escape_control_chars(line.trim_end()) + "\n")
     }
 }
 
@@ -154,9 +152,9 @@ impl ResourceView {
             }
             Some(resource::Kind::Partition(partition)) => Self::Partition(view::Partition::of(partition)),
             Some(resource::Kind::Alias(alias)) => Self::Alias(view::Alias::of(alias)),
-            Some(resource::Kind::Session(session)) => Self::Session(sessions::View::of(session)),
+            Some(resource::Kind::Session(session)) => Self::Session(SessionView::of(session)),
             Some(resource::Kind::ShardLeadership(leadership)) => {
-                Self::ShardLeadership(Leadership::of(leadership))
+                Self::ShardLeadership(ShardLeadershipView::of(leadership))
             }
             Some(resource::Kind::Load(load)) => Self::Load(Load::of(load)),
             Some(resource::Kind::Index(index)) => Self::Index(Box::new(Index::of(index))),

@@ -8,7 +8,7 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
 /// Returns when the read end of the pipe `output` is closed. For a file or a terminal, it never returns.
-pub(super) async fn reader_gone(output: impl AsFd) {
+pub(super) async fn closed_by_reader(output: impl AsFd) {
     // The unchecked conversion leaves the pipe in blocking mode, which matters because other processes may
     // share it. Nothing is written through this handle. If epoll rejects the descriptor, it is not a pipe.
     let duplicate = output.as_fd().try_clone_to_owned();
@@ -36,7 +36,7 @@ mod tests {
     #[tokio::test]
     async fn closed_pipe_is_detected_without_writing() {
         let (reader, writer) = std::io::pipe().unwrap();
-        let gone = tokio::spawn(reader_gone(writer));
+        let gone = tokio::spawn(closed_by_reader(writer));
         tokio::task::yield_now().await;
         assert!(!gone.is_finished());
         drop(reader);
@@ -51,8 +51,8 @@ mod tests {
         let file: File = tempfile::tempfile().unwrap();
         tokio::select! {
             biased;
-            () = reader_gone(writer) => panic!("the reader is still there"),
-            () = reader_gone(file) => panic!("a file has no reader"),
+            () = closed_by_reader(writer) => panic!("the reader is still there"),
+            () = closed_by_reader(file) => panic!("a file has no reader"),
             () = tokio::time::sleep(Duration::from_millis(50)) => {}
         }
         drop(reader);

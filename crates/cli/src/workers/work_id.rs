@@ -57,7 +57,7 @@ impl WorkId {
     }
 
     /// The flag that selects this work item in `quorate explain`.
-    pub(crate) fn flag(&self) -> String {
+    pub(crate) fn explain_flag(&self) -> String {
         match (self.segment_id, self.shard) {
             (Some(segment), _) => format!("--segment {segment}"),
             (None, shard) => format!("--shard {}", shard.unwrap_or_default()),
@@ -113,7 +113,10 @@ mod tests {
         ];
         for (work, label, flag, want_ids) in cases {
             let view = WorkId::of(&work);
-            assert_eq!((view.label().as_str(), view.flag().as_str()), (label, flag));
+            assert_eq!(
+                (view.label().as_str(), view.explain_flag().as_str()),
+                (label, flag)
+            );
             let ids = [
                 view.replica_id,
                 view.shard.map(u64::from),

@@ -1,5 +1,5 @@
 //! Tests that `quorate bench` reports its figures and loses no writes. The tests assert no speeds, which
-//! depend on the machine.
+//! depend on the machine. In its output, a "gap" is the outage that a client sees during a failover.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -92,15 +92,15 @@ fn one_round_of_each_fault_loses_no_writes() {
         );
     }
     let table = text(&output.stdout);
-    assert!(table.starts_with("gap in ms, as the client saw it\n"), "{table}");
+    assert!(table.starts_with("outage in ms, as the client saw"), "{table}");
     assert!(
-        table.contains("quorate kill: ms from the fault to each step"),
+        table.contains("quorate kill: ms from the fault to each phase"),
         "{table}"
     );
 }
 
 #[test]
-fn timestamp_benchmark_reports_rates_and_the_failover_gap() {
+fn timestamp_benchmark_reports_rates_and_the_failover_outage() {
     let line = run_json(&["timestamps", "--seconds", "1", "--streams", "4", "--deaths", "1"]);
     for figure in ["batched_per_s", "requests_per_s"] {
         assert!(line[figure].as_u64().is_some_and(|per_s| per_s > 0), "{line}");

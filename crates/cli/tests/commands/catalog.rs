@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::test_cluster::{TestCluster, args};
+use crate::test_cluster::{TestCluster, words};
 
 const COLLECTION: [&str; 2] = ["catalog", "collection"];
 
@@ -126,12 +126,12 @@ async fn collection_is_created_altered_renamed_and_dropped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn databases_partitions_and_aliases() {
     let cluster = TestCluster::start(1).await;
-    let created = cluster.succeeds(&args("catalog database create library --property owner=me"));
+    let created = cluster.succeeds(&words("catalog database create library --property owner=me"));
     assert!(
         created.starts_with("database library was created with id "),
         "{created}"
     );
-    cluster.succeeds(&args(
+    cluster.succeeds(&words(
         "catalog database alter library --set owner=you --set note=",
     ));
     let described = cluster.json(&["catalog", "database", "describe", "library"]);
@@ -147,13 +147,13 @@ async fn databases_partitions_and_aliases() {
     let table = cluster.succeeds(&["catalog", "database", "list"]);
     assert_eq!(table.lines().count(), 3, "{table}");
 
-    let fields = args("--field id:int64,primary --field vec:float_vector,dim=8 --database library");
+    let fields = words("--field id:int64,primary --field vec:float_vector,dim=8 --database library");
     for name in ["books", "novels"] {
         cluster.succeeds(&[&collection(&["create", name])[..], &fields].concat());
     }
     let rejected = cluster.fails(&["catalog", "database", "drop", "library"]);
     assert!(rejected.contains("REASON_DATABASE_NOT_EMPTY"), "{rejected}");
-    cluster.succeeds(&collection(&args(
+    cluster.succeeds(&collection(&words(
         "rename novels novels --database library --to-database default",
     )));
     assert_eq!(cluster.succeeds(&collection(&["has", "novels"])), "true\n");

@@ -21,18 +21,18 @@ use tempfile::TempDir;
 use crate::auth::enable_auth;
 use crate::test_cluster::{CommandOutput, TIMEOUT, file_names, quorate, run};
 
-/// A working directory with a link `etcd` to the binary.
-struct Host(TempDir);
+/// A working directory with a symlink named `etcd` to the `quorate` binary.
+struct EtcdHost(TempDir);
 
-/// A running member, killed when dropped.
-struct Member {
+/// Killed when dropped.
+struct MemberProcess {
     process: Child,
     log: PathBuf,
     notifications: UnixDatagram,
     _directory: TempDir,
 }
 
-impl Host {
+impl EtcdHost {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_quorate"), directory.path().join("etcd")).unwrap();
@@ -64,7 +64,7 @@ impl Host {
         run(command)
     }
 
-    fn start(&self, line: &str) -> Member {
+    fn start(&self, line: &str) -> MemberProcess {
         let directory = tempfile::tempdir().unwrap();
         let (log, socket) = (directory.path().join("log"), directory.path().join("notify"));
         let notifications = UnixDatagram::bind(&socket).unwrap();
@@ -73,7 +73,7 @@ impl Host {
         command
             .env("NOTIFY_SOCKET", socket)
             .stderr(File::create(&log).unwrap());
-        Member {
+        MemberProcess {
             process: command.spawn().unwrap(),
             log,
             notifications,
@@ -81,12 +81,12 @@ impl Host {
         }
     }
 
-    fn certificate(&self, name: &str, options: &CertificateOptions<'_>) -> Paths {
+    fn write_certificate(&self, name: &str, options: &CertificateOptions<'_>) -> Paths {
         Authority::new(name).write(&self.path(name), options)
     }
 }
 
-impl Member {
+impl MemberProcess {
     fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap()
     }
@@ -105,14 +105,14 @@ impl Member {
     }
 }
 
-impl Drop for Member {
+impl Drop for MemberProcess {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-fn ports<const N: usize>() -> [u16; N] {
+fn unused_ports<const N: usize>() -> [u16; N] {
     free_ports(N).unwrap().try_into().unwrap()
 }
 
@@ -120,7 +120,7 @@ fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-fn urls(clients: u16, peers: u16) -> String {
+fn url_flags(clients: u16, peers: u16) -> String {
     let (clients, peers) = (url(clients), url(peers));
     format!(
         "--listen-client-urls {clients} --advertise-client-urls {clients} --listen-peer-urls {peers} \
@@ -177,7 +177,7 @@ async fn voters(port: u16) -> Vec<String> {
         .collect()
 }
 
-fn json(output: &CommandOutput) -> Value {
+fn parse_json(output: &CommandOutput) -> Value {
     assert_eq!(output.code, Some(0), "{output:?}");
     serde_json::from_str(&output.out).unwrap()
 }
@@ -192,8 +192,8 @@ async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
 
 #[tokio::test]
 async fn the_etcd_command_from_milvus_docker_compose_serves_and_persists_keys() {
-    let host = Host::new();
-    let [clients, peers] = ports();
+    let host = EtcdHost::new();
+    let [clients, peers] = unused_ports();
     let line = format!(
         "ETCD_AUTO_COMPACTION_MODE=revision ETCD_AUTO_COMPACTION_RETENTION=1000 ETCD_QUOTA_BACKEND_BYTES=4294967296 \
          ETCD_SNAPSHOT_COUNT=50000 ETCD_LISTEN_PEER_URLS=http://127.0.0.1:{peers} \
@@ -211,10 +211,10 @@ async fn the_etcd_command_from_milvus_docker_compose_serves_and_persists_keys() 
     assert_eq!(get(clients).await, "kept");
 }
 
-/// Starts three members and kills the leader. Quorate detects crashes on liveness connections, which usually
-/// have the port after the peer port. Here that port is taken, so they must share the peer port.
-async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
-    let ports: [u16; 6] = ports();
+/// Starts three members and kills the leader. Quorate's crash-detection connections usually
+/// use the port after the peer port. Here that port is taken, so they must share the peer port.
+async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &EtcdHost) {
+    let ports: [u16; 6] = unused_ports();
     let clients = [ports[0], ports[2], ports[4]];
     let peer = |index: usize| format!("{scheme}://127.0.0.1:{}", ports[2 * index + 1]);
     let start = |index: usize| {
@@ -242,7 +242,7 @@ async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
         clients.map(url).join(",")
     );
     let leader = || {
-        json(&host.quorate(&format!("leader show {connection}")))["node_id"]
+        parse_json(&host.quorate(&format!("leader show {connection}")))["node_id"]
             .as_u64()
             .unwrap()
     };
@@ -250,7 +250,7 @@ async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
     let index = usize::try_from(first).unwrap() - 1;
     members[index] = None;
     wait_until("a new leader is elected", async || leader() != first).await;
-    let status = json(&host.quorate(&format!("status {connection}")));
+    let status = parse_json(&host.quorate(&format!("status {connection}")));
     assert_eq!(status["last_leader_change"]["reason"], "crash", "{status}");
     put(clients[(index + 1) % 3], "after").await;
     members[index] = Some(start(index).ready());
@@ -259,13 +259,13 @@ async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
 
 #[tokio::test]
 async fn three_members_on_one_host_detect_a_leader_crash() {
-    three_members_detect_a_crash("http", "", &Host::new()).await;
+    three_members_detect_a_crash("http", "", &EtcdHost::new()).await;
 }
 
 #[tokio::test]
 async fn three_members_with_only_peer_tls_detect_a_leader_crash() {
-    let host = Host::new();
-    host.certificate("peers", &CertificateOptions::LOOPBACK);
+    let host = EtcdHost::new();
+    host.write_certificate("peers", &CertificateOptions::LOOPBACK);
     let flags = "--peer-cert-file peers/cert.pem --peer-key-file peers/key.pem --peer-trusted-ca-file peers/ca.pem \
                  --peer-client-cert-auth";
     three_members_detect_a_crash("https", flags, &host).await;
@@ -273,18 +273,18 @@ async fn three_members_with_only_peer_tls_detect_a_leader_crash() {
 
 #[tokio::test]
 async fn a_member_that_was_added_joins_an_existing_cluster() {
-    let host = Host::new();
-    let [a_clients, a_peers, b_clients, b_peers] = ports();
+    let host = EtcdHost::new();
+    let [a_clients, a_peers, b_clients, b_peers] = unused_ports();
     let _a = host
-        .start(&format!("--name a {}", urls(a_clients, a_peers)))
+        .start(&format!("--name a {}", url_flags(a_clients, a_peers)))
         .ready();
     put(a_clients, "shared").await;
-    members::add(a_clients, b_peers, false).await;
+    members::add_member(a_clients, b_peers, false).await;
     let line = format!(
         "ETCD_NAME=b ETCD_INITIAL_CLUSTER=a={},b={} ETCD_INITIAL_CLUSTER_STATE=existing {}",
         url(a_peers),
         url(b_peers),
-        urls(b_clients, b_peers)
+        url_flags(b_clients, b_peers)
     );
     let _b = host.start(&line).ready();
     assert_eq!(get(b_clients).await, "shared");
@@ -293,23 +293,23 @@ async fn a_member_that_was_added_joins_an_existing_cluster() {
 }
 
 #[tokio::test]
-async fn client_tls_works_alone_and_beside_peer_tls_from_another_ca() {
-    let host = Host::new();
+async fn client_tls_works_alone_and_together_with_peer_tls_from_another_ca() {
+    let host = EtcdHost::new();
     let server_only = CertificateOptions {
         client: false,
         ..CertificateOptions::LOOPBACK
     };
-    host.certificate("server", &server_only);
+    host.write_certificate("server", &server_only);
     let root = CertificateOptions {
         name: "root",
         ..CertificateOptions::LOOPBACK
     };
-    host.certificate("client", &root);
-    host.certificate("peers", &CertificateOptions::LOOPBACK);
+    host.write_certificate("client", &root);
+    host.write_certificate("peers", &CertificateOptions::LOOPBACK);
     let peer_tls =
         "--peer-cert-file peers/cert.pem --peer-key-file peers/key.pem --peer-trusted-ca-file peers/ca.pem";
     for (scheme, flags) in [("http", ""), ("https", peer_tls)] {
-        let [secure, plain, peers] = ports();
+        let [secure, plain, peers] = unused_ports();
         let line = format!(
             "--name {scheme} --listen-client-urls https://127.0.0.1:{secure},http://127.0.0.1:{plain} \
              --advertise-client-urls https://127.0.0.1:{secure} --listen-peer-urls {scheme}://127.0.0.1:{peers} \
@@ -343,8 +343,8 @@ async fn client_tls_works_alone_and_beside_peer_tls_from_another_ca() {
 
 #[tokio::test]
 async fn a_yaml_file_replaces_flags_and_what_is_ignored_is_logged() {
-    let host = Host::new();
-    let [first, second, peers, metrics] = ports();
+    let host = EtcdHost::new();
+    let [first, second, peers, metrics] = unused_ports();
     let yaml = format!(
         "name: fromfile\nlisten-client-urls: {},{}\nadvertise-client-urls: {}\nlisten-peer-urls: {}\n\
          listen-metrics-urls: {}\nmax-wals: 5\nclient-transport-security:\n  cert-file:\n  auto-tls: false\n",
@@ -373,8 +373,8 @@ async fn a_yaml_file_replaces_flags_and_what_is_ignored_is_logged() {
 
 #[test]
 fn a_rejected_flag_is_reported_in_one_line_and_creates_nothing() {
-    let host = Host::new();
-    let [clients, peers] = ports();
+    let host = EtcdHost::new();
+    let [clients, peers] = unused_ports();
     let cases = [
         ("--auto-tls", "--auto-tls would have no effect"),
         (
@@ -387,7 +387,7 @@ fn a_rejected_flag_is_reported_in_one_line_and_creates_nothing() {
         ("--unheard-of", "unknown flag --unheard-of"),
     ];
     for (flags, want) in cases {
-        let output = run(host.etcd(&format!("{} {flags}", urls(clients, peers))));
+        let output = run(host.etcd(&format!("{} {flags}", url_flags(clients, peers))));
         output.assert_failed(2, &[flags]);
         assert!(output.err.contains(want), "{output:?}");
     }
@@ -396,11 +396,11 @@ fn a_rejected_flag_is_reported_in_one_line_and_creates_nothing() {
 
 #[test]
 fn etcds_data_directory_is_never_treated_as_empty() {
-    let host = Host::new();
-    let [clients, peers, liveness] = ports();
+    let host = EtcdHost::new();
+    let [clients, peers, liveness] = unused_ports();
     fs::create_dir_all(host.path("data/member/snap")).unwrap();
     fs::write(host.path("data/member/snap/db"), "bbolt").unwrap();
-    let etcd = format!("--name a --log-level error {}", urls(clients, peers));
+    let etcd = format!("--name a --log-level error {}", url_flags(clients, peers));
     let serve =
         format!("serve --name a --replicas a=127.0.0.1:{clients}/{peers}/{liveness} --http off --log error");
     let cases = [
@@ -430,7 +430,7 @@ fn etcds_data_directory_is_never_treated_as_empty() {
 
 #[test]
 fn the_version_has_the_form_of_etcd_and_the_help_lists_the_flags() {
-    let host = Host::new();
+    let host = EtcdHost::new();
     for output in [run(host.etcd("-version")), host.quorate("etcd --version")] {
         let labels: Vec<_> = output
             .out

@@ -1,4 +1,4 @@
-//! Helpers for tests that act as a worker (a data or query node): its session and its flush reports.
+//! Helpers for tests that act as a data node or query node: its session and its flush reports.
 
 use std::time::Duration;
 

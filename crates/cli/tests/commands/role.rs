@@ -1,4 +1,4 @@
-//! Tests of `quorate role`. A role is a named election, whose candidates here use the Rust client.
+//! Tests of `quorate role`. An elected role has one active holder. The candidates here use the Rust client.
 
 use std::time::{Duration, Instant};
 
@@ -101,9 +101,9 @@ async fn a_frozen_leader_does_not_move_the_role() {
         .await
         .unwrap();
     let leader = client.ready().await.unwrap();
-    let leader = cluster.local.process_of(leader.node).unwrap();
+    let leader = cluster.local.process_by_node(leader.node).unwrap();
     leader.pause().unwrap();
-    // A grant (the holder's lease) that expires after `cutoff` must have been renewed by a new leader.
+    // A lease that expires after `cutoff` must have been renewed by a new leader.
     let cutoff = Instant::now() + 2 * ttl;
     let is_early = |state: &RoleState| matches!(state, RoleState::Active(grant) if grant.deadline < cutoff);
     let state = wait_for_state(&a, |state| !is_early(state)).await;

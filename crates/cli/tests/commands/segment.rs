@@ -7,15 +7,15 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::mock_worker::{flush_report, open_session};
-use crate::test_cluster::{TestCluster, args};
+use crate::test_cluster::{TestCluster, words};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn segments_and_channels() {
     let cluster = TestCluster::start(1).await;
     let collection_id = cluster.create_collection("books", &["--shards", "2"]);
     let of_books = |line: &str| format!("{line} --collection books");
-    let stdout_of = |line: &str| cluster.succeeds(&args(&of_books(line)));
-    let json = |line: &str| cluster.json(&args(&of_books(line)));
+    let stdout_of = |line: &str| cluster.succeeds(&words(&of_books(line)));
+    let json = |line: &str| cluster.json(&words(&of_books(line)));
 
     assert_eq!(stdout_of("segment list --output json"), "");
     let flushed = stdout_of("segment flush --wait");
@@ -55,13 +55,13 @@ async fn segments_and_channels() {
     );
     assert_eq!(stdout_of("segment flush"), "the flush is in progress\n");
     // The wait times out, because there is no data node to flush the segment.
-    let waited = cluster.fails(&args(&of_books("segment flush --wait --deadline-ms 900")));
+    let waited = cluster.fails(&words(&of_books("segment flush --wait --deadline-ms 900")));
     let explain_command = format!("quorate explain books --segment {id}");
     assert!(
         waited.contains(&format!("segment {id} is not flushed yet")) && waited.contains(&explain_command),
         "{waited}"
     );
-    let explained = cluster.succeeds(&args(&explain_command)[1..]);
+    let explained = cluster.succeeds(&words(&explain_command)[1..]);
     assert_eq!(
         explained.split_whitespace().collect::<Vec<_>>().join(" "),
         format!(
@@ -96,7 +96,7 @@ async fn segments_and_channels() {
             "REASON_CHANNEL_NOT_FOUND",
         ),
     ] {
-        let rejected = cluster.fails(&args(arguments));
+        let rejected = cluster.fails(&words(arguments));
         assert!(rejected.contains(want), "{arguments}: {rejected}");
     }
 }

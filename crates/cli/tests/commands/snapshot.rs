@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::test_cluster::{TestCluster, file_names, quorate, run, run_quorate};
 
-const REPLICAS: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
+const REPLICAS: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9"; // Three ports each.
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -60,16 +60,20 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     let found = run_quorate(&["snapshot", "inspect", text(&good), "--output", "json"]);
     let found: Value = serde_json::from_str(&found.out).unwrap();
     assert_eq!(found["cluster_id"], saved["cluster_id"]);
-    let whole = fs::read(&good).unwrap();
-    let mut flipped = whole.clone();
-    flipped[whole.len() / 2] ^= 4;
+    let intact = fs::read(&good).unwrap();
+    let mut flipped = intact.clone();
+    flipped[intact.len() / 2] ^= 4;
     let identity = fs::read(cluster.local.processes()[0].data_dir().join("IDENTITY")).unwrap();
     let cases = [
         ("empty", vec![], "it is empty"),
-        ("truncated", whole[..whole.len() - 1].to_vec(), "ends too early"),
-        ("truncated in the header", whole[..10].to_vec(), "ends too early"),
+        ("truncated", intact[..intact.len() - 1].to_vec(), "ends too early"),
+        ("truncated in the header", intact[..10].to_vec(), "ends too early"),
         ("a flipped bit", flipped, "does not match"),
-        ("an extra byte", [&whole[..], b"x"].concat(), "has trailing bytes"),
+        (
+            "an extra byte",
+            [&intact[..], b"x"].concat(),
+            "has trailing bytes",
+        ),
         ("another file type", identity, "it is not a Quorate snapshot"),
     ];
     let bad = path_of("bad.snap");
@@ -296,7 +300,7 @@ async fn backups_and_data_directories_are_accessible_only_to_their_owner() {
 
 #[test]
 fn a_snapshot_of_etcd_is_inspected_and_restored() {
-    let whole = include_bytes!("../../../import/tests/snapshots/etcd-3.5.db");
+    let intact = include_bytes!("../../../import/tests/snapshots/etcd-3.5.db");
     let directory = tempfile::tempdir().unwrap();
     let (file, target) = (directory.path().join("etcd.db"), directory.path().join("data"));
     let json = |arguments: &[&str]| {
@@ -304,19 +308,19 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
         assert_eq!(output.code, Some(0), "{output:?}");
         serde_json::from_str::<Value>(&output.out).unwrap()
     };
-    let plain = restore(text(&file), text(&target), "a", REPLICAS);
-    let with = |flags: &[&'static str]| [&plain[..], flags].concat();
+    let restore_args = restore(text(&file), text(&target), "a", REPLICAS);
+    let with = |flags: &[&'static str]| [&restore_args[..], flags].concat();
 
-    let mut flipped = whole.to_vec();
-    flipped[whole.len() / 2] ^= 4;
+    let mut flipped = intact.to_vec();
+    flipped[intact.len() / 2] ^= 4;
     for (bytes, want) in [
         (&flipped[..], "SHA-256 does not match"),
-        (&whole[..whole.len() / 2], "it is truncated"),
-        (&whole[..whole.len() - 32], "add --skip-hash-check"),
+        (&intact[..intact.len() / 2], "it is truncated"),
+        (&intact[..intact.len() - 32], "add --skip-hash-check"),
     ] {
         fs::write(&file, bytes).unwrap();
-        let output = run_quorate(&plain);
-        output.assert_failed(1, &plain);
+        let output = run_quorate(&restore_args);
+        output.assert_failed(1, &restore_args);
         assert!(output.err.contains(want), "{output:?}");
         assert_eq!(file_names(directory.path()), ["etcd.db"]);
     }
@@ -331,12 +335,12 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
     let unchecked = json(&with(&["--skip-hash-check"]));
     fs::remove_dir_all(&target).unwrap();
 
-    fs::write(&file, whole).unwrap();
+    fs::write(&file, intact).unwrap();
     let found = json(&["snapshot", "inspect", text(&file)]);
     for (field, want) in [("etcd_revision", 11), ("keys", 104), ("leases", 1), ("users", 3)] {
         assert_eq!(found[field], want, "{field}");
     }
-    assert_eq!(json(&plain), unchecked);
+    assert_eq!(json(&restore_args), unchecked);
     assert_eq!(unchecked["content_digest"], found["content_digest"]);
     fs::remove_dir_all(&target).unwrap();
 

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use quorate_local::{Cluster, Plan};
+use quorate_local::{Cluster, ClusterConfig};
 use serde_json::Value;
 use tempfile::TempDir;
 
 /// The timeout of every wait in these tests. It is far longer than any step takes.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
-const DEADLINE_MS: &str = "60000";
+const DEADLINE_MS: &str = "60000"; // Long enough for a slow machine.
 
 pub(crate) struct TestCluster {
     pub(crate) local: Cluster,
@@ -32,9 +32,9 @@ impl TestCluster {
 
     pub(crate) async fn with_flags(replicas: usize, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.path()).replicas(replicas);
-        let plan = flags.iter().copied().fold(plan, Plan::argument);
-        let local = Cluster::start(plan).await.unwrap();
+        let config = ClusterConfig::new(env!("CARGO_BIN_EXE_quorate"), directory.path()).replicas(replicas);
+        let config = flags.iter().copied().fold(config, ClusterConfig::argument);
+        let local = Cluster::start(config).await.unwrap();
         local.ready(TIMEOUT).await.unwrap();
         Self {
             local,
@@ -42,7 +42,6 @@ impl TestCluster {
         }
     }
 
-    /// Runs a command against the cluster, with a deadline that suits a slow machine.
     pub(crate) fn run(&self, arguments: &[&str]) -> CommandOutput {
         run(self.command(arguments))
     }
@@ -75,7 +74,7 @@ impl TestCluster {
 
     /// Creates a collection with a primary key and a vector, and returns its id.
     pub(crate) fn create_collection(&self, name: &str, flags: &[&str]) -> u64 {
-        let fields = args("--field id:int64,primary --field vec:float_vector,dim=8");
+        let fields = words("--field id:int64,primary --field vec:float_vector,dim=8");
         let created = self.json(&[&["catalog", "collection", "create", name], &fields[..], flags].concat());
         created["collection_id"].as_u64().unwrap()
     }
@@ -145,7 +144,7 @@ pub(crate) fn run_quorate(arguments: &[&str]) -> CommandOutput {
     run(quorate(arguments))
 }
 
-pub(crate) fn args(line: &str) -> Vec<&str> {
+pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 

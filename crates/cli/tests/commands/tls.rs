@@ -4,13 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use quorate_local::{Cluster, Plan};
+use quorate_local::{Cluster, ClusterConfig};
 use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 use serde_json::Value;
 
 use crate::test_cluster::{CommandOutput, TIMEOUT, quorate, run, run_quorate};
 
-const REPLICAS: &str = "a=127.0.0.1:1/2/3";
+const REPLICAS: &str = "a=127.0.0.1:1/2/3"; // name=host:client/peer/liveness ports
 
 fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -37,17 +37,17 @@ async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certific
     let authority = Authority::new("test-ca");
     let Paths { cert, key, ca } =
         authority.write(&directory.path().join("tls"), &CertificateOptions::LOOPBACK);
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.path());
+    let config = ClusterConfig::new(env!("CARGO_BIN_EXE_quorate"), directory.path());
     let settings = [
         ("--tls-cert", &cert),
         ("--tls-key", &key),
         ("--tls-ca", &ca),
         ("--tls-client-ca", &ca),
     ];
-    let plan = settings.iter().fold(plan, |plan, (flag, path)| {
-        plan.argument(*flag).argument(path_str(path))
+    let config = settings.iter().fold(config, |config, (flag, path)| {
+        config.argument(*flag).argument(path_str(path))
     });
-    let cluster = Cluster::start(plan).await.unwrap();
+    let cluster = Cluster::start(config).await.unwrap();
     let seeds = cluster.seeds().join(",");
     let tls_flags = [
         "--seeds",
@@ -78,14 +78,14 @@ async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certific
     );
 
     // A client without TLS or without a certificate gets one line that explains the failure.
-    let short = ["--seeds", &seeds, "--deadline-ms", "1000"];
+    let short_deadline = ["--seeds", &seeds, "--deadline-ms", "1000"];
     let with_ca = ["--tls-ca", path_str(&ca)];
     let cases = [
         (vec![], "uses TLS but this client does not; give the CA"),
         (with_ca.to_vec(), "asks for a certificate, and none was given"),
     ];
     for (flags, want) in cases {
-        let arguments = [&["status"][..], &short, &flags].concat();
+        let arguments = [&["status"][..], &short_deadline, &flags].concat();
         let output = run_quorate(&arguments);
         output.assert_failed(3, &arguments);
         assert!(output.err.contains(want), "{}", output.err);
@@ -93,7 +93,7 @@ async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certific
 
     let leader = first["node_id"].as_u64().unwrap();
     cluster
-        .process_of(quorate_types::NodeId(leader))
+        .process_by_node(quorate_types::NodeId(leader))
         .unwrap()
         .kill()
         .unwrap();
@@ -116,7 +116,7 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
         until_s: -60, // Expired a minute ago.
         ..CertificateOptions::LOOPBACK
     };
-    let expired = authority.write(&directory.path().join("late"), &expired);
+    let expired = authority.write(&directory.path().join("expired"), &expired);
     let elsewhere = CertificateOptions {
         hosts: &["elsewhere"],
         ..CertificateOptions::LOOPBACK
@@ -127,7 +127,7 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
         fs::write(&path, content).unwrap();
         path
     };
-    let (empty, garbage) = (file("empty", b""), file("garbage", &[0xff; 10_000]));
+    let (empty, garbage) = (file("empty.pem", b""), file("garbage", &[0xff; 10_000]));
     let (cert, key, ca) = (path_str(&good.cert), path_str(&good.key), path_str(&good.ca));
     let missing = "/nowhere/file.pem";
     let tls = |cert, key, ca| vec!["--tls-cert", cert, "--tls-key", key, "--tls-ca", ca];
@@ -150,7 +150,7 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
         ),
         (tls(cert, key, missing), "CA /nowhere/file.pem cannot be read"),
         (tls(cert, key, "/"), "CA / is not a file"),
-        (tls(path_str(&empty), key, ca), "empty is empty; use a PEM file"),
+        (tls(path_str(&empty), key, ca), "empty.pem is empty; use"),
         (tls(path_str(&garbage), key, ca), "garbage holds no certificate"),
         (tls(cert, path_str(&garbage), ca), "garbage holds no private key"),
         (
@@ -163,7 +163,7 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
         ),
         (
             tls(path_str(&expired.cert), path_str(&expired.key), ca),
-            "(a test) expired at 2",
+            "(a test) expired at 2", // The certificate's subject, and the first digit of the year.
         ),
         (
             tls(path_str(&elsewhere.cert), path_str(&elsewhere.key), ca),

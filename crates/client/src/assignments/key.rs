@@ -3,9 +3,9 @@
 use quorate_api::v1;
 
 /// The fields of a [`v1::Work`], in order: kind, collection, shard, replica, segment and index.
-pub(crate) type Key = (i32, u64, u32, u64, u64, u64);
+pub(crate) type WorkKey = (i32, u64, u32, u64, u64, u64);
 
-pub(crate) fn key(work: &v1::Work) -> Key {
+pub(crate) fn work_key(work: &v1::Work) -> WorkKey {
     (
         work.kind,
         work.collection_id,

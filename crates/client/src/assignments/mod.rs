@@ -15,7 +15,7 @@ use quorate_api::v1::attach_request::Kind as RequestKind;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-pub(crate) use key::{Key, key};
+pub(crate) use key::{WorkKey, work_key};
 pub(crate) use tracker::{Action, ActionResult, AssignmentTracker};
 pub use view::{Place, Shard, ShardView, ViewedSegment};
 
@@ -66,9 +66,8 @@ impl SharedAssignments {
 
 /// Methods that the keepalive task calls.
 impl SharedAssignments {
-    /// Returns the request with which a new session stream subscribes to assignments.
-    pub(crate) fn subscription(&self) -> v1::TakeWork {
-        self.inspect(AssignmentTracker::subscription)
+    pub(crate) fn subscribe_request(&self) -> v1::TakeWork {
+        self.inspect(AssignmentTracker::subscribe_request)
     }
 
     pub(crate) fn on_attached(&self) {
@@ -99,29 +98,28 @@ impl SharedAssignments {
             .await
     }
 
-    /// Returns the handle of a shard that this worker is about to lead.
-    pub(crate) fn shard(&self, key: Key, assignment: v1::Assignment) -> Shard {
-        self.lock().shard(key, assignment)
+    pub(crate) fn shard_handle(&self, key: WorkKey, assignment: v1::Assignment) -> Shard {
+        self.lock().shard_handle(key, assignment)
     }
 
-    pub(crate) fn on_result(&self, key: Key, result: ActionResult) {
+    pub(crate) fn on_result(&self, key: WorkKey, result: ActionResult) {
         self.change(|tracker| tracker.on_result(key, result));
     }
 
     /// Records that the worker can no longer serve an assignment. Returns whether it was serving it.
-    pub(crate) fn lost(&self, key: Key, why: String) -> bool {
-        self.change(|tracker| tracker.lost(key, why))
+    pub(crate) fn on_lost(&self, key: WorkKey, why: String) -> bool {
+        self.change(|tracker| tracker.on_lost(key, why))
     }
 
     /// Requests a drain, and waits until the worker has no assignments left.
-    pub(crate) async fn drained(&self) {
+    pub(crate) async fn drain_and_wait(&self) {
         self.change(AssignmentTracker::drain);
         self.wait_for(|tracker| (tracker.is_draining() && tracker.len() == 0).then_some(()))
             .await;
     }
 
     /// Waits until the worker's draining flag differs from `was`, and returns the new value.
-    pub(crate) async fn draining(&self, was: bool) -> bool {
+    pub(crate) async fn draining_changed(&self, was: bool) -> bool {
         self.wait_for(|tracker| Some(tracker.is_draining()).filter(|now| *now != was))
             .await
     }

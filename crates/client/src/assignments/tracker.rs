@@ -14,19 +14,19 @@ use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::work_report::Said as ReportedState;
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
-use super::key::{Key, key};
-use super::view::{Shard, Views};
+use super::key::{WorkKey, work_key};
+use super::view::{SegmentMaps, Shard};
 
 /// A report message is full at this size. One more assignment's report still fits within the request limit.
 const REPORT_BATCH_BYTES: usize = 512 * 1024;
 
-/// The next thing that a handler (the application's callback for an assignment) must do.
+/// The next thing that the application's handlers must do with an assignment.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Action {
-    /// Take this assignment, or update it in place to a new generation (version).
+    /// Take this assignment, or update it in place to a newer version.
     Take(v1::Assignment),
     /// Stop taking this assignment; an [`Action::Release`] follows.
-    Interrupt(Key),
+    Interrupt(WorkKey),
     Release(v1::Assignment),
 }
 
@@ -43,26 +43,23 @@ pub(crate) enum ActionResult {
 pub(crate) struct AssignmentTracker {
     revision: u64,
     draining: bool,
-    entries: BTreeMap<Key, Entry>,
+    entries: BTreeMap<WorkKey, Entry>,
     /// While a full list of assignments is arriving: the keys that it has named so far.
-    listed: Option<BTreeSet<Key>>,
-    to_take: BTreeSet<Key>,
-    to_release: BTreeSet<Key>,
-    to_interrupt: BTreeSet<Key>,
-    /// The latest report for each assignment that has not been sent yet.
-    unsent: BTreeMap<Key, ReportedState>,
-    /// The report message that awaits its acknowledgement.
-    sent: Option<v1::ReportWork>,
-    /// `sent` must be sent again, because the stream has changed.
+    listed: Option<BTreeSet<WorkKey>>,
+    to_take: BTreeSet<WorkKey>,
+    to_release: BTreeSet<WorkKey>,
+    to_interrupt: BTreeSet<WorkKey>,
+    unsent_reports: BTreeMap<WorkKey, ReportedState>,
+    unacked_report: Option<v1::ReportWork>,
+    /// `unacked_report` must be sent again, because the stream has changed.
     must_resend: bool,
     last_report_number: u64,
     drain: Drain,
-    views: Views, // For each shard that this worker leads, the nodes that serve its segments.
-    /// An update spans several messages, and only the last has a revision. Until it arrives, the shard views
-    /// (where each segment of a shard is searched) are incomplete.
+    segment_maps: SegmentMaps, // For each shard that this worker leads, the nodes that serve its segments.
+    /// An update spans several messages, and only the last has a revision. Until it arrives, the segment
+    /// maps are incomplete.
     is_mid_update: bool,
-    /// The version of the shard views now in use, if this worker has not yet confirmed it to the cluster.
-    view_to_confirm: Option<u64>,
+    map_version_to_confirm: Option<u64>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -76,24 +73,22 @@ enum Drain {
 
 #[derive(Debug)]
 struct Entry {
-    desired: Desired,
-    stage: Stage,
+    desired: DesiredState,
+    stage: LocalState,
     /// The latest version from the cluster. A request to release the assignment does not replace it.
     assignment: v1::Assignment,
 }
 
-/// The state that the cluster wants an assignment to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Desired {
+enum DesiredState {
     Hold,
     /// The cluster waits for a report that the assignment is released.
     Release,
-    Gone, // The cluster has removed the assignment, and expects no report.
+    Removed, // The cluster has removed the assignment, and expects no report.
 }
 
-/// The state of an assignment on this worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum LocalState {
     Absent,
     /// A handler is taking it.
     Taking,
@@ -124,25 +119,24 @@ impl AssignmentTracker {
             work.is_some_and(|work| work.kind() == v1::WorkKind::IndexTask)
         };
         let held = self.entries.values().filter(|entry| match entry.stage {
-            Stage::Held { .. } => true,
-            Stage::Taking => is_task(entry),
+            LocalState::Held { .. } => true,
+            LocalState::Taking => is_task(entry),
             _ => false,
         });
         held.map(|entry| entry.assignment.clone()).collect()
     }
 
-    /// Returns the request with which a new session stream subscribes to assignments.
-    pub(crate) fn subscription(&self) -> v1::TakeWork {
+    pub(crate) fn subscribe_request(&self) -> v1::TakeWork {
         let revision = self.revision;
         v1::TakeWork { revision }
     }
 
     pub(crate) fn on_attached(&mut self) {
-        self.must_resend = self.sent.is_some();
+        self.must_resend = self.unacked_report.is_some();
         // An interrupted list starts again from the beginning.
         self.listed = None;
-        self.views.discard_pending();
-        self.view_to_confirm = None;
+        self.segment_maps.discard_pending();
+        self.map_version_to_confirm = None;
         if self.drain == Drain::Requested {
             self.drain = Drain::Wanted;
         }
@@ -161,7 +155,7 @@ impl AssignmentTracker {
         }
         self.draining = update.draining;
         for assignment in update.assignments {
-            let Some(key) = assignment.work.as_ref().map(key) else {
+            let Some(key) = assignment.work.as_ref().map(work_key) else {
                 continue;
             };
             if let Some(listed) = &mut self.listed {
@@ -170,9 +164,9 @@ impl AssignmentTracker {
             self.on_assigned(key, assignment);
         }
         for work in &update.gone {
-            self.on_gone(key(work));
+            self.on_removed(work_key(work));
         }
-        self.views.add_pending(update.shards);
+        self.segment_maps.add_pending(update.shards);
         self.is_mid_update = update.revision == 0;
         if update.revision != 0 {
             self.revision = update.revision;
@@ -183,23 +177,23 @@ impl AssignmentTracker {
                     .filter(|key| !listed.contains(key))
                     .copied()
                     .collect();
-                unlisted.into_iter().for_each(|key| self.on_gone(key));
+                unlisted.into_iter().for_each(|key| self.on_removed(key));
             }
-            self.views.publish(|key| self.entries.contains_key(key));
+            self.segment_maps.publish(|key| self.entries.contains_key(key));
             if update.view != 0 {
-                self.view_to_confirm = Some(update.view);
+                self.map_version_to_confirm = Some(update.view);
             }
         }
     }
 
-    fn on_assigned(&mut self, key: Key, assignment: v1::Assignment) {
+    fn on_assigned(&mut self, key: WorkKey, assignment: v1::Assignment) {
         let desired = if assignment.release {
-            Desired::Release
+            DesiredState::Release
         } else {
-            Desired::Hold
+            DesiredState::Hold
         };
         match self.entries.get_mut(&key) {
-            Some(entry) if entry.stage == Stage::Ended => return,
+            Some(entry) if entry.stage == LocalState::Ended => return,
             Some(entry) => {
                 entry.desired = desired;
                 if !assignment.release {
@@ -207,7 +201,7 @@ impl AssignmentTracker {
                 }
             }
             None => {
-                let stage = Stage::Absent;
+                let stage = LocalState::Absent;
                 self.entries.insert(
                     key,
                     Entry {
@@ -221,20 +215,20 @@ impl AssignmentTracker {
         self.reconcile(key);
     }
 
-    fn on_gone(&mut self, key: Key) {
+    fn on_removed(&mut self, key: WorkKey) {
         if let Some(entry) = self
             .entries
             .get_mut(&key)
-            .filter(|entry| entry.stage != Stage::Ended)
+            .filter(|entry| entry.stage != LocalState::Ended)
         {
-            entry.desired = Desired::Gone;
-            self.unsent.remove(&key);
+            entry.desired = DesiredState::Removed;
+            self.unsent_reports.remove(&key);
             self.reconcile(key);
         }
     }
 
     /// Recomputes the pending action of an assignment after a change.
-    fn reconcile(&mut self, key: Key) {
+    fn reconcile(&mut self, key: WorkKey) {
         for pending in [&mut self.to_take, &mut self.to_release, &mut self.to_interrupt] {
             pending.remove(&key);
         }
@@ -242,29 +236,32 @@ impl AssignmentTracker {
             return;
         };
         match (entry.desired, entry.stage) {
-            (_, Stage::Ended | Stage::Releasing) => {}
-            (Desired::Hold, Stage::Taking) => {}
-            (Desired::Hold, Stage::Held { generation }) if generation == entry.assignment.generation => {}
-            (Desired::Hold, Stage::Absent | Stage::Partial | Stage::Held { .. }) => {
+            (_, LocalState::Ended | LocalState::Releasing) => {}
+            (DesiredState::Hold, LocalState::Taking) => {}
+            (DesiredState::Hold, LocalState::Held { generation })
+                if generation == entry.assignment.generation => {}
+            (DesiredState::Hold, LocalState::Absent | LocalState::Partial | LocalState::Held { .. }) => {
                 self.to_take.insert(key);
             }
-            (_, Stage::Taking) => {
+            (_, LocalState::Taking) => {
                 self.to_interrupt.insert(key);
             }
-            (_, Stage::Partial | Stage::Held { .. }) => {
+            (_, LocalState::Partial | LocalState::Held { .. }) => {
                 self.to_release.insert(key);
             }
-            (Desired::Release, Stage::Absent) => self.end(key, ReportedState::Released(v1::WorkReleased {})),
-            (Desired::Gone, Stage::Absent) => {
+            (DesiredState::Release, LocalState::Absent) => {
+                self.end_and_report(key, ReportedState::Released(v1::WorkReleased {}))
+            }
+            (DesiredState::Removed, LocalState::Absent) => {
                 self.entries.remove(&key);
             }
         }
     }
 
-    fn end(&mut self, key: Key, state: ReportedState) {
+    fn end_and_report(&mut self, key: WorkKey, state: ReportedState) {
         if let Some(entry) = self.entries.get_mut(&key) {
-            entry.stage = Stage::Ended;
-            self.unsent.insert(key, state);
+            entry.stage = LocalState::Ended;
+            self.unsent_reports.insert(key, state);
         }
     }
 
@@ -274,60 +271,60 @@ impl AssignmentTracker {
             return Some(Action::Interrupt(key));
         }
         if may_release && let Some(key) = self.to_release.pop_first() {
-            return self.begin(key, Stage::Releasing).map(Action::Release);
+            return self.begin(key, LocalState::Releasing).map(Action::Release);
         }
         if may_take && let Some(key) = self.next_to_take() {
             self.to_take.remove(&key);
-            return self.begin(key, Stage::Taking).map(Action::Take);
+            return self.begin(key, LocalState::Taking).map(Action::Take);
         }
         None
     }
 
-    /// A shard is taken only once its view is complete.
-    fn next_to_take(&self) -> Option<Key> {
-        let waits = |key: &Key| self.is_mid_update && key.0 == i32::from(v1::WorkKind::QueryChannel);
+    /// A shard is taken only once its segment map is complete.
+    fn next_to_take(&self) -> Option<WorkKey> {
+        let waits = |key: &WorkKey| self.is_mid_update && key.0 == i32::from(v1::WorkKind::QueryChannel);
         self.to_take.iter().copied().find(|key| !waits(key))
     }
 
-    /// Returns the handle of a shard that is being taken, with its view.
-    pub(crate) fn shard(&mut self, key: Key, assignment: v1::Assignment) -> Shard {
-        let view = self.views.watch(key);
+    /// Returns the handle of a shard that is being taken, with its segment map.
+    pub(crate) fn shard_handle(&mut self, key: WorkKey, assignment: v1::Assignment) -> Shard {
+        let view = self.segment_maps.watch(key);
         Shard { assignment, view }
     }
 
-    fn begin(&mut self, key: Key, stage: Stage) -> Option<v1::Assignment> {
+    fn begin(&mut self, key: WorkKey, stage: LocalState) -> Option<v1::Assignment> {
         let entry = self.entries.get_mut(&key)?;
         entry.stage = stage;
         Some(entry.assignment.clone())
     }
 
-    pub(crate) fn on_result(&mut self, key: Key, result: ActionResult) {
+    pub(crate) fn on_result(&mut self, key: WorkKey, result: ActionResult) {
         let Some(entry) = self.entries.get_mut(&key) else {
             return;
         };
-        let is_gone = entry.desired == Desired::Gone;
+        let is_removed = entry.desired == DesiredState::Removed;
         match result {
             ActionResult::Taken { generation } => {
-                entry.stage = Stage::Held { generation };
-                if entry.desired == Desired::Hold {
-                    self.unsent.insert(key, ReportedState::Held(generation));
+                entry.stage = LocalState::Held { generation };
+                if entry.desired == DesiredState::Hold {
+                    self.unsent_reports.insert(key, ReportedState::Held(generation));
                 }
             }
-            ActionResult::Interrupted => entry.stage = Stage::Partial,
-            // The assignment is gone from the cluster, so there is nothing to report.
-            ActionResult::Released | ActionResult::Built(_) | ActionResult::Failed(_) if is_gone => {
-                entry.stage = Stage::Absent
+            ActionResult::Interrupted => entry.stage = LocalState::Partial,
+            // The assignment was removed by the cluster, so there is nothing to report.
+            ActionResult::Released | ActionResult::Built(_) | ActionResult::Failed(_) if is_removed => {
+                entry.stage = LocalState::Absent
             }
-            ActionResult::Released => entry.stage = Stage::Absent,
-            ActionResult::Built(built) => self.end(key, ReportedState::Built(built)),
-            ActionResult::Failed(why) => self.end(key, ReportedState::Failed(why)),
+            ActionResult::Released => entry.stage = LocalState::Absent,
+            ActionResult::Built(built) => self.end_and_report(key, ReportedState::Built(built)),
+            ActionResult::Failed(why) => self.end_and_report(key, ReportedState::Failed(why)),
         }
         self.reconcile(key);
     }
 
     /// Records that the worker lost an assignment. Returns whether the assignment was held.
-    pub(crate) fn lost(&mut self, key: Key, why: String) -> bool {
-        let holds = |entry: &Entry| matches!(entry.stage, Stage::Held { .. });
+    pub(crate) fn on_lost(&mut self, key: WorkKey, why: String) -> bool {
+        let holds = |entry: &Entry| matches!(entry.stage, LocalState::Held { .. });
         let holds = self.entries.get(&key).is_some_and(holds);
         if holds {
             self.on_result(key, ActionResult::Failed(why));
@@ -338,9 +335,9 @@ impl AssignmentTracker {
     /// Whether [`Self::next_request`] would return a request.
     pub(crate) fn has_request(&self) -> bool {
         self.wants_drain()
-            || self.view_to_confirm.is_some()
+            || self.map_version_to_confirm.is_some()
             || self.must_resend
-            || (self.sent.is_none() && !self.unsent.is_empty())
+            || (self.unacked_report.is_none() && !self.unsent_reports.is_empty())
     }
 
     fn wants_drain(&self) -> bool {
@@ -352,19 +349,19 @@ impl AssignmentTracker {
             self.drain = Drain::Requested;
             return Some(RequestKind::Drain(v1::DrainWorker { draining: true }));
         }
-        if let Some(view) = self.view_to_confirm.take() {
+        if let Some(view) = self.map_version_to_confirm.take() {
             return Some(RequestKind::Seen(v1::ViewSeen { view }));
         }
         if std::mem::take(&mut self.must_resend) {
-            return self.sent.clone().map(RequestKind::Report);
+            return self.unacked_report.clone().map(RequestKind::Report);
         }
-        if self.sent.is_some() || self.unsent.is_empty() {
+        if self.unacked_report.is_some() || self.unsent_reports.is_empty() {
             return None;
         }
         let (mut reports, mut bytes) = (Vec::new(), 0);
         while reports.len() < REPORTS_PER_MESSAGE_MAX
             && bytes < REPORT_BATCH_BYTES
-            && let Some((key, state)) = self.unsent.pop_first()
+            && let Some((key, state)) = self.unsent_reports.pop_first()
         {
             let work = self.entries.get(&key).and_then(|entry| entry.assignment.work);
             let said = Some(state); // `said` is the proto field for the reported state.
@@ -375,7 +372,7 @@ impl AssignmentTracker {
         self.last_report_number += 1;
         let number = self.last_report_number;
         let report = v1::ReportWork { number, reports };
-        self.sent = Some(report.clone());
+        self.unacked_report = Some(report.clone());
         Some(RequestKind::Report(report))
     }
 
@@ -383,16 +380,20 @@ impl AssignmentTracker {
     /// outdated, needs no handling, because the cluster sends the current state of those assignments anyway.
     pub(crate) fn on_reported(&mut self, reported: &v1::WorkReported) {
         if self
-            .sent
+            .unacked_report
             .as_ref()
-            .is_none_or(|sent| sent.number != reported.number)
+            .is_none_or(|report| report.number != reported.number)
         {
             return;
         }
-        let reports = self.sent.take().map(|sent| sent.reports).unwrap_or_default();
+        let reports = self
+            .unacked_report
+            .take()
+            .map(|report| report.reports)
+            .unwrap_or_default();
         for report in reports {
             let ends = !matches!(report.said, Some(ReportedState::Held(_)));
-            if let Some(key) = report.work.as_ref().map(key).filter(|_| ends) {
+            if let Some(key) = report.work.as_ref().map(work_key).filter(|_| ends) {
                 self.entries.remove(&key);
             }
         }

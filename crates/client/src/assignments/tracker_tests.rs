@@ -6,7 +6,7 @@ use super::*;
 enum Step {
     /// An incremental update: the generation, and whether to release the assignment.
     Update(u32, bool),
-    Gone, // The cluster removes the assignment.
+    Removed,
     /// A full list that omits the assignment.
     EmptyFullList,
     Finished(ActionResult),
@@ -75,7 +75,7 @@ fn outputs(tracker: &mut AssignmentTracker) -> Vec<String> {
 
 #[test]
 fn a_worker_follows_the_latest_update() {
-    use Step::{Acknowledged, EmptyFullList, Finished, Gone, Lost, Reattached, Update};
+    use Step::{Acknowledged, EmptyFullList, Finished, Lost, Reattached, Removed, Update};
     let taken = |generation| Finished(ActionResult::Taken { generation });
     let failed = || Finished(ActionResult::Failed("disk full".to_owned()));
     // Each case has its steps with their expected outputs, and the number of assignments tracked at the end.
@@ -159,7 +159,7 @@ fn a_worker_follows_the_latest_update() {
             vec![
                 (Update(0, false), "take 0"),
                 (taken(0), "report held 0"),
-                (Gone, "release"),
+                (Removed, "release"),
                 (Finished(ActionResult::Released), ""),
             ],
             0,
@@ -176,7 +176,11 @@ fn a_worker_follows_the_latest_update() {
         ),
         (
             "the failure of a removed assignment is not reported",
-            vec![(Update(0, false), "take 0"), (Gone, "interrupt"), (failed(), "")],
+            vec![
+                (Update(0, false), "take 0"),
+                (Removed, "interrupt"),
+                (failed(), ""),
+            ],
             0,
         ),
         (
@@ -220,9 +224,9 @@ fn a_worker_follows_the_latest_update() {
                 Update(generation, release) => {
                     tracker.on_assignments(update(vec![assignment(generation, release)], vec![], false));
                 }
-                Gone => tracker.on_assignments(update(vec![], vec![work()], false)),
+                Removed => tracker.on_assignments(update(vec![], vec![work()], false)),
                 EmptyFullList => tracker.on_assignments(update(vec![], vec![], true)),
-                Finished(result) => tracker.on_result(key(&work()), result),
+                Finished(result) => tracker.on_result(work_key(&work()), result),
                 Acknowledged => {
                     let number = tracker.last_report_number;
                     tracker.on_reported(&v1::WorkReported {
@@ -231,7 +235,7 @@ fn a_worker_follows_the_latest_update() {
                     });
                 }
                 Reattached => tracker.on_attached(),
-                Lost => assert!(tracker.lost(key(&work()), "lost it".to_owned())),
+                Lost => assert!(tracker.on_lost(work_key(&work()), "lost it".to_owned())),
             }
             assert_eq!(outputs(&mut tracker).join(","), want, "{name}, step {number}");
         }
@@ -250,20 +254,20 @@ fn a_list_split_over_messages_is_complete_once_a_message_has_a_revision() {
     };
     let mut tracker = AssignmentTracker::default();
     tracker.on_assignments(update(vec![channel(1), channel(2)], vec![], true));
-    assert_eq!((tracker.len(), tracker.subscription().revision), (2, 5));
+    assert_eq!((tracker.len(), tracker.subscribe_request().revision), (2, 5));
     let list_message = |anew, collection_id, revision| v1::Assignments {
         revision,
         ..update(vec![channel(collection_id)], vec![], anew)
     };
     tracker.on_assignments(list_message(true, 2, 0));
     assert_eq!(
-        (tracker.len(), tracker.subscription().revision),
+        (tracker.len(), tracker.subscribe_request().revision),
         (2, 5),
         "nothing is removed while the list is incomplete"
     );
     tracker.on_assignments(list_message(false, 3, 9));
     assert_eq!(
-        (tracker.len(), tracker.subscription().revision),
+        (tracker.len(), tracker.subscribe_request().revision),
         (2, 9),
         "collection 1 is unassigned"
     );
@@ -295,7 +299,7 @@ fn no_action_starts_without_a_free_handler_slot() {
         matches!(tracker.next_action(false, false), Some(Action::Interrupt(_))),
         "an interrupt needs no free slot"
     );
-    tracker.on_result(key(&work()), ActionResult::Interrupted);
+    tracker.on_result(work_key(&work()), ActionResult::Interrupted);
     assert_eq!(tracker.next_action(true, false), None);
     assert!(matches!(
         tracker.next_action(true, true),
@@ -304,7 +308,7 @@ fn no_action_starts_without_a_free_handler_slot() {
 }
 
 #[test]
-fn a_shard_is_taken_once_its_view_is_complete_and_the_view_is_confirmed() {
+fn a_shard_is_taken_once_its_segment_map_is_complete_and_the_worker_confirms_the_map() {
     let shard = v1::Work {
         kind: v1::WorkKind::QueryChannel.into(),
         ..work()
@@ -329,7 +333,7 @@ fn a_shard_is_taken_once_its_view_is_complete_and_the_view_is_confirmed() {
         shards: vec![view(true, 1)],
         ..Default::default()
     });
-    assert_eq!(tracker.next_action(true, true), None, "the view is incomplete");
+    assert_eq!(tracker.next_action(true, true), None, "the map is incomplete");
     tracker.on_assignments(v1::Assignments {
         shards: vec![view(false, 2)],
         revision: 5,
@@ -340,7 +344,7 @@ fn a_shard_is_taken_once_its_view_is_complete_and_the_view_is_confirmed() {
         tracker.next_action(true, true),
         Some(Action::Take(assigned.clone()))
     );
-    let taken = tracker.shard(key(&shard), assigned);
+    let taken = tracker.shard_handle(work_key(&shard), assigned);
     assert_eq!(taken.view().segments().count(), 2);
     let seen = v1::ViewSeen { view: 7 };
     assert_eq!(tracker.next_request(), Some(RequestKind::Seen(seen)));

@@ -1,4 +1,4 @@
-//! The routing table of a shard leader (a query node): on which node each segment of the shard is searched.
+//! The segment map of a shard, which tells its leading query node on which node each segment is searched.
 //!
 //! A [`ShardView`] is immutable, and a search of all its locations finds each row exactly once. Updates
 //! become visible together, when their revision is complete.
@@ -10,7 +10,7 @@ use quorate_api::v1;
 use quorate_api::v1::shard_segment::Place as ProtoPlace;
 use tokio::sync::watch;
 
-use super::key::{Key, key};
+use super::key::{WorkKey, work_key};
 
 /// A segment, and where it is searched.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -34,13 +34,13 @@ pub enum Place<'a> {
     /// receive its rows through the channel must load its files.
     Leader,
     /// On this query node, which may be the shard leader itself. If the node reports that it does not hold
-    /// the segment, retry with the newest view.
+    /// the segment, retry with the newest segment map.
     Node(&'a v1::QueryNode),
     /// Unavailable until a node loads the segment; search results are partial without it.
     Nobody,
 }
 
-/// An immutable view of where each segment of a shard is searched. A search that covers all its locations
+/// A shard's immutable segment map: where each segment is searched. A search that covers all its locations
 /// finds each row of the shard exactly once.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ShardView {
@@ -48,14 +48,14 @@ pub struct ShardView {
     nodes: BTreeMap<u64, v1::QueryNode>,
     /// The size of `nodes` after unreferenced nodes were last removed.
     nodes_after_cleanup: usize,
-    /// Segments with a higher id are newer than this view, and count as growing.
+    /// Segments with a higher id are newer than this map, and count as growing.
     last_segment_id: u64,
 }
 
 impl ShardView {
     /// Returns all searchable segments in id order.
     pub fn segments(&self) -> impl Iterator<Item = ViewedSegment<'_>> {
-        self.segments.values().map(|segment| self.viewed_segment(segment))
+        self.segments.values().map(|segment| self.locate(segment))
     }
 
     /// Returns where a segment is searched. `None` means that it must not be searched, because its rows are
@@ -63,7 +63,7 @@ impl ShardView {
     #[must_use]
     pub fn place(&self, segment_id: u64) -> Option<Place<'_>> {
         match self.segments.get(&segment_id) {
-            Some(segment) => Some(self.viewed_segment(segment).place),
+            Some(segment) => Some(self.locate(segment).place),
             None => (segment_id > self.last_segment_id).then_some(Place::Growing),
         }
     }
@@ -71,11 +71,11 @@ impl ShardView {
     /// Whether the shard leader itself searches the rows of this segment that arrived through the channel.
     /// Once this is false, the leader may discard them.
     #[must_use]
-    pub fn is_here(&self, segment_id: u64) -> bool {
+    pub fn is_searched_on_leader(&self, segment_id: u64) -> bool {
         matches!(self.place(segment_id), Some(Place::Growing | Place::Leader))
     }
 
-    fn viewed_segment(&self, segment: &v1::ShardSegment) -> ViewedSegment<'_> {
+    fn locate(&self, segment: &v1::ShardSegment) -> ViewedSegment<'_> {
         let place = match segment.place() {
             ProtoPlace::Growing => Place::Growing,
             ProtoPlace::Leader => Place::Leader,
@@ -94,8 +94,8 @@ impl ShardView {
     }
 
     fn apply(&mut self, update: v1::ShardView) {
-        let is_full_view = update.anew;
-        if is_full_view {
+        let is_full_map = update.anew;
+        if is_full_map {
             *self = Self::default();
         }
         self.last_segment_id = self.last_segment_id.max(update.last_segment_id);
@@ -116,7 +116,7 @@ impl ShardView {
     }
 }
 
-/// A shard that a query node is assigned to lead, with its latest view.
+/// A shard that a query node is assigned to lead, with its latest segment map.
 #[derive(Debug, Clone)]
 pub struct Shard {
     pub(crate) assignment: v1::Assignment,
@@ -130,13 +130,13 @@ impl Shard {
         &self.assignment
     }
 
-    /// Returns the latest view. Call this once per search.
+    /// Returns the latest segment map. Call this once per search.
     #[must_use]
     pub fn view(&self) -> Arc<ShardView> {
         Arc::clone(&self.view.borrow())
     }
 
-    /// Waits for the view to change, and returns the new view. Returns `None` once this worker no longer
+    /// Waits for the segment map to change, and returns it. Returns `None` once this worker no longer
     /// leads the shard. Cancel-safe.
     pub async fn changed(&mut self) -> Option<Arc<ShardView>> {
         self.view.changed().await.ok()?;
@@ -145,13 +145,12 @@ impl Shard {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Views {
-    shards: BTreeMap<Key, watch::Sender<Arc<ShardView>>>,
-    /// Updates that have arrived but are not published yet.
+pub(crate) struct SegmentMaps {
+    shards: BTreeMap<WorkKey, watch::Sender<Arc<ShardView>>>,
     pending: Vec<v1::ShardView>,
 }
 
-impl Views {
+impl SegmentMaps {
     pub(crate) fn add_pending(&mut self, updates: Vec<v1::ShardView>) {
         self.pending.extend(updates);
     }
@@ -161,11 +160,11 @@ impl Views {
         self.pending.clear();
     }
 
-    /// Publishes the pending updates, and drops the views of shards for which `is_led` is false.
-    pub(crate) fn publish(&mut self, is_led: impl Fn(&Key) -> bool) {
+    /// Publishes the pending updates, and drops the maps of shards for which `is_led` is false.
+    pub(crate) fn publish(&mut self, is_led: impl Fn(&WorkKey) -> bool) {
         for update in self.pending.drain(..) {
-            if let Some(key) = update.shard.as_ref().map(key) {
-                // A search that holds the previous view keeps it unchanged.
+            if let Some(key) = update.shard.as_ref().map(work_key) {
+                // A search that holds the previous map keeps it unchanged.
                 let view = self.shards.entry(key).or_default();
                 view.send_modify(|view| Arc::make_mut(view).apply(update));
             }
@@ -173,7 +172,7 @@ impl Views {
         self.shards.retain(|key, _| is_led(key));
     }
 
-    pub(crate) fn watch(&mut self, key: Key) -> watch::Receiver<Arc<ShardView>> {
+    pub(crate) fn watch(&mut self, key: WorkKey) -> watch::Receiver<Arc<ShardView>> {
         self.shards.entry(key).or_default().subscribe()
     }
 }

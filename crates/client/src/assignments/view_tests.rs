@@ -1,5 +1,4 @@
-//! Tests of shard views, which say where each segment is searched. An update with `anew` replaces the view.
-//! `is_here` says whether the shard leader itself searches a segment.
+//! Tests of segment maps, which say where each segment is searched. An update with `anew` replaces the map.
 
 use super::*;
 
@@ -127,7 +126,7 @@ fn rows_from_the_channel_are_searched_on_the_shard_leader_until_a_node_loads_the
         (11, true, "a segment newer than the view"),
     ];
     for (id, want, name) in cases {
-        assert_eq!(view.is_here(id), want, "searched on the leader: {name}");
+        assert_eq!(view.is_searched_on_leader(id), want, "{name}");
     }
 }
 
@@ -143,8 +142,8 @@ fn unreferenced_nodes_are_removed() {
 
 #[test]
 fn updates_are_published_together_and_old_views_do_not_change() {
-    let mut views = Views::default();
-    let key = key(&shard());
+    let mut views = SegmentMaps::default();
+    let key = work_key(&shard());
     views.add_pending(vec![update(
         true,
         9,

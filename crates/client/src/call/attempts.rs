@@ -12,28 +12,27 @@ const ADDRESSES_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) struct AttemptLog {
-    /// Whether the call changes the cluster's state.
-    has_effect: bool,
+    changes_state: bool,
     in_flight: bool,
     may_be_executed: bool,
     errors: BTreeMap<String, (u32, String)>, // By address: the number of failures, and the last error.
 }
 
 impl AttemptLog {
-    pub(crate) fn new(has_effect: bool) -> Self {
+    pub(crate) fn new(changes_state: bool) -> Self {
         Self {
-            has_effect,
+            changes_state,
             in_flight: false,
             may_be_executed: false,
             errors: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn started(&mut self) {
+    pub(crate) fn on_start(&mut self) {
         self.in_flight = true;
     }
 
-    pub(crate) fn failed(&mut self, address: &str, message: String, may_be_executed: bool) {
+    pub(crate) fn on_failure(&mut self, address: &str, message: String, may_be_executed: bool) {
         self.in_flight = false;
         self.may_be_executed |= may_be_executed;
         if self.errors.len() < ADDRESSES_MAX || self.errors.contains_key(address) {
@@ -45,12 +44,12 @@ impl AttemptLog {
 
     /// Whether an attempt that has ended may have been executed.
     pub(crate) fn may_be_executed(&self) -> bool {
-        self.has_effect && self.may_be_executed
+        self.changes_state && self.may_be_executed
     }
 
     /// The outcome to report to a caller that stops waiting now.
     pub(crate) fn outcome(&self) -> Outcome {
-        if self.has_effect && (self.in_flight || self.may_be_executed) {
+        if self.changes_state && (self.in_flight || self.may_be_executed) {
             Outcome::Unknown
         } else {
             Outcome::NotExecuted
@@ -108,12 +107,12 @@ mod tests {
             ("an attempt is in flight", true, &[Some(false), None], Unknown),
             ("a read has no effect", false, &[Some(true), None], NotExecuted),
         ];
-        for (name, has_effect, attempts, want) in cases {
-            let mut attempt_log = AttemptLog::new(*has_effect);
+        for (name, changes_state, attempts, want) in cases {
+            let mut attempt_log = AttemptLog::new(*changes_state);
             for attempt in *attempts {
-                attempt_log.started();
+                attempt_log.on_start();
                 if let Some(may_be_executed) = attempt {
-                    attempt_log.failed("a:1", "no".to_owned(), *may_be_executed);
+                    attempt_log.on_failure("a:1", "no".to_owned(), *may_be_executed);
                 }
             }
             assert_eq!(attempt_log.outcome(), *want, "{name}");
@@ -124,8 +123,8 @@ mod tests {
     fn the_timeout_error_lists_each_address_and_its_last_error() {
         let mut attempt_log = AttemptLog::new(true);
         for message in ["first", "connection refused"] {
-            attempt_log.started();
-            attempt_log.failed("a:1", message.to_owned(), false);
+            attempt_log.on_start();
+            attempt_log.on_failure("a:1", message.to_owned(), false);
         }
         let error = attempt_log.timeout_error(
             "CreateDatabase",
@@ -138,7 +137,7 @@ mod tests {
              refused; now b:2 has not responded yet; nothing was executed"
         );
         for address in 0..1000 {
-            attempt_log.failed(&address.to_string(), String::new(), true);
+            attempt_log.on_failure(&address.to_string(), String::new(), true);
         }
         assert_eq!(attempt_log.errors.len(), ADDRESSES_MAX);
     }

@@ -22,10 +22,11 @@ const RETRY_AFTER_MIN: Duration = Duration::from_millis(10);
 pub(crate) enum Failure {
     /// The replica is not the leader; it may know which replica is.
     Redirected(Option<Leader>),
-    /// The replica is overloaded.
-    Overloaded { retry_after: Duration },
+    Overloaded {
+        retry_after: Duration,
+    },
     /// The connection broke, or the replica does not know the outcome of the request.
-    Lost,
+    Ambiguous,
     /// The cluster does not know the client id in the request id.
     ClientUnknown,
     /// The cluster has evicted the cached result of this request id.
@@ -37,10 +38,10 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    pub(crate) fn of(status: &Status) -> Self {
+    pub(crate) fn classify(status: &Status) -> Self {
         match decode_detail(status) {
-            Ok(Some(kind)) => Self::of_detail(kind, status),
-            Ok(None) => Self::of_code(status),
+            Ok(Some(kind)) => Self::from_detail(kind, status),
+            Ok(None) => Self::from_code(status),
             Err(error) => Self::Protocol(Error::Protocol {
                 message: format!("cannot decode a response: {}", describe_status(status)),
                 source: Some(Box::new(error)),
@@ -50,7 +51,7 @@ impl Failure {
 
     pub(crate) fn may_be_executed(&self) -> bool {
         match self {
-            Self::Lost | Self::Protocol(_) => true,
+            Self::Ambiguous | Self::Protocol(_) => true,
             Self::Redirected(_)
             | Self::Overloaded { .. }
             | Self::ClientUnknown
@@ -59,7 +60,7 @@ impl Failure {
         }
     }
 
-    fn of_detail(kind: Kind, status: &Status) -> Self {
+    fn from_detail(kind: Kind, status: &Status) -> Self {
         match kind {
             Kind::NotLeader(not_leader) => {
                 Self::Redirected(not_leader.leader.as_ref().and_then(Leader::from_hint))
@@ -67,7 +68,7 @@ impl Failure {
             Kind::Overloaded(overloaded) => Self::Overloaded {
                 retry_after: Duration::from_millis(overloaded.retry_after_ms.into()).max(RETRY_AFTER_MIN),
             },
-            Kind::OutcomeUnknown(_) => Self::Lost,
+            Kind::OutcomeUnknown(_) => Self::Ambiguous,
             Kind::Malformed(malformed) => Self::Final(Error::invalid(
                 truncate(&malformed.field),
                 truncate(status.message()),
@@ -89,9 +90,8 @@ impl Failure {
         }
     }
 
-    fn of_code(status: &Status) -> Self {
-        // Only a status that tonic created in this process has a source, which means that the transport
-        // failed.
+    fn from_code(status: &Status) -> Self {
+        // Only a status that tonic created in this process has a source: the transport failed.
         let is_local = status.source().is_some();
         match status.code() {
             Code::Unimplemented
@@ -106,7 +106,7 @@ impl Failure {
             {
                 Self::Protocol(Error::protocol(describe_status(status)))
             }
-            _ => Self::Lost,
+            _ => Self::Ambiguous,
         }
     }
 }
@@ -180,7 +180,7 @@ mod tests {
             (
                 "outcome unknown",
                 status_with_detail(Code::Unavailable, "", unknown),
-                "Lost",
+                "Ambiguous",
                 true,
             ),
             (
@@ -207,21 +207,16 @@ mod tests {
                 "ResultEvicted",
                 false,
             ),
-            ("plain unavailable", Status::unavailable("bye"), "Lost", true),
-            ("cancelled by a dying server", Status::cancelled(""), "Lost", true),
-            (
-                "an internal server error",
-                Status::internal("panicked"),
-                "Lost",
-                true,
-            ),
-            ("a server timeout", Status::deadline_exceeded(""), "Lost", true),
-            ("a proxy's limit", Status::resource_exhausted(""), "Lost", true),
-            ("a broken connection", local_status(Code::Unknown), "Lost", true),
+            ("plain unavailable", Status::unavailable("bye"), "Ambiguous", true),
+            ("a dying server", Status::cancelled(""), "Ambiguous", true),
+            ("a server panic", Status::internal("panicked"), "Ambiguous", true),
+            ("a timeout", Status::deadline_exceeded(""), "Ambiguous", true),
+            ("proxy limit", Status::resource_exhausted(""), "Ambiguous", true),
+            ("a disconnect", local_status(Code::Unknown), "Ambiguous", true),
             (
                 "a broken connection with a code that a server could send",
                 local_status(Code::PermissionDenied),
-                "Lost",
+                "Ambiguous",
                 true,
             ),
             (
@@ -238,7 +233,7 @@ mod tests {
             ),
         ];
         for (name, status, want, may_be_executed) in cases {
-            let got = Failure::of(&status);
+            let got = Failure::classify(&status);
             assert!(format!("{got:?}").starts_with(want), "{name}: {got:?}");
             assert_eq!(got.may_be_executed(), may_be_executed, "{name}");
         }

@@ -36,18 +36,18 @@ use crate::transport::{RESPONSE_BYTES_MAX, Transport};
 /// deadline would expire together, and the caller would get the transport's less informative error.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(100);
 
-pub(crate) type Attempt<A> = BoxFuture<'static, Result<Response<A>, Status>>;
+pub(crate) type AttemptFuture<A> = BoxFuture<'static, Result<Response<A>, Status>>;
 
 /// A response of any message type. Erasing the type lets all unary calls share one compiled retry loop.
-pub(crate) type Decoded = Box<dyn Any + Send + Sync>;
-pub(crate) type Decode = fn(Bytes) -> Result<Decoded, DecodeError>;
+pub(crate) type AnyResponse = Box<dyn Any + Send + Sync>;
+pub(crate) type DecodeFn = fn(Bytes) -> Result<AnyResponse, DecodeError>;
 
-pub(crate) fn decode<A: Message + Default + 'static>(response: Bytes) -> Result<Decoded, DecodeError> {
+pub(crate) fn decode<A: Message + Default + 'static>(response: Bytes) -> Result<AnyResponse, DecodeError> {
     Ok(Box::new(A::decode(response)?))
 }
 
 /// Unwraps a response that [`decode`] produced for the same type.
-pub(crate) fn downcast<A: 'static>(response: Decoded) -> A {
+pub(crate) fn downcast<A: 'static>(response: AnyResponse) -> A {
     *response
         .downcast()
         .expect("the response was decoded as this type")
@@ -58,8 +58,8 @@ pub(crate) fn unary(
     transport: Transport,
     options: &CallOptions,
     message: Bytes,
-    decode: Decode,
-) -> Attempt<Decoded> {
+    decode: DecodeFn,
+) -> AttemptFuture<AnyResponse> {
     let (request, path) = (options.request(message), PathAndQuery::from_static(options.path));
     Box::pin(async move {
         let mut grpc = Grpc::new(transport).max_decoding_message_size(RESPONSE_BYTES_MAX);
@@ -71,13 +71,13 @@ pub(crate) fn unary(
 
 /// The effect of an attempt on the cluster, which decides whether it can be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum SideEffect {
     /// A read, or an idempotent change.
     None,
     /// A change that the cluster applies at most once, however often it is sent.
     Deduplicated,
     /// A change that must not be sent again once it may have been executed.
-    Once,
+    NonIdempotent,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -86,24 +86,28 @@ pub(crate) struct CallOptions {
     path: &'static str,
     pub(crate) name: &'static str,
     pub(crate) target: Target,
-    pub(crate) effect: Effect,
+    pub(crate) effect: SideEffect,
     pub(crate) started: Instant,
     pub(crate) call_timeout: Duration,
 }
 
 /// Why the retry loop ended without a response.
 #[derive(Debug)]
-pub(crate) enum Stop {
+pub(crate) enum CallError {
     Error(Error),
-    /// The cluster rejected the request id. If `client_unknown` is set, it does not know the client id
-    /// either.
+    /// The cluster rejected the request id. With `client_unknown`, it does not know the client id either.
     RequestIdRejected {
         client_unknown: bool,
     },
 }
 
 impl CallOptions {
-    pub(crate) fn new(path: &'static str, target: Target, effect: Effect, call_timeout: Duration) -> Self {
+    pub(crate) fn new(
+        path: &'static str,
+        target: Target,
+        effect: SideEffect,
+        call_timeout: Duration,
+    ) -> Self {
         Self {
             path,
             name: path.rsplit('/').next().unwrap_or(path),
@@ -119,11 +123,11 @@ impl CallOptions {
     }
 
     pub(crate) fn attempt_log(&self) -> AttemptLog {
-        AttemptLog::new(self.effect != Effect::None)
+        AttemptLog::new(self.effect != SideEffect::None)
     }
 
     /// Wraps a message with the remaining timeout, so that the replica stops when the caller does.
-    pub(crate) fn request<Q>(&self, message: Q) -> Request<Q> {
+    pub(crate) fn request<Req>(&self, message: Req) -> Request<Req> {
         let mut request = Request::new(message);
         let left = self.deadline().saturating_duration_since(Instant::now());
         request.set_timeout(left + TIMEOUT_MARGIN);
@@ -168,8 +172,8 @@ impl Caller {
         &self,
         options: CallOptions,
         message: Bytes,
-        decode: Decode,
-    ) -> BoxFuture<'_, Result<Response<Decoded>, Error>> {
+        decode: DecodeFn,
+    ) -> BoxFuture<'_, Result<Response<AnyResponse>, Error>> {
         Box::pin(self.call_with(options, move |transport| {
             unary(transport, &options, message.clone(), decode)
         }))
@@ -179,14 +183,14 @@ impl Caller {
     pub(crate) async fn call_with<A>(
         &self,
         options: CallOptions,
-        attempt: impl FnMut(Transport) -> Attempt<A>,
+        attempt: impl FnMut(Transport) -> AttemptFuture<A>,
     ) -> Result<Response<A>, Error> {
         let mut attempt_log = options.attempt_log();
-        let attempts = self.drive(&options, &mut attempt_log, attempt);
+        let attempts = self.retry_loop(&options, &mut attempt_log, attempt);
         match timeout_at(options.deadline(), attempts).await {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(Stop::Error(error))) => Err(error),
-            Ok(Err(Stop::RequestIdRejected { .. })) => Err(Error::protocol(format!(
+            Ok(Err(CallError::Error(error))) => Err(error),
+            Ok(Err(CallError::RequestIdRejected { .. })) => Err(Error::protocol(format!(
                 "{} has no request id, but the cluster rejected its request id as unknown",
                 options.name
             ))),
@@ -200,29 +204,29 @@ impl Caller {
 
     /// Retries until the call succeeds or fails for good. After the deadline it sends nothing and stays
     /// pending, so the caller must apply the timeout.
-    pub(crate) async fn drive<A>(
+    pub(crate) async fn retry_loop<A>(
         &self,
         options: &CallOptions,
         attempt_log: &mut AttemptLog,
-        mut attempt: impl FnMut(Transport) -> Attempt<A>,
-    ) -> Result<Response<A>, Stop> {
+        mut attempt: impl FnMut(Transport) -> AttemptFuture<A>,
+    ) -> Result<Response<A>, CallError> {
         let mut router = Router::new(&self.topology, options.target);
-        if options.effect != Effect::Once {
-            router = router.repeatable();
+        if options.effect != SideEffect::NonIdempotent {
+            router = router.safe_to_resend();
         }
         loop {
-            let Some(route) = router.next().await else {
-                return Err(Stop::Error(Error::closed(attempt_log.outcome())));
+            let Some(route) = router.next_route().await else {
+                return Err(CallError::Error(Error::closed(attempt_log.outcome())));
             };
             // Send nothing after the deadline: the caller would miss the response, and the attempt could turn
             // a known outcome into an unknown one.
             if Instant::now() >= options.deadline() {
                 std::future::pending::<()>().await;
             }
-            attempt_log.started();
+            attempt_log.on_start();
             let attempt = attempt(route.transport.clone());
             match router
-                .run_attempt(&route, self.topology.await_or_probe(attempt))
+                .run_attempt(&route, self.topology.probe_if_late(attempt))
                 .await
             {
                 AttemptResult::Completed(Ok(response)) => return Ok(response),
@@ -231,20 +235,19 @@ impl Caller {
                         .await?
                 }
                 AttemptResult::Superseded => {
-                    attempt_log.failed(
+                    attempt_log.on_failure(
                         &route.address,
                         "no response before the leader changed".to_owned(),
                         true, // The attempt may have been executed.
                     );
                     self.check_retryable(options, attempt_log, "the leader changed")?;
                 }
-                AttemptResult::Closed => return Err(Stop::Error(Error::closed(attempt_log.outcome()))),
+                AttemptResult::Closed => return Err(CallError::Error(Error::closed(attempt_log.outcome()))),
             }
         }
     }
 
-    /// Decides whether to retry after the failed attempt at `route`, and waits first if the replica is
-    /// overloaded.
+    /// Decides whether to retry after a failed attempt, and waits first if the replica is overloaded.
     async fn handle_failure(
         &self,
         options: &CallOptions,
@@ -252,22 +255,22 @@ impl Caller {
         router: &mut Router,
         route: &Route,
         status: &Status,
-    ) -> Result<(), Stop> {
-        let failure = Failure::of(status);
+    ) -> Result<(), CallError> {
+        let failure = Failure::classify(status);
         let maybe_executed = attempt_log.may_be_executed();
-        attempt_log.failed(&route.address, describe_status(status), failure.may_be_executed());
+        attempt_log.on_failure(&route.address, describe_status(status), failure.may_be_executed());
         match failure {
-            Failure::Redirected(hint) => router.redirected(route, hint, &self.topology),
+            Failure::Redirected(hint) => router.on_redirect(route, hint, &self.topology),
             // Another replica can serve the call.
-            Failure::Overloaded { .. } if options.target == Target::Any => router.failed(route),
+            Failure::Overloaded { .. } if options.target == Target::Any => router.on_failure(route),
             Failure::Overloaded { retry_after } => router.back_off(route, retry_after).await,
-            Failure::Lost => {
-                router.failed(route);
+            Failure::Ambiguous => {
+                router.on_failure(route);
                 self.check_retryable(options, attempt_log, &describe_status(status))?;
             }
-            Failure::ClientUnknown => return Err(Stop::RequestIdRejected { client_unknown: true }),
+            Failure::ClientUnknown => return Err(CallError::RequestIdRejected { client_unknown: true }),
             Failure::ResultEvicted => {
-                return Err(Stop::RequestIdRejected {
+                return Err(CallError::RequestIdRejected {
                     client_unknown: false,
                 });
             }
@@ -276,15 +279,15 @@ impl Caller {
             Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Protocol(_)
                 if maybe_executed =>
             {
-                router.failed(route)
+                router.on_failure(route)
             }
-            Failure::Final(error) => return Err(Stop::Error(error)),
+            Failure::Final(error) => return Err(CallError::Error(error)),
             // A protocol error, such as an unknown method, is final, unless the call is meant for the leader
             // and another replica returned the error.
             Failure::Protocol(error) if route.is_leader || options.target != Target::Leader => {
-                return Err(Stop::Error(error));
+                return Err(CallError::Error(error));
             }
-            Failure::Protocol(_) => router.failed(route),
+            Failure::Protocol(_) => router.on_failure(route),
         }
         Ok(())
     }
@@ -294,10 +297,12 @@ impl Caller {
         options: &CallOptions,
         attempt_log: &AttemptLog,
         why: &str,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), CallError> {
         match options.effect {
-            Effect::None | Effect::Deduplicated => Ok(()),
-            Effect::Once => Err(Stop::Error(attempt_log.unretryable_error(options.name, why))),
+            SideEffect::None | SideEffect::Deduplicated => Ok(()),
+            SideEffect::NonIdempotent => {
+                Err(CallError::Error(attempt_log.unretryable_error(options.name, why)))
+            }
         }
     }
 }

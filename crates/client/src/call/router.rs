@@ -12,7 +12,7 @@ use quorate_types::NodeId;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::topology::{Leader, Route, Topology, View};
+use crate::topology::{Leader, Route, Topology, TopologyView};
 
 /// How long a call for the leader waits to learn of a new leader before it tries another replica. Replicas
 /// notify their clients one by one, so the notification may be late. Each further pause is longer.
@@ -21,9 +21,8 @@ const LEADER_PAUSE_FIRST: Duration = Duration::from_millis(5);
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long an attempt that must not be repeated may still get its response after a leader change or a lost
-/// connection has superseded it. A graceful leadership transfer finishes its requests within this time. A
-/// repeatable attempt is resent at once instead, because even the shortest timer would add 2 ms to a
-/// failover.
+/// connection has superseded it. A graceful leadership transfer finishes its requests within this time. Other
+/// attempts are resent at once instead, because even the shortest timer would add 2 ms to a failover.
 const SUPERSEDED_GRACE: Duration = Duration::from_millis(25);
 
 /// Which replicas may serve a call.
@@ -38,18 +37,18 @@ pub(crate) enum Target {
 #[derive(Debug)]
 pub(crate) struct Router {
     /// The client's view of the cluster: the cached leader, and a route (connection) to each replica.
-    views: watch::Receiver<Arc<View>>,
+    views: watch::Receiver<Arc<TopologyView>>,
     target: Target,
-    /// The leader version (a counter of changes to the cached leader) when an attempt at the leader failed.
-    failed_version: Option<u64>,
+    /// How many times the cached leader had changed when an attempt at the leader last failed.
+    failed_leader_version: Option<u64>,
     /// The replica of the last attempt that was not addressed to the cached leader.
     last_tried: Option<NodeId>,
     /// Attempts in a row that failed, for [`Target::Any`].
     failures: usize,
-    pauses: u32,
-    pause_first: Duration,
-    /// The request is safe to send again, so a superseded attempt is abandoned at once.
-    repeatable: bool,
+    pause_count: u32,
+    first_pause: Duration,
+    /// If set, a superseded attempt is abandoned at once.
+    is_safe_to_resend: bool,
 }
 
 #[derive(Debug)]
@@ -62,37 +61,37 @@ pub(crate) enum AttemptResult<T> {
 
 impl Router {
     pub(crate) fn new(topology: &Topology, target: Target) -> Self {
-        let mut views = topology.views();
+        let mut views = topology.watch_view();
         // A route may be older than this router, so changes since then must not be missed.
         views.mark_changed();
         Self {
             views,
             target,
-            failed_version: None,
+            failed_leader_version: None,
             last_tried: None,
             failures: 0,
-            pauses: 0,
-            pause_first: match target {
+            pause_count: 0,
+            first_pause: match target {
                 Target::Leader => LEADER_PAUSE_FIRST,
                 Target::Any | Target::Node(_) => PAUSE_FIRST,
             },
-            repeatable: false,
+            is_safe_to_resend: false,
         }
     }
 
-    pub(crate) fn repeatable(mut self) -> Self {
-        self.repeatable = true;
+    pub(crate) fn safe_to_resend(mut self) -> Self {
+        self.is_safe_to_resend = true;
         self
     }
 
     /// Waits longer for a new leader before trying another replica, for streams that all reconnect at once.
     pub(crate) fn with_longer_pause(mut self) -> Self {
-        self.pause_first = PAUSE_FIRST;
+        self.first_pause = PAUSE_FIRST;
         self
     }
 
     /// Waits for the replica to try next. Returns `None` if the client was closed.
-    pub(crate) async fn next(&mut self) -> Option<Route> {
+    pub(crate) async fn next_route(&mut self) -> Option<Route> {
         match self.target {
             Target::Leader => self.next_leader().await,
             Target::Any => self.next_of_any().await,
@@ -101,19 +100,19 @@ impl Router {
     }
 
     /// Records a failed attempt, so that the next one does not go to `route` at once.
-    pub(crate) fn failed(&mut self, route: &Route) {
+    pub(crate) fn on_failure(&mut self, route: &Route) {
         self.failures += 1;
         if route.is_leader {
-            self.failed_version = Some(route.leader_version);
+            self.failed_leader_version = Some(route.leader_version);
         }
     }
 
     /// Records a redirect to `hint`. The cached leader is then tried at once, unless it is the replica that
     /// sent the redirect.
-    pub(crate) fn redirected(&mut self, route: &Route, hint: Option<Leader>, topology: &Topology) {
-        self.failed(route);
+    pub(crate) fn on_redirect(&mut self, route: &Route, hint: Option<Leader>, topology: &Topology) {
+        self.on_failure(route);
         if let Some(hint) = hint {
-            topology.on_hint(hint);
+            topology.on_leader_hint(hint);
         }
     }
 
@@ -139,9 +138,9 @@ impl Router {
 
     /// Clears the recorded failures, so that the leader may be tried at once.
     pub(crate) fn reset_backoff(&mut self) {
-        self.failed_version = None;
+        self.failed_leader_version = None;
         self.failures = 0;
-        self.pauses = 0;
+        self.pause_count = 0;
     }
 
     /// Waits for `attempt` at `route`, unless the route is superseded or the client is closed.
@@ -166,7 +165,7 @@ impl Router {
                 }
             }
         }
-        if self.repeatable {
+        if self.is_safe_to_resend {
             return AttemptResult::Superseded;
         }
         tokio::select! {
@@ -187,7 +186,7 @@ impl Router {
                         return AttemptResult::Closed;
                     }
                     if view
-                        .leader
+                        .leader_route
                         .as_ref()
                         .is_some_and(|leader| leader.leader_version > route.leader_version)
                     {
@@ -204,8 +203,8 @@ impl Router {
             .unwrap_or(AttemptResult::Completed(()))
     }
 
-    fn is_superseded(&self, route: &Route, view: &View) -> bool {
-        match (self.target, &view.leader) {
+    fn is_superseded(&self, route: &Route, view: &TopologyView) -> bool {
+        match (self.target, &view.leader_route) {
             (Target::Leader, Some(leader)) => {
                 leader.leader_version > route.leader_version && leader.node != route.node
             }
@@ -217,7 +216,7 @@ impl Router {
     }
 
     /// Returns `None` if the client was closed.
-    fn view(&mut self) -> Option<Arc<View>> {
+    fn view(&mut self) -> Option<Arc<TopologyView>> {
         let view = Arc::clone(&self.views.borrow_and_update());
         (!view.closed).then_some(view)
     }
@@ -229,15 +228,15 @@ impl Router {
         loop {
             let view = self.view()?;
             if let Some(leader) = view
-                .leader
+                .leader_route
                 .as_ref()
-                .filter(|leader| self.failed_version != Some(leader.leader_version))
+                .filter(|leader| self.failed_leader_version != Some(leader.leader_version))
             {
                 return Some(leader.clone());
             }
-            if let Some(other) = self.next_other(&view).filter(|_| pause_over) {
+            if let Some(other) = self.next_non_leader(&view).filter(|_| pause_over) {
                 self.last_tried = Some(other.node);
-                self.failed_version = None;
+                self.failed_leader_version = None;
                 return Some(other);
             }
             tokio::select! {
@@ -245,14 +244,14 @@ impl Router {
                 changed = self.views.changed() => changed.ok()?,
                 () = &mut pause, if !pause_over => {
                     pause_over = true;
-                    self.pauses = self.pauses.saturating_add(1);
+                    self.pause_count = self.pause_count.saturating_add(1);
                 }
             }
         }
     }
 
     /// The next replica after the one that was last tried. It avoids the leader, which was already tried.
-    fn next_other(&self, view: &View) -> Option<Route> {
+    fn next_non_leader(&self, view: &TopologyView) -> Option<Route> {
         let others = || view.routes.iter().filter(|route| !route.is_leader);
         let after = |route: &&Route| Some(route.node) > self.last_tried;
         others()
@@ -273,7 +272,7 @@ impl Router {
             // Try each replica once, then pause.
             if self.failures >= replicas {
                 self.failures = 0;
-                self.pauses = self.pauses.saturating_add(1);
+                self.pause_count = self.pause_count.saturating_add(1);
                 sleep(self.pause()).await;
                 continue;
             }
@@ -293,7 +292,7 @@ impl Router {
 
     async fn next_of_node(&mut self, node: NodeId) -> Option<Route> {
         if self.failures > 0 {
-            self.pauses = self.pauses.saturating_add(1);
+            self.pause_count = self.pause_count.saturating_add(1);
             sleep(self.pause()).await;
         }
         loop {
@@ -306,12 +305,12 @@ impl Router {
     }
 
     fn pause(&self) -> Duration {
-        pause(self.pause_first, self.pauses, entropy::random_fraction())
+        pause(self.first_pause, self.pause_count, entropy::random_fraction())
     }
 }
 
-fn pause(first: Duration, pauses: u32, fraction: f64) -> Duration {
-    let grown = first.mul_f64(1.5_f64.powi(pauses.min(20).cast_signed()));
+fn pause(first: Duration, pause_count: u32, fraction: f64) -> Duration {
+    let grown = first.mul_f64(1.5_f64.powi(pause_count.min(20).cast_signed()));
     grown.min(PAUSE_MAX).mul_f64(0.75 + fraction / 2.0)
 }
 
@@ -321,7 +320,7 @@ mod tests {
 
     #[test]
     fn pauses_grow_up_to_a_second() {
-        let millis = |pauses, fraction| pause(PAUSE_FIRST, pauses, fraction).as_millis();
+        let millis = |pause_count, fraction| pause(PAUSE_FIRST, pause_count, fraction).as_millis();
         assert_eq!([millis(0, 0.5), millis(1, 0.5), millis(2, 0.5)], [50, 75, 112]);
         assert_eq!([millis(0, 0.0), millis(0, 1.0)], [37, 62]);
         assert_eq!([millis(20, 0.5), millis(u32::MAX, 0.5)], [1000, 1000]);

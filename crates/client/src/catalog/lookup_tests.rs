@@ -18,7 +18,7 @@ fn added(kind: Kind) -> v1::Event {
     event(None, Some(kind))
 }
 
-fn gone(kind: Kind) -> v1::Event {
+fn removed(kind: Kind) -> v1::Event {
     event(Some(kind), None)
 }
 
@@ -87,7 +87,7 @@ fn session(epoch: u64, name: &str) -> Kind {
     })
 }
 
-/// The query node whose session has this epoch leads a shard of collection 7. `leaving` marks a handover.
+/// The query node whose session has this epoch leads a shard of collection 7. It is `leaving` in a handover.
 fn leads(epoch: u64, (replica_id, shard): (u64, u32), leaving: bool) -> Kind {
     Kind::ShardLeadership(v1::ShardLeadership {
         collection_id: 7,
@@ -146,7 +146,7 @@ fn collections_are_found_by_their_current_names_and_aliases() {
         ),
         (
             "a collection is dropped",
-            vec![gone(collection(8, "maps", &["b"]))],
+            vec![removed(collection(8, "maps", &["b"]))],
             &[("maps", 0), ("b", 0), ("old_books", 7)],
         ),
     ];
@@ -202,20 +202,20 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
         ),
         (
             "the successor dies before the old leader has released the shard",
-            vec![gone(session(3, "q3"))],
+            vec![removed(session(3, "q3"))],
             "31:q1 | 31:q1 32:q2",
         ),
         (
             "q1 restarts with a new session",
-            vec![gone(session(1, "q1")), added(session(4, "q1"))],
+            vec![removed(session(1, "q1")), added(session(4, "q1"))],
             " | 32:q2",
         ),
         (
             "the restarted node leads shard 1 again",
             vec![
                 event(Some(leads(1, shard_1, false)), Some(leads(4, shard_1, false))),
-                gone(leads(1, shard_0, true)),
-                gone(leads(3, shard_0, false)),
+                removed(leads(1, shard_0, true)),
+                removed(leads(3, shard_0, false)),
             ],
             " | 31:q1 32:q2",
         ),
@@ -224,7 +224,7 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
             vec![event(Some(load(7, &[31, 32])), Some(load(7, &[31])))],
             " | 31:q1",
         ),
-        ("released", vec![gone(load(7, &[31]))], ""),
+        ("released", vec![removed(load(7, &[31]))], ""),
     ];
     let mut lookup = CatalogLookup::default();
     for (name, events, want) in steps {
@@ -267,7 +267,7 @@ fn event_order_does_not_matter_and_deletions_leave_nothing_behind() {
         assert!(books.is_searchable() && books.is_loaded(71) && books.indexes.contains_key("vec"));
         assert_eq!(books.partitions.get("p"), Some(&71));
         for kind in events {
-            lookup.apply(vec![gone(kind)]);
+            lookup.apply(vec![removed(kind)]);
         }
         assert_eq!(
             books.partitions.len(),

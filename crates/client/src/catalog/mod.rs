@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::root::Root;
-use crate::topology::closed;
+use crate::topology::wait_until_closed;
 pub use collection::CatalogCollection;
 use lookup::CatalogLookup;
 use state::CacheState;
@@ -107,17 +107,18 @@ impl Catalog {
     /// expires.
     pub async fn reached(&self, revision: u64) -> Result<(), Error> {
         let deadline = Instant::now() + self.handle.call_timeout();
-        let (mut state, mut views) = (self.sync.state.subscribe(), self.handle.core().topology.views());
+        let mut state = self.sync.state.subscribe();
+        let mut views = self.handle.core().topology.watch_view();
         loop {
             self.sync.request_revision(revision);
-            let until = deadline.min(Instant::now() + REPEAT_REQUEST_AFTER);
+            let wake_at = deadline.min(Instant::now() + REPEAT_REQUEST_AFTER);
             tokio::select! {
                 biased;
                 _ = state.wait_for(|state| state.revision >= Some(revision)) => return Ok(()),
-                () = closed(&mut views) => return Err(Error::closed(Outcome::NotExecuted)),
-                () = sleep_until(until) => {}
+                () = wait_until_closed(&mut views) => return Err(Error::closed(Outcome::NotExecuted)),
+                () = sleep_until(wake_at) => {}
             }
-            if until == deadline {
+            if wake_at == deadline {
                 let call_timeout = self.handle.call_timeout();
                 let why = format!("the catalog did not reach revision {revision} within {call_timeout:?}");
                 return Err(self.unavailable(&self.sync.state.borrow(), &why));
@@ -134,7 +135,7 @@ impl Catalog {
         let revision = response.position.unwrap_or_default().revision;
         self.reached(revision).await?;
         self.sync.state.send_if_modified(|state| {
-            state.mark_complete(Some(requested_at));
+            state.mark_up_to_date(Some(requested_at));
             // No waiter needs a notification of this change.
             false
         });
@@ -168,7 +169,7 @@ impl CacheState {
     fn status(&self) -> CatalogStatus {
         CatalogStatus {
             revision: self.revision.unwrap_or_default(),
-            age: self.complete_at.map(|at| at.elapsed()),
+            age: self.up_to_date_at.map(|at| at.elapsed()),
         }
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct CacheState {
     /// `None` until the first complete state has arrived; `lookup` must not be read before that.
     pub(super) revision: Option<u64>,
     /// `lookup` includes every change made before this time.
-    pub(super) complete_at: Option<Instant>,
+    pub(super) up_to_date_at: Option<Instant>,
     /// Why the watch is failing, if that is known.
     pub(super) last_error: Option<String>,
     /// The resent full state. It replaces `lookup` once it is complete and at least as new.
@@ -27,7 +27,7 @@ impl CacheState {
         &mut self,
         items: impl Iterator<Item = WatchItem>,
         revision: Option<u64>,
-        complete_at: Option<Instant>,
+        up_to_date_at: Option<Instant>,
     ) {
         self.last_error = None;
         for item in items {
@@ -46,12 +46,12 @@ impl CacheState {
                 self.lookup = lookup;
             }
             self.revision = revision;
-            self.mark_complete(complete_at);
+            self.mark_up_to_date(up_to_date_at);
         }
     }
 
-    pub(super) fn mark_complete(&mut self, at: Option<Instant>) {
-        self.complete_at = self.complete_at.max(at);
+    pub(super) fn mark_up_to_date(&mut self, at: Option<Instant>) {
+        self.up_to_date_at = self.up_to_date_at.max(at);
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::state::CacheState;
 use crate::core::Core;
-use crate::topology::{Topology, closed};
+use crate::topology::{Topology, wait_until_closed};
 use crate::watch::{OnCompaction, WatchDriver};
 
 /// The resources that make up the catalog. Aliases are omitted, because each collection lists its own.
@@ -26,31 +26,31 @@ const KINDS: [ResourceKind; 7] = [
     ResourceKind::Load,
     ResourceKind::Index,
 ];
-/// The pause after a replica has rejected the watch, perhaps because it runs an older release.
-const REJECTED_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a replica has rejected the watch, perhaps because it runs an older version.
+const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(1);
 
 /// The catalog cache of one client, shared with the task that updates it.
 #[derive(Debug)]
 pub(crate) struct CatalogSync {
     pub(super) state: watch::Sender<CacheState>,
     /// The revision that a caller waits for; the latest request wins.
-    wanted: watch::Sender<u64>,
+    awaited: watch::Sender<u64>,
 }
 
 impl CatalogSync {
     /// Starts the task, which ends with the client.
     pub(crate) fn start(core: &Arc<Core>) -> Self {
-        let (state, wanted) = (watch::Sender::default(), watch::Sender::new(0));
-        let (topology, wanted_revisions) = (Arc::clone(&core.topology), wanted.subscribe());
+        let (state, awaited) = (watch::Sender::default(), watch::Sender::new(0));
+        let (topology, awaited_revisions) = (Arc::clone(&core.topology), awaited.subscribe());
         let sync = Self {
             state: state.clone(),
-            wanted,
+            awaited,
         };
         core.spawn(async move {
-            let mut views = topology.views();
+            let mut views = topology.watch_view();
             tokio::select! {
-                () = follow(&topology, &state, wanted_revisions) => {}
-                () = closed(&mut views) => {}
+                () = run(&topology, &state, awaited_revisions) => {}
+                () = wait_until_closed(&mut views) => {}
             }
         });
         sync
@@ -58,11 +58,11 @@ impl CatalogSync {
 
     /// Asks the task to update the cache as soon as `revision` is reached.
     pub(super) fn request_revision(&self, revision: u64) {
-        self.wanted.send_replace(revision);
+        self.awaited.send_replace(revision);
     }
 }
 
-async fn follow(topology: &Topology, state: &watch::Sender<CacheState>, mut wanted: watch::Receiver<u64>) {
+async fn run(topology: &Topology, state: &watch::Sender<CacheState>, mut awaited: watch::Receiver<u64>) {
     let request = v1::WatchRequest {
         with_state: true,
         kinds: KINDS.map(i32::from).to_vec(),
@@ -74,22 +74,21 @@ async fn follow(topology: &Topology, state: &watch::Sender<CacheState>, mut want
         let progress = tokio::select! {
             biased;
             progress = driver.advance() => progress,
-            Ok(wanted_revision) = next_wanted(&mut wanted, revision), if can_reopen => {
-                driver.reopen(wanted_revision);
+            Ok(awaited_revision) = next_awaited(&mut awaited, revision), if can_reopen => {
+                driver.reopen(awaited_revision);
                 continue;
             }
         };
         match progress {
             Some(Ok(())) => {
-                // All changes made before the time `complete_at` have been received.
-                let (revision, complete_at) = (driver.revision(), driver.complete_at());
-                let items = driver.ready.drain(..);
-                state.send_modify(|state| state.apply(items, revision, complete_at));
+                let (revision, up_to_date_at) = (driver.revision(), driver.up_to_date_at());
+                let items = driver.pending_items.drain(..);
+                state.send_modify(|state| state.apply(items, revision, up_to_date_at));
             }
             Some(Err(error)) => {
                 tracing::warn!(%error, "the catalog cache cannot watch the cluster");
                 state.send_modify(|state| state.last_error = Some(error.to_string()));
-                sleep(REJECTED_PAUSE).await;
+                sleep(PAUSE_AFTER_REJECTION).await;
             }
             // Unreachable in practice: a watch with `OnCompaction::Restart` does not end.
             None => return,
@@ -98,12 +97,12 @@ async fn follow(topology: &Topology, state: &watch::Sender<CacheState>, mut want
 }
 
 /// Waits until a caller requests a revision after `revision`.
-async fn next_wanted(wanted: &mut watch::Receiver<u64>, revision: Option<u64>) -> Result<u64, RecvError> {
+async fn next_awaited(awaited: &mut watch::Receiver<u64>, revision: Option<u64>) -> Result<u64, RecvError> {
     loop {
-        wanted.changed().await?;
-        let wanted_revision = *wanted.borrow_and_update();
-        if Some(wanted_revision) > revision {
-            return Ok(wanted_revision);
+        awaited.changed().await?;
+        let awaited_revision = *awaited.borrow_and_update();
+        if Some(awaited_revision) > revision {
+            return Ok(awaited_revision);
         }
     }
 }

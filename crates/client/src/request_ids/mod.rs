@@ -42,11 +42,11 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Response;
 
 use crate::call::{
-    AttemptLog, CallOptions, Caller, Decode, Decoded, Effect, Stop, Target, check_size, decode, downcast,
-    unary,
+    AnyResponse, AttemptLog, CallError, CallOptions, Caller, DecodeFn, SideEffect, Target, check_size,
+    decode, downcast, unary,
 };
 use crate::error::Error;
-use crate::write_request::Unary;
+use crate::write_request::UnaryWrite;
 use sequences::SequenceTracker;
 
 type Encode<'a> = &'a (dyn Fn(v1::RequestId) -> Bytes + Sync);
@@ -59,13 +59,13 @@ pub(crate) const REQUEST_IDS_MAX: u32 = 4;
 #[derive(Debug)]
 pub(crate) struct RequestIds {
     caller: Caller,
-    current: Mutex<Option<Arc<Registered>>>,
+    current: Mutex<Option<Arc<Registration>>>,
     /// The caller with the permit registers the client. The others wait, and one takes over if it gives up.
-    registration: Semaphore,
+    register_lock: Semaphore,
 }
 
 #[derive(Debug)]
-struct Registered {
+struct Registration {
     client: ClientId,
     sequences: Mutex<SequenceTracker>,
     /// One permit for each number that may be issued before the floor must rise. It is closed on eviction.
@@ -75,7 +75,7 @@ struct Registered {
 /// The request id of one write. Dropping it settles the id.
 #[derive(Debug)]
 pub(crate) struct RequestIdGuard {
-    registered: Arc<Registered>,
+    registered: Arc<Registration>,
     sequence: u64,
 }
 
@@ -84,11 +84,10 @@ impl RequestIds {
         Self {
             caller,
             current: Mutex::new(None),
-            registration: Semaphore::new(1),
+            register_lock: Semaphore::new(1),
         }
     }
 
-    /// Records that the cluster no longer knows the client id in `id`.
     pub(crate) fn on_client_evicted(&self, id: &RequestIdGuard) {
         let mut current = lock(&self.current);
         if current
@@ -100,12 +99,12 @@ impl RequestIds {
         }
     }
 
-    fn current(&self) -> Option<Arc<Registered>> {
+    fn current(&self) -> Option<Arc<Registration>> {
         lock(&self.current).clone()
     }
 }
 
-impl Registered {
+impl Registration {
     fn new(client: ClientId, results_max: u32) -> Self {
         let cached_results = usize::try_from(results_max)
             .unwrap_or(usize::MAX)
@@ -156,15 +155,15 @@ impl RequestIds {
             // A closed window means that the client was evicted meanwhile, so register again.
             let permit = registered.window.acquire().await.map(SemaphorePermit::forget);
             if permit.is_ok() {
-                let sequence = lock(&registered.sequences).take();
+                let sequence = lock(&registered.sequences).issue();
                 return Ok(RequestIdGuard { registered, sequence });
             }
         }
     }
 
-    async fn register(&self, deadline: Instant) -> Result<Arc<Registered>, Error> {
+    async fn register(&self, deadline: Instant) -> Result<Arc<Registration>, Error> {
         let _permit = self
-            .registration
+            .register_lock
             .acquire()
             .await
             .map_err(|_| Error::protocol("the client's registration lock was closed"))?;
@@ -179,11 +178,11 @@ impl RequestIds {
         let options = CallOptions::new(
             "/quorate.v1.Clients/Register",
             Target::Leader,
-            Effect::None,
+            SideEffect::None,
             call_timeout,
         );
         let response: v1::RegisterResponse = self.caller.call(options, &request).await?.into_inner();
-        let registered = Arc::new(Registered::new(client, response.answers_max));
+        let registered = Arc::new(Registration::new(client, response.answers_max));
         *lock(&self.current) = Some(Arc::clone(&registered));
         tracing::debug!(%client, "registered the client with the cluster");
         Ok(registered)
@@ -191,10 +190,10 @@ impl RequestIds {
 
     pub(crate) async fn write<W>(&self, call_timeout: Duration, write: W) -> Result<W::Answer, Error>
     where
-        W: Unary<Answer: Message + Default>,
+        W: UnaryWrite<Answer: Message + Default>,
     {
         check_size(&write)?;
-        let options = CallOptions::new(W::PATH, Target::Leader, Effect::Deduplicated, call_timeout);
+        let options = CallOptions::new(W::PATH, Target::Leader, SideEffect::Deduplicated, call_timeout);
         let encode = |id| write.clone().with_request_id(id).encode_to_vec().into();
         let response = self.write_encoded(options, &encode, decode::<W::Answer>).await?;
         Ok(downcast(response.into_inner()))
@@ -204,8 +203,8 @@ impl RequestIds {
         &'a self,
         options: CallOptions,
         encode: Encode<'a>,
-        decode: Decode,
-    ) -> BoxFuture<'a, Result<Response<Decoded>, Error>> {
+        decode: DecodeFn,
+    ) -> BoxFuture<'a, Result<Response<AnyResponse>, Error>> {
         Box::pin(async move {
             let mut attempt_log = options.attempt_log();
             let attempts = self.write_attempts(&options, &mut attempt_log, encode, decode);
@@ -219,15 +218,15 @@ impl RequestIds {
         options: &CallOptions,
         attempt_log: &mut AttemptLog,
         encode: Encode<'_>,
-        decode: Decode,
-    ) -> Result<Response<Decoded>, Error> {
+        decode: DecodeFn,
+    ) -> Result<Response<AnyResponse>, Error> {
         for _ in 0..REQUEST_IDS_MAX {
             let id = self.next_id(options.deadline()).await?;
             let attempt = |transport| unary(transport, options, encode(id.request_id()), decode);
-            match self.caller.drive(options, attempt_log, attempt).await {
+            match self.caller.retry_loop(options, attempt_log, attempt).await {
                 Ok(response) => return Ok(response),
-                Err(Stop::Error(error)) => return Err(error),
-                Err(Stop::RequestIdRejected { client_unknown }) => {
+                Err(CallError::Error(error)) => return Err(error),
+                Err(CallError::RequestIdRejected { client_unknown }) => {
                     if client_unknown {
                         self.on_client_evicted(&id);
                     }
@@ -238,11 +237,11 @@ impl RequestIds {
                 }
             }
         }
-        Err(always_unknown_error(options.name))
+        Err(repeated_eviction_error(options.name))
     }
 }
 
-pub(crate) fn always_unknown_error(call: &str) -> Error {
+pub(crate) fn repeated_eviction_error(call: &str) -> Error {
     Error::protocol(format!(
         "{call}: the cluster registered this client and then rejected it as unknown, {REQUEST_IDS_MAX} times \
          in a row"
@@ -253,18 +252,18 @@ pub(crate) fn always_unknown_error(call: &str) -> Error {
 mod tests {
     use super::*;
 
-    fn try_next_id(registered: &Arc<Registered>) -> Option<RequestIdGuard> {
+    fn try_next_id(registered: &Arc<Registration>) -> Option<RequestIdGuard> {
         registered.window.try_acquire().ok()?.forget();
         Some(RequestIdGuard {
             registered: Arc::clone(registered),
-            sequence: lock(&registered.sequences).take(),
+            sequence: lock(&registered.sequences).issue(),
         })
     }
 
     #[test]
     fn unsettled_ids_are_limited_by_the_size_of_the_result_cache() {
         for (results_max, want) in [(0, 1), (1, 1), (2, 1), (8, 7), (1024, 1023), (u32::MAX, 1023)] {
-            let registered = Arc::new(Registered::new(ClientId(1), results_max));
+            let registered = Arc::new(Registration::new(ClientId(1), results_max));
             let unsettled: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
             assert_eq!(unsettled.len(), want, "{results_max}");
         }
@@ -272,7 +271,7 @@ mod tests {
 
     #[test]
     fn one_old_unsettled_id_blocks_new_ids_even_if_the_later_ids_are_settled() {
-        let registered = Arc::new(Registered::new(ClientId(1), 4));
+        let registered = Arc::new(Registration::new(ClientId(1), 4));
         let mut unsettled: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
         let oldest = unsettled.remove(0);
         drop(unsettled);
@@ -291,8 +290,8 @@ mod tests {
     fn an_eviction_affects_only_the_registration_that_it_names() {
         let topology = Arc::new(crate::topology::Topology::new([], None));
         let request_ids = RequestIds::new(Caller { topology });
-        let (old, new) = (Registered::new(ClientId(1), 4), Registered::new(ClientId(2), 4));
-        let (old, new) = (Arc::new(old), Arc::new(new));
+        let old = Arc::new(Registration::new(ClientId(1), 4));
+        let new = Arc::new(Registration::new(ClientId(2), 4));
         *lock(&request_ids.current) = Some(Arc::clone(&new));
         request_ids.on_client_evicted(&try_next_id(&old).expect("a request id"));
         assert!(

@@ -19,8 +19,7 @@ impl SequenceTracker {
         }
     }
 
-    /// Issues the next number, which is unsettled until [`Self::settle`] is called.
-    pub(super) fn take(&mut self) -> u64 {
+    pub(super) fn issue(&mut self) -> u64 {
         let number = self.next;
         self.next += 1;
         self.unsettled.insert(number);
@@ -71,13 +70,13 @@ mod tests {
             let mut sequences = SequenceTracker::new();
             assert_eq!(sequences.floor(), 1, "{name}");
             for want in 1..=*taken {
-                assert_eq!(sequences.take(), want, "{name}");
+                assert_eq!(sequences.issue(), want, "{name}");
             }
             for (settled, floor, rise) in *steps {
                 assert_eq!(sequences.settle(*settled), *rise, "{name}: rise after {settled}");
                 assert_eq!(sequences.floor(), *floor, "{name}: floor after {settled}");
             }
-            assert_eq!(sequences.take(), taken + 1, "{name}: numbers are never reused");
+            assert_eq!(sequences.issue(), taken + 1, "{name}: numbers are never reused");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A candidate in the election for a role (a named lease that one process holds at a time), and its builder.
+//! [`Candidate`] and its builder. The candidate that wins an elected role is a service's active instance.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use quorate_host::entropy;
 use quorate_types::limits::ROLE_PREEMPT_AFTER_MS_MAX;
 use tokio::sync::{oneshot, watch};
 
-use super::heartbeats::{self, Shared};
-use super::state::{Intent, RoleState};
+use super::heartbeats::{self, CandidateShared};
+use super::state::{RoleState, Settings};
 use crate::error::Error;
 use crate::handle::Handle;
-use crate::topology::closed;
+use crate::topology::wait_until_closed;
 
 /// The TTL of a candidate that sets none.
 pub const ROLE_TTL_DEFAULT: Duration = Duration::from_secs(3);
@@ -31,7 +31,7 @@ pub struct Campaign {
 #[derive(Debug)]
 pub struct Candidate {
     campaign: Campaign,
-    shared: Arc<Shared>,
+    shared: Arc<CandidateShared>,
     /// Dropping it ends the task.
     stop: oneshot::Sender<()>,
 }
@@ -57,7 +57,7 @@ impl Campaign {
         self
     }
 
-    /// Sets how long a grant (the lease on the role) lasts without a renewal, from 1 to 30 seconds.
+    /// Sets how long a [`Grant`](crate::Grant) lasts without a renewal, from 1 to 30 seconds.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.request.ttl_ms = millis(ttl);
@@ -65,8 +65,7 @@ impl Campaign {
     }
 
     /// Lets this candidate preempt a holder of lower priority, once the holder has had the role for `hold`
-    /// and this candidate has been eligible for as long. `hold` is at most a day. By default it never
-    /// preempts.
+    /// and this candidate has been eligible for as long. `hold` is at most a day. Off by default.
     #[must_use]
     pub fn preempt_after(mut self, hold: Duration) -> Self {
         self.request.preempt_after_ms = Some(millis(hold));
@@ -87,29 +86,29 @@ impl Campaign {
         self.request.candidate_id = entropy::random_u128().to_be_bytes().to_vec();
         let core = self.handle.core();
         heartbeats::send(&core.caller, &self.request, self.handle.call_timeout()).await?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(CandidateShared {
             state: watch::Sender::new(RoleState::Standby),
-            intent: watch::Sender::new(Intent {
+            settings: watch::Sender::new(Settings {
                 eligible: self.request.eligible,
                 priority: self.request.priority,
                 preempt_after_ms: self.request.preempt_after_ms,
-                released: 0, // The fencing token of the last released grant; 0 for none.
+                released_token: 0,
             }),
             last_error: watch::Sender::new(None),
         });
         let (stop, stopped) = oneshot::channel();
         let running = heartbeats::run(core.caller.clone(), self.request.clone(), Arc::clone(&shared));
-        let (mut views, ended) = (core.topology.views(), Arc::clone(&shared));
+        let (mut views, ended) = (core.topology.watch_view(), Arc::clone(&shared));
         core.spawn(async move {
             tokio::select! {
                 biased;
                 _ = stopped => {}
-                () = closed(&mut views) => {
+                () = wait_until_closed(&mut views) => {
                     ended.last_error.send_replace(Some("the client was closed".to_owned()));
                 }
                 () = running => {}
             }
-            ended.update(|state, _| state.lost());
+            ended.update(|state, _| state.to_lost());
         });
         Ok(Candidate {
             campaign: self,
@@ -127,19 +126,18 @@ impl Candidate {
     }
 
     /// Sets whether the role may be granted to this candidate. A holder keeps the role until it releases it.
-    /// To give the role up, become ineligible before [`Self::release`], or the role may be granted again at
-    /// once.
+    /// To give the role up, become ineligible before [`Self::release`], or it may be granted again at once.
     pub fn set_eligible(&self, eligible: bool) {
-        self.shared.update(|state, intent| {
-            intent.eligible = eligible;
+        self.shared.update(|state, settings| {
+            settings.eligible = eligible;
             state
         });
     }
 
     /// Changes the [priority](Campaign::priority). A holder keeps the role unless it is preempted.
     pub fn set_priority(&self, priority: u32) {
-        self.shared.update(|state, intent| {
-            intent.priority = priority;
+        self.shared.update(|state, settings| {
+            settings.priority = priority;
             state
         });
     }
@@ -147,8 +145,8 @@ impl Candidate {
     /// Changes the [delay before preempting](Campaign::preempt_after), which is capped at one day. `None`
     /// never preempts.
     pub fn set_preempt_after(&self, hold: Option<Duration>) {
-        self.shared.update(|state, intent| {
-            intent.preempt_after_ms = hold.map(|hold| millis(hold).min(ROLE_PREEMPT_AFTER_MS_MAX));
+        self.shared.update(|state, settings| {
+            settings.preempt_after_ms = hold.map(|hold| millis(hold).min(ROLE_PREEMPT_AFTER_MS_MAX));
             state
         });
     }
@@ -156,9 +154,9 @@ impl Candidate {
     /// Confirms that all work under `token` has stopped, so that a successor may start at once. The candidate
     /// becomes a standby. Does nothing unless `token` is the current grant's fencing token.
     pub fn release(&self, token: u64) {
-        self.shared.update(|state, intent| match state.grant() {
+        self.shared.update(|state, settings| match state.grant() {
             Some(grant) if grant.token == token => {
-                intent.released = token;
+                settings.released_token = token;
                 RoleState::Standby
             }
             _ => state,
@@ -174,8 +172,8 @@ impl Candidate {
     /// Confirms that all work has stopped, and withdraws the candidate. Fails with [`Error::Unavailable`] after
     /// one TTL. The cluster then expires the candidate.
     pub async fn resign(self) -> Result<(), Error> {
-        self.shared.update(|_, intent| {
-            intent.eligible = false;
+        self.shared.update(|_, settings| {
+            settings.eligible = false;
             RoleState::Standby
         });
         drop(self.stop);

@@ -1,4 +1,4 @@
-//! The background task that sends a role candidate's heartbeats, which acquire and renew its grant (lease).
+//! The background task that sends the heartbeats with which a candidate wins and keeps an elected role.
 //!
 //! Each heartbeat is sent on time even if earlier ones have no response, so a stuck one delays nothing.
 
@@ -12,39 +12,37 @@ use quorate_api::v1;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::state::{Confirmation, Intent, RoleState};
-use crate::call::{CallOptions, Caller, Effect, Target};
+use super::state::{HeartbeatAck, RoleState, Settings};
+use crate::call::{CallOptions, Caller, SideEffect, Target};
 use crate::error::Error;
 
-/// Heartbeats per TTL.
-const HOLDER_HEARTBEATS: u32 = 6;
-const STANDBY_HEARTBEATS: u32 = 3;
+const HOLDER_BEATS_PER_TTL: u32 = 6;
+const STANDBY_BEATS_PER_TTL: u32 = 3;
 /// How often a candidate asks for a vacant role while the cluster reserves it for a better candidate.
-const VACANT_INTERVAL: Duration = Duration::from_millis(100);
+const VACANT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of the long poll `Roles.Wait`; longer than the server keeps that call open.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A heartbeat's sequence, when it was first sent, and its result.
-type Completed = (u64, Instant, Result<v1::RoleHeartbeatResponse, Error>);
+type HeartbeatResult = (u64, Instant, Result<v1::RoleHeartbeatResponse, Error>);
 
-/// The data that a candidate shares with its task. `intent` has the application's settings for the next
-/// heartbeat. To change both `state` and `intent`, lock `state` first.
+/// The data that a candidate shares with its task. To change both `state` and `settings`, lock `state` first.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct CandidateShared {
     pub(super) state: watch::Sender<RoleState>,
-    pub(super) intent: watch::Sender<Intent>,
+    pub(super) settings: watch::Sender<Settings>,
     pub(super) last_error: watch::Sender<Option<String>>,
 }
 
-impl Shared {
-    /// Changes the state and the intent in one step, and notifies only of real changes.
-    pub(super) fn update(&self, next: impl FnOnce(RoleState, &mut Intent) -> RoleState) {
+impl CandidateShared {
+    /// Changes the state and the settings in one step, and notifies only of real changes.
+    pub(super) fn update(&self, next: impl FnOnce(RoleState, &mut Settings) -> RoleState) {
         self.state.send_if_modified(|state| {
             let before = *state;
-            self.intent.send_if_modified(|intent| {
-                let intent_before = *intent;
-                *state = next(before, intent);
-                *intent != intent_before
+            self.settings.send_if_modified(|settings| {
+                let settings_before = *settings;
+                *state = next(before, settings);
+                *settings != settings_before
             });
             *state != before
         });
@@ -59,7 +57,7 @@ pub(super) async fn send(
     let options = CallOptions::new(
         "/quorate.v1.Roles/Heartbeat",
         Target::Leader,
-        Effect::None,
+        SideEffect::None,
         timeout,
     );
     let response = caller.call::<v1::RoleHeartbeatResponse>(options, request).await;
@@ -68,7 +66,7 @@ pub(super) async fn send(
         .map_err(with_version_hint)
 }
 
-/// Adds a hint to a protocol error: a leader of an earlier release does not have the `Roles` service.
+/// Adds a hint to a protocol error: a leader of an earlier version does not have the `Roles` service.
 pub(super) fn with_version_hint(error: Error) -> Error {
     match error {
         Error::Protocol { message, source } => Error::Protocol {
@@ -80,10 +78,10 @@ pub(super) fn with_version_hint(error: Error) -> Error {
 }
 
 /// Sends heartbeats after `request`, which registered the candidate. Never returns.
-pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, shared: Arc<Shared>) {
+pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, shared: Arc<CandidateShared>) {
     let ttl = Duration::from_millis(request.ttl_ms);
-    let mut intent = shared.intent.subscribe();
-    let mut in_flight = FuturesUnordered::<BoxFuture<'static, Completed>>::new();
+    let mut settings = shared.settings.subscribe();
+    let mut in_flight = FuturesUnordered::<BoxFuture<'static, HeartbeatResult>>::new();
     // Holds at most one long poll.
     let mut polls = FuturesUnordered::<BoxFuture<'static, bool>>::new();
     let (mut due, mut last_confirmed) = (Instant::now(), request.sequence);
@@ -98,22 +96,22 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
         let is_lost = matches!(state, RoleState::Lost(_));
         tokio::select! {
             biased;
-            () = sleep_until(deadline), if live_grant.is_some() => shared.update(|state, _| state.lost()),
-            _ = intent.changed() => due = Instant::now(),
-            Some((sequence, sent, result)) = in_flight.next() => {
+            () = sleep_until(deadline), if live_grant.is_some() => shared.update(|state, _| state.to_lost()),
+            _ = settings.changed() => due = Instant::now(),
+            Some((sequence, sent_at, result)) = in_flight.next() => {
                 if sequence <= last_confirmed {
                     continue;
                 }
                 shared.last_error.send_replace(result.as_ref().err().map(Error::to_string));
                 let Ok(response) = result else { continue };
                 last_confirmed = sequence;
-                let confirmation = Confirmation { response, sent: sent.into_std(), ttl };
-                shared.update(|state, intent| state.after(confirmation, Instant::now().into_std(), intent));
+                let ack = HeartbeatAck { response, sent_at: sent_at.into_std(), ttl };
+                shared.update(|state, settings| state.on_ack(ack, Instant::now().into_std(), settings));
                 if response.holds {
-                    due = due.min(sent + ttl / HOLDER_HEARTBEATS);
+                    due = due.min(sent_at + ttl / HOLDER_BEATS_PER_TTL);
                 } else if response.token == 0 && request.eligible {
                     // A fencing token of 0 means that the role is vacant.
-                    due = due.min(sent + VACANT_INTERVAL);
+                    due = due.min(sent_at + VACANT_RETRY_INTERVAL);
                 }
                 if polls.is_empty() {
                     polls.push(long_poll(caller.clone(), &request.role, response));
@@ -123,13 +121,15 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
                 due = Instant::now();
             },
             () = sleep_until(due), if !is_lost => {
-                let Intent { eligible, priority, preempt_after_ms, released } = *intent.borrow_and_update();
-                (request.eligible, request.released_token) = (eligible, released);
+                let Settings { eligible, priority, preempt_after_ms, released_token } =
+                    *settings.borrow_and_update();
+                (request.eligible, request.released_token) = (eligible, released_token);
                 (request.priority, request.preempt_after_ms) = (priority, preempt_after_ms);
                 request.sequence += 1;
-                let (caller, request, sent) = (caller.clone(), request.clone(), Instant::now());
-                in_flight.push(async move { (request.sequence, sent, send(&caller, &request, ttl).await) }.boxed());
-                due = sent + ttl / live_grant.map_or(STANDBY_HEARTBEATS, |_| HOLDER_HEARTBEATS);
+                let (caller, request, sent_at) = (caller.clone(), request.clone(), Instant::now());
+                let sending = async move { (request.sequence, sent_at, send(&caller, &request, ttl).await) };
+                in_flight.push(sending.boxed());
+                due = sent_at + ttl / live_grant.map_or(STANDBY_BEATS_PER_TTL, |_| HOLDER_BEATS_PER_TTL);
             }
         }
     }
@@ -145,7 +145,7 @@ fn long_poll(caller: Caller, role: &str, known: v1::RoleHeartbeatResponse) -> Bo
     let options = CallOptions::new(
         "/quorate.v1.Roles/Wait",
         Target::Leader,
-        Effect::None,
+        SideEffect::None,
         WAIT_TIMEOUT,
     );
     Box::pin(async move {

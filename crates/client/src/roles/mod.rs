@@ -1,4 +1,4 @@
-//! Elections for external services: one of several candidates holds a named role, under a lease (a *grant*).
+//! Elections for active/standby services. The active candidate holds an *elected role* under a [`Grant`].
 
 mod candidate;
 mod heartbeats;
@@ -6,14 +6,14 @@ mod state;
 
 use quorate_api::v1;
 
-use crate::call::{CallOptions, Effect, Target};
+use crate::call::{CallOptions, SideEffect, Target};
 use crate::error::Error;
 use crate::handle::Handle;
 
 pub use candidate::{Campaign, Candidate, ROLE_TTL_DEFAULT};
 pub use state::{Grant, RoleState};
 
-/// The `Roles` service: campaigns for roles, lists them and moves them.
+/// The `Roles` service: campaigns for elected roles, lists them and transfers them.
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -79,14 +79,14 @@ impl Roles {
     async fn read(&self, role: Option<String>) -> Result<Vec<v1::RoleInfo>, Error> {
         let read = self
             .handle
-            .read("/quorate.v1.Roles/List", v1::ListRolesRequest { role });
+            .call_leader("/quorate.v1.Roles/List", v1::ListRolesRequest { role });
         let response: v1::ListRolesResponse = read.await.map_err(heartbeats::with_version_hint)?;
         Ok(response.roles)
     }
 
     async fn end_grant(&self, role: &str, to: Option<&str>, revoke: bool) -> Result<v1::RoleInfo, Error> {
         // The request carries the current fencing token, so that a retry cannot end the successor's grant.
-        // Without a holder there is no token (0), so the request must not be resent (`Effect::Once`).
+        // Without a holder there is no token (0), so the request must not be resent.
         let holder = self.get(role).await?.and_then(|role| role.holder);
         let request = v1::TransferRoleRequest {
             role: role.to_owned(),
@@ -95,8 +95,8 @@ impl Roles {
             revoke,
         };
         let effect = match request.token {
-            0 => Effect::Once,
-            _ => Effect::Deduplicated,
+            0 => SideEffect::NonIdempotent,
+            _ => SideEffect::Deduplicated,
         };
         let timeout = self.handle.call_timeout();
         let options = CallOptions::new("/quorate.v1.Roles/Transfer", Target::Leader, effect, timeout);

@@ -1,10 +1,10 @@
-//! The state of a candidate in the election for a role, and how heartbeat responses and time change it.
+//! The state of a candidate for an elected role, and how heartbeat responses and time change it.
 
 use std::time::{Duration, Instant};
 
 use quorate_api::v1;
 
-/// A lease on a role: the right to act as its only holder until the deadline.
+/// A lease on an elected role: the right to act as its only holder until the deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Grant {
@@ -31,19 +31,18 @@ pub enum RoleState {
 
 /// The settings that the application has chosen, which the next heartbeat sends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Intent {
+pub(super) struct Settings {
     pub(super) eligible: bool,
     pub(super) priority: u32,
     pub(super) preempt_after_ms: Option<u64>,
     /// The fencing token of the last grant that was released; 0 for none.
-    pub(super) released: u64,
+    pub(super) released_token: u64,
 }
 
-/// The response to a heartbeat.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Confirmation {
+pub(super) struct HeartbeatAck {
     pub(super) response: v1::RoleHeartbeatResponse,
-    pub(super) sent: Instant,
+    pub(super) sent_at: Instant,
     pub(super) ttl: Duration,
 }
 
@@ -57,26 +56,30 @@ impl RoleState {
         }
     }
 
-    pub(super) fn lost(self) -> Self {
+    pub(super) fn to_lost(self) -> Self {
         self.grant().map_or(self, Self::Lost)
     }
 
-    /// Returns the state after a heartbeat response. A new grant is released at once, through `intent`, if
+    /// Returns the state after a heartbeat response. A new grant is released at once, through `settings`, if
     /// the candidate is ineligible, a stop is requested, or half of the TTL has already passed.
-    pub(super) fn after(self, confirmation: Confirmation, now: Instant, intent: &mut Intent) -> Self {
-        let Confirmation { response, sent, ttl } = confirmation;
+    pub(super) fn on_ack(self, ack: HeartbeatAck, now: Instant, settings: &mut Settings) -> Self {
+        let HeartbeatAck {
+            response,
+            sent_at,
+            ttl,
+        } = ack;
         let renewed = Grant {
             token: response.token,
-            deadline: sent + ttl,
+            deadline: sent_at + ttl,
         };
         match self {
             Self::Lost(_) => self,
-            Self::Standby if !response.holds || response.token == intent.released => self,
-            Self::Standby if intent.eligible && !response.stop_requested && now < sent + ttl / 2 => {
+            Self::Standby if !response.holds || response.token == settings.released_token => self,
+            Self::Standby if settings.eligible && !response.stop_requested && now < sent_at + ttl / 2 => {
                 Self::Active(renewed)
             }
             Self::Standby => {
-                intent.released = response.token;
+                settings.released_token = response.token;
                 self
             }
             Self::Active(grant) | Self::Stopping(grant) => {
@@ -148,14 +151,22 @@ mod tests {
             (Lost(old), held, 1_400, true, Lost(old), 5),
         ];
         for (index, (state, response, now_ms, eligible, want, released)) in cases.into_iter().enumerate() {
-            let (sent, ttl) = (at(1_000), Duration::from_secs(3));
-            let mut intent = Intent {
+            let (sent_at, ttl) = (at(1_000), Duration::from_secs(3));
+            let mut settings = Settings {
                 eligible,
-                released: 5,
-                ..Intent::default()
+                released_token: 5,
+                ..Settings::default()
             };
-            let next = state.after(Confirmation { response, sent, ttl }, at(now_ms), &mut intent);
-            assert_eq!((next, intent.released), (want, released), "case {index}");
+            let next = state.on_ack(
+                HeartbeatAck {
+                    response,
+                    sent_at,
+                    ttl,
+                },
+                at(now_ms),
+                &mut settings,
+            );
+            assert_eq!((next, settings.released_token), (want, released), "case {index}");
         }
     }
 }

@@ -22,24 +22,23 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The capacity of a stream's request queue. Requests are rare, so a full queue means a stuck stream.
 pub(super) const REQUEST_QUEUE_MAX: usize = 8;
 
-pub(super) struct Attached {
+pub(super) struct SessionStream {
     pub(super) route: Route,
     pub(super) requests: mpsc::Sender<v1::AttachRequest>,
     pub(super) responses: Streaming<v1::AttachResponse>,
     pub(super) opened: v1::SessionOpened,
-    /// When the request was sent.
-    pub(super) sent: Instant,
+    pub(super) open_sent_at: Instant,
 }
 
-pub(super) enum Attempt {
-    Attached(Box<Attached>),
+pub(super) enum AttachResult {
+    Opened(Box<SessionStream>),
     /// The attempt failed for this reason, and can be retried.
     Retry(String),
     /// The cluster has ended the session, so it cannot be resumed.
     Fenced,
     /// The cluster rejected the request.
     Rejected(Error),
-    Closed,
+    ClientClosed,
 }
 
 /// Why the server closed a session's stream.
@@ -47,7 +46,7 @@ pub(super) enum CloseReason {
     Closed, // The client asked to close the session.
     Fenced, // The cluster has ended the session.
     /// The leader changed; holds the new leader, if it is known.
-    Moved(Option<Leader>),
+    LeaderChanged(Option<Leader>),
 }
 
 pub(super) fn close_reason(closed: &v1::SessionClosed) -> CloseReason {
@@ -55,7 +54,7 @@ pub(super) fn close_reason(closed: &v1::SessionClosed) -> CloseReason {
         session_closed::Why::Closed => CloseReason::Closed,
         session_closed::Why::Fenced => CloseReason::Fenced,
         session_closed::Why::LeaderChanged | session_closed::Why::Unspecified => {
-            CloseReason::Moved(closed.leader.as_ref().and_then(Leader::from_hint))
+            CloseReason::LeaderChanged(closed.leader.as_ref().and_then(Leader::from_hint))
         }
     }
 }
@@ -71,12 +70,13 @@ pub(super) async fn attach(
     route: Route,
     delay: Duration,
     open: v1::OpenSession,
-) -> Attempt {
-    let superseded = || Attempt::Retry(format!("the leader changed while attaching to {}", route.address));
+) -> AttachResult {
+    let superseded =
+        || AttachResult::Retry(format!("the leader changed while attaching to {}", route.address));
     match router.delay_attempt(&route, delay).await {
         AttemptResult::Completed(()) => {}
         AttemptResult::Superseded => return superseded(),
-        AttemptResult::Closed => return Attempt::Closed,
+        AttemptResult::Closed => return AttachResult::ClientClosed,
     }
     let is_resuming = open.session_id != 0;
     let (requests, outgoing) = mpsc::channel(REQUEST_QUEUE_MAX);
@@ -100,40 +100,40 @@ pub(super) async fn attach(
             return handle_failure(topology, router, &route, &status, is_resuming).await;
         }
         AttemptResult::Completed(Err(_)) => {
-            router.failed(&route);
-            return Attempt::Retry(format!(
+            router.on_failure(&route);
+            return AttachResult::Retry(format!(
                 "{} did not respond within {RESPONSE_TIMEOUT:?}",
                 route.address
             ));
         }
         AttemptResult::Superseded => return superseded(),
-        AttemptResult::Closed => return Attempt::Closed,
+        AttemptResult::Closed => return AttachResult::ClientClosed,
     };
     match first {
-        Some(attach_response::Kind::Opened(opened)) => Attempt::Attached(Box::new(Attached {
+        Some(attach_response::Kind::Opened(opened)) => AttachResult::Opened(Box::new(SessionStream {
             route,
             requests,
             responses,
             opened,
-            sent,
+            open_sent_at: sent,
         })),
         Some(attach_response::Kind::Closed(closed)) => match close_reason(&closed) {
-            CloseReason::Fenced if is_resuming => Attempt::Fenced,
-            CloseReason::Moved(hint) => {
-                router.redirected(&route, hint, topology);
-                Attempt::Retry(format!("{} is no longer the leader", route.address))
+            CloseReason::Fenced if is_resuming => AttachResult::Fenced,
+            CloseReason::LeaderChanged(hint) => {
+                router.on_redirect(&route, hint, topology);
+                AttachResult::Retry(format!("{} is no longer the leader", route.address))
             }
             CloseReason::Closed | CloseReason::Fenced => {
-                router.failed(&route);
-                Attempt::Retry(format!(
+                router.on_failure(&route);
+                AttachResult::Retry(format!(
                     "{} closed the session before it was opened",
                     route.address
                 ))
             }
         },
         Some(_) | None => {
-            router.failed(&route);
-            Attempt::Retry(format!(
+            router.on_failure(&route);
+            AttachResult::Retry(format!(
                 "the first response from {} was not `opened`",
                 route.address
             ))
@@ -147,19 +147,19 @@ async fn handle_failure(
     route: &Route,
     status: &Status,
     is_resuming: bool,
-) -> Attempt {
-    match Failure::of(status) {
-        Failure::Redirected(hint) => router.redirected(route, hint, topology),
+) -> AttachResult {
+    match Failure::classify(status) {
+        Failure::Redirected(hint) => router.on_redirect(route, hint, topology),
         Failure::Overloaded { retry_after } => router.back_off(route, retry_after).await,
         Failure::Final(Error::Refused {
             reason: v1::Reason::SessionFenced | v1::Reason::SessionNotFound,
             ..
-        }) if is_resuming => return Attempt::Fenced,
-        Failure::Final(error) => return Attempt::Rejected(error),
-        Failure::Protocol(error) if route.is_leader => return Attempt::Rejected(error),
-        Failure::Protocol(_) | Failure::Lost | Failure::ClientUnknown | Failure::ResultEvicted => {
-            router.failed(route);
+        }) if is_resuming => return AttachResult::Fenced,
+        Failure::Final(error) => return AttachResult::Rejected(error),
+        Failure::Protocol(error) if route.is_leader => return AttachResult::Rejected(error),
+        Failure::Protocol(_) | Failure::Ambiguous | Failure::ClientUnknown | Failure::ResultEvicted => {
+            router.on_failure(route);
         }
     }
-    Attempt::Retry(format!("{} returned: {}", route.address, describe_status(status)))
+    AttachResult::Retry(format!("{} returned: {}", route.address, describe_status(status)))
 }

@@ -14,7 +14,7 @@ use quorate_types::{NodeId, Term};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::attach::{Attached, Attempt, CloseReason, attach, close_reason, request};
+use super::attach::{AttachResult, CloseReason, SessionStream, attach, close_reason, request};
 use super::state::{SessionState, SessionTracker, failover_delay, resume_delay};
 use crate::assignments::SharedAssignments;
 use crate::call::{AttemptResult, Failure, Router, Target};
@@ -22,7 +22,7 @@ use crate::core::Core;
 use crate::topology::Leader;
 
 /// A request to close the session. The task responds when the cluster has closed it.
-pub(super) type Close = oneshot::Sender<()>;
+pub(super) type CloseRequest = oneshot::Sender<()>;
 
 pub(super) struct KeepaliveTask {
     pub(super) core: Arc<Core>,
@@ -31,12 +31,12 @@ pub(super) struct KeepaliveTask {
     pub(super) epoch: u64,
     pub(super) ttl: Duration,
     /// After a leader change, the session resumes at a random time within this window; zero if unset.
-    pub(super) resume_within: Duration,
+    pub(super) resume_window: Duration,
     pub(super) tracker: SessionTracker,
     pub(super) states: watch::Sender<SessionState>,
-    pub(super) confirmed: watch::Sender<Instant>, // The session is known to be alive until this time.
-    pub(super) control: mpsc::Receiver<Close>,
-    pub(super) closing: Option<Close>,
+    pub(super) confirmed_until: watch::Sender<Instant>,
+    pub(super) close_requests: mpsc::Receiver<CloseRequest>,
+    pub(super) pending_close: Option<CloseRequest>,
     /// `None` if the session takes no assignments.
     pub(super) assignments: Option<Arc<SharedAssignments>>,
 }
@@ -64,15 +64,15 @@ impl AttemptCounter {
 }
 
 fn leader_term(core: &Core) -> Option<(Term, NodeId)> {
-    let leaders = core.topology.leaders();
+    let leaders = core.topology.watch_leader();
     let leader = leaders.borrow();
     leader.as_ref().map(|leader| (leader.term, leader.node))
 }
 
 enum StreamEnd {
     Lost(String),
-    Moved(Option<Leader>), // The leader changed.
-    Fenced,                // The cluster has ended the session.
+    LeaderChanged(Option<Leader>),
+    Fenced, // The cluster has ended the session.
     /// The cluster closed the session on request.
     Closed,
     /// The session's handle was dropped, or the client was closed.
@@ -81,7 +81,7 @@ enum StreamEnd {
 
 impl KeepaliveTask {
     /// Runs until the session ends, its handle is dropped or the client is closed.
-    pub(super) async fn run(mut self, attached: Box<Attached>) {
+    pub(super) async fn run(mut self, attached: Box<SessionStream>) {
         let mut router = Router::new(&self.core.topology, Target::Leader).with_longer_pause();
         let mut next = Some(attached);
         while let Some(mut attached) = next {
@@ -97,13 +97,13 @@ impl KeepaliveTask {
             match end {
                 StreamEnd::Lost(why) => {
                     tracing::debug!(session = self.id, why, "lost the session stream");
-                    router.failed(&route);
+                    router.on_failure(&route);
                 }
-                StreamEnd::Moved(hint) => router.redirected(&route, hint, &self.core.topology),
-                StreamEnd::Fenced => return self.fenced(),
-                StreamEnd::Closed | StreamEnd::Abandoned => return self.closed(),
+                StreamEnd::LeaderChanged(hint) => router.on_redirect(&route, hint, &self.core.topology),
+                StreamEnd::Fenced => return self.mark_fenced(),
+                StreamEnd::Closed | StreamEnd::Abandoned => return self.mark_closed(),
             }
-            self.tracker.on_lost(Instant::now());
+            self.tracker.on_stream_lost(Instant::now());
             self.publish();
             // Keep the old stream until there is a new one. If the old leader is only slow, it would take a
             // closed stream for the worker's death and end the session.
@@ -112,35 +112,35 @@ impl KeepaliveTask {
         }
     }
 
-    async fn serve_stream(&mut self, stream: &mut Attached) -> StreamEnd {
+    async fn serve_stream(&mut self, stream: &mut SessionStream) -> StreamEnd {
         let mut close_sent = false;
-        self.resume_within = Duration::from_millis(stream.opened.resume_within_ms);
+        self.resume_window = Duration::from_millis(stream.opened.resume_within_ms);
         let assignments = self.assignments.clone();
         if let Some(assignments) = &assignments {
             assignments.on_attached();
         }
         loop {
-            if self.closing.is_some() && !close_sent {
+            if self.pending_close.is_some() && !close_sent {
                 close_sent = true;
                 let close = request(attach_request::Kind::Close(v1::CloseSession {}));
                 if stream.requests.try_send(close).is_err() {
                     return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                 }
             }
-            let overdue = self.tracker.overdue();
+            let deadline = self.tracker.response_deadline();
             tokio::select! {
                 biased;
                 response = stream.responses.message() => match response {
                     Ok(Some(v1::AttachResponse { kind: Some(kind) })) => match kind {
                         attach_response::Kind::KeptAlive(kept) => {
-                            self.tracker.on_kept_alive(Duration::from_millis(kept.ttl_ms));
-                            self.resume_within = Duration::from_millis(kept.resume_within_ms);
+                            self.tracker.on_keepalive_ack(Duration::from_millis(kept.ttl_ms));
+                            self.resume_window = Duration::from_millis(kept.resume_within_ms);
                             self.publish();
                         }
                         attach_response::Kind::Closed(closed) => return match close_reason(&closed) {
                             CloseReason::Closed => StreamEnd::Closed,
                             CloseReason::Fenced => StreamEnd::Fenced,
-                            CloseReason::Moved(hint) => StreamEnd::Moved(hint),
+                            CloseReason::LeaderChanged(hint) => StreamEnd::LeaderChanged(hint),
                         },
                         attach_response::Kind::Assignments(update) => if let Some(assignments) = &assignments {
                             assignments.on_assignments(update);
@@ -152,71 +152,72 @@ impl KeepaliveTask {
                         attach_response::Kind::Opened(_) => {}
                     },
                     Ok(_) => return StreamEnd::Lost("the server closed the stream".to_owned()),
-                    Err(status) => return match Failure::of(&status) {
-                        Failure::Redirected(hint) => StreamEnd::Moved(hint),
+                    Err(status) => return match Failure::classify(&status) {
+                        Failure::Redirected(hint) => StreamEnd::LeaderChanged(hint),
                         _ => StreamEnd::Lost(crate::status_text::describe_status(&status)),
                     },
                 },
-                close = self.control.recv(), if self.closing.is_none() => match close {
-                    Some(close) => self.closing = Some(close),
+                close = self.close_requests.recv(), if self.pending_close.is_none() => match close {
+                    Some(close) => self.pending_close = Some(close),
                     None => return StreamEnd::Abandoned,
                 },
-                () = sleep_until(self.tracker.next_due()) => {
+                () = sleep_until(self.tracker.next_keepalive_at()) => {
                     let keep_alive = request(attach_request::Kind::KeepAlive(v1::KeepAlive {}));
                     if stream.requests.try_send(keep_alive).is_err() {
                         return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                     }
-                    self.tracker.on_sent(Instant::now());
+                    self.tracker.on_keepalive_sent(Instant::now());
                 }
                 report = next_request(assignments.as_deref()) => if stream.requests.try_send(request(report)).is_err() {
                     return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                 },
-                () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
+                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
                     return StreamEnd::Lost("keepalives got no response".to_owned());
                 }
             }
         }
     }
 
-    /// Resumes the session. `leader_term` is the leader of the lost stream. Returns `None` if the session
-    /// ended.
+    /// Resumes the session, or returns `None` if it ended. `leader_term` is the leader of the lost stream.
     async fn resume(
         &mut self,
         router: &mut Router,
         leader_term: Option<(Term, NodeId)>,
-    ) -> Option<Box<Attached>> {
+    ) -> Option<Box<SessionStream>> {
         let mut attempts = AttemptCounter::default();
         loop {
             let Some(attempt) = self.attempt(router, &mut attempts, leader_term).await else {
-                self.closed();
+                self.mark_closed();
                 return None;
             };
             match attempt {
-                Attempt::Attached(attached) if self.is_same_session(&attached.opened) => {
-                    self.tracker
-                        .on_opened(attached.sent, Duration::from_millis(attached.opened.ttl_ms));
+                AttachResult::Opened(attached) if self.is_same_session(&attached.opened) => {
+                    self.tracker.on_opened(
+                        attached.open_sent_at,
+                        Duration::from_millis(attached.opened.ttl_ms),
+                    );
                     self.publish();
                     return Some(attached);
                 }
-                Attempt::Attached(other) => {
+                AttachResult::Opened(other) => {
                     // The cluster opened a new session instead of resuming this one, so close the new one.
                     let close = request(attach_request::Kind::Close(v1::CloseSession {}));
                     let _ = other.requests.try_send(close);
-                    self.fenced();
+                    self.mark_fenced();
                     return None;
                 }
-                Attempt::Fenced => {
-                    self.fenced();
+                AttachResult::Fenced => {
+                    self.mark_fenced();
                     return None;
                 }
-                Attempt::Closed => {
-                    self.closed();
+                AttachResult::ClientClosed => {
+                    self.mark_closed();
                     return None;
                 }
-                Attempt::Rejected(error) => {
+                AttachResult::Rejected(error) => {
                     tracing::warn!(session = self.id, %error, "cannot resume the session; retrying");
                 }
-                Attempt::Retry(why) => {
+                AttachResult::Retry(why) => {
                     tracing::debug!(session = self.id, why, "an attempt to resume the session failed")
                 }
             }
@@ -229,7 +230,7 @@ impl KeepaliveTask {
         router: &mut Router,
         attempts: &mut AttemptCounter,
         leader_term: Option<(Term, NodeId)>,
-    ) -> Option<Attempt> {
+    ) -> Option<AttachResult> {
         let open = v1::OpenSession {
             worker: Some(self.worker.clone()),
             ttl_ms: millis(self.ttl),
@@ -238,12 +239,12 @@ impl KeepaliveTask {
             takes_work: self
                 .assignments
                 .as_ref()
-                .map(|assignments| assignments.subscription()),
+                .map(|assignments| assignments.subscribe_request()),
         };
-        let (core, ttl, within) = (Arc::clone(&self.core), self.ttl, self.resume_within);
+        let (core, ttl, within) = (Arc::clone(&self.core), self.ttl, self.resume_window);
         let attempt = async {
-            let Some(route) = router.next().await else {
-                return Attempt::Closed;
+            let Some(route) = router.next_route().await else {
+                return AttachResult::ClientClosed;
             };
             let fraction = entropy::random_fraction();
             let delay = match attempts.next(route.leader_version) {
@@ -261,8 +262,10 @@ impl KeepaliveTask {
             tokio::select! {
                 biased;
                 attempt = &mut attempt => return Some(attempt),
-                () = close_cancelled(&mut self.closing) => return None,
-                close = self.control.recv(), if self.closing.is_none() => self.closing = Some(close?),
+                () = close_cancelled(&mut self.pending_close) => return None,
+                close = self.close_requests.recv(), if self.pending_close.is_none() => {
+                    self.pending_close = Some(close?);
+                }
             }
         }
     }
@@ -271,22 +274,22 @@ impl KeepaliveTask {
         opened.resumed && opened.session_id == self.id && opened.epoch == self.epoch
     }
 
-    fn fenced(&mut self) {
+    fn mark_fenced(&mut self) {
         self.tracker.on_fenced();
         self.publish();
     }
 
-    fn closed(&mut self) {
+    fn mark_closed(&mut self) {
         self.tracker.on_closed();
         self.publish();
-        if let Some(close) = self.closing.take() {
+        if let Some(close) = self.pending_close.take() {
             // The caller may have stopped waiting.
             let _ = close.send(());
         }
     }
 
     fn publish(&self) {
-        self.confirmed.send_replace(self.tracker.confirmed_until());
+        self.confirmed_until.send_replace(self.tracker.confirmed_until());
         self.states.send_if_modified(|state| {
             let modified = *state != self.tracker.state();
             *state = self.tracker.state();
@@ -304,9 +307,9 @@ async fn next_request(assignments: Option<&SharedAssignments>) -> attach_request
 }
 
 /// Returns when the caller of `close` stops waiting. Never returns if there is no such caller.
-async fn close_cancelled(closing: &mut Option<Close>) {
-    match closing {
-        Some(closing) => closing.closed().await,
+async fn close_cancelled(pending_close: &mut Option<CloseRequest>) {
+    match pending_close {
+        Some(pending_close) => pending_close.closed().await,
         None => std::future::pending().await,
     }
 }

@@ -24,8 +24,8 @@ use crate::call::{Router, Target};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::pages::all_pages;
-use attach::{Attached, Attempt, attach};
-use keepalive::{Close, KeepaliveTask, millis};
+use attach::{AttachResult, SessionStream, attach};
+use keepalive::{CloseRequest, KeepaliveTask, millis};
 use state::{SessionTracker, resume_delay};
 
 pub use state::SessionState;
@@ -66,8 +66,8 @@ pub struct Session {
     id: u64,
     epoch: Epoch,
     states: watch::Receiver<SessionState>,
-    confirmed: watch::Receiver<Instant>,
-    control: mpsc::Sender<Close>,
+    confirmed_until: watch::Receiver<Instant>,
+    close_sender: mpsc::Sender<CloseRequest>,
 }
 
 impl OpenSession {
@@ -128,7 +128,7 @@ impl OpenSession {
     }
 
     /// Opens the session's `Attach` stream on the leader, and retries until it is accepted or rejected.
-    async fn attach(&self, last_error: &mut String) -> Result<Box<Attached>, Error> {
+    async fn attach(&self, last_error: &mut String) -> Result<Box<SessionStream>, Error> {
         let core = self.handle.core();
         let mut router = Router::new(&core.topology, Target::Leader);
         let open = v1::OpenSession {
@@ -139,10 +139,10 @@ impl OpenSession {
             takes_work: self
                 .assignments
                 .as_ref()
-                .map(|assignments| assignments.subscription()),
+                .map(|assignments| assignments.subscribe_request()),
         };
         for failures in 0.. {
-            let Some(route) = router.next().await else {
+            let Some(route) = router.next_route().await else {
                 break;
             };
             let delay = match failures {
@@ -151,28 +151,28 @@ impl OpenSession {
             };
             *last_error = format!("{} has not responded yet", route.address);
             match attach(&core.topology, &mut router, route, delay, open.clone()).await {
-                Attempt::Attached(attached) => return Ok(attached),
-                Attempt::Retry(why) => *last_error = why,
-                Attempt::Rejected(error) => return Err(error),
-                Attempt::Fenced | Attempt::Closed => break,
+                AttachResult::Opened(attached) => return Ok(attached),
+                AttachResult::Retry(why) => *last_error = why,
+                AttachResult::Rejected(error) => return Err(error),
+                AttachResult::Fenced | AttachResult::ClientClosed => break,
             }
         }
         Err(Error::closed(Outcome::NotExecuted))
     }
 
-    fn start_keepalive(self, attached: Box<Attached>) -> Session {
+    fn start_keepalive(self, attached: Box<SessionStream>) -> Session {
         let opened = attached.opened;
-        let (control, close_requests) = mpsc::channel(1);
-        let (confirmed, confirmations) = watch::channel(attached.sent);
-        let mut tracker = SessionTracker::new(attached.sent, self.handle.core().began);
-        tracker.on_opened(attached.sent, Duration::from_millis(opened.ttl_ms));
+        let (close_sender, close_requests) = mpsc::channel(1);
+        let (confirmed, confirmations) = watch::channel(attached.open_sent_at);
+        let mut tracker = SessionTracker::new(attached.open_sent_at, self.handle.core().created_at);
+        tracker.on_opened(attached.open_sent_at, Duration::from_millis(opened.ttl_ms));
         let session = Session {
             handle: self.handle,
             id: opened.session_id,
             epoch: Epoch(opened.epoch),
             states: self.states.subscribe(),
-            confirmed: confirmations,
-            control,
+            confirmed_until: confirmations,
+            close_sender,
         };
         confirmed.send_replace(tracker.confirmed_until());
         self.states.send_replace(tracker.state());
@@ -182,12 +182,12 @@ impl OpenSession {
             id: opened.session_id,
             epoch: opened.epoch,
             ttl: self.ttl,
-            resume_within: Duration::ZERO,
+            resume_window: Duration::ZERO,
             tracker,
             states: self.states,
-            confirmed,
-            control: close_requests,
-            closing: None,
+            confirmed_until: confirmed,
+            close_requests,
+            pending_close: None,
             assignments: self.assignments,
         };
         session.handle.core().spawn(keepalive_task.run(attached));
@@ -202,8 +202,7 @@ impl Session {
         self.id
     }
 
-    /// Returns the session's epoch, which fences the worker's earlier sessions. A later session has a higher
-    /// epoch and fences this one.
+    /// Returns the session's epoch, a fencing token: each later session of the worker has a higher one.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
@@ -219,16 +218,16 @@ impl Session {
     /// acknowledged keepalive was sent.
     #[must_use]
     pub fn confirmed_until(&self) -> Instant {
-        *self.confirmed.borrow()
+        *self.confirmed_until.borrow()
     }
 
     /// Ends the session, and the cluster reassigns its work. Finish or discard the work first. Fails with
     /// [`Error::Unavailable`] if no leader confirms the close before the deadline. The session then expires
     /// automatically.
     pub async fn close(self) -> Result<(), Error> {
-        let (closing, closed) = oneshot::channel();
+        let (request, closed) = oneshot::channel();
         let confirmation = async {
-            if self.control.send(closing).await.is_ok() {
+            if self.close_sender.send(request).await.is_ok() {
                 // The keepalive task drops the sender if the session had already ended.
                 let _ = closed.await;
             }
@@ -261,7 +260,7 @@ impl Sessions {
     /// Returns one page of the live sessions, with a linearizable read. See also [`Sessions::list_all`].
     pub async fn list(&self, request: v1::ListSessionsRequest) -> Result<v1::ListSessionsResponse, Error> {
         self.handle
-            .read("/quorate.v1.Sessions/ListSessions", request)
+            .call_leader("/quorate.v1.Sessions/ListSessions", request)
             .await
     }
 

@@ -36,7 +36,7 @@ pub(super) struct SessionTracker {
     last_sent_at: Instant,
     confirmed_at: Instant,
     /// The instant from which the [`TICKS_PER_TTL`] are counted; the same for all sessions of a client.
-    origin: Instant,
+    tick_origin: Instant,
 }
 
 /// Keepalives are sent only on this many ticks per TTL, which all sessions of a client share. A connection
@@ -44,14 +44,14 @@ pub(super) struct SessionTracker {
 const TICKS_PER_TTL: u32 = 30;
 
 impl SessionTracker {
-    pub(super) fn new(now: Instant, origin: Instant) -> Self {
+    pub(super) fn new(now: Instant, tick_origin: Instant) -> Self {
         Self {
             state: SessionState::Connecting,
             ttl: Duration::ZERO,
             in_flight: VecDeque::new(),
             last_sent_at: now,
             confirmed_at: now,
-            origin,
+            tick_origin,
         }
     }
 
@@ -71,20 +71,20 @@ impl SessionTracker {
         self.confirmed_at = sent;
     }
 
-    pub(super) fn on_sent(&mut self, now: Instant) {
+    pub(super) fn on_keepalive_sent(&mut self, now: Instant) {
         self.last_sent_at = now;
         self.in_flight.push_back(now);
     }
 
     /// Records the response to the oldest keepalive in flight; responses arrive in order.
-    pub(super) fn on_kept_alive(&mut self, ttl: Duration) {
+    pub(super) fn on_keepalive_ack(&mut self, ttl: Duration) {
         if let Some(sent) = self.in_flight.pop_front() {
             self.confirmed_at = sent;
             self.ttl = clamp_ttl(ttl);
         }
     }
 
-    pub(super) fn on_lost(&mut self, now: Instant) {
+    pub(super) fn on_stream_lost(&mut self, now: Instant) {
         self.in_flight.clear();
         if self.state == SessionState::Ready {
             self.state = SessionState::Jeopardy { since: now };
@@ -104,15 +104,15 @@ impl SessionTracker {
     }
 
     /// When to send the next keepalive: a third of the TTL after the last one, rounded down to a tick.
-    pub(super) fn next_due(&self) -> Instant {
+    pub(super) fn next_keepalive_at(&self) -> Instant {
         let due = self.last_sent_at + self.ttl / 3;
         let step = (self.ttl / TICKS_PER_TTL).max(Duration::from_millis(1));
-        let past_tick = due.saturating_duration_since(self.origin).as_nanos() % step.as_nanos();
+        let past_tick = due.saturating_duration_since(self.tick_origin).as_nanos() % step.as_nanos();
         due - Duration::from_nanos(u64::try_from(past_tick).unwrap_or_default())
     }
 
     /// When the stream counts as lost for lack of a response; `None` while no keepalive is in flight.
-    pub(super) fn overdue(&self) -> Option<Instant> {
+    pub(super) fn response_deadline(&self) -> Option<Instant> {
         self.in_flight.front().map(|sent| *sent + self.ttl * 2 / 3)
     }
 
@@ -175,8 +175,7 @@ mod tests {
         use Step::{Closed, Fenced, KeptAlive, Lost, Opened, Sent};
         let start = Instant::now();
         let second = |n: u64| start + Duration::from_secs(n);
-        // The steps, each with its time in seconds; then the state, and the second up to which the session is
-        // confirmed.
+        // The steps, each with its time in seconds; then the expected state and `confirmed_until` in seconds.
         type Case = (&'static str, &'static [(u64, Step)], S, u64);
         let cases: &[Case] = &[
             ("the session is not open yet", &[], S::Connecting, 0),
@@ -242,9 +241,9 @@ mod tests {
             for (at, step) in *steps {
                 match step {
                     Opened => tracker.on_opened(second(*at), TTL),
-                    Sent => tracker.on_sent(second(*at)),
-                    KeptAlive => tracker.on_kept_alive(TTL),
-                    Lost => tracker.on_lost(second(*at)),
+                    Sent => tracker.on_keepalive_sent(second(*at)),
+                    KeptAlive => tracker.on_keepalive_ack(TTL),
+                    Lost => tracker.on_stream_lost(second(*at)),
                     Fenced => tracker.on_fenced(),
                     Closed => tracker.on_closed(),
                 }
@@ -259,15 +258,18 @@ mod tests {
         let start = Instant::now();
         let mut tracker = SessionTracker::new(start, start);
         tracker.on_opened(start, TTL);
-        assert_eq!((tracker.next_due(), tracker.overdue()), (start + TTL / 3, None));
-        tracker.on_sent(start + TTL / 3);
-        tracker.on_sent(start + TTL * 2 / 3);
         assert_eq!(
-            (tracker.next_due(), tracker.overdue()),
+            (tracker.next_keepalive_at(), tracker.response_deadline()),
+            (start + TTL / 3, None)
+        );
+        tracker.on_keepalive_sent(start + TTL / 3);
+        tracker.on_keepalive_sent(start + TTL * 2 / 3);
+        assert_eq!(
+            (tracker.next_keepalive_at(), tracker.response_deadline()),
             (start + TTL, Some(start + TTL))
         );
-        tracker.on_kept_alive(TTL);
-        assert_eq!(tracker.overdue(), Some(start + TTL * 4 / 3));
+        tracker.on_keepalive_ack(TTL);
+        assert_eq!(tracker.response_deadline(), Some(start + TTL * 4 / 3));
     }
 
     #[test]
@@ -282,11 +284,11 @@ mod tests {
             // A third of the TTL, in whole ticks.
             let due = start + want / TICKS_PER_TTL * (TICKS_PER_TTL / 3);
             assert_eq!(
-                (tracker.next_due(), tracker.confirmed_until()),
+                (tracker.next_keepalive_at(), tracker.confirmed_until()),
                 (due, start + want)
             );
-            tracker.on_sent(start);
-            tracker.on_kept_alive(granted);
+            tracker.on_keepalive_sent(start);
+            tracker.on_keepalive_ack(granted);
             assert_eq!(tracker.confirmed_until(), start + want);
         }
     }

@@ -14,8 +14,7 @@ const INITIAL_DELAY: Duration = Duration::from_millis(2);
 const CONNECTED_INITIAL_DELAY: Duration = Duration::from_millis(30);
 /// The longest delay while no replica responds.
 pub(super) const DELAY_MAX: Duration = Duration::from_secs(1);
-/// The longest delay while another replica responds. A replica that is reported as the leader is dialled at
-/// once.
+/// The longest delay while another replica responds. A newly reported leader is dialled at once.
 const CONNECTED_DELAY_MAX: Duration = Duration::from_secs(4);
 /// A connection that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);

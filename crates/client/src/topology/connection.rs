@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_host::{LastReadError, Network, channel_endpoint, connect_lazy_monitored, entropy};
+use quorate_host::{LastReadError, Network, channel_endpoint, connect_lazy_with_keepalive, entropy};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -25,8 +25,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(12);
 
 /// Keeps a connection to `address` until the task is aborted.
-pub(super) async fn maintain(topology: Arc<Topology>, network: Arc<dyn Network>, address: Arc<str>) {
-    let mut urgency = topology.urgency();
+pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Network>, address: Arc<str>) {
+    let mut urgent_redials = topology.urgent_redials();
     let mut backoff = Backoff::default();
     loop {
         let mut first_response_at = None;
@@ -40,14 +40,14 @@ pub(super) async fn maintain(topology: Arc<Topology>, network: Arc<dyn Network>,
         .await;
         let lifetime = first_response_at.map_or(Duration::ZERO, |at: Instant| at.elapsed());
         tracing::debug!(%address, why, "no connection to a replica");
-        topology.on_lost(&address, why);
-        // `urgency` signals that the leader is unreachable and redials must not wait. Ignore the signal that
-        // this disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
-        urgency.mark_unchanged();
+        topology.on_connection_lost(&address, why);
+        // Redials skip their backoff when the leader becomes unreachable. Ignore the signal that this
+        // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
+        urgent_redials.mark_unchanged();
         let delay = backoff.next_delay(lifetime, topology.is_disconnected(), entropy::random_fraction());
         tokio::select! {
             biased;
-            changed = urgency.changed() => match changed {
+            changed = urgent_redials.changed() => match changed {
                 Ok(()) => sleep(delay.min(Backoff::urgent_delay(entropy::random_fraction()))).await,
                 Err(_) => sleep(DELAY_MAX).await,
             },
@@ -71,7 +71,7 @@ async fn watch_replica(
         Err(error) => return format!("is not a valid address ({error})"),
     };
     let connection_error = LastReadError::default();
-    let (channel, traffic) = connect_lazy_monitored(
+    let (channel, traffic) = connect_lazy_with_keepalive(
         endpoint,
         Arc::clone(network),
         &connection_error,
@@ -110,7 +110,8 @@ async fn watch_replica(
         let Some(report) = message else {
             return "closed the topology stream".to_owned();
         };
-        topology.on_report(address, connection_id, &transport, ReplicaReport::read(report));
+        let report = ReplicaReport::from_proto(report);
+        topology.on_report(address, connection_id, &transport, report);
         message = match transport
             .traffic
             .unless_stalled(SILENCE_MAX, stream.message())

@@ -11,39 +11,39 @@ use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
 use super::report::{Leader, ReplicaReport};
-use super::state::{Route, Topology, closed};
+use super::state::{Route, Topology, wait_until_closed};
 
 /// A response that takes longer is late. An election takes longer than this, so the probe starts during the
 /// election. Where most responses are this slow, the cost is one more open stream.
-pub(crate) const LATE_AFTER: Duration = Duration::from_millis(3);
+pub(crate) const LATE_THRESHOLD: Duration = Duration::from_millis(3);
 /// A probe continues until no response has been late for this long, because late responses come in groups.
 const PROBE_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE_AFTER_STREAM_END: Duration = Duration::from_millis(50);
 
 impl Topology {
-    pub(crate) async fn await_or_probe<T>(&self, response: impl Future<Output = T>) -> T {
+    pub(crate) async fn probe_if_late<T>(&self, response: impl Future<Output = T>) -> T {
         tokio::pin!(response);
-        match timeout(LATE_AFTER, &mut response).await {
+        match timeout(LATE_THRESHOLD, &mut response).await {
             Ok(response) => response,
             Err(_) => {
-                self.report_late();
+                self.report_late_response();
                 response.await
             }
         }
     }
 
-    /// Reports that a response is late, perhaps because the leader is gone.
-    pub(crate) fn report_late(&self) {
-        self.late.notify_one();
+    pub(crate) fn report_late_response(&self) {
+        self.late_response.notify_one();
     }
 
     /// Probes whenever a response is late, until the topology is closed.
     pub(crate) async fn probe_leader(&self) {
-        let mut views = self.views();
+        let mut views = self.watch_view();
         let probing = async {
             loop {
-                self.late.notified().await;
-                let idle = async { while timeout(PROBE_IDLE_TIMEOUT, self.late.notified()).await.is_ok() {} };
+                self.late_response.notified().await;
+                let late = || self.late_response.notified();
+                let idle = async { while timeout(PROBE_IDLE_TIMEOUT, late()).await.is_ok() {} };
                 tokio::pin!(idle);
                 while let Some(other) = self.random_non_leader() {
                     tokio::select! {
@@ -61,7 +61,7 @@ impl Topology {
         };
         tokio::select! {
             biased;
-            () = closed(&mut views) => {}
+            () = wait_until_closed(&mut views) => {}
             () = probing => {}
         }
     }
@@ -75,7 +75,7 @@ impl Topology {
 
     async fn wait_until_leads(&self, other: &Route) {
         let leads = |leader: &Option<Leader>| leader.as_ref().is_some_and(|leader| leader.node == other.node);
-        if self.leaders().wait_for(leads).await.is_err() {
+        if self.watch_leader().wait_for(leads).await.is_err() {
             // The topology is gone, and the probe is about to be dropped with it.
             std::future::pending().await
         }
@@ -92,8 +92,8 @@ impl Topology {
         };
         let mut reports = reports.into_inner();
         while let Ok(Some(topology)) = reports.message().await {
-            if let Some(leader) = ReplicaReport::read(topology).leader {
-                self.on_hint(leader);
+            if let Some(leader) = ReplicaReport::from_proto(topology).leader {
+                self.on_leader_hint(leader);
             }
         }
     }

@@ -47,7 +47,7 @@ pub(crate) struct ReplicaReport {
 }
 
 impl ReplicaReport {
-    pub(crate) fn read(topology: v1::Topology) -> Self {
+    pub(crate) fn from_proto(topology: v1::Topology) -> Self {
         let mut members = topology.members;
         members.retain(|member| check_address(&member.client_address).is_ok());
         members.truncate(MEMBERS_MAX);
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn invalid_parts_of_a_report_are_dropped() {
         let long = format!("{}:1", "a".repeat(300));
-        let report = ReplicaReport::read(v1::Topology {
+        let report = ReplicaReport::from_proto(v1::Topology {
             cluster_id: vec![1; 15],
             leader: hint("http://evil/"),
             members: vec![member(""), member("a:1"), member(&long), member("no port")],
@@ -98,7 +98,7 @@ mod tests {
             members: vec![member("a:1"); 100_000],
             ..Default::default()
         };
-        let report = ReplicaReport::read(many);
+        let report = ReplicaReport::from_proto(many);
         assert_eq!(report.members.len(), MEMBERS_MAX);
         assert_eq!(report.leader.map(|l| l.rank()), Some((Term(7), NodeId(2))));
         assert!(report.cluster.is_some());
@@ -111,7 +111,7 @@ mod tests {
                 cluster_id: bytes,
                 ..Default::default()
             };
-            assert_eq!(ReplicaReport::read(forming).cluster, None);
+            assert_eq!(ReplicaReport::from_proto(forming).cluster, None);
         }
     }
 }

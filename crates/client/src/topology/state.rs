@@ -20,7 +20,7 @@ pub(crate) struct Route {
     pub(crate) address: Arc<str>,
     /// Identifies the connection among all that this client has made.
     pub(crate) connection_id: u64,
-    /// The [`View::leader_version`] when this route was created.
+    /// The [`TopologyView::leader_version`] when this route was created.
     pub(crate) leader_version: u64,
     /// Whether the replica was the cached leader when this route was created.
     pub(crate) is_leader: bool,
@@ -29,14 +29,14 @@ pub(crate) struct Route {
 
 /// The reachable replicas and the leader, at one instant.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct View {
+pub(crate) struct TopologyView {
     pub(crate) closed: bool,
     /// Incremented whenever a leader is cached or confirmed again. Waiting calls then retry at once.
     pub(crate) leader_version: u64,
     /// The cached leader, whether or not it responds.
     pub(crate) cached_leader: Option<Leader>,
     /// The route to the cached leader, if it responds.
-    pub(crate) leader: Option<Route>,
+    pub(crate) leader_route: Option<Route>,
     /// All replicas that respond, in node id order.
     pub(crate) routes: Vec<Route>,
 }
@@ -44,16 +44,13 @@ pub(crate) struct View {
 #[derive(Debug)]
 pub(crate) struct Topology {
     state: Mutex<State>,
-    pub(super) views: watch::Sender<Arc<View>>,
+    pub(super) views: watch::Sender<Arc<TopologyView>>,
     leaders: watch::Sender<Option<Leader>>,
-    /// The addresses to keep a connection to.
-    pub(super) wanted: watch::Sender<BTreeSet<String>>,
+    pub(super) addresses_to_dial: watch::Sender<BTreeSet<String>>,
     /// Incremented when the leader becomes unreachable, so that redials skip their backoff.
-    urgency: watch::Sender<u64>,
-    /// Notified of each late response from the leader.
-    pub(super) late: Notify,
-    /// Whether a replica has reported the IP addresses of members that have host names.
-    pub(super) reports_ips: AtomicBool,
+    urgent_redials: watch::Sender<u64>,
+    pub(super) late_response: Notify,
+    pub(super) replicas_report_ips: AtomicBool,
     pub(super) login: Option<Arc<Login>>,
 }
 
@@ -69,27 +66,27 @@ impl Topology {
     pub(crate) fn new(seeds: impl IntoIterator<Item = String>, login: Option<Login>) -> Self {
         let tracker = LeaderTracker::new(seeds);
         Self {
-            wanted: watch::Sender::new(tracker.wanted()),
+            addresses_to_dial: watch::Sender::new(tracker.addresses_to_dial()),
             state: Mutex::new(State {
                 tracker,
                 transports: BTreeMap::new(),
                 last_connection_id: 0,
                 closed: false,
             }),
-            views: watch::Sender::new(Arc::new(View::default())),
+            views: watch::Sender::new(Arc::new(TopologyView::default())),
             leaders: watch::Sender::new(None),
-            urgency: watch::Sender::new(0),
-            late: Notify::new(),
-            reports_ips: AtomicBool::new(false),
+            urgent_redials: watch::Sender::new(0),
+            late_response: Notify::new(),
+            replicas_report_ips: AtomicBool::new(false),
             login: login.map(Arc::new),
         }
     }
 
-    pub(crate) fn views(&self) -> watch::Receiver<Arc<View>> {
+    pub(crate) fn watch_view(&self) -> watch::Receiver<Arc<TopologyView>> {
         self.views.subscribe()
     }
 
-    pub(crate) fn leaders(&self) -> watch::Receiver<Option<Leader>> {
+    pub(crate) fn watch_leader(&self) -> watch::Receiver<Option<Leader>> {
         self.leaders.subscribe()
     }
 
@@ -101,9 +98,8 @@ impl Topology {
         self.lock().tracker.describe()
     }
 
-    /// Records that a replica named `leader` as the leader.
-    pub(crate) fn on_hint(&self, leader: Leader) {
-        self.change(|state| state.tracker.on_hint(leader));
+    pub(crate) fn on_leader_hint(&self, leader: Leader) {
+        self.change(|state| state.tracker.on_leader_hint(leader));
     }
 
     /// Marks the client as closed, which stops every task and call that watches the views.
@@ -129,18 +125,17 @@ impl Topology {
         });
     }
 
-    pub(super) fn on_lost(&self, address: &str, why: String) {
+    pub(super) fn on_connection_lost(&self, address: &str, why: String) {
         self.change(|state| {
             state.transports.remove(address);
-            state.tracker.on_lost(address, why);
+            state.tracker.on_connection_lost(address, why);
         });
     }
 
-    /// Forgets an address that the client no longer keeps a connection to.
-    pub(super) fn on_dropped(&self, address: &str) {
+    pub(super) fn on_address_removed(&self, address: &str) {
         self.change(|state| {
             state.transports.remove(address);
-            state.tracker.on_dropped(address);
+            state.tracker.on_address_removed(address);
         });
     }
 
@@ -155,8 +150,8 @@ impl Topology {
         state.last_connection_id
     }
 
-    pub(super) fn urgency(&self) -> watch::Receiver<u64> {
-        self.urgency.subscribe()
+    pub(super) fn urgent_redials(&self) -> watch::Receiver<u64> {
+        self.urgent_redials.subscribe()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -178,10 +173,10 @@ impl Topology {
         });
         let leader = state.tracker.leader().filter(|_| !state.closed).cloned();
         self.leaders.send_if_modified(|old| set_if_changed(old, leader));
-        self.wanted
-            .send_if_modified(|old| set_if_changed(old, state.tracker.wanted()));
-        self.urgency
-            .send_if_modified(|old| set_if_changed(old, state.tracker.urgency()));
+        self.addresses_to_dial
+            .send_if_modified(|old| set_if_changed(old, state.tracker.addresses_to_dial()));
+        self.urgent_redials
+            .send_if_modified(|old| set_if_changed(old, state.tracker.urgent_redials()));
     }
 }
 
@@ -192,10 +187,10 @@ fn set_if_changed<T: PartialEq>(old: &mut T, new: T) -> bool {
 }
 
 impl State {
-    fn view(&self) -> View {
+    fn view(&self) -> TopologyView {
         let cached_leader = self.tracker.leader().cloned();
         let leader_version = self.tracker.leader_version();
-        let routes = self.tracker.responding().into_iter().filter_map(|node| {
+        let routes = self.tracker.responding_nodes().into_iter().filter_map(|node| {
             let (address, (connection_id, transport)) =
                 self.transports.get_key_value(self.tracker.address_of(node)?)?;
             Some(Route {
@@ -208,17 +203,17 @@ impl State {
             })
         });
         let routes: Vec<Route> = routes.collect();
-        View {
+        TopologyView {
             closed: self.closed,
             leader_version,
-            leader: routes.iter().find(|route| route.is_leader).cloned(),
+            leader_route: routes.iter().find(|route| route.is_leader).cloned(),
             cached_leader,
             routes,
         }
     }
 }
 
-impl View {
+impl TopologyView {
     fn is_same_as(&self, other: &Self) -> bool {
         let connections = |view: &Self| {
             view.routes
@@ -231,7 +226,7 @@ impl View {
     }
 }
 
-pub(crate) async fn closed(views: &mut watch::Receiver<Arc<View>>) {
+pub(crate) async fn wait_until_closed(views: &mut watch::Receiver<Arc<TopologyView>>) {
     // An error means that the topology is gone, and the client with it.
     let _ = views.wait_for(|view| view.closed).await;
 }

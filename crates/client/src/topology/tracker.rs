@@ -1,8 +1,8 @@
 //! Derives the leader and the addresses to connect to from the replicas' reports, as a pure state machine.
 //!
 //! - The cached leader is the one with the highest rank (term, then node id) in any report.
-//! - That leader is in doubt once its connection breaks or it denies that it leads, and is then not used.
-//!   Only its own report or a higher rank ends the doubt, because other replicas' reports may be outdated.
+//! - That leader is suspect once its connection breaks or it denies that it leads, and is then not used.
+//!   Only its own report or a higher rank ends the suspicion, as other replicas' reports may be outdated.
 //! - Only the first cluster that responds is accepted, so seeds of two clusters cannot be mixed.
 //! - Seeds are dialled until the members' own addresses respond, and again when no such address responds.
 
@@ -21,10 +21,10 @@ pub(super) struct LeaderTracker {
     members: Vec<v1::MemberInfo>,
     /// The source of the member list: the reporting replica's term, and whether it was the leader.
     members_rank: (Term, bool),
-    best_leader: Option<Leader>,
-    is_in_doubt: bool,
+    latest_leader: Option<Leader>,
+    is_leader_suspect: bool,
     leader_version: u64,
-    urgency: u64, // See `Self::urgency`.
+    urgent_redials: u64,
 }
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ struct AddressState {
     responder: Option<NodeId>, // The replica that responds at this address.
     last_error: Option<String>,
     /// This seed is no longer dialled, because its replica responds at its advertised address.
-    retired: bool,
+    redundant: bool,
 }
 
 impl LeaderTracker {
@@ -43,10 +43,10 @@ impl LeaderTracker {
             states: BTreeMap::new(),
             members: Vec::new(),
             members_rank: (Term(0), false),
-            best_leader: None,
-            is_in_doubt: false,
+            latest_leader: None,
+            is_leader_suspect: false,
             leader_version: 0,
-            urgency: 0,
+            urgent_redials: 0,
         }
     }
 
@@ -72,41 +72,40 @@ impl LeaderTracker {
         state.last_error = None;
         self.learn_members(&report);
         self.learn_leader(&report);
-        self.retire_seeds();
+        self.mark_redundant_seeds();
         true
     }
 
     /// Records that the connection to `address` broke or could not be made.
-    pub(super) fn on_lost(&mut self, address: &str, why: String) {
+    pub(super) fn on_connection_lost(&mut self, address: &str, why: String) {
         self.mark_unresponsive(address, Some(why));
     }
 
-    /// Records that `address` is no longer dialled.
-    pub(super) fn on_dropped(&mut self, address: &str) {
+    pub(super) fn on_address_removed(&mut self, address: &str) {
         self.mark_unresponsive(address, None);
-        let keep = self.states.get(address).is_some_and(|state| state.retired);
+        let keep = self.states.get(address).is_some_and(|state| state.redundant);
         if !keep {
             self.states.remove(address);
         }
     }
 
     /// Records that a replica of this cluster named `leader` as the leader.
-    pub(super) fn on_hint(&mut self, leader: Leader) {
+    pub(super) fn on_leader_hint(&mut self, leader: Leader) {
         self.consider_leader(leader, None);
     }
 
     pub(super) fn leader(&self) -> Option<&Leader> {
-        self.best_leader.as_ref().filter(|_| !self.is_in_doubt)
+        self.latest_leader.as_ref().filter(|_| !self.is_leader_suspect)
     }
 
-    /// Incremented whenever a newer leader is cached, or a leader in doubt confirms that it leads.
+    /// Incremented whenever a newer leader is cached, or a suspect leader confirms that it leads.
     pub(super) fn leader_version(&self) -> u64 {
         self.leader_version
     }
 
     /// Counts how often the leader was found to have no connection. Each increment cuts redial delays short.
-    pub(super) fn urgency(&self) -> u64 {
-        self.urgency
+    pub(super) fn urgent_redials(&self) -> u64 {
+        self.urgent_redials
     }
 
     pub(super) fn members(&self) -> &[v1::MemberInfo] {
@@ -120,7 +119,7 @@ impl LeaderTracker {
     /// The address at which `node` responds, preferably its advertised one.
     pub(super) fn address_of(&self, node: NodeId) -> Option<&str> {
         let advertised = self
-            .advertised(node)
+            .advertised_address(node)
             .filter(|address| self.responder_at(address) == Some(node));
         advertised.or_else(|| {
             let mut states = self.states.iter();
@@ -130,19 +129,18 @@ impl LeaderTracker {
         })
     }
 
-    pub(super) fn responding(&self) -> BTreeSet<NodeId> {
+    pub(super) fn responding_nodes(&self) -> BTreeSet<NodeId> {
         self.states.values().filter_map(|state| state.responder).collect()
     }
 
-    /// The addresses to hold a connection to.
-    pub(super) fn wanted(&self) -> BTreeSet<String> {
-        let mut wanted: BTreeSet<String> = self
+    pub(super) fn addresses_to_dial(&self) -> BTreeSet<String> {
+        let mut addresses: BTreeSet<String> = self
             .members
             .iter()
             .map(|member| member.client_address.clone())
             .collect();
-        if let Some(best_leader) = &self.best_leader {
-            wanted.insert(best_leader.address.clone());
+        if let Some(latest_leader) = &self.latest_leader {
+            addresses.insert(latest_leader.address.clone());
         }
         let any_member_responds = self.any_advertised_responds();
         let all_members_respond = !self.members.is_empty()
@@ -154,13 +152,13 @@ impl LeaderTracker {
             let state = self.states.get(seed);
             let useful = match state.and_then(|state| state.responder) {
                 Some(node) => self.other_responding_address(node, seed).is_none(),
-                None => !all_members_respond && !state.is_some_and(|state| state.retired),
+                None => !all_members_respond && !state.is_some_and(|state| state.redundant),
             };
             if !any_member_responds || useful {
-                wanted.insert(seed.clone());
+                addresses.insert(seed.clone());
             }
         }
-        wanted
+        addresses
     }
 
     /// Describes the state of each address, for an error message.
@@ -182,7 +180,9 @@ impl LeaderTracker {
                     last_error: Some(why),
                     ..
                 }) => format!("{address}: {why}"),
-                Some(AddressState { retired: true, .. }) => format!("{address} is known by another address"),
+                Some(AddressState { redundant: true, .. }) => {
+                    format!("{address} is known by another address")
+                }
                 _ => format!("{address} has not responded yet"),
             });
         clauses.collect::<Vec<_>>().join("; ")
@@ -193,14 +193,14 @@ impl LeaderTracker {
         let responder = state.responder.take();
         state.last_error = last_error;
         if !self.any_advertised_responds() {
-            self.states.values_mut().for_each(|state| state.retired = false);
+            self.states.values_mut().for_each(|state| state.redundant = false);
         }
         let leader_lost = responder.is_some_and(|node| {
             self.leader().is_some_and(|leader| leader.node == node) && self.address_of(node).is_none()
         });
         if leader_lost {
-            self.is_in_doubt = true;
-            self.urgency += 1;
+            self.is_leader_suspect = true;
+            self.urgent_redials += 1;
         }
     }
 
@@ -228,23 +228,23 @@ impl LeaderTracker {
             .leader()
             .is_some_and(|leader| leader.node == report.node && !leads && report.term >= leader.term);
         if denies {
-            self.is_in_doubt = true;
+            self.is_leader_suspect = true;
         }
     }
 
     fn consider_leader(&mut self, leader: Leader, reporter: Option<NodeId>) {
-        let known = self.best_leader.as_ref().map(Leader::rank);
+        let known = self.latest_leader.as_ref().map(Leader::rank);
         let newer = known.is_none_or(|known| leader.rank() > known);
         let is_own_report = reporter == Some(leader.node) && known == Some(leader.rank());
-        if newer || (is_own_report && self.is_in_doubt) {
+        if newer || (is_own_report && self.is_leader_suspect) {
             self.leader_version += 1;
-            self.is_in_doubt = false;
+            self.is_leader_suspect = false;
         }
         if newer && self.address_of(leader.node).is_none() {
-            self.urgency += 1;
+            self.urgent_redials += 1;
         }
         if newer || is_own_report {
-            self.best_leader = Some(leader);
+            self.latest_leader = Some(leader);
         }
     }
 
@@ -253,7 +253,7 @@ impl LeaderTracker {
         members.any(|member| self.responder_at(&member.client_address).is_some())
     }
 
-    fn advertised(&self, node: NodeId) -> Option<&str> {
+    fn advertised_address(&self, node: NodeId) -> Option<&str> {
         let mut members = self.members.iter();
         members
             .find(|member| member.node_id == node.0)
@@ -262,11 +262,11 @@ impl LeaderTracker {
 
     /// The advertised address of `node`, if it responds there and that address is not `seed`.
     fn other_responding_address(&self, node: NodeId, seed: &str) -> Option<&str> {
-        self.advertised(node)
+        self.advertised_address(node)
             .filter(|address| *address != seed && self.responder_at(address) == Some(node))
     }
 
-    fn retire_seeds(&mut self) {
+    fn mark_redundant_seeds(&mut self) {
         let known: Vec<String> = self
             .seeds
             .iter()
@@ -277,12 +277,12 @@ impl LeaderTracker {
             .cloned()
             .collect();
         for seed in known {
-            self.states.entry(seed).or_default().retired = true;
+            self.states.entry(seed).or_default().redundant = true;
         }
     }
 }
 
-const _: () = assert!(MEMBERS_MAX >= 5);
+const _: () = assert!(MEMBERS_MAX >= 5); // A cluster has up to five voters.
 
 #[cfg(test)]
 #[path = "tracker_tests.rs"]

@@ -1,4 +1,4 @@
-//! Tests `LeaderTracker`. A leader is "in doubt", and not used, once it disconnects or denies that it leads.
+//! Tests `LeaderTracker`. A leader is suspect, and not used, once it disconnects or denies that it leads.
 
 use super::*;
 
@@ -39,8 +39,7 @@ fn member(node: u64, address: &str) -> v1::MemberInfo {
 enum Event {
     /// A report received at the replica's advertised address.
     Report(ReplicaReport),
-    /// The connection to this node's address broke.
-    Lost(u64),
+    Lost(u64), // The connection to this node broke.
     /// A redirect that names the leader's node and term.
     Hint(u64, u64),
 }
@@ -60,8 +59,8 @@ fn tracker_after(steps: &[Event]) -> LeaderTracker {
     for step in steps {
         match step.clone() {
             Event::Report(report) => drop(tracker.on_report(&advertised_address(report.node.0), report)),
-            Event::Lost(node) => tracker.on_lost(&advertised_address(node), "reset".to_owned()),
-            Event::Hint(node, term) => tracker.on_hint(leader_at(node, term)),
+            Event::Lost(node) => tracker.on_connection_lost(&advertised_address(node), "reset".to_owned()),
+            Event::Hint(node, term) => tracker.on_leader_hint(leader_at(node, term)),
         }
     }
     tracker
@@ -107,37 +106,37 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
             1,
         ),
         (
-            "a broken connection puts the leader in doubt",
+            "a broken connection makes the leader suspect",
             vec![leading(1, 5), Lost(1)],
             None,
             1,
         ),
         (
-            "reports of other replicas do not end the doubt",
+            "reports of other replicas do not clear the suspicion",
             vec![leading(1, 5), Lost(1), following(2, 1, 5), Hint(1, 5)],
             None,
             1,
         ),
         (
-            "an older leader does not end the doubt",
+            "an older leader does not clear the suspicion",
             vec![leading(1, 5), Lost(1), Report(report_of(2, 5, Some((2, 4))))],
             None,
             1,
         ),
         (
-            "the leader's own report ends the doubt",
+            "the leader's own report clears the suspicion",
             vec![leading(1, 5), Lost(1), leading(1, 5)],
             Some((1, 5)),
             2,
         ),
         (
-            "a higher term ends the doubt",
+            "a higher term clears the suspicion",
             vec![leading(1, 5), Lost(1), leading(3, 6)],
             Some((3, 6)),
             2,
         ),
         (
-            "the loss of another replica causes no doubt",
+            "the loss of another replica causes no suspicion",
             vec![leading(1, 5), following(2, 1, 5), Lost(2)],
             Some((1, 5)),
             1,
@@ -149,7 +148,7 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
             1,
         ),
         (
-            "a report that the leader sent in an earlier term causes no doubt",
+            "a report that the leader sent in an earlier term causes no suspicion",
             vec![following(2, 1, 6), Report(report_of(1, 5, None))],
             Some((1, 6)),
             1,
@@ -176,7 +175,7 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
 #[test]
 fn redialling_is_urgent_when_the_leader_has_no_connection() {
     use Event::{Hint, Lost, Report};
-    // The number is how often the tracker should ask for an immediate redial (its `urgency`).
+    // The number is how often the tracker should ask for an immediate redial.
     let cases: Vec<(&str, Vec<Event>, u64)> = vec![
         ("a leader that responds", vec![leading(1, 5)], 0),
         (
@@ -198,7 +197,7 @@ fn redialling_is_urgent_when_the_leader_has_no_connection() {
         ),
     ];
     for (name, steps, want) in cases {
-        assert_eq!(tracker_after(&steps).urgency(), want, "{name}");
+        assert_eq!(tracker_after(&steps).urgent_redials(), want, "{name}");
     }
 }
 
@@ -264,7 +263,7 @@ fn with_seeds(seeds: &[&str]) -> LeaderTracker {
 }
 
 fn dialled(tracker: &LeaderTracker) -> Vec<String> {
-    tracker.wanted().into_iter().collect() // The addresses to keep connections to.
+    tracker.addresses_to_dial().into_iter().collect()
 }
 
 #[test]
@@ -283,7 +282,7 @@ fn a_seed_is_dialled_until_its_replica_responds_at_its_advertised_address() {
     tracker.on_report("n1:1", report_of(1, 5, Some((1, 5))));
     assert_eq!(tracker.address_of(NodeId(1)), Some("n1:1"));
     assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1"]);
-    tracker.on_dropped("seed:9");
+    tracker.on_address_removed("seed:9");
     assert_eq!(
         tracker.leader().map(|l| l.node),
         Some(NodeId(1)),
@@ -295,9 +294,9 @@ fn a_seed_is_dialled_until_its_replica_responds_at_its_advertised_address() {
         "the seed is not dialled, as its replica responds at another address"
     );
 
-    tracker.on_lost("n1:1", "reset".to_owned());
+    tracker.on_connection_lost("n1:1", "reset".to_owned());
     assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1"]);
-    tracker.on_lost("n2:1", "reset".to_owned());
+    tracker.on_connection_lost("n2:1", "reset".to_owned());
     assert_eq!(
         dialled(&tracker),
         ["n1:1", "n2:1", "n3:1", "seed:9"],
@@ -308,7 +307,7 @@ fn a_seed_is_dialled_until_its_replica_responds_at_its_advertised_address() {
 #[test]
 fn a_dead_seed_is_dialled_while_some_member_is_missing() {
     let mut tracker = with_seeds(&["dead:9", "n1:1"]);
-    tracker.on_lost("dead:9", "refused".to_owned());
+    tracker.on_connection_lost("dead:9", "refused".to_owned());
     tracker.on_report("n1:1", report_of(1, 5, Some((1, 5))));
     tracker.on_report("n2:1", report_of(2, 5, Some((1, 5))));
     assert_eq!(dialled(&tracker), ["dead:9", "n1:1", "n2:1", "n3:1"]);
@@ -322,12 +321,12 @@ fn replicas_that_are_reached_only_through_seeds_stay_reachable() {
     tracker.on_report("gate:1", report_of(1, 5, Some((2, 5))));
     tracker.on_report("gate:2", report_of(2, 5, Some((2, 5))));
     for node in 1..=3 {
-        tracker.on_lost(&advertised_address(node), "no route".to_owned());
+        tracker.on_connection_lost(&advertised_address(node), "no route".to_owned());
     }
     assert_eq!(tracker.address_of(NodeId(2)), Some("gate:2"));
     assert_eq!(tracker.leader().map(|l| l.node), Some(NodeId(2)));
-    assert_eq!(tracker.responding().len(), 2);
-    tracker.on_lost("gate:2", "reset".to_owned());
+    assert_eq!(tracker.responding_nodes().len(), 2);
+    tracker.on_connection_lost("gate:2", "reset".to_owned());
     assert_eq!(tracker.leader(), None);
 }
 
@@ -335,7 +334,7 @@ fn replicas_that_are_reached_only_through_seeds_stay_reachable() {
 fn the_description_gives_the_state_of_each_address() {
     let mut tracker = with_seeds(&["n1:1", "n2:1", "n9:1"]);
     tracker.on_report("n1:1", report_of(1, 5, None));
-    tracker.on_lost("n2:1", "connection refused".to_owned());
+    tracker.on_connection_lost("n2:1", "connection refused".to_owned());
     assert_eq!(
         tracker.describe(),
         "n1:1 responds as node 1; n2:1: connection refused; n9:1 has not responded yet"

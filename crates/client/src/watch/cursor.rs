@@ -19,13 +19,11 @@ pub(super) struct Cursor {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Phase {
-    /// The initial state is being delivered.
-    State {
-        /// The caller has already received part of it.
+    InitialState {
+        /// The caller has already received part of the initial state.
         delivered: bool,
     },
-    /// Changes are being delivered, starting at revision `next`. It is 0 until the first message reports the
-    /// current revision.
+    /// Changes are being delivered from revision `next`, which is 0 until the current revision is known.
     Changes {
         next: u64,
     },
@@ -42,7 +40,7 @@ pub(super) enum Step {
 impl Cursor {
     pub(super) fn new(request: v1::WatchRequest, on_compaction: OnCompaction) -> Self {
         let phase = if request.with_state {
-            Phase::State { delivered: false }
+            Phase::InitialState { delivered: false }
         } else {
             Phase::Changes {
                 next: request.from_revision,
@@ -59,7 +57,7 @@ impl Cursor {
     /// The request that resumes the watch on any replica; `None` if the watch has ended.
     pub(super) fn request(&self) -> Option<v1::WatchRequest> {
         let (with_state, from_revision) = match self.phase {
-            Phase::State { .. } => (true, 0),
+            Phase::InitialState { .. } => (true, 0),
             Phase::Changes { next } => (false, next),
             Phase::Ended => return None,
         };
@@ -72,32 +70,32 @@ impl Cursor {
     }
 
     /// The next revision to deliver, or 0 unless changes are being delivered.
-    pub(super) fn position(&self) -> u64 {
+    pub(super) fn next_revision(&self) -> u64 {
         match self.phase {
-            Phase::State { .. } | Phase::Ended => 0,
+            Phase::InitialState { .. } | Phase::Ended => 0,
             Phase::Changes { next } => next,
         }
     }
 
     /// Handles a broken stream. Returns `Reset` if the initial state was partly delivered and must restart.
-    pub(super) fn on_broken(&mut self) -> Option<WatchItem> {
+    pub(super) fn on_stream_broken(&mut self) -> Option<WatchItem> {
         match &mut self.phase {
-            Phase::State { delivered } if *delivered => {
+            Phase::InitialState { delivered } if *delivered => {
                 *delivered = false;
                 Some(WatchItem::Reset)
             }
-            Phase::State { .. } | Phase::Changes { .. } | Phase::Ended => None,
+            Phase::InitialState { .. } | Phase::Changes { .. } | Phase::Ended => None,
         }
     }
 
     pub(super) fn apply(&mut self, message: v1::WatchResponse) -> Step {
         if let Some(cancelled) = message.cancelled {
-            return self.cancelled(&cancelled);
+            return self.on_cancelled(&cancelled);
         }
         let first_synced = message.synced && !self.synced;
         self.synced |= first_synced && !matches!(self.phase, Phase::Ended);
         match &mut self.phase {
-            Phase::State { delivered } => {
+            Phase::InitialState { delivered } => {
                 *delivered |= !message.events.is_empty();
                 let events = events(message.revision, message.events);
                 if message.synced {
@@ -124,7 +122,7 @@ impl Cursor {
         }
     }
 
-    fn cancelled(&mut self, cancelled: &v1::WatchCancelled) -> Step {
+    fn on_cancelled(&mut self, cancelled: &v1::WatchCancelled) -> Step {
         let floor = cancelled.compacted_below; // The oldest available revision; 0 for other causes.
         if floor == 0 {
             return Step::ResumeElsewhere(cancelled.why.clone());
@@ -135,7 +133,7 @@ impl Cursor {
                 Step::Items(vec![WatchItem::Compacted { floor }])
             }
             OnCompaction::Restart => {
-                self.phase = Phase::State { delivered: false };
+                self.phase = Phase::InitialState { delivered: false };
                 self.synced = false;
                 Step::Items(vec![WatchItem::Reset])
             }
@@ -194,8 +192,7 @@ mod tests {
         }
     }
 
-    /// Formats a step: the revisions of events, "s" for synced, "r" for reset, "c" for compacted, and "!" for
-    /// resuming elsewhere.
+    /// Formats a step: event revisions, "s" (synced), "r" (reset), "c" (compacted) or "!" (resume elsewhere).
     fn describe_step(step: Step) -> String {
         let item = |item: &WatchItem| match item {
             WatchItem::Events { events, .. } => {
@@ -376,14 +373,14 @@ mod tests {
     #[test]
     fn an_interrupted_state_restarts_with_a_reset() {
         let mut cursor = Cursor::new(with_state(), OnCompaction::End);
-        assert_eq!(cursor.on_broken(), None, "nothing was delivered");
+        assert_eq!(cursor.on_stream_broken(), None, "nothing was delivered");
         cursor.apply(message(9, &[1], false));
-        assert_eq!(cursor.on_broken(), Some(WatchItem::Reset));
-        assert_eq!(cursor.on_broken(), None, "the reset is delivered only once");
+        assert_eq!(cursor.on_stream_broken(), Some(WatchItem::Reset));
+        assert_eq!(cursor.on_stream_broken(), None, "only one reset is delivered");
         assert_eq!(describe_request(cursor.request()), "state");
         cursor.apply(message(9, &[1], true));
         assert_eq!(
-            (cursor.on_broken(), describe_request(cursor.request())),
+            (cursor.on_stream_broken(), describe_request(cursor.request())),
             (None, "from 10".to_owned())
         );
     }

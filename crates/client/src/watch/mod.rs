@@ -63,12 +63,11 @@ impl Stream for Watch {
 pub(crate) struct WatchDriver {
     router: Router,
     cursor: Cursor,
-    source: Option<(Route, Streaming<v1::WatchResponse>)>,
-    /// Items that were received but not yet delivered.
-    pub(crate) ready: VecDeque<WatchItem>,
-    complete_at: Option<Instant>,
+    open_stream: Option<(Route, Streaming<v1::WatchResponse>)>,
+    pub(crate) pending_items: VecDeque<WatchItem>,
+    up_to_date_at: Option<Instant>,
     /// The revision that a caller waits for; 0 if there is none.
-    wanted_revision: u64,
+    awaited_revision: u64,
     has_received: bool,
 }
 
@@ -77,17 +76,17 @@ impl WatchDriver {
         Self {
             router: Router::new(topology, Target::Any),
             cursor: Cursor::new(request, on_compaction),
-            source: None,
-            ready: VecDeque::new(),
-            complete_at: None,
-            wanted_revision: 0,
+            open_stream: None,
+            pending_items: VecDeque::new(),
+            up_to_date_at: None,
+            awaited_revision: 0,
             has_received: false,
         }
     }
 
     async fn next(&mut self) -> Option<Result<WatchItem, Error>> {
         loop {
-            if let Some(item) = self.ready.pop_front() {
+            if let Some(item) = self.pending_items.pop_front() {
                 return Some(Ok(item));
             }
             if let Err(error) = self.advance().await? {
@@ -96,13 +95,12 @@ impl WatchDriver {
         }
     }
 
-    /// Opens a stream or receives one message, which may add items to `ready`. Returns `None` if the watch
-    /// has ended.
+    /// Opens a stream or receives one message into `pending_items`. Returns `None` if the watch has ended.
     pub(crate) async fn advance(&mut self) -> Option<Result<(), Error>> {
         let mut request = self.cursor.request()?;
         // Ask the replica for a progress message as soon as it has applied this revision.
-        request.tell_revision = self.wanted_revision;
-        Some(match self.source.take() {
+        request.tell_revision = self.awaited_revision;
+        Some(match self.open_stream.take() {
             Some((route, stream)) => self.receive(route, stream).await,
             None => self.open(request).await,
         })
@@ -110,28 +108,26 @@ impl WatchDriver {
 
     /// Whether the stream can be replaced safely: it has delivered a message and is past the initial state.
     pub(crate) fn can_reopen(&self) -> bool {
-        self.source.is_some() && self.has_received && self.revision().is_some()
+        self.open_stream.is_some() && self.has_received && self.revision().is_some()
     }
 
-    /// Makes the next `advance` open a new stream, on which the replica reports as soon as it reaches
-    /// `wanted_revision`.
-    pub(crate) fn reopen(&mut self, wanted_revision: u64) {
-        (self.source, self.wanted_revision, self.has_received) = (None, wanted_revision, false);
+    /// Makes the next `advance` open a new stream, which reports `awaited_revision` as soon as it is reached.
+    pub(crate) fn reopen(&mut self, awaited_revision: u64) {
+        (self.open_stream, self.awaited_revision, self.has_received) = (None, awaited_revision, false);
     }
 
-    /// All changes up to this revision were received. `None` before the first message, and while the state is
-    /// being delivered.
+    /// All changes up to this revision were received. `None` before any message and during the initial state.
     pub(crate) fn revision(&self) -> Option<u64> {
-        self.cursor.position().checked_sub(1)
+        self.cursor.next_revision().checked_sub(1)
     }
 
     /// All changes made before this time were received, provided that the network is healthy.
-    pub(crate) fn complete_at(&self) -> Option<Instant> {
-        self.complete_at
+    pub(crate) fn up_to_date_at(&self) -> Option<Instant> {
+        self.up_to_date_at
     }
 
     async fn open(&mut self, request: v1::WatchRequest) -> Result<(), Error> {
-        let Some(route) = self.router.next().await else {
+        let Some(route) = self.router.next_route().await else {
             return Err(Error::closed(Outcome::NotExecuted));
         };
         let client = v1::watch_client::WatchClient::<Transport>::new(route.transport.clone());
@@ -142,13 +138,13 @@ impl WatchDriver {
             .await
         {
             AttemptResult::Completed(Ok(stream)) => {
-                self.source = Some((route, stream.into_inner()));
+                self.open_stream = Some((route, stream.into_inner()));
                 self.has_received = false;
                 Ok(())
             }
             AttemptResult::Completed(Err(status)) => self.handle_failure(&route, &status),
             AttemptResult::Superseded => {
-                self.router.failed(&route);
+                self.router.on_failure(&route);
                 Ok(())
             }
             AttemptResult::Closed => Err(Error::closed(Outcome::NotExecuted)),
@@ -156,17 +152,17 @@ impl WatchDriver {
     }
 
     async fn receive(&mut self, route: Route, mut stream: Streaming<v1::WatchResponse>) -> Result<(), Error> {
-        let before = self.cursor.position();
+        let before = self.cursor.next_revision();
         match self.router.run_attempt(&route, stream.message()).await {
             AttemptResult::Completed(Ok(Some(message))) => match self.apply(message) {
                 Step::Items(items) => {
-                    self.ready.extend(items);
+                    self.pending_items.extend(items);
                     // Only progress resets the backoff, or a replica that responds once and then disconnects
                     // would be retried in a tight loop.
-                    if self.cursor.position() > before {
+                    if self.cursor.next_revision() > before {
                         self.router.reset_backoff();
                     }
-                    self.source = Some((route, stream));
+                    self.open_stream = Some((route, stream));
                 }
                 Step::ResumeElsewhere(why) => {
                     tracing::warn!(address = %route.address, why, "resuming the watch on another replica");
@@ -175,7 +171,7 @@ impl WatchDriver {
             },
             AttemptResult::Completed(Ok(None)) | AttemptResult::Superseded => self.on_stream_lost(&route),
             AttemptResult::Completed(Err(status)) => {
-                self.ready.extend(self.cursor.on_broken());
+                self.pending_items.extend(self.cursor.on_stream_broken());
                 return self.handle_failure(&route, &status);
             }
             AttemptResult::Closed => return Err(Error::closed(Outcome::NotExecuted)),
@@ -191,27 +187,27 @@ impl WatchDriver {
         // holds only if the replica is at the watch's revision.
         if let Some(contact_ms) = contact.filter(|_| self.revision() == Some(revision)) {
             let at = Instant::now().checked_sub(Duration::from_millis(contact_ms));
-            self.complete_at = self.complete_at.max(at);
+            self.up_to_date_at = self.up_to_date_at.max(at);
         }
         step
     }
 
     fn on_stream_lost(&mut self, route: &Route) {
-        self.ready.extend(self.cursor.on_broken());
-        self.router.failed(route);
+        self.pending_items.extend(self.cursor.on_stream_broken());
+        self.router.on_failure(route);
     }
 
     /// Decides whether to resume elsewhere after a replica has failed with `status`.
     fn handle_failure(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
-        match Failure::of(status) {
+        match Failure::classify(status) {
             Failure::Final(error) | Failure::Protocol(error) => return Err(error),
             Failure::Overloaded { .. }
             | Failure::Redirected(_)
-            | Failure::Lost
+            | Failure::Ambiguous
             | Failure::ClientUnknown
             | Failure::ResultEvicted => {
                 tracing::debug!(address = %route.address, error = describe_status(status), "resuming the watch elsewhere");
-                self.router.failed(route);
+                self.router.on_failure(route);
             }
         }
         Ok(())

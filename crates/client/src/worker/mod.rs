@@ -13,7 +13,7 @@ use quorate_api::v1;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::assignments::{AssignmentTracker, Shard, SharedAssignments, key};
+use crate::assignments::{AssignmentTracker, Shard, SharedAssignments, work_key};
 use crate::client::Client;
 use crate::error::Error;
 use crate::session::Session;
@@ -23,8 +23,7 @@ pub use handlers::{Fence, HandlerError, Taken};
 use runner::HandlerRunner;
 pub use state::WorkerState;
 
-/// The default TTL of a worker's session. It matters only if a worker falls silent while its connection stays
-/// open.
+/// The default session TTL. It matters only if a worker falls silent while its connection stays open.
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
 const CONCURRENCY_DEFAULT: usize = 16;
 
@@ -147,7 +146,7 @@ impl Worker {
     /// Reports that the worker lost an assignment, and why. The cluster reassigns it, possibly to this
     /// worker. Returns whether the worker held it.
     pub fn lost(&self, work: &v1::Work, why: impl Into<String>) -> bool {
-        self.assignments.lost(key(work), why.into())
+        self.assignments.on_lost(work_key(work), why.into())
     }
 
     /// Hands the assignments over to other workers, waits at most `within` for that, and ends the session.
@@ -157,7 +156,7 @@ impl Worker {
         let ended = states.wait_for(|state| state.is_over());
         let drained = async {
             tokio::select! {
-                () = self.assignments.drained() => {}
+                () = self.assignments.drain_and_wait() => {}
                 _ = ended => {}
             }
         };
@@ -206,7 +205,7 @@ impl WorkerBuilder {
         self
     }
 
-    /// Sets the worker's capacity in one unit, such as `memory_mb` or `slots`.
+    /// Sets the worker's capacity for one named resource, such as `memory_mb` or `slots`.
     #[must_use]
     pub fn capacity(mut self, unit: impl Into<String>, amount: u64) -> Self {
         self.worker.capacity.insert(unit.into(), amount);
@@ -221,8 +220,7 @@ impl WorkerBuilder {
         self
     }
 
-    /// Sets how many assignments are taken concurrently, and how many are released concurrently (16 each by
-    /// default).
+    /// Sets how many `on_assign` calls may run at once, and how many `on_revoke` calls (16 each by default).
     #[must_use]
     pub fn concurrency(mut self, limit: usize) -> Self {
         self.concurrency = limit.max(1);
@@ -249,7 +247,7 @@ impl WorkerBuilder {
     }
 
     /// Sets the handler that starts leading a shard; for shards, it replaces `on_assign`. It must load the
-    /// segments that the view places on this node, consume the channel from its checkpoint, and return once
+    /// segments that the segment map puts here, consume the channel from its checkpoint, and return once
     /// it can search both. The [`Shard`] handle tracks where the other segments are searched; keep it until
     /// the assignment is revoked.
     #[must_use]

@@ -13,7 +13,7 @@ use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::handlers::{Fence, Handlers, Taken};
 use super::state::WorkerState;
-use crate::assignments::{Action, ActionResult, Key, Shard, SharedAssignments, key};
+use crate::assignments::{Action, ActionResult, Shard, SharedAssignments, WorkKey, work_key};
 use crate::session::SessionState;
 
 /// The largest index result that fits into a report message.
@@ -33,8 +33,8 @@ pub(super) struct HandlerRunner {
 #[derive(Default)]
 struct RunningHandlers {
     running: JoinSet<ActionResult>,
-    takes: BTreeMap<Key, AbortHandle>,
-    keys: BTreeMap<Id, Key>,
+    takes: BTreeMap<WorkKey, AbortHandle>,
+    keys: BTreeMap<Id, WorkKey>,
 }
 
 impl RunningHandlers {
@@ -42,7 +42,7 @@ impl RunningHandlers {
         self.keys.len() - self.takes.len()
     }
 
-    fn on_exit(&mut self, ended: Result<(Id, ActionResult), JoinError>) -> Option<(Key, ActionResult)> {
+    fn on_exit(&mut self, ended: Result<(Id, ActionResult), JoinError>) -> Option<(WorkKey, ActionResult)> {
         let (id, result) = match ended {
             Ok(ended) => ended,
             Err(error) if error.is_cancelled() => (error.id(), ActionResult::Interrupted),
@@ -90,7 +90,7 @@ impl HandlerRunner {
                     }
                 }
                 action = self.assignments.next_action(may_take, may_release) => self.begin(&mut active, action),
-                is_draining = self.assignments.draining(draining) => draining = is_draining,
+                is_draining = self.assignments.draining_changed(draining) => draining = is_draining,
             }
         }
         active.running.shutdown().await;
@@ -110,17 +110,17 @@ impl HandlerRunner {
             Action::Take(assignment) => (assignment, true),
             Action::Release(assignment) => (assignment, false),
         };
-        let Some(key) = assignment.work.as_ref().map(key) else {
+        let Some(key) = assignment.work.as_ref().map(work_key) else {
             return;
         };
         let handlers = Arc::clone(&self.handlers);
         let fence = self.fence;
         let uses_on_lead = handlers.on_lead.is_some() && key.0 == i32::from(v1::WorkKind::QueryChannel);
         let handle = if is_take && uses_on_lead {
-            let shard = self.assignments.shard(key, assignment);
-            active.running.spawn(lead(handlers, shard, fence))
+            let shard = self.assignments.shard_handle(key, assignment);
+            active.running.spawn(run_on_lead(handlers, shard, fence))
         } else if is_take {
-            active.running.spawn(take(handlers, assignment, fence))
+            active.running.spawn(run_on_assign(handlers, assignment, fence))
         } else {
             active.running.spawn(async move {
                 (handlers.on_revoke)(assignment).await;
@@ -134,8 +134,8 @@ impl HandlerRunner {
     }
 }
 
-/// Runs the take handler of a query channel, which makes this worker the leader of the shard.
-async fn lead(handlers: Arc<Handlers>, shard: Shard, fence: Fence) -> ActionResult {
+/// Runs the handler of a query channel assignment, which makes this worker the leader of the shard.
+async fn run_on_lead(handlers: Arc<Handlers>, shard: Shard, fence: Fence) -> ActionResult {
     let generation = shard.assignment().generation;
     let Some(on_lead) = &handlers.on_lead else {
         return ActionResult::Failed("this worker has no `on_lead` handler".to_owned());
@@ -146,7 +146,7 @@ async fn lead(handlers: Arc<Handlers>, shard: Shard, fence: Fence) -> ActionResu
     }
 }
 
-async fn take(handlers: Arc<Handlers>, assignment: v1::Assignment, fence: Fence) -> ActionResult {
+async fn run_on_assign(handlers: Arc<Handlers>, assignment: v1::Assignment, fence: Fence) -> ActionResult {
     let generation = assignment.generation;
     match (handlers.on_assign)(assignment, fence).await {
         Ok(Taken::Held) => ActionResult::Taken { generation },

@@ -21,11 +21,11 @@ use tonic::Status;
 use crate::call::{Failure, check_size};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
-use crate::request_ids::{REQUEST_IDS_MAX, always_unknown_error};
+use crate::request_ids::{REQUEST_IDS_MAX, repeated_eviction_error};
 use crate::status_text::describe_status;
 use crate::write_request::DeduplicatedWrite;
 use in_flight::IN_FLIGHT_MAX;
-use sender::{DeliveryCount, QueuedWrite, Reply, Submission, WriteSender};
+use sender::{AttemptCounts, QueuedWrite, Reply, Submission, WriteSender};
 
 /// The delay before a write is sent again after a redirect or an unknown outcome.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -46,10 +46,10 @@ pub struct Writes {
 /// A future for the response to a write. It must be polled, because it drives retries. If it is dropped, the
 /// outcome of the write is unknown.
 #[must_use = "the outcome of a write is unknown unless its response is awaited"]
-pub struct PendingWrite<A>(BoxFuture<'static, Result<A, Error>>);
+pub struct PendingWrite<T>(BoxFuture<'static, Result<T, Error>>);
 
-impl<A> Future for PendingWrite<A> {
-    type Output = Result<A, Error>;
+impl<T> Future for PendingWrite<T> {
+    type Output = Result<T, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         self.0.as_mut().poll(cx)
@@ -96,43 +96,41 @@ impl Writes {
                 });
             }
         };
-        let deliveries = Arc::new(DeliveryCount::default());
+        let counts = Arc::new(AttemptCounts::default());
         let queued = QueuedWrite {
             write: write.streamed(),
             request_id,
-            ids_used: 1,
-            deliveries: Arc::clone(&deliveries),
+            request_ids_used: 1,
+            counts: Arc::clone(&counts),
             _slot: slot,
         };
         let reply = self.submit(queued)?;
-        let response = self.clone().await_response::<W>(reply, deliveries, deadline);
+        let response = self.clone().await_response::<W>(reply, counts, deadline);
         Ok(PendingWrite(Box::pin(response)))
     }
 
     fn submit(&self, queued: QueuedWrite) -> Result<oneshot::Receiver<Reply>, Error> {
-        let deliveries = Arc::clone(&queued.deliveries);
+        let counts = Arc::clone(&queued.counts);
         let (reply, receiver) = oneshot::channel();
         self.submissions
             .try_send(Submission {
                 queued,
                 reply,
-                since: Instant::now(),
+                submitted_at: Instant::now(),
             })
-            .map_err(|_| Error::closed(deliveries.outcome()))?;
+            .map_err(|_| Error::closed(counts.outcome()))?;
         Ok(receiver)
     }
 
     async fn await_response<W: DeduplicatedWrite>(
         self,
         mut reply: oneshot::Receiver<Reply>,
-        deliveries: Arc<DeliveryCount>,
+        counts: Arc<AttemptCounts>,
         deadline: Instant,
     ) -> Result<W::Answer, Error> {
         let attempts = async {
             loop {
-                let (queued, result) = (&mut reply)
-                    .await
-                    .map_err(|_| Error::closed(deliveries.outcome()))?;
+                let (queued, result) = (&mut reply).await.map_err(|_| Error::closed(counts.outcome()))?;
                 match result {
                     Ok(response) => {
                         return W::answer(response).ok_or_else(|| {
@@ -146,7 +144,7 @@ impl Writes {
         match timeout_at(deadline, Box::pin(attempts)).await {
             Ok(response) => response,
             Err(_) => Err(Error::Unavailable {
-                outcome: deliveries.outcome(),
+                outcome: counts.outcome(),
                 why: format!(
                     "{} got no response within {:?}; {}",
                     W::NAME,
@@ -165,17 +163,17 @@ impl Writes {
         status: &Status,
         deadline: Instant,
     ) -> Result<oneshot::Receiver<Reply>, Error> {
-        let failure = Failure::of(status);
+        let failure = Failure::classify(status);
         // Whether a copy other than the one that just failed may have been executed.
-        let may_have_executed = queued.deliveries.unknown_count() > 1;
+        let may_have_executed = queued.counts.unknown_count() > 1;
         if !failure.may_be_executed() {
-            queued.deliveries.record_not_executed();
+            queued.counts.record_not_executed();
         }
         match failure {
             Failure::Overloaded { retry_after } => {
                 sleep(retry_after.mul_f64(1.0 + entropy::random_fraction())).await;
             }
-            Failure::Redirected(_) | Failure::Lost => {
+            Failure::Redirected(_) | Failure::Ambiguous => {
                 sleep(RETRY_AFTER.mul_f64(0.75 + entropy::random_fraction() / 2.0)).await;
             }
             // The cluster evicted the client or this request's cached result, so a new request id is needed.
@@ -192,10 +190,10 @@ impl Writes {
                         why: format!("{name}: the cluster evicted this client while the write was in flight"),
                     });
                 }
-                if queued.ids_used == REQUEST_IDS_MAX {
-                    return Err(always_unknown_error(name));
+                if queued.request_ids_used == REQUEST_IDS_MAX {
+                    return Err(repeated_eviction_error(name));
                 }
-                queued.ids_used += 1;
+                queued.request_ids_used += 1;
                 queued.request_id = self.handle.core().request_ids.next_id(deadline).await?;
             }
             Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Protocol(_)

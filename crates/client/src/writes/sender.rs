@@ -18,7 +18,7 @@ use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
 use crate::error::Outcome;
 use crate::request_ids::RequestIdGuard;
-use crate::topology::{LATE_AFTER, Route};
+use crate::topology::{LATE_THRESHOLD, Route};
 use crate::transport::{RESPONSE_BYTES_MAX, Transport};
 use crate::write_request::streamed_with_id;
 
@@ -26,9 +26,8 @@ use crate::write_request::streamed_with_id;
 pub(super) struct QueuedWrite {
     pub(super) write: v1::write_request::Write,
     pub(super) request_id: RequestIdGuard,
-    /// How many request ids the write has used.
-    pub(super) ids_used: u32,
-    pub(super) deliveries: Arc<DeliveryCount>,
+    pub(super) request_ids_used: u32,
+    pub(super) counts: Arc<AttemptCounts>,
     /// The write's slot among the writes in flight, which is freed when the write is dropped.
     pub(super) _slot: OwnedSemaphorePermit,
 }
@@ -37,7 +36,7 @@ pub(super) struct QueuedWrite {
 pub(super) struct Submission {
     pub(super) queued: QueuedWrite,
     pub(super) reply: oneshot::Sender<Reply>,
-    pub(super) since: Instant,
+    pub(super) submitted_at: Instant,
 }
 
 /// The write, returned to its caller with the response or error.
@@ -46,12 +45,12 @@ pub(super) type Reply = (QueuedWrite, Result<Answer, Status>);
 /// Counts a write's attempts. The write may have been executed if more attempts were sent than were reported
 /// as not executed.
 #[derive(Debug, Default)]
-pub(super) struct DeliveryCount {
+pub(super) struct AttemptCounts {
     sent: AtomicU32,
     not_executed: AtomicU32,
 }
 
-impl DeliveryCount {
+impl AttemptCounts {
     pub(super) fn record_sent(&self) {
         self.sent.fetch_add(1, Ordering::AcqRel);
     }
@@ -75,7 +74,6 @@ impl DeliveryCount {
     }
 }
 
-/// Sends the writes of one [`Writes`](crate::Writes) stream.
 pub(super) struct WriteSender {
     core: Arc<Core>,
     submissions: mpsc::Receiver<Submission>,
@@ -103,7 +101,7 @@ impl WriteSender {
 
     /// Runs until the client is closed, or all handles and pending writes are dropped.
     pub(super) async fn run(mut self) {
-        let mut router = Router::new(&self.core.topology, Target::Leader).repeatable();
+        let mut router = Router::new(&self.core.topology, Target::Leader).safe_to_resend();
         while let Some(route) = self.next_route(&mut router).await {
             let served = Box::pin(self.serve(&route));
             let result = router.run_attempt(&route, served).await;
@@ -117,7 +115,8 @@ impl WriteSender {
                 }
                 // Whatever the status says, the writes in flight have an unknown outcome and are resent.
                 AttemptResult::Completed(StreamEnd::Broken(status)) => {
-                    self.reroute(Failure::of(&status), &mut router, &route).await;
+                    self.reroute(Failure::classify(&status), &mut router, &route)
+                        .await;
                 }
                 AttemptResult::Superseded => {}
             }
@@ -128,15 +127,15 @@ impl WriteSender {
     async fn next_route(&mut self, router: &mut Router) -> Option<Route> {
         self.in_flight.retain(|submission| !submission.reply.is_closed());
         if self.in_flight.is_empty() {
-            let mut views = self.core.topology.views();
+            let mut views = self.core.topology.watch_view();
             let first = tokio::select! {
                 biased;
-                () = crate::topology::closed(&mut views) => None,
+                () = crate::topology::wait_until_closed(&mut views) => None,
                 first = self.submissions.recv() => first,
             };
             self.in_flight.add(first?);
         }
-        let next = router.next();
+        let next = router.next_route();
         tokio::pin!(next);
         loop {
             tokio::select! {
@@ -160,7 +159,7 @@ impl WriteSender {
             Ok(responses) => responses.into_inner(),
             Err(status) => return StreamEnd::OpenFailed(status),
         };
-        let late = sleep(LATE_AFTER);
+        let late = sleep(LATE_THRESHOLD);
         tokio::pin!(late);
         loop {
             tokio::select! {
@@ -189,12 +188,15 @@ impl WriteSender {
     /// Reports a late response to the topology, as the leader may be gone. Returns the next check time.
     fn check_late(&self) -> Instant {
         let now = Instant::now();
-        let due = self.in_flight.oldest().map(|oldest| oldest.since + LATE_AFTER);
+        let due = self
+            .in_flight
+            .oldest()
+            .map(|oldest| oldest.submitted_at + LATE_THRESHOLD);
         match due {
             Some(due) if due > now => due,
             _ => {
-                self.core.topology.report_late();
-                now + LATE_AFTER
+                self.core.topology.report_late_response();
+                now + LATE_THRESHOLD
             }
         }
     }
@@ -210,10 +212,10 @@ impl WriteSender {
             None => Err(Status::unknown("a response on the write stream is empty")),
         };
         if let Err(status) = &result
-            && let Failure::Redirected(_) = Failure::of(status)
+            && let Failure::Redirected(_) = Failure::classify(status)
         {
             if let Some(submission) = self.in_flight.get(tag) {
-                submission.queued.deliveries.record_not_executed();
+                submission.queued.counts.record_not_executed();
             }
             return Some(StreamEnd::Broken(status.clone()));
         }
@@ -231,16 +233,16 @@ impl WriteSender {
     /// Handles a stream that could not be opened. A replica that redirects it or reports overload has
     /// executed none of its writes.
     async fn on_open_failed(&mut self, router: &mut Router, route: &Route, status: &Status) {
-        match Failure::of(status) {
+        match Failure::classify(status) {
             failure @ (Failure::Redirected(_) | Failure::Overloaded { .. }) => {
                 self.in_flight
                     .all()
-                    .for_each(|(_, submission)| submission.queued.deliveries.record_not_executed());
+                    .for_each(|(_, submission)| submission.queued.counts.record_not_executed());
                 self.reroute(failure, router, route).await;
             }
-            Failure::Lost => router.failed(route), // The connection failed.
+            Failure::Ambiguous => router.on_failure(route), // The connection failed.
             // A non-leader lacks the method or sent an undecodable response, so try another replica.
-            Failure::Protocol(_) if !route.is_leader => router.failed(route),
+            Failure::Protocol(_) if !route.is_leader => router.on_failure(route),
             Failure::ClientUnknown | Failure::ResultEvicted | Failure::Final(_) | Failure::Protocol(_) => {
                 // The error applies to every write, and each caller decides whether to retry.
                 for submission in self.in_flight.take_all() {
@@ -252,9 +254,9 @@ impl WriteSender {
 
     async fn reroute(&self, failure: Failure, router: &mut Router, route: &Route) {
         match failure {
-            Failure::Redirected(hint) => router.redirected(route, hint, &self.core.topology),
+            Failure::Redirected(hint) => router.on_redirect(route, hint, &self.core.topology),
             Failure::Overloaded { retry_after } => router.back_off(route, retry_after).await,
-            _ => router.failed(route),
+            _ => router.on_failure(route),
         }
     }
 }
@@ -263,10 +265,10 @@ fn send(requests: &mpsc::Sender<v1::WriteRequest>, tag: u64, submission: &Submis
     let QueuedWrite {
         write,
         request_id,
-        deliveries,
+        counts,
         ..
     } = &submission.queued;
-    deliveries.record_sent();
+    counts.record_sent();
     let write = Some(streamed_with_id(write, request_id.request_id()));
     // The channel cannot be full, because all writes in flight fit. If the stream is gone, the next one sends
     // the write again.

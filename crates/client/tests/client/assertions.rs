@@ -6,7 +6,7 @@ use quorate_client::{Error, Outcome};
 use tokio::time::Instant;
 
 /// Shorter than any retry delay of the client, so a call that is this fast has waited for no timer.
-pub(crate) const AT_ONCE: Duration = Duration::from_millis(25);
+pub(crate) const IMMEDIATE_MAX: Duration = Duration::from_millis(25);
 
 #[track_caller]
 pub(crate) fn assert_unavailable(error: &Error, want: Outcome) {

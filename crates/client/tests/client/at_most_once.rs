@@ -9,9 +9,9 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::assertions::assert_unavailable;
-use crate::cluster::{Cluster, alloc_ids, database, sequences, spawn_allocate};
+use crate::cluster::{Cluster, alloc_ids, database, executed_sequences, spawn_allocate};
 use crate::model::{not_leader, rejected};
-use crate::replica::Rule;
+use crate::replica::Fault;
 
 fn response_lost() -> Status {
     Status::unavailable("the connection broke after the write was executed")
@@ -19,27 +19,27 @@ fn response_lost() -> Status {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_whose_response_is_lost_is_retried_with_the_same_request_id() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     assert_eq!(client.ids().allocate(10).await.expect("allocated"), 1..11);
-    cluster[1].script([
-        Rule::ExecuteThenFail(response_lost()),
-        Rule::ExecuteThenFail(response_lost()),
+    cluster[1].inject([
+        Fault::ExecuteThenFail(response_lost()),
+        Fault::ExecuteThenFail(response_lost()),
     ]);
     assert_eq!(client.ids().allocate(10).await.expect("allocated"), 11..21);
     assert_eq!(client.ids().allocate(10).await.expect("allocated"), 21..31);
     let model = cluster.model();
-    let arrived: Vec<u64> = model.arrived.iter().map(|id| id.sequence).collect();
-    assert_eq!(arrived, [1, 2, 2, 2, 3]);
-    let clients: BTreeSet<_> = model.arrived.iter().map(|id| &id.client_id).collect();
+    let received_ids: Vec<u64> = model.received_ids.iter().map(|id| id.sequence).collect();
+    assert_eq!(received_ids, [1, 2, 2, 2, 3]);
+    let clients: BTreeSet<_> = model.received_ids.iter().map(|id| &id.client_id).collect();
     assert_eq!(clients.len(), 1);
     drop(model);
-    assert_eq!(sequences(cluster.model()), [1, 2, 3]);
+    assert_eq!(executed_sequences(cluster.model()), [1, 2, 3]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_callers_share_one_registration() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let root = client.root();
     let names: Vec<String> = (0..50).map(|n| format!("d{n}")).collect();
@@ -64,13 +64,13 @@ async fn when_the_registering_caller_times_out_the_next_caller_registers() {
 
 #[tokio::test(start_paused = true)]
 async fn the_client_never_needs_more_cached_results_than_the_cluster_keeps() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     cluster.model().result_cache_size = 8;
     let client = cluster.client();
     // The first write hangs, so the client's `floor` (its lowest pending sequence number) cannot advance.
-    cluster[1].script([Rule::Hang]);
+    cluster[1].inject([Fault::Hang]);
     let stuck = spawn_allocate(&client.with_deadline(Duration::from_secs(2)), 1);
-    cluster[1].script_consumed().await;
+    cluster[1].wait_for_faults().await;
     let ids = client.ids();
     let results = join_all((0..100).map(|_| ids.allocate(1))).await;
     assert!(results.iter().all(Result::is_ok));
@@ -81,63 +81,63 @@ async fn the_client_never_needs_more_cached_results_than_the_cluster_keeps() {
         "{} results were cached",
         model.cached_results_max
     );
-    assert!(model.arrived.iter().all(|id| id.floor <= id.sequence));
+    assert!(model.received_ids.iter().all(|id| id.floor <= id.sequence));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_write_releases_its_request_id_which_is_never_reused() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
-    cluster[1].script([Rule::ExecuteThenHang]);
+    cluster[1].inject([Fault::ExecuteThenHang]);
     let ids = client.ids();
     assert!(timeout(Duration::from_millis(50), ids.allocate(1)).await.is_err());
     client.ids().allocate(1).await.expect("allocated");
     let model = cluster.model();
-    let last = model.arrived.last().expect("arrived");
+    let last = model.received_ids.last().expect("arrived");
     assert_eq!((last.sequence, last.floor), (3, 3));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_timeout_reports_whether_the_write_may_have_been_executed() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     let short_deadline = client.with_deadline(Duration::from_millis(500)).ids();
-    cluster[1].script([Rule::ExecuteThenHang]);
+    cluster[1].inject([Fault::ExecuteThenHang]);
     let error = short_deadline.allocate(1).await.expect_err("hangs");
     assert_unavailable(&error, Outcome::Unknown);
     assert!(error.to_string().contains("still in flight"), "{error}");
 
-    cluster[1].script((0..20).map(|_| Rule::Fail(not_leader(None))));
+    cluster[1].inject((0..20).map(|_| Fault::Fail(not_leader(None))));
     let error = short_deadline.allocate(1).await.expect_err("rejected");
     assert_unavailable(&error, Outcome::NotExecuted);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_evicted_client_registers_again_if_the_write_was_not_executed() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
-    cluster.model().evict();
+    cluster.model().evict_clients();
     // The first attempt is rejected as not executed; only the second finds that the client was evicted.
-    cluster[1].script([Rule::Fail(not_leader(None))]);
+    cluster[1].inject([Fault::Fail(not_leader(None))]);
     assert_eq!(client.ids().allocate(1).await.expect("allocated"), 2..3);
     let model = cluster.model();
     let clients: Vec<_> = model.executed.iter().map(|(client, _)| client).collect();
     assert_ne!(clients[0], clients[1]);
     drop(model);
-    assert_eq!(sequences(cluster.model()), [1, 1]);
+    assert_eq!(executed_sequences(cluster.model()), [1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_evicted_client_does_not_retry_a_write_that_may_have_been_executed() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
-    cluster[1].script([
-        Rule::ExecuteThenFail(response_lost()),
-        Rule::Fail(rejected(v1::Reason::ClientUnknown)),
+    cluster[1].inject([
+        Fault::ExecuteThenFail(response_lost()),
+        Fault::Fail(rejected(v1::Reason::ClientUnknown)),
     ]);
     let error = client
         .ids()
@@ -155,10 +155,10 @@ async fn an_evicted_client_does_not_retry_a_write_that_may_have_been_executed() 
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_writes_of_an_evicted_client_register_once() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
-    cluster.model().evict();
+    cluster.model().evict_clients();
     let ids = client.ids();
     let results = join_all((0..30).map(|_| ids.allocate(1))).await;
     assert!(results.iter().all(Result::is_ok));
@@ -169,14 +169,14 @@ async fn concurrent_writes_of_an_evicted_client_register_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_id_rejected_as_too_old_is_replaced_only_if_the_write_was_not_executed() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
-    cluster[1].script([Rule::Fail(rejected(v1::Reason::RequestForgotten))]);
+    cluster[1].inject([Fault::Fail(rejected(v1::Reason::RequestForgotten))]);
     client.ids().allocate(1).await.expect("allocated");
-    assert_eq!(sequences(cluster.model()), [2], "the retry used a new id");
+    assert_eq!(executed_sequences(cluster.model()), [2], "a new id was used");
 
-    let forgotten = Rule::Fail(rejected(v1::Reason::RequestForgotten));
-    cluster[1].script([Rule::ExecuteThenFail(response_lost()), forgotten]);
+    let forgotten = Fault::Fail(rejected(v1::Reason::RequestForgotten));
+    cluster[1].inject([Fault::ExecuteThenFail(response_lost()), forgotten]);
     let error = client
         .ids()
         .allocate(1)
@@ -187,26 +187,26 @@ async fn a_request_id_rejected_as_too_old_is_replaced_only_if_the_write_was_not_
 
 #[tokio::test(start_paused = true)]
 async fn repeated_client_unknown_rejections_become_a_protocol_error() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
-    cluster[1].script((0..50).map(|_| Rule::Fail(rejected(v1::Reason::ClientUnknown))));
+    cluster[1].inject((0..50).map(|_| Fault::Fail(rejected(v1::Reason::ClientUnknown))));
     let error = client
         .ids()
         .allocate(1)
         .await
         .expect_err("every attempt is rejected");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
-    assert!(cluster[1].rules_left() > 40);
+    assert!(cluster[1].faults_left() > 40);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_attempt_that_was_cancelled_for_a_new_leader_may_have_been_executed() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     let writes = client.writes();
     for (from, to, streamed) in [(1, 2, false), (2, 3, true)] {
-        cluster[from].script([Rule::ExecuteThenHang]);
+        cluster[from].inject([Fault::ExecuteThenHang]);
         let call = tokio::spawn({
             let (request, ids, writes) = (alloc_ids(1), client.ids(), writes.clone());
             async move {
@@ -217,8 +217,8 @@ async fn an_attempt_that_was_cancelled_for_a_new_leader_may_have_been_executed()
                 }
             }
         });
-        cluster[from].script_consumed().await;
-        cluster[to].script([Rule::Fail(rejected(v1::Reason::ClientUnknown))]);
+        cluster[from].wait_for_faults().await;
+        cluster[to].inject([Fault::Fail(rejected(v1::Reason::ClientUnknown))]);
         cluster.elect(to, to);
         let error = call.await.expect("no panic").expect_err("the outcome is unknown");
         assert_unavailable(&error, Outcome::Unknown);

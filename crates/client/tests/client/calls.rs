@@ -8,14 +8,14 @@ use quorate_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use crate::assertions::{AT_ONCE, assert_unavailable, assert_within};
-use crate::cluster::{Cluster, database, has_collection, leader_lost, spawn_allocate};
+use crate::assertions::{IMMEDIATE_MAX, assert_unavailable, assert_within};
+use crate::cluster::{Cluster, database, has_collection, spawn_allocate, wait_for_leader_loss};
 use crate::model::{address, not_leader, overloaded, rejected};
-use crate::replica::Rule;
+use crate::replica::Fault;
 
 #[tokio::test(start_paused = true)]
 async fn stale_reads_go_to_any_replica_or_to_the_named_one() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     cluster.model().collections = vec!["books".to_owned()];
     cluster.kill(1);
@@ -30,7 +30,7 @@ async fn stale_reads_go_to_any_replica_or_to_the_named_one() {
     assert!(stale.answer.exists);
     assert_eq!(stale.leader_contact, Some(Duration::from_millis(3)));
 
-    let second = client.stale_root().at(NodeId(2));
+    let second = client.stale_root().pinned_to(NodeId(2));
     second
         .has_collection(has_collection("books"))
         .await
@@ -38,7 +38,7 @@ async fn stale_reads_go_to_any_replica_or_to_the_named_one() {
     let short_deadline = client
         .with_deadline(Duration::from_millis(200))
         .stale_root()
-        .at(NodeId(1));
+        .pinned_to(NodeId(1));
     let error = short_deadline
         .has_collection(has_collection("books"))
         .await
@@ -48,11 +48,11 @@ async fn stale_reads_go_to_any_replica_or_to_the_named_one() {
 
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_leader_is_retried_after_its_delay() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     client.ids().allocate(1).await.expect("allocated");
-    cluster[1].script([Rule::Fail(overloaded(200)), Rule::Fail(overloaded(200))]);
+    cluster[1].inject([Fault::Fail(overloaded(200)), Fault::Fail(overloaded(200))]);
     let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
     let waited = started.elapsed();
@@ -61,7 +61,7 @@ async fn an_overloaded_leader_is_retried_after_its_delay() {
         "{waited:?}"
     );
 
-    cluster[1].script([Rule::Fail(overloaded(u32::MAX))]);
+    cluster[1].inject([Fault::Fail(overloaded(u32::MAX))]);
     let started = Instant::now();
     let error = client.ids().allocate(1).await.expect_err("too busy");
     assert_eq!(
@@ -73,18 +73,18 @@ async fn an_overloaded_leader_is_retried_after_its_delay() {
     assert!(error.to_string().contains("busy"), "{error}");
 
     // The client does not wait out the delay once there is another leader.
-    cluster[1].script([Rule::Fail(overloaded(5_000))]);
+    cluster[1].inject([Fault::Fail(overloaded(5_000))]);
     let call = spawn_allocate(&client, 1);
     sleep(Duration::from_millis(100)).await;
     cluster.elect(2, 2);
     let started = Instant::now();
     call.await.expect("no panic").expect("allocated");
-    assert_within(started, AT_ONCE);
+    assert_within(started, IMMEDIATE_MAX);
 }
 
 #[tokio::test(start_paused = true)]
 async fn rejections_are_returned_at_once_with_their_reason() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     let error = client
@@ -95,7 +95,7 @@ async fn rejections_are_returned_at_once_with_their_reason() {
     assert_eq!(error.reason(), Some(v1::Reason::DatabaseExists));
     assert!(matches!(error, Error::Refused { milvus_code: 7, .. }), "{error}");
 
-    cluster[1].script([Rule::Fail(rejected(v1::Reason::CollectionNotFound))]);
+    cluster[1].inject([Fault::Fail(rejected(v1::Reason::CollectionNotFound))]);
     let error = client
         .root()
         .has_collection(has_collection("books"))
@@ -110,7 +110,7 @@ async fn rejections_are_returned_at_once_with_their_reason() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unimplemented_method_fails_at_once_with_a_protocol_error() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     let started = Instant::now();
@@ -119,12 +119,12 @@ async fn an_unimplemented_method_fails_at_once_with_a_protocol_error() {
         .list_databases(v1::ListDatabasesRequest::default())
         .await;
     assert!(matches!(error, Err(Error::Protocol { .. })), "{error:?}");
-    assert_within(started, AT_ONCE);
+    assert_within(started, IMMEDIATE_MAX);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_oversized_request_is_not_sent() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let huge = database(&"x".repeat(2_000_000));
     let error = client.root().create_database(huge).await.expect_err("too large");
@@ -132,12 +132,12 @@ async fn an_oversized_request_is_not_sent() {
         matches!(&error, Error::Invalid { field, .. } if field == "request"),
         "{error}"
     );
-    assert!(cluster.model().arrived.is_empty());
+    assert!(cluster.model().received_ids.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn transient_failures_of_any_code_do_not_reach_the_caller() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     let failures = [
@@ -151,7 +151,7 @@ async fn transient_failures_of_any_code_do_not_reach_the_caller() {
     ];
     for failure in failures {
         let description = failure.to_string();
-        cluster[1].script([Rule::Fail(failure)]);
+        cluster[1].inject([Fault::Fail(failure)]);
         client
             .root()
             .has_collection(has_collection("books"))
@@ -162,11 +162,11 @@ async fn transient_failures_of_any_code_do_not_reach_the_caller() {
 
 #[tokio::test(start_paused = true)]
 async fn the_error_for_an_unreachable_leader_lists_the_attempts() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     cluster.kill(1);
-    leader_lost(&client).await;
+    wait_for_leader_loss(&client).await;
     let started = Instant::now();
     let error = client.ids().allocate(1).await.expect_err("the leader is dead");
     assert_eq!(started.elapsed(), Duration::from_secs(10));
@@ -181,9 +181,9 @@ async fn the_error_for_an_unreachable_leader_lists_the_attempts() {
         assert!(text.contains(part), "{part:?} is missing in: {text}");
     }
     assert!(
-        cluster.network.dials(&address(1)) < 40,
+        cluster.network.dial_count(&address(1)) < 40,
         "{} dials",
-        cluster.network.dials(&address(1))
+        cluster.network.dial_count(&address(1))
     );
     // The leader returns in the same term.
     cluster.restart(1).await;
@@ -192,7 +192,7 @@ async fn the_error_for_an_unreachable_leader_lists_the_attempts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_paged_listing_continues_after_a_leader_change() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     cluster.model().collections = ["a", "b", "c", "d", "e"].map(str::to_owned).into();
     let root = client.root();
@@ -210,7 +210,7 @@ async fn a_paged_listing_continues_after_a_leader_change() {
 
 #[tokio::test(start_paused = true)]
 async fn status_goes_to_the_named_replica() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     for node in 1..=3 {
         let status = client.cluster().status(NodeId(node)).await.expect("a response");
@@ -228,7 +228,7 @@ async fn status_goes_to_the_named_replica() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leadership_transfer_whose_response_is_lost_succeeds_when_the_leader_changes() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     let leader = client
@@ -239,7 +239,7 @@ async fn a_leadership_transfer_whose_response_is_lost_succeeds_when_the_leader_c
     assert_eq!(leader.node, NodeId(3));
     cluster.elect(3, 2);
 
-    cluster[3].script([Rule::Hang]);
+    cluster[3].inject([Fault::Hang]);
     let transfer = tokio::spawn({
         let cluster = client.cluster();
         async move { cluster.transfer_leadership(None).await }
@@ -249,41 +249,41 @@ async fn a_leadership_transfer_whose_response_is_lost_succeeds_when_the_leader_c
     cluster.kill(3);
     let leader = transfer.await.expect("no panic").expect("transferred");
     assert_eq!((leader.node, leader.term.0), (NodeId(1), 3));
-    assert_eq!(cluster[1].rules_left(), 0);
+    assert_eq!(cluster[1].faults_left(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leadership_transfer_is_not_retried_at_another_replica_that_took_over() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
-    cluster[1].script([Rule::Hang]);
+    cluster[1].inject([Fault::Hang]);
     let transfer = tokio::spawn({
         let cluster = client.cluster();
         async move { cluster.transfer_leadership(Some(NodeId(3))).await }
     });
     sleep(Duration::from_millis(100)).await;
-    cluster[2].script([Rule::Hang]);
+    cluster[2].inject([Fault::Hang]);
     cluster.elect(2, 2);
     let leader = transfer.await.expect("no panic").expect("transferred");
     assert_eq!((leader.node, leader.term.0), (NodeId(2), 2));
-    assert_eq!(cluster[2].rules_left(), 1, "replica 2 got no request");
+    assert_eq!(cluster[2].faults_left(), 1, "replica 2 got no request");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leadership_transfer_whose_response_is_lost_is_retried_at_the_same_leader() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
-    cluster[1].script([Rule::Fail(Status::unavailable("a proxy broke"))]);
+    cluster[1].inject([Fault::Fail(Status::unavailable("a proxy broke"))]);
     let transferred = client.cluster().transfer_leadership(Some(NodeId(3))).await;
     assert_eq!(transferred.expect("transferred").node, NodeId(3));
-    assert_eq!(cluster[1].rules_left(), 0);
+    assert_eq!(cluster[1].faults_left(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn calls_wait_until_the_cluster_starts() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     cluster.kill_all();
     let client = cluster.client();
     let call = spawn_allocate(&client, 1);

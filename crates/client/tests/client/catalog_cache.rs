@@ -42,7 +42,7 @@ fn collection(revision: u64, name: &str) -> v1::WatchResponse {
     }
 }
 
-async fn restart_all(cluster: &Cluster) {
+async fn restart_one_by_one(cluster: &Cluster) {
     for node in 1..=3 {
         cluster.kill(node);
         cluster.restart(node).await;
@@ -62,7 +62,7 @@ fn lookup_error(catalog: &Catalog) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_catalog_reports_its_age_and_recovers() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     cluster.model().history = vec![collection(5, "books")];
     // `reached(n)` waits until the cache has applied revision n.
@@ -95,7 +95,7 @@ async fn a_stale_catalog_reports_its_age_and_recovers() {
 
     // The watch's replica dies, and the next one has a newer revision. All handles share one cache.
     cluster.model().history.push(collection(6, "maps"));
-    restart_all(&cluster).await;
+    restart_one_by_one(&cluster).await;
     client
         .catalog()
         .reached(6)
@@ -110,7 +110,7 @@ async fn a_stale_catalog_reports_its_age_and_recovers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_catalog_is_rebuilt_after_a_compaction() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     cluster.model().history = vec![collection(5, "books")];
     let catalog = client.catalog();
@@ -120,7 +120,7 @@ async fn a_catalog_is_rebuilt_after_a_compaction() {
         model.compacted_below = 40;
         model.history = vec![collection(45, "maps")];
     }
-    restart_all(&cluster).await;
+    restart_one_by_one(&cluster).await;
     catalog.reached(45).await.expect("the state is delivered again");
     assert!(is_cached(&catalog, "maps"));
     assert!(!is_cached(&catalog, "books"));

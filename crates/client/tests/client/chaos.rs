@@ -19,7 +19,7 @@ use tonic::Status;
 use crate::clock;
 use crate::cluster::{Cluster, database};
 use crate::model::{address, not_leader, overloaded};
-use crate::replica::Rule;
+use crate::replica::Fault;
 
 const DEFAULT_RUNS: u64 = 24;
 const WRITERS: usize = 12;
@@ -28,7 +28,7 @@ const FAULT_PERIOD: Duration = Duration::from_secs(20);
 /// A run's request ids (client, sequence, lowest pending sequence) and counts, for comparison between runs.
 #[derive(Debug, PartialEq, Eq)]
 struct Trace {
-    arrived: Vec<(Vec<u8>, u64, u64)>,
+    received_ids: Vec<(Vec<u8>, u64, u64)>,
     acknowledged: usize,
     not_executed: usize,
     unknown: usize,
@@ -86,23 +86,23 @@ async fn inject_faults(cluster: &Cluster) -> usize {
                 sleep(random_ms(1, 100)).await;
                 cluster[silent].set_leader(term, Some(leader));
             }
-            5 => cluster.network.cut(&address(1 + random_below(3))),
-            6 => cluster.model().evict(),
-            _ => cluster[leader].script((0..random_below(6)).map(|_| match random_below(5) {
-                0 => Rule::ExecuteThenHang,
-                1 => Rule::ExecuteThenFail(Status::unavailable("lost")),
-                2 => Rule::Fail(overloaded(30)),
-                3 => Rule::Fail(not_leader(None)),
-                _ => Rule::Hang,
+            5 => cluster.network.disconnect(&address(1 + random_below(3))),
+            6 => cluster.model().evict_clients(),
+            _ => cluster[leader].inject((0..random_below(6)).map(|_| match random_below(5) {
+                0 => Fault::ExecuteThenHang,
+                1 => Fault::ExecuteThenFail(Status::unavailable("lost")),
+                2 => Fault::Fail(overloaded(30)),
+                3 => Fault::Fail(not_leader(None)),
+                _ => Fault::Hang,
             })),
         }
     }
     for node in 1..=3 {
-        cluster[node].clear_script();
+        cluster[node].clear_faults();
     }
     // A scripted hang never ends by itself, so cut its connection.
     for node in 1..=3 {
-        cluster.network.cut(&address(node));
+        cluster.network.disconnect(&address(node));
     }
     count
 }
@@ -192,7 +192,7 @@ fn check_order(item: Option<Result<WatchItem, Error>>, seen: &mut u64, most: u64
 }
 
 async fn run() -> Trace {
-    let cluster = Arc::new(Cluster::three().await);
+    let cluster = Arc::new(Cluster::of_three().await);
     let client = cluster.client();
     let session = client
         .session(v1::Worker::default(), Duration::from_secs(3))
@@ -238,12 +238,12 @@ async fn run() -> Trace {
     client.close().await;
 
     let model = cluster.model();
-    let arrived = model
-        .arrived
+    let received_ids = model
+        .received_ids
         .iter()
         .map(|id| (id.client_id.clone(), id.sequence, id.floor));
     Trace {
-        arrived: arrived.collect(),
+        received_ids: received_ids.collect(),
         acknowledged,
         not_executed,
         unknown,
@@ -319,5 +319,5 @@ fn a_run_is_a_function_of_its_seed() {
         return;
     }
     assert_eq!(trace_in_child(7), trace_in_child(7));
-    assert_ne!(run_with(7).arrived, run_with(8).arrived);
+    assert_ne!(run_with(7).received_ids, run_with(8).received_ids);
 }

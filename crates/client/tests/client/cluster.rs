@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     /// Starts three replicas; the first leads in term 1.
-    pub(crate) async fn three() -> Self {
+    pub(crate) async fn of_three() -> Self {
         let cluster = Self::leaderless(3).await;
         cluster.elect(1, 1);
         cluster
@@ -103,8 +103,7 @@ impl std::ops::Index<u64> for Cluster {
     }
 }
 
-/// Waits until the client has noticed that its leader is gone.
-pub(crate) async fn leader_lost(client: &Client) {
+pub(crate) async fn wait_for_leader_loss(client: &Client) {
     client
         .leader()
         .wait_for(Option::is_none)
@@ -135,7 +134,6 @@ pub(crate) fn database(name: &str) -> v1::CreateDatabaseRequest {
     }
 }
 
-/// The sequence numbers of the executed writes, in order.
-pub(crate) fn sequences(model: impl Deref<Target = Model>) -> Vec<u64> {
+pub(crate) fn executed_sequences(model: impl Deref<Target = Model>) -> Vec<u64> {
     model.executed.iter().map(|(_, sequence)| *sequence).collect()
 }

@@ -7,14 +7,14 @@ use quorate_client::Outcome;
 use quorate_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::assertions::{AT_ONCE, assert_unavailable, assert_within};
-use crate::cluster::{Cluster, alloc_ids, has_collection, leader_lost, spawn_allocate};
+use crate::assertions::{IMMEDIATE_MAX, assert_unavailable, assert_within};
+use crate::cluster::{Cluster, alloc_ids, has_collection, spawn_allocate, wait_for_leader_loss};
 use crate::model::{address, hint, not_leader};
-use crate::replica::Rule;
+use crate::replica::Fault;
 
 #[tokio::test(start_paused = true)]
 async fn any_one_seed_leads_to_the_leader_and_all_members() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     for seed in 1..=3 {
         let client = cluster.client_with_seeds(&[seed]);
         let leader = client.ready().await.expect("a leader");
@@ -29,7 +29,7 @@ async fn any_one_seed_leads_to_the_leader_and_all_members() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_is_pushed_and_requests_go_there_without_a_redirect() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     let mut leader = client.leader();
@@ -40,9 +40,9 @@ async fn a_new_leader_is_pushed_and_requests_go_there_without_a_redirect() {
         .expect("the new leader is reported");
     let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    assert_within(started, AT_ONCE);
+    assert_within(started, IMMEDIATE_MAX);
     assert_eq!(
-        cluster.model().arrived.len(),
+        cluster.model().received_ids.len(),
         2,
         "no attempt went to the old leader"
     );
@@ -50,33 +50,33 @@ async fn a_new_leader_is_pushed_and_requests_go_there_without_a_redirect() {
 
 #[tokio::test(start_paused = true)]
 async fn a_redirect_is_followed_at_once() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     // The old leader redirects to replica 3 before the client has seen a topology report for term 2.
-    cluster[1].script([Rule::Fail(not_leader(Some(hint(3, 2))))]);
+    cluster[1].inject([Fault::Fail(not_leader(Some(hint(3, 2))))]);
     cluster[3].set_leader(2, Some(3));
     let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    assert_within(started, AT_ONCE);
+    assert_within(started, IMMEDIATE_MAX);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_redirect_to_an_unknown_replica_is_followed() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     let newcomer = cluster.start_unlisted_replica(4).await;
     newcomer.set_leader(2, Some(4));
-    cluster[1].script([Rule::Fail(not_leader(Some(hint(4, 2))))]);
+    cluster[1].inject([Fault::Fail(not_leader(Some(hint(4, 2))))]);
     let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    assert_within(started, AT_ONCE);
+    assert_within(started, IMMEDIATE_MAX);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_long_dead_replica_is_dialled_at_once_when_it_becomes_leader() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     for _ in 0..5 {
@@ -94,7 +94,7 @@ async fn a_long_dead_replica_is_dialled_at_once_when_it_becomes_leader() {
         cluster.elect(3, term);
         let started = Instant::now();
         client.ids().allocate(1).await.expect("allocated");
-        assert_within(started, AT_ONCE);
+        assert_within(started, IMMEDIATE_MAX);
         cluster.restart(1).await;
         cluster.elect(1, term + 1);
     }
@@ -112,16 +112,16 @@ async fn a_leader_that_breaks_every_connection_is_not_dialled_in_a_loop() {
             .wait_for(Option::is_some)
             .await
             .expect("the client is open");
-        cluster.network.cut(&address(1));
-        leader_lost(&client).await;
+        cluster.network.disconnect(&address(1));
+        wait_for_leader_loss(&client).await;
     }
-    let dials = cluster.network.dials(&address(1));
-    assert!(dials < 60, "{dials} dials in twenty seconds");
+    let dial_count = cluster.network.dial_count(&address(1));
+    assert!(dial_count < 60, "{dial_count} dials in twenty seconds");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_stops_sending_topology_reports_is_disconnected() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     sleep(Duration::from_secs(60)).await;
@@ -131,7 +131,7 @@ async fn a_leader_that_stops_sending_topology_reports_is_disconnected() {
     );
     cluster[1].stop_repeating_reports(true);
     let quiet = Instant::now();
-    leader_lost(&client).await;
+    wait_for_leader_loss(&client).await;
     let after = quiet.elapsed();
     assert!(
         after > Duration::from_secs(6) && after < Duration::from_secs(13),
@@ -143,19 +143,19 @@ async fn a_leader_that_stops_sending_topology_reports_is_disconnected() {
 
 #[tokio::test(start_paused = true)]
 async fn requests_in_flight_survive_the_leaders_death_and_are_executed_once() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     // Half of the requests are executed without a response; the other half are not executed.
-    cluster[1].script((0..20).map(|n| {
+    cluster[1].inject((0..20).map(|n| {
         if n % 2 == 0 {
-            Rule::ExecuteThenHang
+            Fault::ExecuteThenHang
         } else {
-            Rule::Hang
+            Fault::Hang
         }
     }));
     let calls: Vec<_> = (0..20).map(|_| spawn_allocate(&client, 1)).collect();
-    cluster[1].script_consumed().await;
+    cluster[1].wait_for_faults().await;
     cluster.kill(1);
     cluster[2].set_leader(1, None);
     cluster[3].set_leader(1, None);
@@ -166,7 +166,7 @@ async fn requests_in_flight_survive_the_leaders_death_and_are_executed_once() {
     for result in join_all(calls).await {
         ids_seen.push(result.expect("no panic").expect("allocated").start);
     }
-    assert_within(started, Duration::from_millis(10) + AT_ONCE);
+    assert_within(started, Duration::from_millis(10) + IMMEDIATE_MAX);
     ids_seen.sort_unstable();
     ids_seen.dedup();
     assert_eq!(ids_seen.len(), 20, "no id is allocated twice");
@@ -180,7 +180,7 @@ async fn the_higher_term_is_followed_when_replicas_disagree() {
     cluster[2].set_leader(5, Some(3));
     cluster[3].set_leader(5, Some(3));
     // The old leader has the lower term, and would hang any request that it got.
-    cluster[1].script([Rule::Hang, Rule::Hang]);
+    cluster[1].inject([Fault::Hang, Fault::Hang]);
     let client = cluster.client();
     let mut leader = client.leader();
     leader
@@ -189,12 +189,12 @@ async fn the_higher_term_is_followed_when_replicas_disagree() {
         .expect("the client learns the new term");
     client.ids().allocate(1).await.expect("allocated");
     assert_eq!(leader.borrow().as_ref().map(|l| l.node), Some(NodeId(3)));
-    assert_eq!(cluster[1].rules_left(), 2, "the old leader was not asked");
+    assert_eq!(cluster[1].faults_left(), 2, "the old leader was not asked");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_old_leader_that_keeps_reporting_is_not_followed_again() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     cluster[2].set_leader(2, Some(2));
@@ -228,10 +228,10 @@ async fn a_request_during_an_election_is_held_by_a_replica_and_then_served() {
 
 #[tokio::test(start_paused = true)]
 async fn the_client_switches_from_a_hanging_leader_after_an_election() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
-    cluster[1].script([Rule::ExecuteThenHang]);
+    cluster[1].inject([Fault::ExecuteThenHang]);
     let call = spawn_allocate(&client, 5);
     sleep(Duration::from_millis(500)).await;
     cluster.elect(2, 2);
@@ -244,7 +244,7 @@ async fn the_client_switches_from_a_hanging_leader_after_an_election() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_with_a_late_response_learns_of_the_new_leader_early() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let writes = client.writes();
     client.ids().allocate(1).await.expect("allocated");
@@ -253,11 +253,11 @@ async fn a_client_with_a_late_response_learns_of_the_new_leader_early() {
     }
     // Ordinary topology reports now lag by a second, and the dead leader's connection stays open. The late
     // responses must make the client probe another replica for the new leader.
-    cluster[1].script([Rule::Hang, Rule::Hang]);
+    cluster[1].inject([Fault::Hang, Fault::Hang]);
     let call = spawn_allocate(&client, 1);
     let write = writes.send(alloc_ids(1)).await.expect("sent");
     sleep(Duration::from_millis(8)).await;
-    assert_eq!(cluster[1].rules_left(), 0, "both calls hang at the old leader");
+    assert_eq!(cluster[1].faults_left(), 0, "both calls hang at the old leader");
     let started = Instant::now();
     cluster[2].set_leader(2, Some(2));
     cluster[3].set_leader(2, Some(2));
@@ -268,7 +268,7 @@ async fn a_client_with_a_late_response_learns_of_the_new_leader_early() {
 
 #[tokio::test(start_paused = true)]
 async fn late_responses_reveal_each_new_leader_early_across_many_elections() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     for node in 1..=3 {
@@ -276,10 +276,10 @@ async fn late_responses_reveal_each_new_leader_early_across_many_elections() {
     }
     for term in 2..30 {
         let (dead, next) = (1 + (term - 2) % 3, 1 + (term - 1) % 3);
-        cluster[dead].script([Rule::Hang]);
+        cluster[dead].inject([Fault::Hang]);
         let call = spawn_allocate(&client, 1);
         sleep(Duration::from_millis(8)).await;
-        assert_eq!(cluster[dead].rules_left(), 0, "the call hangs at the old leader");
+        assert_eq!(cluster[dead].faults_left(), 0, "the call hangs at the old leader");
         let started = Instant::now();
         for node in (1..=3).filter(|node| *node != dead) {
             cluster[node].set_leader(term, Some(next));
@@ -294,7 +294,7 @@ async fn late_responses_reveal_each_new_leader_early_across_many_elections() {
 
 #[tokio::test(start_paused = true)]
 async fn the_client_switches_from_an_unresponsive_leader() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     // The host is gone: no connection breaks, and no request gets a response.
@@ -312,11 +312,11 @@ async fn the_client_switches_from_an_unresponsive_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_connection_to_a_living_leader_is_redialled_without_delay() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     for _ in 0..3 {
-        cluster.network.cut(&address(1));
+        cluster.network.disconnect(&address(1));
         let started = Instant::now();
         client.ids().allocate(1).await.expect("allocated");
         assert_within(started, Duration::from_millis(40));
@@ -326,13 +326,13 @@ async fn a_broken_connection_to_a_living_leader_is_redialled_without_delay() {
 
 #[tokio::test(start_paused = true)]
 async fn circular_redirects_are_retried_with_backoff() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     // The leader keeps redirecting to itself.
-    cluster[1].script((0..1000).map(|_| Rule::Fail(not_leader(Some(hint(1, 1))))));
+    cluster[1].inject((0..1000).map(|_| Fault::Fail(not_leader(Some(hint(1, 1))))));
     let error = client.ids().allocate(1).await.expect_err("always redirected");
     assert_unavailable(&error, Outcome::NotExecuted);
-    let attempts = 1000 - cluster[1].rules_left();
+    let attempts = 1000 - cluster[1].faults_left();
     assert!(attempts < 60, "{attempts} attempts in ten seconds");
 }

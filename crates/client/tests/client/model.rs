@@ -16,8 +16,7 @@ pub(crate) struct Model {
     pub(crate) executed: Vec<(Vec<u8>, u64)>,
     /// How often each database name was created.
     pub(crate) created: BTreeMap<String, u32>,
-    /// All request ids that arrived, executed or not.
-    pub(crate) arrived: Vec<v1::RequestId>,
+    pub(crate) received_ids: Vec<v1::RequestId>,
     /// The most results that were cached for one client at any time.
     pub(crate) cached_results_max: usize,
     pub(crate) result_cache_size: u32,
@@ -58,13 +57,13 @@ impl Model {
     }
 
     /// Evicts all clients, which then have to register again.
-    pub(crate) fn evict(&mut self) {
+    pub(crate) fn evict_clients(&mut self) {
         self.clients.clear();
     }
 
     pub(crate) fn execute(&mut self, id: Option<v1::RequestId>, op: &WriteOp) -> Result<WriteResult, Status> {
         let id = id.expect("every write has a request id");
-        self.arrived.push(id.clone());
+        self.received_ids.push(id.clone());
         let Some(client_record) = self.clients.get_mut(&id.client_id) else {
             return Err(rejected(Reason::ClientUnknown));
         };

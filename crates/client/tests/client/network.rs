@@ -21,7 +21,7 @@ struct Endpoint {
     accepts: Option<mpsc::UnboundedSender<DuplexStream>>,
     relays: JoinSet<()>,
     frozen: watch::Sender<bool>,
-    dials: usize,
+    dial_count: usize,
 }
 
 impl MemoryNetwork {
@@ -39,7 +39,7 @@ impl MemoryNetwork {
     }
 
     /// Cuts the connections to `address`; new ones are accepted.
-    pub(crate) fn cut(&self, address: &str) {
+    pub(crate) fn disconnect(&self, address: &str) {
         self.0
             .lock()
             .unwrap()
@@ -49,11 +49,11 @@ impl MemoryNetwork {
             .abort_all();
     }
 
-    pub(crate) fn dials(&self, address: &str) -> usize {
-        self.0.lock().unwrap()[address].dials
+    pub(crate) fn dial_count(&self, address: &str) -> usize {
+        self.0.lock().unwrap()[address].dial_count
     }
 
-    pub(crate) fn connections(&self) -> usize {
+    pub(crate) fn connection_count(&self) -> usize {
         let mut endpoints = self.0.lock().unwrap();
         let open = endpoints.values_mut().map(|endpoint| {
             while endpoint.relays.try_join_next().is_some() {}
@@ -75,7 +75,7 @@ impl Network for MemoryNetwork {
             let Some(endpoint) = endpoints.get_mut(address) else {
                 return Err(io::Error::other("failed to lookup address information"));
             };
-            endpoint.dials += 1;
+            endpoint.dial_count += 1;
             let Some(accepts) = &endpoint.accepts else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
@@ -98,7 +98,7 @@ impl Network for MemoryNetwork {
                 accepts: None,
                 relays: JoinSet::new(),
                 frozen: watch::Sender::new(false),
-                dials: 0,
+                dial_count: 0,
             });
             endpoint.accepts = Some(accepts);
             let address = address.to_owned();

@@ -21,7 +21,7 @@ use crate::model::{Model, WriteOp, WriteResult, address, hint, not_leader, rejec
 
 /// How a replica mishandles one request.
 #[derive(Debug, Clone)]
-pub(crate) enum Rule {
+pub(crate) enum Fault {
     /// Returns this error without executing the request.
     Fail(Status),
     /// Executes the request, and returns this error instead of the result.
@@ -36,15 +36,14 @@ pub(crate) struct Replica {
     node: u64,
     model: Arc<Mutex<Model>>,
     topology: watch::Sender<v1::Topology>,
-    rules: Arc<Mutex<VecDeque<Rule>>>,
-    no_repeats: watch::Sender<bool>,
+    faults: Arc<Mutex<VecDeque<Fault>>>,
+    skips_repeats: watch::Sender<bool>,
     /// Topology changes arrive a second late, except on high-priority (`hurried`) streams.
     slow_topology: watch::Sender<bool>,
     stream_rejections: Arc<Mutex<VecDeque<Status>>>,
-    /// Keepalives get no response.
-    is_muted: watch::Sender<bool>,
+    drops_keepalives: watch::Sender<bool>,
     session_open_delay: watch::Sender<Duration>,
-    watches: Arc<Mutex<usize>>,
+    watch_count: Arc<Mutex<usize>>,
 }
 
 impl Replica {
@@ -66,13 +65,13 @@ impl Replica {
             node,
             model,
             topology: watch::Sender::new(topology),
-            rules: Arc::default(),
-            no_repeats: watch::Sender::new(false),
+            faults: Arc::default(),
+            skips_repeats: watch::Sender::new(false),
             slow_topology: watch::Sender::new(false),
             stream_rejections: Arc::default(),
-            is_muted: watch::Sender::new(false),
+            drops_keepalives: watch::Sender::new(false),
             session_open_delay: watch::Sender::default(),
-            watches: Arc::default(),
+            watch_count: Arc::default(),
         }
     }
 
@@ -100,28 +99,28 @@ impl Replica {
         });
     }
 
-    /// Queues one rule for each of the next requests.
-    pub(crate) fn script(&self, rules: impl IntoIterator<Item = Rule>) {
-        self.rules.lock().unwrap().extend(rules);
+    /// Queues one fault for each of the next requests.
+    pub(crate) fn inject(&self, faults: impl IntoIterator<Item = Fault>) {
+        self.faults.lock().unwrap().extend(faults);
     }
 
-    pub(crate) fn clear_script(&self) {
-        self.rules.lock().unwrap().clear();
+    pub(crate) fn clear_faults(&self) {
+        self.faults.lock().unwrap().clear();
     }
 
-    pub(crate) fn rules_left(&self) -> usize {
-        self.rules.lock().unwrap().len()
+    pub(crate) fn faults_left(&self) -> usize {
+        self.faults.lock().unwrap().len()
     }
 
-    /// Waits until requests have used up all queued rules.
-    pub(crate) async fn script_consumed(&self) {
-        while self.rules_left() > 0 {
+    /// Waits until requests have used up all queued faults.
+    pub(crate) async fn wait_for_faults(&self) {
+        while self.faults_left() > 0 {
             sleep(Duration::from_millis(1)).await;
         }
     }
 
-    pub(crate) fn ignore_keepalives(&self, is_muted: bool) {
-        self.is_muted.send_replace(is_muted);
+    pub(crate) fn ignore_keepalives(&self, drops_keepalives: bool) {
+        self.drops_keepalives.send_replace(drops_keepalives);
     }
 
     pub(crate) fn delay_session_opening(&self, delay: Duration) {
@@ -132,17 +131,16 @@ impl Replica {
         self.stream_rejections.lock().unwrap().push_back(status);
     }
 
-    pub(crate) fn stop_repeating_reports(&self, no_repeats: bool) {
-        self.no_repeats.send_replace(no_repeats);
+    pub(crate) fn stop_repeating_reports(&self, skips_repeats: bool) {
+        self.skips_repeats.send_replace(skips_repeats);
     }
 
     pub(crate) fn delay_topology_reports(&self, slow_topology: bool) {
         self.slow_topology.send_replace(slow_topology);
     }
 
-    /// The number of watch requests received.
-    pub(crate) fn watches(&self) -> usize {
-        *self.watches.lock().unwrap()
+    pub(crate) fn watch_count(&self) -> usize {
+        *self.watch_count.lock().unwrap()
     }
 
     pub(crate) fn model(&self) -> MutexGuard<'_, Model> {
@@ -163,21 +161,21 @@ impl Replica {
         }
     }
 
-    /// Serves one request by calling `act`, subject to the next scripted rule.
+    /// Serves one request by calling `act`, subject to the next injected fault.
     pub(crate) async fn run<T>(
         &self,
         act: impl FnOnce(&mut Model) -> Result<T, Status>,
     ) -> Result<Response<T>, Status> {
-        let rule = self.rules.lock().unwrap().pop_front();
-        match rule {
-            Some(Rule::Fail(status)) => return Err(status),
-            Some(Rule::Hang) => return std::future::pending().await,
+        let fault = self.faults.lock().unwrap().pop_front();
+        match fault {
+            Some(Fault::Fail(status)) => return Err(status),
+            Some(Fault::Hang) => return std::future::pending().await,
             _ => self.admit().await?,
         }
         let result = act(&mut self.model());
-        match rule {
-            Some(Rule::ExecuteThenFail(status)) => Err(status),
-            Some(Rule::ExecuteThenHang) => std::future::pending().await,
+        match fault {
+            Some(Fault::ExecuteThenFail(status)) => Err(status),
+            Some(Fault::ExecuteThenHang) => std::future::pending().await,
             _ => result.map(Response::new),
         }
     }
@@ -254,11 +252,12 @@ impl v1::cluster_server::Cluster for Replica {
         let topology = self.topology.subscribe();
         // The topology report is repeated every five seconds, the longest interval that the API allows.
         let every = Duration::from_secs(5);
-        let (no_repeats, slow_topology) = (self.no_repeats.subscribe(), self.slow_topology.subscribe());
+        let (skips_repeats, slow_topology) = (self.skips_repeats.subscribe(), self.slow_topology.subscribe());
         let repeated = stream::unfold((topology, true), move |(mut topology, first)| {
-            let (no_repeats, slow_topology) = (no_repeats.clone(), slow_topology.clone());
+            let (skips_repeats, slow_topology) = (skips_repeats.clone(), slow_topology.clone());
             async move {
-                while !first && timeout(every, topology.changed()).await.is_err() && *no_repeats.borrow() {}
+                while !first && timeout(every, topology.changed()).await.is_err() && *skips_repeats.borrow() {
+                }
                 if !first && is_low_priority && *slow_topology.borrow() {
                     sleep(Duration::from_secs(1)).await;
                 }
@@ -356,10 +355,12 @@ impl v1::sessions_server::Sessions for Replica {
             let response = match input {
                 Input::Request(Ok(v1::AttachRequest {
                     kind: Some(RequestKind::KeepAlive(_)),
-                })) => (!*replica.is_muted.borrow()).then_some(ResponseKind::KeptAlive(v1::KeptAlive {
-                    ttl_ms,
-                    resume_within_ms: 0,
-                })),
+                })) => {
+                    (!*replica.drops_keepalives.borrow()).then_some(ResponseKind::KeptAlive(v1::KeptAlive {
+                        ttl_ms,
+                        resume_within_ms: 0,
+                    }))
+                }
                 Input::Request(Ok(v1::AttachRequest {
                     kind: Some(RequestKind::Close(_)),
                 })) => {
@@ -407,7 +408,7 @@ impl v1::watch_server::Watch for Replica {
     type WatchStream = Messages<v1::WatchResponse>;
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        *self.watches.lock().unwrap() += 1;
+        *self.watch_count.lock().unwrap() += 1;
         let request = request.into_inner();
         let model = self.model();
         let from = request.from_revision;

@@ -39,7 +39,7 @@ async fn invalid_seeds_are_rejected_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn one_good_seed_among_bad_ones_is_enough() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     // The bad seeds: one accepts and never responds, one does not resolve, and one is not valid in a URI.
     let mut silent = cluster.network.listen("mute:1").await.expect("listening");
     tokio::spawn(async move {
@@ -55,7 +55,7 @@ async fn one_good_seed_among_bad_ones_is_enough() {
 
 #[tokio::test(start_paused = true)]
 async fn seeds_that_do_not_resolve_are_named_with_the_reason() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = client_with(&cluster, &["nowhere:1", "nirvana:2"]).with_deadline(Duration::from_secs(3));
     for error in [
         client.ready().await.expect_err("no seed resolves"),
@@ -91,7 +91,7 @@ async fn a_port_that_accepts_and_never_responds_times_out_and_is_dialled_again()
 
 #[tokio::test(start_paused = true)]
 async fn a_seed_of_another_cluster_is_named_in_errors() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let listener = cluster.network.listen("other:1").await.expect("listening");
     let server = tonic::transport::Server::builder()
         .add_service(v1::cluster_server::ClusterServer::new(OtherClusterReplica))

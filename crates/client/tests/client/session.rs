@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use crate::assertions::assert_within;
 use crate::cluster::Cluster;
 use crate::model::{address, rejected};
-use crate::replica::Rule;
+use crate::replica::Fault;
 
 const TTL: Duration = Duration::from_secs(9);
 
@@ -37,7 +37,7 @@ fn in_jeopardy(state: &SessionState) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn keepalives_keep_a_session_ready() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let opening = client.session(worker(), TTL);
     let states = opening.state();
@@ -55,7 +55,7 @@ async fn keepalives_keep_a_session_ready() {
 
 #[tokio::test(start_paused = true)]
 async fn a_change_of_leader_loses_no_session() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let session = open(&client).await;
     let (id, epoch) = (session.id(), session.epoch());
@@ -77,7 +77,7 @@ async fn a_change_of_leader_loses_no_session() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leadership_transfer_moves_the_session() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let session = open(&client).await;
     cluster.elect(3, 2);
@@ -89,7 +89,7 @@ async fn a_leadership_transfer_moves_the_session() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_stays_in_jeopardy_past_its_ttl_and_can_still_be_resumed() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let session = open(&client).await;
     cluster.kill_all();
@@ -108,12 +108,12 @@ async fn a_session_stays_in_jeopardy_past_its_ttl_and_can_still_be_resumed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_that_the_cluster_has_ended_is_fenced() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     for reason in [v1::Reason::SessionFenced, v1::Reason::SessionNotFound] {
         let session = open(&client).await;
-        cluster[1].script([Rule::Fail(rejected(reason))]);
-        cluster.network.cut(&address(1));
+        cluster[1].inject([Fault::Fail(rejected(reason))]);
+        cluster.network.disconnect(&address(1));
         wait_for(&session, |state| *state == SessionState::Fenced).await;
         sleep(TTL).await;
         assert_eq!(
@@ -127,7 +127,7 @@ async fn a_session_that_the_cluster_has_ended_is_fenced() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let session = open(&client).await;
     let opened = Instant::now();
@@ -158,7 +158,7 @@ async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
 
 #[tokio::test(start_paused = true)]
 async fn the_client_keeps_waiting_for_a_leader_that_is_slow_to_open_a_session() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     cluster[1].delay_session_opening(Duration::from_secs(9));
     let session = open(&client).await;
@@ -178,7 +178,7 @@ async fn the_client_keeps_waiting_for_a_leader_that_is_slow_to_open_a_session() 
 
 #[tokio::test(start_paused = true)]
 async fn the_client_switches_from_an_unresponsive_leader() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let session = open(&client).await;
     cluster.network.freeze(&address(1), true);
@@ -191,7 +191,7 @@ async fn the_client_switches_from_an_unresponsive_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn closing_ends_the_session_in_the_cluster_even_from_jeopardy() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let session = open(&client).await;
     let states = session.state();
@@ -211,7 +211,7 @@ async fn closing_ends_the_session_in_the_cluster_even_from_jeopardy() {
 
 #[tokio::test(start_paused = true)]
 async fn closing_without_a_leader_fails_at_the_deadline() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let session = client
         .with_deadline(Duration::from_secs(2))
@@ -229,7 +229,7 @@ async fn closing_without_a_leader_fails_at_the_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_that_cannot_be_opened_returns_the_cause() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     for ttl in [
         Duration::ZERO,
@@ -247,7 +247,7 @@ async fn a_session_that_cannot_be_opened_returns_the_cause() {
             "{error}"
         );
     }
-    cluster[1].script([Rule::Fail(rejected(v1::Reason::SessionLimit))]);
+    cluster[1].inject([Fault::Fail(rejected(v1::Reason::SessionLimit))]);
     let error = client.session(worker(), TTL).open().await.expect_err("too many");
     assert_eq!(error.reason(), Some(v1::Reason::SessionLimit));
 
@@ -264,7 +264,7 @@ async fn a_session_that_cannot_be_opened_returns_the_cause() {
 
 #[tokio::test(start_paused = true)]
 async fn sessions_are_listed() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let _one = open(&client).await;
     let _two = open(&client).await;

@@ -8,12 +8,12 @@ use tokio::time::{Instant, sleep};
 use crate::assertions::assert_unavailable;
 use crate::cluster::{Cluster, alloc_ids, spawn_allocate};
 use crate::model::overloaded;
-use crate::replica::Rule;
+use crate::replica::Fault;
 
 /// Returns whether all connections close within 100 ms. A close takes a moment to reach the server.
 async fn no_connections(cluster: &Cluster) -> bool {
     for _ in 0..100 {
-        if cluster.network.connections() == 0 {
+        if cluster.network.connection_count() == 0 {
             return true;
         }
         sleep(Duration::from_millis(1)).await;
@@ -23,7 +23,7 @@ async fn no_connections(cluster: &Cluster) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn dropping_the_last_handle_closes_all_connections() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     let writes = client.writes();
@@ -37,7 +37,7 @@ async fn dropping_the_last_handle_closes_all_connections() {
     drop((client, writes));
     sleep(Duration::from_secs(60)).await;
     assert!(
-        cluster.network.connections() > 0,
+        cluster.network.connection_count() > 0,
         "the session keeps the client open"
     );
     assert_eq!(*session.state().borrow(), SessionState::Ready);
@@ -48,7 +48,7 @@ async fn dropping_the_last_handle_closes_all_connections() {
 /// The other tests run on one thread, where races between threads cannot occur.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn clients_can_be_created_used_and_closed_on_many_threads() {
-    let cluster = std::sync::Arc::new(Cluster::three().await);
+    let cluster = std::sync::Arc::new(Cluster::of_three().await);
     let mut tasks = tokio::task::JoinSet::new();
     for n in 0..200_u64 {
         let cluster = std::sync::Arc::clone(&cluster);
@@ -75,13 +75,13 @@ async fn clients_can_be_created_used_and_closed_on_many_threads() {
 
 #[tokio::test(start_paused = true)]
 async fn closing_ends_calls_in_flight_and_joins_all_tasks() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     let other = client.clone();
-    cluster[1].script([Rule::ExecuteThenHang]);
+    cluster[1].inject([Fault::ExecuteThenHang]);
     let call = spawn_allocate(&client, 1);
-    cluster[1].script_consumed().await;
+    cluster[1].wait_for_faults().await;
     let session = client
         .session(v1::Worker::default(), Duration::from_secs(3))
         .open()
@@ -89,7 +89,7 @@ async fn closing_ends_calls_in_flight_and_joins_all_tasks() {
     let session = session.expect("opened");
     let writes = client.writes();
     // A write that is backing off for a long time must not delay the close.
-    cluster[1].script([Rule::Fail(overloaded(u32::MAX))]);
+    cluster[1].inject([Fault::Fail(overloaded(u32::MAX))]);
     let _backing_off = writes.send(alloc_ids(1)).await.expect("sent");
     sleep(Duration::from_millis(100)).await;
     let started = Instant::now();

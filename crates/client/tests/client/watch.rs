@@ -48,7 +48,7 @@ async fn revisions(watch: &mut Watch, last: u64) -> Vec<u64> {
 fn kill_serving_replica(cluster: &Cluster, before: [usize; 3]) -> u64 {
     let node = (1..=3)
         .zip(before)
-        .find(|(node, before)| cluster[*node].watches() > *before);
+        .find(|(node, before)| cluster[*node].watch_count() > *before);
     let (node, _) = node.expect("a replica serves the watch");
     cluster.kill(node);
     node
@@ -56,7 +56,7 @@ fn kill_serving_replica(cluster: &Cluster, before: [usize; 3]) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_resumes_at_another_replica_without_gap_or_repetition() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     cluster.model().history = (1..=5).map(change).collect();
@@ -76,7 +76,7 @@ async fn a_watch_resumes_at_another_replica_without_gap_or_repetition() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_resumes_after_the_whole_cluster_restarts() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     cluster.model().history = vec![change(1)];
     let mut watch = client.watch(from_revision(1), OnCompaction::End);
@@ -93,7 +93,7 @@ async fn a_watch_resumes_after_the_whole_cluster_restarts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_switches_from_an_unresponsive_replica() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     sleep(Duration::from_secs(1)).await;
@@ -101,7 +101,7 @@ async fn a_watch_switches_from_an_unresponsive_replica() {
     let mut watch = client.watch(from_revision(1), OnCompaction::End);
     assert_eq!(revisions(&mut watch, 1).await, [1]);
     let silent = (1..=3)
-        .find(|node| cluster[*node].watches() > 0)
+        .find(|node| cluster[*node].watch_count() > 0)
         .expect("a replica serves the watch");
     cluster.network.freeze(&address(silent), true);
     cluster.model().history.push(change(2));
@@ -110,7 +110,7 @@ async fn a_watch_switches_from_an_unresponsive_replica() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_switches_from_a_replica_whose_topology_stream_falls_silent() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     cluster.model().history = vec![change(1)];
@@ -119,7 +119,7 @@ async fn a_watch_switches_from_a_replica_whose_topology_stream_falls_silent() {
     cluster.model().history.push(change(2));
     // The connection stays open, but the replica sends no more topology reports.
     let server = (1..=3)
-        .find(|node| cluster[*node].watches() > 0)
+        .find(|node| cluster[*node].watch_count() > 0)
         .expect("a replica serves the watch");
     cluster[server].stop_repeating_reports(true);
     assert_eq!(revisions(&mut watch, 2).await, [2]);
@@ -127,7 +127,7 @@ async fn a_watch_switches_from_a_replica_whose_topology_stream_falls_silent() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_on_a_compacted_revision_ends() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     cluster.model().compacted_below = 40;
     let mut watch = client.watch(from_revision(7), OnCompaction::End);
@@ -138,7 +138,7 @@ async fn a_watch_on_a_compacted_revision_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_on_a_compacted_revision_restarts_if_configured_to() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     {
         let mut model = cluster.model();
@@ -153,7 +153,7 @@ async fn a_watch_on_a_compacted_revision_restarts_if_configured_to() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_resets_if_its_initial_state_is_interrupted() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let mut initial_state = change(3);
     initial_state.revision = 9;
@@ -172,7 +172,7 @@ async fn a_watch_resets_if_its_initial_state_is_interrupted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_closed_client_ends_its_watches() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let mut watch = client.watch(from_revision(0), OnCompaction::End);
     let watching = tokio::spawn(async move { (watch.next().await, watch.next().await) });

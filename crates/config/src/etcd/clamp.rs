@@ -11,7 +11,7 @@ use crate::settings::TXN_OPS_CEILING;
 use crate::value::{duration, whole_number};
 
 /// Returns the nearest valid value for each flag that is out of range, and adds a warning for each.
-pub(super) fn nearest(flags: &Flags, warnings: &mut Vec<String>) -> RawSettings {
+pub(super) fn clamped_settings(flags: &Flags, warnings: &mut Vec<String>) -> RawSettings {
     let at_most = |flag, max: u64| (whole_number(flags.value(flag)?)? > max).then(|| max.to_string());
     let interval = flags.value("watch-progress-notify-interval");
     let interval = interval.and_then(|text| duration(text, None).ok());

@@ -1,6 +1,6 @@
 //! Turns etcd's URLs into the list of replicas and the local addresses.
 //!
-//! etcd's flags name no liveness port (for crash detection), so the peer port is shared. They also lack the
+//! etcd's flags name no liveness port, so crash detection shares the peer port. The flags also lack the
 //! client addresses of the other members, which report them when the cluster forms.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use quorate_types::MemberName;
 
 use super::flags::Flags;
 use super::name::member_name;
-use crate::address::{Address, CLIENT_PORT, PEER_PORT, entries};
+use crate::address::{Address, CLIENT_PORT, PEER_PORT, split_list};
 use crate::value::{excerpt, keyword};
 
 const LOCALHOST: &str = "localhost";
@@ -28,22 +28,21 @@ struct Url {
     port: u16,
 }
 
-/// A member's peers, and the local addresses at which it listens: each `host:port`, or `:port` for all
-/// interfaces.
+/// A member's peers and its listen addresses. Each address is `host:port`, or `:port` for all interfaces.
 #[derive(Debug)]
 pub struct Cluster {
     /// The initial members. Only this member's entry has a client address.
     pub replicas: Vec<MemberConfig>,
     /// The member never forms a new cluster.
-    pub joins: bool,
+    pub join_only: bool,
     /// The listen addresses for peers.
-    pub peers: Vec<String>,
+    pub listen_peers: Vec<String>,
     /// The listen addresses for clients with TLS.
-    pub https_clients: Vec<String>,
+    pub listen_https_clients: Vec<String>,
     /// The listen addresses for clients without TLS.
-    pub http_clients: Vec<String>,
+    pub listen_http_clients: Vec<String>,
     /// The listen addresses for metrics, probes and the console.
-    pub metrics: Vec<String>,
+    pub listen_metrics: Vec<String>,
     pub(super) peers_use_https: bool,
     /// Only this host can connect to the peer port.
     pub(super) peers_are_local: bool,
@@ -106,7 +105,7 @@ impl Url {
 }
 
 fn urls(text: &str) -> Result<Vec<Url>, String> {
-    entries(text)?.into_iter().map(Url::parse).collect()
+    split_list(text)?.into_iter().map(Url::parse).collect()
 }
 
 /// Picks one of a member's URLs, preferably a non-local one. List order is ignored, so all members agree.
@@ -123,7 +122,7 @@ fn listen_addresses<'a>(urls: impl IntoIterator<Item = &'a Url>) -> Vec<String> 
 /// Parses `NAME=URL,...`, in which a name may repeat.
 fn initial_cluster(text: &str) -> Result<Members, String> {
     let mut members = BTreeMap::<_, Vec<_>>::new();
-    for entry in entries(text)? {
+    for entry in split_list(text)? {
         let (name, url) = entry.split_once('=').ok_or("expected NAME=URL,...")?;
         let url = Url::parse(url)?;
         // `etcdctl member add` prints other members that have not started without a name.
@@ -190,9 +189,8 @@ fn members(
 
 /// Converts etcdutl's flags to this member's name and a list for `--replicas`.
 ///
-/// The client ports are placeholders, unique within each host. A member publishes its client URL when it
-/// starts.
-pub fn restored_cluster(
+/// The client ports are placeholders, unique within each host. A member publishes its client URL at startup.
+pub fn replicas_from_etcdutl_flags(
     name: &str,
     list: Option<&str>,
     advertised: Option<&str>,
@@ -281,10 +279,12 @@ impl Cluster {
             );
         }
         // Treat a restart with too many members for a new cluster as a join, which allows any number.
-        let joins = is_existing || !can_form || has_data && replicas.len() > INITIAL_MEMBERS_MAX;
-        if !joins && !has_data && replicas.len().is_multiple_of(2) {
+        let join_only = is_existing || !can_form || has_data && replicas.len() > INITIAL_MEMBERS_MAX;
+        if !join_only && !has_data && replicas.len().is_multiple_of(2) {
             let (count, fewer) = (replicas.len(), replicas.len() - 1);
-            warnings.push(format!("{count} members tolerate no more failures than {fewer}"));
+            warnings.push(format!(
+                "{count} members tolerate the same number of failures as {fewer} members"
+            ));
         }
 
         let has_https = clients.iter().any(|url| url.is_https);
@@ -303,15 +303,15 @@ impl Cluster {
         })?;
         Ok(Self {
             replicas,
-            joins,
+            join_only,
             peers_use_https,
             peers_are_local: peers
                 .iter()
                 .all(|url| url.is_local_or_wildcard() && !url.is_wildcard()),
-            peers: listen_addresses(&peers),
-            https_clients: listen_addresses(clients.iter().filter(|url| url.is_https)),
-            http_clients: listen_addresses(clients.iter().filter(|url| !url.is_https)),
-            metrics: metrics.unwrap_or_default(),
+            listen_peers: listen_addresses(&peers),
+            listen_https_clients: listen_addresses(clients.iter().filter(|url| url.is_https)),
+            listen_http_clients: listen_addresses(clients.iter().filter(|url| !url.is_https)),
+            listen_metrics: metrics.unwrap_or_default(),
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use super::table::{self, EXPERIMENTAL, Flag};
+use super::table::{self, EXPERIMENTAL_PREFIX, Flag};
 use crate::environment::{Environment, closest_name};
 use crate::raw::invalid_value;
 use crate::value::{boolean, excerpt};
@@ -156,7 +156,7 @@ fn unknown_flag(name: &str) -> String {
 pub(super) fn read_variables(environment: &Environment, warnings: &mut Vec<String>) -> Result<Flags, String> {
     let (mut flags, mut known) = (Flags::default(), Vec::new());
     for flag in table::flags() {
-        for prefix in [EXPERIMENTAL, ""] {
+        for prefix in [EXPERIMENTAL_PREFIX, ""] {
             let name = format!("{VARIABLE_PREFIX}{prefix}{}", flag.name);
             let name = name.replace('-', "_").to_ascii_uppercase();
             if let Some(value) = environment.get(&name) {
@@ -166,6 +166,6 @@ pub(super) fn read_variables(environment: &Environment, warnings: &mut Vec<Strin
             known.push(name);
         }
     }
-    warnings.extend(environment.other_than(&known).iter().map(ToString::to_string));
+    warnings.extend(environment.not_in(&known).iter().map(ToString::to_string));
     Ok(flags)
 }

@@ -66,13 +66,13 @@ impl Member {
                     "{variable} does not apply to `etcd`; use --cert-file and the other TLS flags"
                 ));
             }
-            warnings.push(format!("ignoring {variable}: etcd's flags take its place"));
+            warnings.push(format!("ignoring {variable}: etcd's flags replace this setting"));
         }
-        let values = clamp::nearest(&flags, &mut warnings).or(apply_table(&flags, &mut warnings)?);
+        let values = clamp::clamped_settings(&flags, &mut warnings).or(apply_table(&flags, &mut warnings)?);
         let values = token_settings(&flags, &mut warnings)?
             .or(values)
             .or(quorate_values)
-            .or(defaults(given_name));
+            .or(etcd_defaults(given_name));
         let settings = Settings::without_cluster(values)?;
 
         let has_data = settings.data_dir.read_dir().is_ok_and(|mut entries| {
@@ -80,8 +80,8 @@ impl Member {
         });
         let cluster = Cluster::read(&flags, &name, has_data, &mut warnings)?;
         Ok(Self {
-            client_tls: tls::clients(&flags, &cluster, &mut warnings)?,
-            peer_tls: tls::peers(&flags, &cluster, &mut warnings)?,
+            client_tls: tls::client_tls(&flags, &cluster, &mut warnings)?,
+            peer_tls: tls::peer_tls(&flags, &cluster, &mut warnings)?,
             name,
             settings,
             cluster,
@@ -109,7 +109,7 @@ fn merge(flags: Flags, variables: Flags, warnings: &mut Vec<String>) -> Result<F
         let origin = &entry.origin;
         if entry.flag.is_security {
             return Err(format!(
-                "{origin} would have no effect beside a configuration file; move it into {path}"
+                "{origin} would have no effect when a configuration file is used; move it into {path}"
             ));
         }
         warnings.push(format!(
@@ -130,7 +130,7 @@ fn apply_table(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettings,
                     values.set(setting, value, origin.clone());
                 }
             }
-            Handling::Mapped(_) => {}
+            Handling::Custom(_) => {}
             Handling::Ignored(why) => warnings.push(format!("ignoring {origin}: {why}")),
             Handling::Rejected(_, accepted) if accepted.contains(&entry.value.as_str()) => {}
             Handling::Rejected(why, _) => return Err(format!("{origin} is not supported: {why}")),
@@ -139,8 +139,7 @@ fn apply_table(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettings,
     Ok(values)
 }
 
-/// Reads `--auth-token`. Of `jwt`, only the `ttl` is used: Quorate's tokens are already valid at every
-/// member.
+/// Reads `--auth-token`. Of `jwt`, only the `ttl` is used: Quorate's tokens are valid at every member.
 fn token_settings(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettings, String> {
     let mut values = RawSettings::default();
     let Some(entry) = flags.get("auth-token") else {
@@ -164,7 +163,7 @@ fn token_settings(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettin
 }
 
 /// The settings whose default in etcd differs from the default of `quorate serve`.
-fn defaults(name: &str) -> RawSettings {
+fn etcd_defaults(name: &str) -> RawSettings {
     let mut values = RawSettings::default();
     for (setting, value) in [
         ("data-dir", format!("{name}.etcd").as_str()),

@@ -12,7 +12,7 @@ mod tests;
 mod tls;
 mod yaml_file;
 
-pub use cluster::{Cluster, restored_cluster};
+pub use cluster::{Cluster, replicas_from_etcdutl_flags};
 pub use flags::{CommandLine, Flags, parse_command_line};
 pub use help::help;
 pub use member::Member;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::settings::ENTRIES_MAX;
+use crate::settings::SNAPSHOT_ENTRIES_MAX;
 use crate::value::{boolean, duration, keyword, whole_number};
-use Handling::{Ignored, Mapped, Rejected, Setting};
+use Handling::{Custom, Ignored, Rejected, Setting};
 
 /// etcd renames flags by adding or removing this prefix, so every flag is accepted with and without it.
-pub(super) const EXPERIMENTAL: &str = "experimental-";
+pub(super) const EXPERIMENTAL_PREFIX: &str = "experimental-";
 
 /// Converts etcd's value to that of a setting; `None` leaves the setting at its default.
 type Convert = fn(&str) -> Result<Option<String>, String>;
@@ -17,7 +17,7 @@ pub(super) enum Handling {
     /// Becomes this setting of `serve`.
     Setting(&'static str, Convert),
     /// Another module interprets the flag; the text is its help.
-    Mapped(&'static str),
+    Custom(&'static str),
     /// Has no effect, for this reason, which is logged.
     Ignored(&'static str),
     /// Startup fails with this reason, unless the flag has a listed value, which matches Quorate's behaviour.
@@ -63,7 +63,7 @@ pub(super) fn flags() -> impl Iterator<Item = Flag> {
 }
 
 pub(super) fn find(name: &str) -> Option<Flag> {
-    let name = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
+    let name = name.strip_prefix(EXPERIMENTAL_PREFIX).unwrap_or(name);
     flags().find(|flag| flag.name == name)
 }
 
@@ -75,15 +75,16 @@ const OFF: &[&str] = &["false"];
 
 #[rustfmt::skip]
 pub(super) static GENERAL: &[Row] = &[
-    row("config-file", Mapped("a YAML file, which replaces all other flags and ETCD_* variables")),
-    row("name", Mapped("this member's name; the default is `default`")),
+    row("config-file", Custom("a YAML file, which replaces all other flags and ETCD_* variables")),
+    row("name", Custom("this member's name; the default is `default`")),
     row("data-dir", Setting("data-dir", unchanged)),
-    row("listen-client-urls listen-client-http-urls", Mapped("where to accept clients, over both gRPC and HTTP")),
-    row("listen-peer-urls", Mapped("where to accept peers")),
-    row("listen-metrics-urls", Mapped("where to serve metrics, probes and the console, without TLS")),
-    row("advertise-client-urls initial-advertise-peer-urls", Mapped("this member's addresses; one of each is used")),
-    row("initial-cluster", Mapped("the members: up to 5 for a new cluster; a restart does not need it")),
-    row("initial-cluster-state", Mapped("`existing` joins a running cluster, after `etcdctl member add`")),
+    row("listen-client-urls listen-client-http-urls", Custom("where to accept clients, over both gRPC and HTTP")),
+    row("listen-peer-urls", Custom("where to accept peers")),
+    row("listen-metrics-urls", Custom("where to serve metrics, probes and the console, without TLS")),
+    row("advertise-client-urls initial-advertise-peer-urls",
+        Custom("this member's addresses; one URL of each flag is used")),
+    row("initial-cluster", Custom("the members: up to 5 for a new cluster; a restart does not need it")),
+    row("initial-cluster-state", Custom("`existing` joins a running cluster, after `etcdctl member add`")),
     row("auto-compaction-mode", Setting("auto-compaction-mode", unchanged)),
     row("auto-compaction-retention", Setting("auto-compaction-retention", unchanged)),
     row("quota-backend-bytes", Setting("quota-backend-bytes", quota)),
@@ -127,7 +128,7 @@ pub(super) static GENERAL: &[Row] = &[
          distributed-tracing-instance-id distributed-tracing-sampling-rate",
         Ignored("Quorate exports no traces")),
     row("feature-gates downgrade-check-time next-cluster-version-compatible? v2-deprecation",
-        Ignored("it concerns the internals of etcd's releases")),
+        Ignored("it concerns the internals of etcd's versions")),
     row("discovery-fallback discovery-dial-timeout discovery-request-timeout discovery-keepalive-time \
          discovery-keepalive-timeout proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout \
          proxy-read-timeout",
@@ -141,16 +142,16 @@ pub(super) static GENERAL: &[Row] = &[
 
 #[rustfmt::skip]
 pub(super) static SECURITY: &[Row] = &[
-    row("cert-file key-file", Mapped("TLS for https client URLs")),
-    row("trusted-ca-file", Mapped("clients must present a certificate from this CA")),
+    row("cert-file key-file", Custom("TLS for https client URLs")),
+    row("trusted-ca-file", Custom("clients must present a certificate from this CA")),
     row("client-cert-auth?", Setting("auth-client-cert-user", unchanged)),
     row("peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-auth?",
-        Mapped("TLS between members, which is always mutual")),
-    row("tls-min-version cipher-suites", Mapped("restricts TLS 1.2, which only clients may use")),
+        Custom("TLS between members, which is always mutual")),
+    row("tls-min-version cipher-suites", Custom("restricts TLS 1.2, which only clients may use")),
     row("auth-token-ttl", Setting("auth-token-ttl", unless_zero)),
 
-    row("auth-token", Mapped("`simple` or `jwt`: both get tokens that the cluster signs; JWT's `ttl` applies")),
-    row("auto-tls? peer-auto-tls?", Mapped("ignored beside certificate files; Quorate generates no certificates")),
+    row("auth-token", Custom("`simple` or `jwt`: both get tokens that the cluster signs; JWT's `ttl` applies")),
+    row("auto-tls? peer-auto-tls?", Custom("ignored if certificate files are given; none are generated")),
 
     row("client-crl-file peer-crl-file", Rejected("revocation lists are not supported; replace the CA instead", &[])),
     row("client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
@@ -203,7 +204,7 @@ fn keepalive(value: &str) -> Result<Option<String>, String> {
 
 fn snapshot_count(value: &str) -> Result<Option<String>, String> {
     let count = whole_number(value).ok_or("expected a whole number")?;
-    Ok((count > 0).then(|| count.clamp(10, ENTRIES_MAX).to_string()))
+    Ok((count > 0).then(|| count.clamp(10, SNAPSHOT_ENTRIES_MAX).to_string()))
 }
 
 /// Selects the slowest profile if the timeout exceeds etcd's default, a sign of a slow network or disk.
@@ -242,7 +243,7 @@ mod tests {
                     let is_safe = !sounds_like_security || safe.any(|name| name == flag.name);
                     assert!(is_safe && !flag.is_security, "{flag:?}");
                 }
-                Mapped(_) | Rejected(..) => {}
+                Custom(_) | Rejected(..) => {}
             }
         }
     }

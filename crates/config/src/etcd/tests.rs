@@ -50,8 +50,8 @@ fn replicas(member: &Member) -> Vec<String> {
 fn defaults_are_those_of_etcd() {
     let member = read("").unwrap();
     assert_eq!(replicas(&member), ["default localhost:2380 localhost:2379"]);
-    assert_eq!(member.cluster.peers, ["127.0.0.1:2380"]);
-    assert_eq!(member.cluster.http_clients, ["127.0.0.1:2379"]);
+    assert_eq!(member.cluster.listen_peers, ["127.0.0.1:2380"]);
+    assert_eq!(member.cluster.listen_http_clients, ["127.0.0.1:2379"]);
     assert_eq!(member.settings.data_dir, Path::new("default.etcd"));
     assert_eq!(read("--name n").unwrap().settings.data_dir, Path::new("n.etcd"));
     assert!(member.warnings.is_empty());
@@ -141,10 +141,10 @@ fn urls_become_replicas_and_local_addresses() {
     .unwrap();
     assert_eq!(replicas(&member), ["a x:2 x:1"]);
     let cluster = member.cluster;
-    assert_eq!(cluster.peers, [":3", "[::1]:2"]);
-    assert_eq!(cluster.https_clients, ["10.0.0.1:1", "10.0.0.1:5"]);
-    assert_eq!(cluster.http_clients, ["127.0.0.1:1"]);
-    assert_eq!(cluster.metrics, ["127.0.0.1:4"]);
+    assert_eq!(cluster.listen_peers, [":3", "[::1]:2"]);
+    assert_eq!(cluster.listen_https_clients, ["10.0.0.1:1", "10.0.0.1:5"]);
+    assert_eq!(cluster.listen_http_clients, ["127.0.0.1:1"]);
+    assert_eq!(cluster.listen_metrics, ["127.0.0.1:4"]);
     assert_eq!(member.warnings.len(), 3, "{:?}", member.warnings);
 }
 
@@ -232,7 +232,7 @@ fn etcdutl_flags_become_a_replica_list_of_client_peer_and_liveness_ports() {
         ),
     ];
     for (name, list, advertised, want) in cases {
-        match (restored_cluster(name, list, advertised), want) {
+        match (replicas_from_etcdutl_flags(name, list, advertised), want) {
             (Err(why), Err(want)) => assert!(why.contains(want), "{why}"),
             (got, want) => assert_eq!(got.ok(), want.ok().map(|list| (name.to_owned(), list.to_owned()))),
         }

@@ -5,18 +5,18 @@ use quorate_tls::{ClientPortSettings, ReplicaFiles};
 
 use super::cluster::Cluster;
 use super::flags::Flags;
-use crate::address::entries;
+use crate::address::split_list;
 use crate::value::keyword;
 
 /// TLS for the https client URLs, if there are any.
-pub(super) fn clients(
+pub(super) fn client_tls(
     flags: &Flags,
     cluster: &Cluster,
     warnings: &mut Vec<String>,
 ) -> Result<Option<ClientPortSettings>, String> {
     let min_version = flags.parse("tls-min-version", |text| keyword(text, ["tls1.2", "tls1.3"]))?;
     let suites = flags.parse("cipher-suites", cipher_suites)?;
-    if cluster.https_clients.is_empty() {
+    if cluster.listen_https_clients.is_empty() {
         let names = [
             "cert-file",
             "key-file",
@@ -47,7 +47,7 @@ pub(super) fn clients(
     } else if let Some(suites) = suites {
         tls = tls.tls12_cipher_suites(suites);
     }
-    for address in &cluster.http_clients {
+    for address in &cluster.listen_http_clients {
         warnings.push(format!(
             "clients of the http URL {address} need neither TLS nor a certificate"
         ));
@@ -56,7 +56,7 @@ pub(super) fn clients(
 }
 
 /// TLS between members, if their URLs are https.
-pub(super) fn peers(
+pub(super) fn peer_tls(
     flags: &Flags,
     cluster: &Cluster,
     warnings: &mut Vec<String>,
@@ -118,5 +118,5 @@ fn cipher_suites(text: &str) -> Result<Vec<String>, String> {
         _ if name.ends_with("_POLY1305") => Ok(format!("{name}_SHA256")),
         _ => Ok(name.to_owned()),
     };
-    entries(text)?.into_iter().map(iana).collect()
+    split_list(text)?.into_iter().map(iana).collect()
 }

@@ -3,102 +3,104 @@
 use quorate_api::v1;
 use quorate_api::v1::work_report::Said as ProtoReport;
 use quorate_coordinator::{
-    Assignment, BuiltIndex, CollectionId, IndexId, QueryReplicaId, SegmentId, Work, WorkKind, WorkReport,
-    WorkStatus,
+    Assignment, BuiltIndex, CollectionId, IndexId, QueryReplicaId, SegmentId, WorkItemId, WorkKind,
+    WorkReport, WorkStatus,
 };
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
-use super::proto::{IntoProto, ProtoEnum, enums};
-use super::{Malformed, list};
+use super::proto::{IntoProto, ProtoEnum, proto_enums};
+use super::{Malformed, convert_list};
 
-enums! {
+proto_enums! {
     WorkKind <=> v1::WorkKind { DataChannel, QueryChannel, QuerySegment, IndexTask }
 }
 
 /// Converts a work item (a channel, segment or index task to assign) to the message that identifies it.
-pub(crate) fn work(work: Work) -> v1::Work {
+pub(crate) fn work_to_proto(work: WorkItemId) -> v1::Work {
     let mut message = v1::Work {
         kind: work.kind().into_proto(),
         collection_id: work.collection().0,
         ..Default::default()
     };
     match work {
-        Work::DataChannel { shard, .. } => message.shard = shard,
-        Work::QueryChannel { replica, shard, .. } => (message.replica_id, message.shard) = (replica.0, shard),
-        Work::QuerySegment { replica, segment, .. } => {
+        WorkItemId::DataChannel { shard, .. } => message.shard = shard,
+        WorkItemId::QueryChannel { replica, shard, .. } => {
+            (message.replica_id, message.shard) = (replica.0, shard)
+        }
+        WorkItemId::QuerySegment { replica, segment, .. } => {
             (message.replica_id, message.segment_id) = (replica.0, segment.0);
         }
-        Work::IndexTask { segment, index, .. } => {
+        WorkItemId::IndexTask { segment, index, .. } => {
             (message.segment_id, message.index_id) = (segment.0, index.0)
         }
     }
     message
 }
 
-fn work_from_proto(message: &v1::Work) -> Result<Work, Malformed> {
+fn work_from_proto(message: &v1::Work) -> Result<WorkItemId, Malformed> {
     let collection = CollectionId(message.collection_id);
     let (replica, segment) = (QueryReplicaId(message.replica_id), SegmentId(message.segment_id));
     let shard = message.shard;
     let work = match WorkKind::required("kind", message.kind)? {
-        WorkKind::DataChannel => Work::DataChannel { collection, shard },
-        WorkKind::QueryChannel => Work::QueryChannel {
+        WorkKind::DataChannel => WorkItemId::DataChannel { collection, shard },
+        WorkKind::QueryChannel => WorkItemId::QueryChannel {
             collection,
             replica,
             shard,
         },
-        WorkKind::QuerySegment => Work::QuerySegment {
+        WorkKind::QuerySegment => WorkItemId::QuerySegment {
             collection,
             replica,
             segment,
         },
-        WorkKind::IndexTask => Work::IndexTask {
+        WorkKind::IndexTask => WorkItemId::IndexTask {
             collection,
             segment,
             index: IndexId(message.index_id),
         },
     };
     // Reject ids that this kind does not use: the sender must have meant a different work item.
-    if self::work(work) != *message {
+    if work_to_proto(work) != *message {
         return Err(Malformed::new("kind", "does not use all of the ids that are set"));
     }
     Ok(work)
 }
 
 /// Converts an assignment, and adds the details that the worker needs to carry it out.
-pub(crate) fn assignment(image: &Image, assignment: &Assignment) -> v1::Assignment {
+pub(crate) fn to_proto(image: &StateImage, assignment: &Assignment) -> v1::Assignment {
     let mut message = v1::Assignment {
-        work: Some(work(assignment.work)),
+        work: Some(work_to_proto(assignment.work)),
         generation: assignment.generation,
-        release: assignment.release,
+        release: assignment.must_release,
         ..Default::default()
     };
-    if assignment.release {
+    if assignment.must_release {
         return message;
     }
     let collection = assignment.work.collection();
     match assignment.work {
-        Work::DataChannel { shard, .. } => message.channel = channel(image, collection, shard),
-        Work::QueryChannel { shard, .. } => {
+        WorkItemId::DataChannel { shard, .. } => message.channel = channel_details(image, collection, shard),
+        WorkItemId::QueryChannel { shard, .. } => {
             let checkpoint = image.channel(collection, shard).ok();
             let checkpoint = checkpoint.and_then(|channel| channel.checkpoint).into_proto();
-            let channel = channel(image, collection, shard);
+            let channel = channel_details(image, collection, shard);
             message.channel = channel.map(|channel| v1::ChannelDetails {
                 checkpoint,
                 ..channel
             });
         }
-        Work::QuerySegment { segment, .. } | Work::IndexTask { segment, .. } => {
+        WorkItemId::QuerySegment { segment, .. } | WorkItemId::IndexTask { segment, .. } => {
             message.segment = image.segment(collection, segment).into_proto();
         }
     }
-    if let Work::IndexTask { index, .. } = assignment.work {
+    if let WorkItemId::IndexTask { index, .. } = assignment.work {
         message.index = image.index(collection, index).into_proto();
     }
     message
 }
 
-fn channel(image: &Image, collection: CollectionId, shard: u32) -> Option<v1::ChannelDetails> {
+fn channel_details(image: &StateImage, collection: CollectionId, shard: u32) -> Option<v1::ChannelDetails> {
     let collection = image.describe_collection_by_id(collection).ok()?;
     let shard = collection.shards.get(usize::try_from(shard).ok()?)?;
     Some(v1::ChannelDetails {
@@ -109,13 +111,13 @@ fn channel(image: &Image, collection: CollectionId, shard: u32) -> Option<v1::Ch
     })
 }
 
-pub(crate) fn reports(messages: Vec<v1::WorkReport>) -> Result<Vec<WorkReport>, Malformed> {
-    list("reports", messages, REPORTS_PER_MESSAGE_MAX, report)
+pub(crate) fn reports_from_proto(messages: Vec<v1::WorkReport>) -> Result<Vec<WorkReport>, Malformed> {
+    convert_list("reports", messages, REPORTS_PER_MESSAGE_MAX, report)
 }
 
 fn report(report: v1::WorkReport) -> Result<WorkReport, Malformed> {
     let work = report.work.ok_or_else(|| Malformed::missing("work"))?;
-    let work = work_from_proto(&work).map_err(|malformed| malformed.under("work"))?;
+    let work = work_from_proto(&work).map_err(|malformed| malformed.nested_in("work"))?;
     // `said` is the protobuf oneof with the status. `Held` means that the worker is serving the item.
     let status = match report.said.ok_or_else(|| Malformed::missing("said"))? {
         ProtoReport::Held(generation) => WorkStatus::Held { generation },
@@ -137,24 +139,24 @@ mod tests {
 
     const C: CollectionId = CollectionId(3);
 
-    fn work_items() -> [Work; 4] {
+    fn work_items() -> [WorkItemId; 4] {
         let (replica, segment) = (QueryReplicaId(4), SegmentId(5));
         [
-            Work::DataChannel {
+            WorkItemId::DataChannel {
                 collection: C,
                 shard: 1,
             },
-            Work::QueryChannel {
+            WorkItemId::QueryChannel {
                 collection: C,
                 replica,
                 shard: 1,
             },
-            Work::QuerySegment {
+            WorkItemId::QuerySegment {
                 collection: C,
                 replica,
                 segment,
             },
-            Work::IndexTask {
+            WorkItemId::IndexTask {
                 collection: C,
                 segment,
                 index: IndexId(6),
@@ -165,7 +167,7 @@ mod tests {
     #[test]
     fn work_items_round_trip() {
         for work in work_items() {
-            assert_eq!(work_from_proto(&self::work(work)), Ok(work), "{work}");
+            assert_eq!(work_from_proto(&work_to_proto(work)), Ok(work), "{work}");
         }
     }
 
@@ -174,15 +176,15 @@ mod tests {
         let with_report = |change: fn(&mut v1::WorkReport)| {
             let [channel, ..] = work_items();
             let mut report = v1::WorkReport {
-                work: Some(work(channel)),
+                work: Some(work_to_proto(channel)),
                 said: Some(ProtoReport::Held(0)),
             };
             change(&mut report);
-            reports(vec![v1::WorkReport::clone(&report)])
+            reports_from_proto(vec![v1::WorkReport::clone(&report)])
         };
         let with_work = |change: fn(&mut v1::Work)| {
             let [channel, ..] = work_items();
-            let mut work = work(channel);
+            let mut work = work_to_proto(channel);
             change(&mut work);
             work_from_proto(&work).map(|work| {
                 vec![WorkReport {
@@ -209,7 +211,7 @@ mod tests {
             ),
             (
                 "too many reports",
-                reports(vec![v1::WorkReport::default(); REPORTS_PER_MESSAGE_MAX + 1]),
+                reports_from_proto(vec![v1::WorkReport::default(); REPORTS_PER_MESSAGE_MAX + 1]),
                 "reports",
             ),
             ("no kind", with_work(|work| work.kind = 0), "kind"),

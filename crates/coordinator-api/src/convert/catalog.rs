@@ -1,7 +1,6 @@
 //! Converts the catalog's messages, writes and reads. The `Root` (linearizable) and `StaleRoot` (local)
 //! services share the reads. `self;` and `self, image;` name the variables that a macro's entries can use:
-//! the converted value, and a read-only view of the state. `name`, `keys`, `properties` and `description`
-//! validate a field and return its value.
+//! the converted value, and a read-only view of the state.
 
 use quorate_api::v1;
 use quorate_coordinator::{
@@ -11,16 +10,16 @@ use quorate_coordinator::{
 };
 use quorate_machine::{Command, Reply};
 
-use super::proto::{IntoProto, ProtoEnum, enums, messages};
-use super::read::{names, reads};
+use super::proto::{IntoProto, ProtoEnum, proto_enums, proto_messages};
+use super::read::{impl_reads, name_lengths};
 use super::write::writes;
-use super::{Malformed, description, keys, name, page, properties, schema};
+use super::{Malformed, page, schema, valid_description, valid_keys, valid_name, valid_properties};
 
-enums! {
+proto_enums! {
     ConsistencyLevel <=> v1::ConsistencyLevel { Strong, Session, Bounded, Eventually }
 }
 
-messages! {
+proto_messages! {
     self;
 
     Database => v1::Database { id, name, properties; created_at_ms: self.created_at }
@@ -38,31 +37,31 @@ writes! {
     self; // Each entry is `Request -> Response as command, expected reply => response fields`.
 
     CreateDatabaseRequest -> CreateDatabaseResponse as Command::from(CreateDatabase {
-        name: name("name", self.name)?,
-        properties: properties("properties", self.properties)?,
+        name: valid_name("name", self.name)?,
+        properties: valid_properties("properties", self.properties)?,
     }), Reply::Coordinator(CoordinatorReply::DatabaseCreated { id }) => { database_id: id.0 };
 
     DropDatabaseRequest -> DropDatabaseResponse as Command::from(DropDatabase {
-        name: name("name", self.name)?,
+        name: valid_name("name", self.name)?,
     }), Reply::Coordinator(CoordinatorReply::DatabaseDropped { existed }) => { existed };
 
     AlterDatabaseRequest -> AlterDatabaseResponse as Command::from(AlterDatabase {
-        name: name("name", self.name)?,
-        set: properties("set", self.set)?,
-        remove: keys("remove", self.remove)?,
+        name: valid_name("name", self.name)?,
+        set: valid_properties("set", self.set)?,
+        remove: valid_keys("remove", self.remove)?,
     }), Reply::Coordinator(CoordinatorReply::DatabaseAltered) => {};
 
     CreateCollectionRequest -> CreateCollectionResponse as Command::from(CreateCollection {
-        database: name("database", self.database)?,
-        name: name("name", self.name)?,
-        description: description("description", self.description)?,
+        database: valid_name("database", self.database)?,
+        name: valid_name("name", self.name)?,
+        description: valid_description("description", self.description)?,
         schema: schema::from_proto(self.schema.ok_or_else(|| Malformed::missing("schema"))?)
-            .map_err(|malformed| malformed.under("schema"))?,
+            .map_err(|malformed| malformed.nested_in("schema"))?,
         shards: self.shards,
         // Milvus has the same default.
         consistency_level: ConsistencyLevel::optional("consistency_level", self.consistency_level)?
             .unwrap_or(ConsistencyLevel::Bounded),
-        properties: properties("properties", self.properties)?,
+        properties: valid_properties("properties", self.properties)?,
         partitions: self.partitions,
     }), Reply::Coordinator(CoordinatorReply::CollectionCreated { id, shards }) => {
         collection_id: id.0,
@@ -70,65 +69,65 @@ writes! {
     };
 
     DropCollectionRequest -> DropCollectionResponse as Command::from(DropCollection {
-        database: name("database", self.database)?,
-        name: name("name", self.name)?,
+        database: valid_name("database", self.database)?,
+        name: valid_name("name", self.name)?,
     }), Reply::Coordinator(CoordinatorReply::CollectionDropped { existed }) => { existed };
 
     AlterCollectionRequest -> AlterCollectionResponse as Command::from(AlterCollection {
-        database: name("database", self.database)?,
-        name: name("name", self.name)?,
-        set: properties("set", self.set)?,
-        remove: keys("remove", self.remove)?,
-        description: self.description.map(|text| description("description", text)).transpose()?,
+        database: valid_name("database", self.database)?,
+        name: valid_name("name", self.name)?,
+        set: valid_properties("set", self.set)?,
+        remove: valid_keys("remove", self.remove)?,
+        description: self.description.map(|text| valid_description("description", text)).transpose()?,
     }), Reply::Coordinator(CoordinatorReply::CollectionAltered) => {};
 
     RenameCollectionRequest -> RenameCollectionResponse as Command::from(RenameCollection {
-        database: name("database", self.database)?,
-        name: name("name", self.name)?,
-        new_name: name("new_name", self.new_name)?,
-        new_database: name("new_database", self.new_database)?,
+        database: valid_name("database", self.database)?,
+        name: valid_name("name", self.name)?,
+        new_name: valid_name("new_name", self.new_name)?,
+        new_database: valid_name("new_database", self.new_database)?,
     }), Reply::Coordinator(CoordinatorReply::CollectionRenamed) => {};
 
     CreatePartitionRequest -> CreatePartitionResponse as Command::from(CreatePartition {
-        database: name("database", self.database)?,
-        collection: name("collection", self.collection)?,
-        name: name("name", self.name)?,
+        database: valid_name("database", self.database)?,
+        collection: valid_name("collection", self.collection)?,
+        name: valid_name("name", self.name)?,
     }), Reply::Coordinator(CoordinatorReply::PartitionCreated { id }) => { partition_id: id.0 };
 
     DropPartitionRequest -> DropPartitionResponse as Command::from(DropPartition {
-        database: name("database", self.database)?,
-        collection: name("collection", self.collection)?,
-        name: name("name", self.name)?,
+        database: valid_name("database", self.database)?,
+        collection: valid_name("collection", self.collection)?,
+        name: valid_name("name", self.name)?,
     }), Reply::Coordinator(CoordinatorReply::PartitionDropped { existed }) => { existed };
 
     CreateAliasRequest -> CreateAliasResponse as Command::from(CreateAlias {
-        database: name("database", self.database)?,
-        collection: name("collection", self.collection)?,
-        alias: name("alias", self.alias)?,
+        database: valid_name("database", self.database)?,
+        collection: valid_name("collection", self.collection)?,
+        alias: valid_name("alias", self.alias)?,
     }), Reply::Coordinator(CoordinatorReply::AliasCreated) => {};
 
     DropAliasRequest -> DropAliasResponse as Command::from(DropAlias {
-        database: name("database", self.database)?,
-        alias: name("alias", self.alias)?,
+        database: valid_name("database", self.database)?,
+        alias: valid_name("alias", self.alias)?,
     }), Reply::Coordinator(CoordinatorReply::AliasDropped { existed }) => { existed };
 
     AlterAliasRequest -> AlterAliasResponse as Command::from(AlterAlias {
-        database: name("database", self.database)?,
-        collection: name("collection", self.collection)?,
-        alias: name("alias", self.alias)?,
+        database: valid_name("database", self.database)?,
+        collection: valid_name("collection", self.collection)?,
+        alias: valid_name("alias", self.alias)?,
     }), Reply::Coordinator(CoordinatorReply::AliasAltered) => {};
 }
 
-reads! {
+impl_reads! {
     self, image;
 
     DescribeDatabaseRequest -> DescribeDatabaseResponse {
-        check names!(self.name);
+        check name_lengths!(self.name);
         respond { database: image.describe_database(&self.name)?.into_proto() }
     }
 
     HasDatabaseRequest -> HasDatabaseResponse {
-        check names!(self.name);
+        check name_lengths!(self.name);
         respond { exists: image.has_database(&self.name) }
     }
 
@@ -139,7 +138,7 @@ reads! {
     }
 
     DescribeCollectionRequest -> DescribeCollectionResponse {
-        check names!(self.database, self.name);
+        check name_lengths!(self.database, self.name);
         check has_name_or_id(self);
         let collection = if self.name.is_empty() {
             image.describe_collection_by_id(CollectionId(self.collection_id))?
@@ -150,12 +149,12 @@ reads! {
     }
 
     HasCollectionRequest -> HasCollectionResponse {
-        check names!(self.database, self.name);
+        check name_lengths!(self.database, self.name);
         respond { exists: image.has_collection(&self.database, &self.name) }
     }
 
     ListCollectionsRequest -> ListCollectionsResponse {
-        check names!(self.database);
+        check name_lengths!(self.database);
         check page::check(self.page.as_ref());
         let list = |page: &_| image.list_collections(&self.database, page);
         let (collections, next_token) = page::read(self.page.as_ref(), list)?;
@@ -163,18 +162,18 @@ reads! {
     }
 
     DescribePartitionRequest -> DescribePartitionResponse {
-        check names!(self.database, self.collection, self.name);
+        check name_lengths!(self.database, self.collection, self.name);
         let partition = image.describe_partition(&self.database, &self.collection, &self.name)?;
         respond { partition: partition.into_proto() }
     }
 
     HasPartitionRequest -> HasPartitionResponse {
-        check names!(self.database, self.collection, self.name);
+        check name_lengths!(self.database, self.collection, self.name);
         respond { exists: image.has_partition(&self.database, &self.collection, &self.name)? }
     }
 
     ListPartitionsRequest -> ListPartitionsResponse {
-        check names!(self.database, self.collection);
+        check name_lengths!(self.database, self.collection);
         check page::check(self.page.as_ref());
         let list = |page: &_| image.list_partitions(&self.database, &self.collection, page);
         let (partitions, next_token) = page::read(self.page.as_ref(), list)?;
@@ -182,17 +181,17 @@ reads! {
     }
 
     DescribeAliasRequest -> DescribeAliasResponse {
-        check names!(self.database, self.alias);
+        check name_lengths!(self.database, self.alias);
         respond { alias: image.describe_alias(&self.database, &self.alias)?.into_proto() }
     }
 
     HasAliasRequest -> HasAliasResponse {
-        check names!(self.database, self.alias);
+        check name_lengths!(self.database, self.alias);
         respond { exists: image.has_alias(&self.database, &self.alias) }
     }
 
     ListAliasesRequest -> ListAliasesResponse {
-        check names!(self.database, self.collection);
+        check name_lengths!(self.database, self.collection);
         check page::check(self.page.as_ref());
         let list = |page: &_| image.list_aliases(&self.database, &self.collection, page);
         let (aliases, next_token) = page::read(self.page.as_ref(), list)?;

@@ -6,19 +6,19 @@ use quorate_coordinator::{
     IndexCommand, IndexOutcome, IndexProgress, IndexReply, IndexResult, IndexState, IndexType, MetricType,
     SegmentId, SegmentIndex,
 };
-use quorate_machine::{Command, Image, Rejection, Reply};
+use quorate_machine::{Command, Rejection, Reply, StateImage};
 use quorate_types::limits::SEGMENTS_PER_REQUEST_MAX;
 
-use super::proto::{IntoProto, enums, messages};
-use super::read::{names, reads};
+use super::proto::{IntoProto, proto_enums, proto_messages};
+use super::read::{impl_reads, name_lengths};
 use super::write::{Proposal, Write, request_id};
-use super::{Malformed, count, keys, name, page, properties};
+use super::{Malformed, check_count, page, valid_keys, valid_name, valid_properties};
 
-enums! {
+proto_enums! {
     IndexState <=> v1::IndexState { Unissued, InProgress, Finished, Failed, Retry }
 }
 
-messages! {
+proto_messages! {
     self; // Names the converted value. Fields before a `;` are copied under the same name.
 
     FieldIndex => v1::IndexInfo {
@@ -31,11 +31,12 @@ messages! {
     IndexProgress => v1::IndexProgress {
         index, state, total_rows, indexed_rows, segments, indexed_segments, failed_segments;
         pending_rows: self.total_rows.saturating_sub(self.indexed_rows.saturating_add(self.failed_rows)),
-        failure: self.why,
+        failure: self.last_failure,
     }
     SegmentIndex => v1::SegmentIndexState {
         rows, state;
-        segment_id: self.segment, failure: self.why, files: self.built.files, bytes: self.built.bytes,
+        segment_id: self.segment, failure: self.last_failure,
+        files: self.built.files, bytes: self.built.bytes,
     }
 }
 
@@ -57,17 +58,17 @@ impl Write for v1::CreateIndexRequest {
             metric_type => Some(parse_name("metric_type", metric_type, MetricType::ALL)?),
         };
         let create = CreateIndex {
-            database: name("database", self.database)?,
-            collection: name("collection", self.collection)?,
-            field: name("field", self.field)?,
-            name: name("name", self.name)?,
+            database: valid_name("database", self.database)?,
+            collection: valid_name("collection", self.collection)?,
+            field: valid_name("field", self.field)?,
+            name: valid_name("name", self.name)?,
             index_type: parse_name("index_type", &self.index_type, IndexType::ALL)?,
             metric_type,
-            params: properties("params", self.params)?,
+            params: valid_properties("params", self.params)?,
         };
         Ok(Proposal {
             command: Command::from(IndexCommand::Create(create)),
-            request: request_id(self.request)?,
+            request_id: request_id(self.request)?,
         })
     }
 
@@ -86,15 +87,15 @@ impl Write for v1::AlterIndexRequest {
 
     fn proposal(self) -> Result<Proposal, Malformed> {
         let alter = AlterIndex {
-            database: name("database", self.database)?,
-            collection: name("collection", self.collection)?,
-            name: name("name", self.name)?,
-            set: properties("set", self.set)?,
-            remove: keys("remove", self.remove)?,
+            database: valid_name("database", self.database)?,
+            collection: valid_name("collection", self.collection)?,
+            name: valid_name("name", self.name)?,
+            set: valid_properties("set", self.set)?,
+            remove: valid_keys("remove", self.remove)?,
         };
         Ok(Proposal {
             command: Command::from(IndexCommand::Alter(alter)),
-            request: request_id(self.request)?,
+            request_id: request_id(self.request)?,
         })
     }
 
@@ -113,13 +114,13 @@ impl Write for v1::DropIndexRequest {
 
     fn proposal(self) -> Result<Proposal, Malformed> {
         let drop = DropIndex {
-            database: name("database", self.database)?,
-            collection: name("collection", self.collection)?,
-            name: name("name", self.name)?,
+            database: valid_name("database", self.database)?,
+            collection: valid_name("collection", self.collection)?,
+            name: valid_name("name", self.name)?,
         };
         Ok(Proposal {
             command: Command::from(IndexCommand::Drop(drop)),
-            request: request_id(self.request)?,
+            request_id: request_id(self.request)?,
         })
     }
 
@@ -133,17 +134,17 @@ impl Write for v1::DropIndexRequest {
     }
 }
 
-reads! {
+impl_reads! {
     self, image; // Names the request and the read-only view of the state for the entries below.
 
     DescribeIndexRequest -> DescribeIndexResponse {
-        check names!(self.database, self.collection, self.name);
+        check name_lengths!(self.database, self.collection, self.name);
         check selects_one_index(&self.name);
         respond { index: image.describe_index(&self.database, &self.collection, &self.name)?.into_proto() }
     }
 
     ListIndexesRequest -> ListIndexesResponse {
-        check names!(self.database, self.collection);
+        check name_lengths!(self.database, self.collection);
         check page::check(self.page.as_ref());
         let list = |page: &_| image.list_indexes(&self.database, &self.collection, page);
         let (indexes, next_token) = page::read(self.page.as_ref(), list)?;
@@ -151,16 +152,16 @@ reads! {
     }
 
     GetIndexBuildProgressRequest -> GetIndexBuildProgressResponse {
-        check names!(self.database, self.collection, self.name);
+        check name_lengths!(self.database, self.collection, self.name);
         check selects_one_index(&self.name);
         let found = image.index_progress(&self.database, &self.collection, &self.name)?;
         respond { progress: found.into_iter().next().into_proto() }
     }
 
     GetSegmentIndexStateRequest -> GetSegmentIndexStateResponse {
-        check names!(self.database, self.collection, self.name);
+        check name_lengths!(self.database, self.collection, self.name);
         check selects_one_index(&self.name);
-        check count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_REQUEST_MAX);
+        check check_count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_REQUEST_MAX);
         check page::check(self.page.as_ref());
         let segments = self.segment_ids.iter().copied().map(SegmentId).collect::<Vec<_>>();
         let index = (self.database.as_str(), self.collection.as_str(), self.name.as_str());
@@ -175,7 +176,7 @@ reads! {
     }
 
     GetIndexStatisticsRequest -> GetIndexStatisticsResponse {
-        check names!(self.database, self.collection);
+        check name_lengths!(self.database, self.collection);
         respond { indexes: image.index_progress(&self.database, &self.collection, "")?.into_proto() }
     }
 }
@@ -189,7 +190,7 @@ fn selects_one_index(name: &str) -> Result<(), Malformed> {
 }
 
 fn built_indexes(
-    image: &Image,
+    image: &StateImage,
     collection: CollectionId,
     segment: SegmentId,
 ) -> Result<Vec<v1::SegmentIndex>, Rejection> {

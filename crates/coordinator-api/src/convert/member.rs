@@ -12,7 +12,7 @@ use super::Malformed;
 /// The maximum number of node ids in one list, which is more than any cluster has members.
 const NODES_MAX: usize = 64;
 
-pub(crate) fn change(request: v1::ChangeMembersRequest) -> Result<MemberChange, Malformed> {
+pub(crate) fn change_from_proto(request: v1::ChangeMembersRequest) -> Result<MemberChange, Malformed> {
     let change = MemberChange {
         promote: nodes("promote", &request.promote)?,
         remove: nodes("remove", &request.remove)?,
@@ -49,7 +49,7 @@ pub(crate) fn new_member(request: v1::AddPendingMemberRequest) -> Result<NewMemb
     })
 }
 
-pub(crate) fn pending(pending: PendingMember) -> v1::PendingMember {
+pub(crate) fn pending_to_proto(pending: PendingMember) -> v1::PendingMember {
     v1::PendingMember {
         node_id: pending.node.0,
         name: pending.new.name,
@@ -120,7 +120,7 @@ mod tests {
             ("too many nodes", request(&many, &[]), Err("promote")),
         ];
         for (case, request, want) in cases {
-            let got = change(request).map_err(|malformed| malformed.field);
+            let got = change_from_proto(request).map_err(|malformed| malformed.field);
             let want = want
                 .map(|(promote, remove)| MemberChange {
                     promote: nodes(promote),

@@ -4,8 +4,7 @@
 //! lists are checked here, so that oversized data never enters the log. Rules that depend on state or
 //! meaning, such as valid names and schemas, belong to the state machine, which rejects what breaks them.
 //!
-//! Each service declares its message, read and write conversions with the macros in `proto`, `read` and
-//! `write`.
+//! Each service declares its conversions with the macros in the modules `proto`, `read` and `write`.
 
 pub(crate) mod assignment;
 mod catalog;
@@ -18,9 +17,9 @@ mod query;
 pub(crate) mod read;
 pub(crate) mod role;
 mod schema;
+pub(crate) mod segment_map;
 pub(crate) mod selector;
 pub(crate) mod session;
-pub(crate) mod shard_view;
 pub(crate) mod watch;
 pub(crate) mod worker;
 pub(crate) mod write;
@@ -57,7 +56,7 @@ impl Malformed {
         Self::new(field, "is missing")
     }
 
-    fn unknown(field: impl Into<String>, number: i32) -> Self {
+    fn unknown_value(field: impl Into<String>, number: i32) -> Self {
         Self::new(
             field,
             format!("has the unknown value {number}; the client may be from a newer release"),
@@ -65,7 +64,7 @@ impl Malformed {
     }
 
     /// Prefixes the field's path with `outer`, the field of the enclosing message.
-    pub(crate) fn under(self, outer: &str) -> Self {
+    pub(crate) fn nested_in(self, outer: &str) -> Self {
         let Self { field, why } = self;
         Self {
             field: format!("{outer}.{field}"),
@@ -74,7 +73,7 @@ impl Malformed {
     }
 }
 
-fn size(field: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
+fn check_size(field: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
     if bytes > max {
         let why = format!("has {bytes} bytes; at most {max} are allowed");
         return Err(Malformed::new(field, why));
@@ -82,20 +81,20 @@ fn size(field: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
     Ok(())
 }
 
-fn text(field: &str, text: String, bytes_max: usize) -> Result<String, Malformed> {
-    size(field, text.len(), bytes_max).map(|()| text)
+fn valid_string(field: &str, text: String, bytes_max: usize) -> Result<String, Malformed> {
+    check_size(field, text.len(), bytes_max).map(|()| text)
 }
 
 /// Checks the length of a name. The state machine checks the other rules.
-fn name(field: &str, name: String) -> Result<String, Malformed> {
-    text(field, name, NAME_BYTES_MAX)
+fn valid_name(field: &str, name: String) -> Result<String, Malformed> {
+    valid_string(field, name, NAME_BYTES_MAX)
 }
 
-fn description(field: &str, description: String) -> Result<String, Malformed> {
-    text(field, description, DESCRIPTION_BYTES_MAX)
+fn valid_description(field: &str, description: String) -> Result<String, Malformed> {
+    valid_string(field, description, DESCRIPTION_BYTES_MAX)
 }
 
-fn count(field: &str, count: usize, max: usize) -> Result<(), Malformed> {
+fn check_count(field: &str, count: usize, max: usize) -> Result<(), Malformed> {
     if count > max {
         let why = format!("has {count} entries; at most {max} are allowed");
         return Err(Malformed::new(field, why));
@@ -104,26 +103,27 @@ fn count(field: &str, count: usize, max: usize) -> Result<(), Malformed> {
 }
 
 /// Converts a list of at most `max` messages. The path in an error includes the message's index.
-fn list<M, T>(
+fn convert_list<M, T>(
     field: &str,
     messages: Vec<M>,
     max: usize,
     convert: fn(M) -> Result<T, Malformed>,
 ) -> Result<Vec<T>, Malformed> {
-    count(field, messages.len(), max)?;
+    check_count(field, messages.len(), max)?;
     let convert =
-        |(index, message)| convert(message).map_err(|error| error.under(&format!("{field}[{index}]")));
+        |(index, message)| convert(message).map_err(|error| error.nested_in(&format!("{field}[{index}]")));
     messages.into_iter().enumerate().map(convert).collect()
 }
 
-fn texts(field: &str, texts: &[String], max: usize, bytes_max: usize) -> Result<(), Malformed> {
-    count(field, texts.len(), max)?;
-    let check = |(index, text): (usize, &String)| size(&format!("{field}[{index}]"), text.len(), bytes_max);
+fn check_strings(field: &str, texts: &[String], max: usize, bytes_max: usize) -> Result<(), Malformed> {
+    check_count(field, texts.len(), max)?;
+    let check =
+        |(index, text): (usize, &String)| check_size(&format!("{field}[{index}]"), text.len(), bytes_max);
     texts.iter().enumerate().try_for_each(check)
 }
 
 /// Checks the size of a key or a value in a map. `side` is "key" or "value".
-fn map_entry(field: &str, side: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
+fn check_map_entry(field: &str, side: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
     if bytes > max {
         let why = format!("has a {side} of {bytes} bytes; at most {max} are allowed");
         return Err(Malformed::new(field, why));
@@ -131,16 +131,16 @@ fn map_entry(field: &str, side: &str, bytes: usize, max: usize) -> Result<(), Ma
     Ok(())
 }
 
-fn properties(field: &str, properties: BTreeMap<String, String>) -> Result<Properties, Malformed> {
-    count(field, properties.len(), PROPERTIES_MAX)?;
+fn valid_properties(field: &str, properties: BTreeMap<String, String>) -> Result<Properties, Malformed> {
+    check_count(field, properties.len(), PROPERTIES_MAX)?;
     for (key, value) in &properties {
-        map_entry(field, "key", key.len(), PROPERTY_KEY_BYTES_MAX)?;
-        map_entry(field, "value", value.len(), PROPERTY_VALUE_BYTES_MAX)?;
+        check_map_entry(field, "key", key.len(), PROPERTY_KEY_BYTES_MAX)?;
+        check_map_entry(field, "value", value.len(), PROPERTY_VALUE_BYTES_MAX)?;
     }
     Ok(properties)
 }
 
 /// Checks a list of property keys to remove.
-fn keys(field: &str, keys: Vec<String>) -> Result<Vec<String>, Malformed> {
-    texts(field, &keys, PROPERTIES_MAX, PROPERTY_KEY_BYTES_MAX).map(|()| keys)
+fn valid_keys(field: &str, keys: Vec<String>) -> Result<Vec<String>, Malformed> {
+    check_strings(field, &keys, PROPERTIES_MAX, PROPERTY_KEY_BYTES_MAX).map(|()| keys)
 }

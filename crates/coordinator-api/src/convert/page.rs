@@ -11,14 +11,14 @@ use quorate_state::{Page, PageRequest};
 use quorate_types::limits::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
 
 use super::proto::IntoProto;
-use super::{Malformed, size};
+use super::{Malformed, check_size};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_TOKEN_BYTES_MAX};
 
 /// Rows read between checks of the byte limit. A row is under 2 MB, so a page overshoots by under 16 MB.
 const ROWS_PER_STEP: u32 = 8;
 
 pub(crate) fn check(page: Option<&v1::Page>) -> Result<(), Malformed> {
-    size(
+    check_size(
         "page.token",
         page.map_or(0, |page| page.token.len()),
         PAGE_TOKEN_BYTES_MAX,

@@ -66,7 +66,7 @@ impl<T: IntoProto<P>, P> IntoProto<Option<P>> for Option<T> {
 /// Converts structs to messages: `Type => v1::Message { a, b; c: expression }` copies the fields `a` and `b`.
 /// Expressions are evaluated first, and all values go through [`IntoProto`]. A table begins with `self;`, as
 /// macro hygiene would otherwise hide `self` from the expressions.
-macro_rules! messages {
+macro_rules! proto_messages {
     ($self:ident; $(
         $type:ty => v1::$message:ident { $($same:ident),* $(; $($field:ident: $value:expr),+)? $(,)? }
     )+) => {$(
@@ -89,7 +89,7 @@ macro_rules! messages {
 }
 
 /// Converts enums in both directions: `Type <=> v1::Enum { SameInBoth; Variant <=> ProtoVariant }`.
-macro_rules! enums {
+macro_rules! proto_enums {
     ($(
         $type:ident <=> $proto:ty { $($same:ident),+ $(; $($variant:ident <=> $renamed:ident),+)? $(,)? }
     )+) => {$(
@@ -104,7 +104,7 @@ macro_rules! enums {
 
         impl $crate::convert::proto::ProtoEnum for $type {
             fn optional(field: &str, number: i32) -> Result<Option<Self>, Malformed> {
-                Ok(match <$proto>::try_from(number).map_err(|_| Malformed::unknown(field, number))? {
+                Ok(match <$proto>::try_from(number).map_err(|_| Malformed::unknown_value(field, number))? {
                     <$proto>::Unspecified => None,
                     $(<$proto>::$same => Some(Self::$same),)+
                     $($(<$proto>::$renamed => Some(Self::$variant),)+)?
@@ -114,4 +114,4 @@ macro_rules! enums {
     )+};
 }
 
-pub(super) use {enums, messages};
+pub(super) use {proto_enums, proto_messages};

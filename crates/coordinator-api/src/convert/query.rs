@@ -7,32 +7,32 @@ use quorate_coordinator::{
     ResourceGroup, ServedCount, ServedSegment, Session, ShardLeadership, TransferNode, TransferReplicas,
     WorkerId,
 };
-use quorate_machine::{Command, Image, Rejection, Reply};
+use quorate_machine::{Command, Rejection, Reply, StateImage};
 use quorate_state::Page;
 use quorate_types::limits::{NAME_BYTES_MAX, PARTITIONS_PER_COLLECTION_MAX, QUERY_REPLICAS_MAX};
 
-use super::proto::{IntoProto, messages};
-use super::read::{names, reads};
+use super::proto::{IntoProto, proto_messages};
+use super::read::{impl_reads, name_lengths};
 use super::write::writes;
-use super::{Malformed, name, page, texts};
+use super::{Malformed, check_strings, page, valid_name};
 
-messages! {
+proto_messages! {
     self; // Names the converted value. Fields before a `;` are copied under the same name.
 
     ShardLeadership => v1::ShardLeadership {
         shard, epoch;
         collection_id: self.collection, replica_id: self.replica, worker_id: self.worker,
-        leaving: self.is_leaving,
+        leaving: self.is_releasing,
     }
     Load => v1::Load {
         replicas;
         collection_id: self.collection,
         // If `all_but` is true, `partition_ids` lists the partitions that are not loaded.
-        all_but: matches!(self.partitions, LoadedPartitions::AllBut(_)),
+        all_but: matches!(self.partitions, LoadedPartitions::AllExcept(_)),
         partition_ids: match self.partitions {
-            LoadedPartitions::AllBut(ids) | LoadedPartitions::Only(ids) => Vec::from_iter(ids),
+            LoadedPartitions::AllExcept(ids) | LoadedPartitions::Only(ids) => Vec::from_iter(ids),
         },
-        since_ms: self.since,
+        since_ms: self.loaded_at,
     }
     QueryReplica => v1::LoadedReplica { resource_group; replica_id: self.id }
     ResourceGroup => v1::ResourceGroup { name, replicas; created_at_ms: self.created_at }
@@ -42,8 +42,8 @@ writes! {
     self; // Names the request. An entry is `Request -> Response as command, reply => response fields`.
 
     LoadCollectionRequest -> LoadCollectionResponse as Command::from(QueryCommand::Load(LoadCollection {
-        database: name("database", self.database)?,
-        collection: name("collection", self.collection)?,
+        database: valid_name("database", self.database)?,
+        collection: valid_name("collection", self.collection)?,
         partitions: Vec::new(),
         replicas: self.replicas,
         resource_groups: resource_groups(self.resource_groups)?,
@@ -51,14 +51,14 @@ writes! {
 
     ReleaseCollectionRequest -> ReleaseCollectionResponse as
     Command::from(QueryCommand::Release(ReleaseCollection {
-        database: name("database", self.database)?,
-        collection: name("collection", self.collection)?,
+        database: valid_name("database", self.database)?,
+        collection: valid_name("collection", self.collection)?,
         partitions: Vec::new(),
     })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::Released { existed })) => { existed };
 
     LoadPartitionsRequest -> LoadPartitionsResponse as Command::from(QueryCommand::Load(LoadCollection {
-        database: name("database", self.database)?,
-        collection: name("collection", self.collection)?,
+        database: valid_name("database", self.database)?,
+        collection: valid_name("collection", self.collection)?,
         partitions: partitions(self.partitions)?,
         replicas: self.replicas,
         resource_groups: resource_groups(self.resource_groups)?,
@@ -66,31 +66,31 @@ writes! {
 
     ReleasePartitionsRequest -> ReleasePartitionsResponse as
     Command::from(QueryCommand::Release(ReleaseCollection {
-        database: name("database", self.database)?,
-        collection: name("collection", self.collection)?,
+        database: valid_name("database", self.database)?,
+        collection: valid_name("collection", self.collection)?,
         partitions: partitions(self.partitions)?,
     })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::Released { existed })) => { existed };
 
     CreateResourceGroupRequest -> CreateResourceGroupResponse as
     Command::from(QueryCommand::CreateResourceGroup {
-        name: name("name", self.name)?,
+        name: valid_name("name", self.name)?,
     }), Reply::Coordinator(CoordinatorReply::Query(QueryReply::ResourceGroupCreated)) => {};
 
     DropResourceGroupRequest -> DropResourceGroupResponse as Command::from(QueryCommand::DropResourceGroup {
-        name: name("name", self.name)?,
+        name: valid_name("name", self.name)?,
     }), Reply::Coordinator(CoordinatorReply::Query(QueryReply::ResourceGroupDropped { existed })) => { existed };
 
     TransferNodeRequest -> TransferNodeResponse as Command::from(QueryCommand::TransferNode(TransferNode {
-        node: name("node", self.node)?,
-        resource_group: name("resource_group", self.resource_group)?,
+        node: valid_name("node", self.node)?,
+        resource_group: valid_name("resource_group", self.resource_group)?,
     })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::NodeTransferred)) => {};
 
     TransferReplicaRequest -> TransferReplicaResponse as
     Command::from(QueryCommand::TransferReplicas(TransferReplicas {
-        database: name("database", self.database)?,
-        collection: name("collection", self.collection)?,
-        from: name("source_resource_group", self.source_resource_group)?,
-        to: name("target_resource_group", self.target_resource_group)?,
+        database: valid_name("database", self.database)?,
+        collection: valid_name("collection", self.collection)?,
+        from: valid_name("source_resource_group", self.source_resource_group)?,
+        to: valid_name("target_resource_group", self.target_resource_group)?,
         replicas: self.replicas.max(1),
     })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::ReplicasTransferred)) => {};
 
@@ -103,12 +103,12 @@ writes! {
         Reply::Coordinator(CoordinatorReply::Query(QueryReply::BalancePaused { .. })) => {};
 }
 
-reads! {
+impl_reads! {
     self, image; // Names the request and the read-only view of the state for the entries below.
 
     GetLoadStateRequest -> GetLoadStateResponse {
-        check names!(self.database, self.collection);
-        check texts("partitions", &self.partitions, PARTITIONS_PER_COLLECTION_MAX, NAME_BYTES_MAX);
+        check name_lengths!(self.database, self.collection);
+        check check_strings("partitions", &self.partitions, PARTITIONS_PER_COLLECTION_MAX, NAME_BYTES_MAX);
         let collection = image.describe_collection(&self.database, &self.collection)?;
         let partitions = self.partitions.iter().map(|name| image.find_partition(&collection, name));
         let partitions = partitions.collect::<Result<Vec<_>, _>>()?;
@@ -116,7 +116,7 @@ reads! {
     }
 
     ShowLoadCollectionsRequest -> ShowLoadCollectionsResponse {
-        check names!(self.database);
+        check name_lengths!(self.database);
         check page::check(self.page.as_ref());
         let list = |page: &_| {
             let Page { items, next_token } = image.list_collections(&self.database, page)?;
@@ -128,7 +128,7 @@ reads! {
     }
 
     ShowLoadPartitionsRequest -> ShowLoadPartitionsResponse {
-        check names!(self.database, self.collection);
+        check name_lengths!(self.database, self.collection);
         check page::check(self.page.as_ref());
         let (_, load) = find_load(image, &self.database, &self.collection)?;
         let load_progress = image.load_progress(&load);
@@ -147,19 +147,19 @@ reads! {
     }
 
     GetReplicasRequest -> GetReplicasResponse {
-        check names!(self.database, self.collection);
+        check name_lengths!(self.database, self.collection);
         let (_, load) = find_load(image, &self.database, &self.collection)?;
         respond { replicas: replicas(image, load) }
     }
 
     GetShardLeadersRequest -> GetShardLeadersResponse {
-        check names!(self.database, self.collection);
+        check name_lengths!(self.database, self.collection);
         let (collection, load) = find_load(image, &self.database, &self.collection)?;
         respond { shards: shard_leaders(image, collection, &load) }
     }
 
     ListLoadedSegmentsRequest -> ListLoadedSegmentsResponse {
-        check names!(self.database, self.collection);
+        check name_lengths!(self.database, self.collection);
         check require_replica_id(self.replica_id);
         check page::check(self.page.as_ref());
         let (collection, load) = find_load(image, &self.database, &self.collection)?;
@@ -169,9 +169,9 @@ reads! {
         let convert = |segment: ServedSegment| v1::LoadedSegment {
             segment_id: segment.segment.0,
             rows: segment.rows,
-            node: segment.worker.and_then(|worker| node_of(image, worker)),
+            node: segment.worker.and_then(|worker| query_node_of(image, worker)),
             served: segment.is_served,
-            leaving: segment.is_leaving,
+            leaving: segment.is_releasing,
             failure: segment.failure,
         };
         let (segments, next_token) = page::read_with(self.page.as_ref(), list, convert)?;
@@ -183,7 +183,7 @@ reads! {
     }
 
     DescribeResourceGroupRequest -> DescribeResourceGroupResponse {
-        check names!(self.name);
+        check name_lengths!(self.name);
         let group = image.describe_resource_group(&self.name)?;
         let nodes = image.resource_group_nodes(&group.name).map(node).collect();
         respond { resource_group: group.into_proto(), nodes }
@@ -191,7 +191,7 @@ reads! {
 
     CheckBalanceStatusRequest -> CheckBalanceStatusResponse {
         let balance = image.balance();
-        respond { suspended: balance.paused, since_ms: balance.since.0 }
+        respond { suspended: balance.paused, since_ms: balance.changed_at.0 }
     }
 }
 
@@ -200,7 +200,7 @@ fn partitions(partitions: Vec<String>) -> Result<Vec<String>, Malformed> {
         let why = "is empty; name at least one partition, or request the whole collection";
         return Err(Malformed::new("partitions", why));
     }
-    texts(
+    check_strings(
         "partitions",
         &partitions,
         PARTITIONS_PER_COLLECTION_MAX,
@@ -210,7 +210,7 @@ fn partitions(partitions: Vec<String>) -> Result<Vec<String>, Malformed> {
 }
 
 fn resource_groups(groups: Vec<String>) -> Result<Vec<String>, Malformed> {
-    texts("resource_groups", &groups, QUERY_REPLICAS_MAX, NAME_BYTES_MAX).map(|()| groups)
+    check_strings("resource_groups", &groups, QUERY_REPLICAS_MAX, NAME_BYTES_MAX).map(|()| groups)
 }
 
 fn require_replica_id(replica_id: u64) -> Result<(), Malformed> {
@@ -221,7 +221,7 @@ fn require_replica_id(replica_id: u64) -> Result<(), Malformed> {
 }
 
 /// Looks up a collection and its `Load`: the loaded partitions and query replicas. Fails if it is not loaded.
-fn find_load(image: &Image, database: &str, name: &str) -> Result<(Collection, Load), Rejection> {
+fn find_load(image: &StateImage, database: &str, name: &str) -> Result<(Collection, Load), Rejection> {
     let collection = image.describe_collection(database, name)?;
     let load = image.describe_load(&collection)?;
     Ok((collection, load))
@@ -230,7 +230,7 @@ fn find_load(image: &Image, database: &str, name: &str) -> Result<(Collection, L
 /// The combined load progress. Each argument counts the items that are needed and those already served.
 fn progress(shards: ServedCount, segments: ServedCount) -> v1::LoadProgress {
     let all = shards.plus(segments);
-    let state = if all.served == all.wanted {
+    let state = if all.served == all.total {
         v1::LoadState::Loaded
     } else {
         v1::LoadState::Loading
@@ -239,9 +239,9 @@ fn progress(shards: ServedCount, segments: ServedCount) -> v1::LoadProgress {
         state: state.into(),
         percent: all.percent(),
         // The casts cannot overflow: a collection has at most 16 shards and 16 replicas.
-        shards: shards.wanted as u32,
+        shards: shards.total as u32,
         shards_served: shards.served as u32,
-        segments: segments.wanted,
+        segments: segments.total,
         segments_served: segments.served,
     }
 }
@@ -251,7 +251,7 @@ fn total_progress(load_progress: &LoadProgress) -> v1::LoadProgress {
 }
 
 /// The load progress of these partitions, or of the whole collection if none is given.
-fn load_state(image: &Image, collection: &Collection, partitions: &[PartitionId]) -> v1::LoadProgress {
+fn load_state(image: &StateImage, collection: &Collection, partitions: &[PartitionId]) -> v1::LoadProgress {
     let load = image.load(collection.id);
     let Some(load) = load.filter(|load| partitions.iter().all(|id| load.partitions.has(*id))) else {
         return v1::LoadProgress {
@@ -268,19 +268,19 @@ fn load_state(image: &Image, collection: &Collection, partitions: &[PartitionId]
     progress(load_progress.shards, segments)
 }
 
-fn loaded_collection(image: &Image, collection: Collection) -> Option<v1::LoadedCollection> {
+fn loaded_collection(image: &StateImage, collection: Collection) -> Option<v1::LoadedCollection> {
     let load = image.load(collection.id)?;
     Some(v1::LoadedCollection {
         collection_id: load.collection.0,
         name: collection.name,
         replicas: load.replicas.len() as u32,
         progress: Some(total_progress(&image.load_progress(&load))),
-        since_ms: load.since.0,
+        since_ms: load.loaded_at.0,
         partly: !load.partitions.is_all(),
     })
 }
 
-fn replicas(image: &Image, load: Load) -> Vec<v1::CollectionReplica> {
+fn replicas(image: &StateImage, load: Load) -> Vec<v1::CollectionReplica> {
     let nodes = image.replica_nodes(load.collection);
     let replica = |replica: QueryReplica| {
         let nodes = nodes.iter().filter(|(id, _)| *id == replica.id);
@@ -293,7 +293,7 @@ fn replicas(image: &Image, load: Load) -> Vec<v1::CollectionReplica> {
     load.replicas.into_iter().map(replica).collect()
 }
 
-fn shard_leaders(image: &Image, collection: Collection, load: &Load) -> Vec<v1::ShardLeaders> {
+fn shard_leaders(image: &StateImage, collection: Collection, load: &Load) -> Vec<v1::ShardLeaders> {
     let shards = collection.shards.into_iter().map(|shard| v1::ShardLeaders {
         channel: shard.virtual_channel,
         leaders: Vec::new(),
@@ -310,8 +310,7 @@ fn shard_leaders(image: &Image, collection: Collection, load: &Load) -> Vec<v1::
 
 fn node(session: Session) -> v1::QueryNode {
     v1::QueryNode {
-        // `work_as` is the session's worker id.
-        worker_id: session.work_as.map_or(0, |worker_id| worker_id.0),
+        worker_id: session.worker_id.map_or(0, |worker_id| worker_id.0),
         name: session.worker.name,
         address: session.worker.address,
         zone: session.worker.zone,
@@ -319,7 +318,7 @@ fn node(session: Session) -> v1::QueryNode {
 }
 
 /// A worker as a query node, or `None` if it has no session.
-pub(super) fn node_of(image: &Image, worker: WorkerId) -> Option<v1::QueryNode> {
+pub(super) fn query_node_of(image: &StateImage, worker: WorkerId) -> Option<v1::QueryNode> {
     let session = image.worker(worker)?.session?;
     image.session(session).map(node)
 }

@@ -1,7 +1,7 @@
-//! The [`Read`] trait of read-only gRPC requests, and the `reads!` macro that implements it from a table.
+//! The [`Read`] trait of read-only gRPC requests, and `impl_reads!`, which implements it from a table.
 
 use quorate_api::v1;
-use quorate_machine::{Image, Rejection};
+use quorate_machine::{Rejection, StateImage};
 
 use super::Malformed;
 
@@ -12,20 +12,20 @@ pub(crate) trait Read: Send + 'static {
     fn check(&self) -> Result<(), Malformed>;
 
     /// Builds the response from `image`, a read-only view of the state.
-    fn response(&self, image: &Image) -> Result<Self::Response, Rejection>;
+    fn response(&self, image: &StateImage) -> Result<Self::Response, Rejection>;
 }
 
 /// The revision and applied index that a response reflects.
-pub(crate) fn position(image: &Image) -> Option<v1::ReadPosition> {
+pub(crate) fn position(image: &StateImage) -> Option<v1::ReadPosition> {
     Some(v1::ReadPosition {
         revision: image.revision().0,
-        applied_index: image.position().map_or(0, |index| index.0),
+        applied_index: image.applied_index().map_or(0, |index| index.0),
     })
 }
 
 /// Implements [`Read`]. Each entry has the request's checks in order, then `let` statements, and then all
 /// fields of the response except `position`. A table begins with `self, image;` to put both in scope.
-macro_rules! reads {
+macro_rules! impl_reads {
     ($self:ident, $image:ident; $($request:ident -> $response:ident {
         $(check $check:expr;)*
         $(let $binding:pat = $bound:expr;)*
@@ -39,7 +39,7 @@ macro_rules! reads {
                 Ok(())
             }
 
-            fn response(&$self, $image: &quorate_machine::Image) -> Result<Self::Response, quorate_machine::Rejection> {
+            fn response(&$self, $image: &quorate_machine::StateImage) -> Result<Self::Response, quorate_machine::Rejection> {
                 $(let $binding = $bound;)*
                 let position = $crate::convert::read::position($image);
                 Ok(v1::$response { $($field $(: $value)?,)+ position })
@@ -49,12 +49,12 @@ macro_rules! reads {
 }
 
 /// Checks the lengths of the names in these fields of a request.
-macro_rules! names {
+macro_rules! name_lengths {
     ($($request:ident.$field:ident),+) => {
         [$((stringify!($field), $request.$field.len())),+].into_iter().try_for_each(|(field, bytes)| {
-            $crate::convert::size(field, bytes, quorate_types::limits::NAME_BYTES_MAX)
+            $crate::convert::check_size(field, bytes, quorate_types::limits::NAME_BYTES_MAX)
         })
     };
 }
 
-pub(super) use {names, reads};
+pub(super) use {impl_reads, name_lengths};

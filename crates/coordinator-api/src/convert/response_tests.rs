@@ -12,7 +12,7 @@ use quorate_types::{Index, LogTime};
 
 use super::proto::IntoProto;
 use super::read::Read;
-use super::write::{Write, streamed};
+use super::write::{Write, parse_streamed};
 
 fn owned(text: &str) -> String {
     text.to_owned()
@@ -346,7 +346,7 @@ fn index_progress_counts_pending_rows_and_names_the_types() {
         segments: 9,
         indexed_segments: 5,
         failed_segments: 2,
-        why: owned("disk full"),
+        last_failure: owned("disk full"),
     };
     let progress: v1::IndexProgress = progress.into_proto();
     assert_eq!(progress.pending_rows, 30);
@@ -362,7 +362,7 @@ fn reply_converts_only_to_the_response_of_its_own_write() {
     assert_eq!(v1::CreateCollectionRequest::response(created.clone()), None);
 
     let write = v1::write_request::Write::CreateDatabase(Default::default());
-    let to_response = streamed(write).expect("well-formed").to_response;
+    let to_response = parse_streamed(write).expect("well-formed").to_response;
     let want = v1::write_response::Answer::CreateDatabase(want);
     assert_eq!(to_response(created), Some(want));
     assert_eq!(
@@ -371,9 +371,9 @@ fn reply_converts_only_to_the_response_of_its_own_write() {
     );
 
     let assigned = Reply::Coordinator(CoordinatorReply::Data(DataReply::Assigned {
-        until: LogTime(9),
+        expires_at: LogTime(9),
         rows: vec![AssignedRows {
-            wanted: 1,
+            request_index: 1,
             segment: SegmentId(2),
             rows: 3,
         }],

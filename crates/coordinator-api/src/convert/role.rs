@@ -1,20 +1,20 @@
-//! Converts the messages of role elections, in which one of several candidate processes holds a named role.
+//! Converts the messages of elected roles, which choose the one active instance of an external service.
 
 use std::cmp::Reverse;
 
 use quorate_api::v1;
 use quorate_coordinator::{ElectedRole, RoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
-use quorate_machine::{Command, Image};
+use quorate_machine::{Command, StateImage};
 
-use super::{Malformed, name};
+use super::{Malformed, valid_name};
 
 const CANDIDATE_ID_BYTES: usize = 16;
 
 pub(crate) fn role_name(role: String) -> Result<String, Malformed> {
-    name("role", role)
+    valid_name("role", role)
 }
 
-pub(crate) fn heartbeat(request: v1::RoleHeartbeatRequest) -> Result<Command, Malformed> {
+pub(crate) fn heartbeat_command(request: v1::RoleHeartbeatRequest) -> Result<Command, Malformed> {
     if request.candidate_id.len() != CANDIDATE_ID_BYTES {
         let why = format!("must be {CANDIDATE_ID_BYTES} random bytes");
         return Err(Malformed::new("candidate_id", why));
@@ -22,7 +22,7 @@ pub(crate) fn heartbeat(request: v1::RoleHeartbeatRequest) -> Result<Command, Ma
     Ok(Command::from(RoleHeartbeat {
         role: role_name(request.role)?,
         candidate: request.candidate_id.into(),
-        name: name("name", request.name)?,
+        name: valid_name("name", request.name)?,
         priority: request.priority,
         ttl_ms: request.ttl_ms,
         preempt_after_ms: request.preempt_after_ms,
@@ -34,11 +34,11 @@ pub(crate) fn heartbeat(request: v1::RoleHeartbeatRequest) -> Result<Command, Ma
     }))
 }
 
-pub(crate) fn transfer(request: v1::TransferRoleRequest) -> Result<Command, Malformed> {
+pub(crate) fn transfer_command(request: v1::TransferRoleRequest) -> Result<Command, Malformed> {
     Ok(Command::from(TransferRole {
         role: role_name(request.role)?,
         token: request.token,
-        to: name("to", request.to)?,
+        to: valid_name("to", request.to)?,
         revoke: request.revoke,
     }))
 }
@@ -53,7 +53,7 @@ pub(crate) fn heartbeat_response(status: RoleStatus) -> v1::RoleHeartbeatRespons
 }
 
 /// All roles, sorted by name.
-pub(crate) fn list(image: &Image) -> Vec<v1::RoleInfo> {
+pub(crate) fn list(image: &StateImage) -> Vec<v1::RoleInfo> {
     image.roles().iter().map(info).collect()
 }
 

@@ -5,10 +5,10 @@ use quorate_api::v1::default_value::Kind;
 use quorate_coordinator::{DataType, DefaultValue, Field, Schema};
 use quorate_types::limits::{FIELDS_MAX, VARCHAR_BYTES_MAX};
 
-use super::proto::{IntoProto, ProtoEnum, enums, messages};
-use super::{Malformed, description, list, name, properties, text};
+use super::proto::{IntoProto, ProtoEnum, proto_enums, proto_messages};
+use super::{Malformed, convert_list, valid_description, valid_name, valid_properties, valid_string};
 
-enums! {
+proto_enums! {
     DataType <=> v1::DataType {
         Bool, Int8, Int16, Int32, Int64, Float, Double, Array, Json,
         BinaryVector, FloatVector, Float16Vector, SparseFloatVector, Int8Vector;
@@ -16,7 +16,7 @@ enums! {
     }
 }
 
-messages! {
+proto_messages! {
     self; // Names the converted value inside the macro. The listed fields are copied under the same name.
 
     Schema => v1::Schema { fields, dynamic_fields }
@@ -48,7 +48,7 @@ impl IntoProto<v1::DefaultValue> for DefaultValue {
 /// Converts the schema of a new collection. Ignores its field ids, because the cluster assigns them.
 pub(super) fn from_proto(schema: v1::Schema) -> Result<Schema, Malformed> {
     Ok(Schema {
-        fields: list("fields", schema.fields, FIELDS_MAX, field_from_proto)?,
+        fields: convert_list("fields", schema.fields, FIELDS_MAX, field_from_proto)?,
         dynamic_fields: schema.dynamic_fields,
     })
 }
@@ -58,8 +58,8 @@ fn field_from_proto(field: v1::Field) -> Result<Field, Malformed> {
     let default_value = field.default_value.map(default_from_proto).transpose()?;
     Ok(Field {
         id: 0,
-        name: name("name", field.name)?,
-        description: description("description", field.description)?,
+        name: valid_name("name", field.name)?,
+        description: valid_description("description", field.description)?,
         data_type: DataType::required("data_type", field.data_type)?,
         element_type,
         primary_key: field.primary_key,
@@ -70,7 +70,7 @@ fn field_from_proto(field: v1::Field) -> Result<Field, Malformed> {
         dimension: field.dimension,
         max_length: field.max_length,
         max_capacity: field.max_capacity,
-        properties: properties("properties", field.properties)?,
+        properties: valid_properties("properties", field.properties)?,
     })
 }
 
@@ -83,7 +83,7 @@ fn default_from_proto(value: v1::DefaultValue) -> Result<DefaultValue, Malformed
         Some(Kind::DoubleValue(value)) => DefaultValue::Double(value),
         Some(Kind::StringValue(value)) => {
             let bytes_max = VARCHAR_BYTES_MAX as usize;
-            DefaultValue::String(text("default_value.string_value", value, bytes_max)?)
+            DefaultValue::String(valid_string("default_value.string_value", value, bytes_max)?)
         }
     })
 }

@@ -4,14 +4,16 @@
 
 use quorate_api::v1;
 use quorate_coordinator::{
-    CollectionId, CoordinatorRejection, IndexId, IndexOutcome, QueryReplicaId, SegmentId, Work, WorkKind,
-    WorkerId, WorkerKind,
+    CollectionId, CoordinatorRejection, IndexId, IndexOutcome, QueryReplicaId, SegmentId, WorkItemId,
+    WorkKind, WorkerId, WorkerKind,
 };
-use quorate_machine::{Image, Rejection};
+use quorate_machine::{Rejection, StateImage};
 use quorate_types::limits::{NAME_BYTES_MAX, WORKER_TEXT_BYTES_MAX};
 
 use super::proto::ProtoEnum;
-use super::{Malformed, text};
+use super::{Malformed, valid_string};
+
+const NO_REPLICA: QueryReplicaId = QueryReplicaId(0);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WorkerSelector {
@@ -35,9 +37,9 @@ pub(crate) fn worker_selector(
     if selector.worker_id != 0 {
         return Ok(WorkerSelector::Id(WorkerId(selector.worker_id)));
     }
-    let named = || {
+    let parse_name = || {
         let kind = WorkerKind::optional("kind", selector.kind)?;
-        let name = text("name", selector.name, WORKER_TEXT_BYTES_MAX)?;
+        let name = valid_string("name", selector.name, WORKER_TEXT_BYTES_MAX)?;
         if name.is_empty() {
             return Err(Malformed::new(
                 "name",
@@ -46,12 +48,12 @@ pub(crate) fn worker_selector(
         }
         Ok(WorkerSelector::Name { name, kind })
     };
-    named().map_err(|malformed| malformed.under(field))
+    parse_name().map_err(|malformed| malformed.nested_in(field))
 }
 
 impl WorkerSelector {
     /// Resolves the selector. An id is returned unchecked, so that worker may not exist.
-    pub(crate) fn find(&self, image: &Image) -> Result<WorkerId, WorkerLookupError> {
+    pub(crate) fn resolve(&self, image: &StateImage) -> Result<WorkerId, WorkerLookupError> {
         let (name, kind) = match self {
             Self::Id(id) => return Ok(*id),
             Self::Name { name, kind } => (name, kind),
@@ -59,8 +61,7 @@ impl WorkerSelector {
         let kinds = WorkerKind::ALL
             .iter()
             .filter(|other| kind.is_none_or(|kind| kind == **other));
-        // `work_as` is the worker id under which a session accepts assignments.
-        let named = kinds.filter_map(|kind| image.session_of(*kind, name)?.work_as);
+        let named = kinds.filter_map(|kind| image.session_of(*kind, name)?.worker_id);
         match named.collect::<Vec<_>>()[..] {
             [] => Err(WorkerLookupError::NotFound(name.clone())),
             [worker_id] => Ok(worker_id),
@@ -88,20 +89,20 @@ enum Target {
 
 pub(crate) fn work_selector(field: &str, selector: Option<v1::WhichWork>) -> Result<WorkSelector, Malformed> {
     let selector = selector.ok_or_else(|| Malformed::missing(field))?;
-    let checked = || {
+    let parse = || {
         let target = target(&selector)?;
-        let collection = text("collection", selector.collection, NAME_BYTES_MAX)?;
+        let collection = valid_string("collection", selector.collection, NAME_BYTES_MAX)?;
         if collection.is_empty() {
             return Err(Malformed::new("collection", "is empty"));
         }
         Ok(WorkSelector {
-            database: text("database", selector.database, NAME_BYTES_MAX)?,
+            database: valid_string("database", selector.database, NAME_BYTES_MAX)?,
             collection,
             replica: (selector.replica_id != 0).then_some(QueryReplicaId(selector.replica_id)),
             target,
         })
     };
-    checked().map_err(|malformed| malformed.under(field))
+    parse().map_err(|malformed| malformed.nested_in(field))
 }
 
 fn target(selector: &v1::WhichWork) -> Result<Target, Malformed> {
@@ -126,16 +127,15 @@ fn target(selector: &v1::WhichWork) -> Result<Target, Malformed> {
 }
 
 impl WorkSelector {
-    /// Whether the selector covers all channels of the collection.
-    pub(crate) fn is_all(&self) -> bool {
+    pub(crate) fn selects_all_channels(&self) -> bool {
         self.target == Target::Channels && self.replica.is_none()
     }
 
     /// Resolves the selector to at least one work item in `image`, a read-only view of the state. For a
     /// segment, it includes items that do not exist, so that the `Explain` RPC can say why they do not.
-    pub(crate) fn find(&self, image: &Image) -> Result<Vec<Work>, Rejection> {
-        let described = image.describe_collection(&self.database, &self.collection)?;
-        let collection = described.id;
+    pub(crate) fn resolve(&self, image: &StateImage) -> Result<Vec<WorkItemId>, Rejection> {
+        let description = image.describe_collection(&self.database, &self.collection)?;
+        let collection = description.id;
         let (items, segment) = match self.target {
             Target::Channels => (self.channels(image, collection), None),
             Target::Channel(shard) => {
@@ -147,7 +147,7 @@ impl WorkSelector {
             }
             Target::Segment(segment) => (self.segment_items(image, collection, segment), Some(segment)),
             Target::IndexTask(segment, index) => {
-                let task = Work::IndexTask {
+                let task = WorkItemId::IndexTask {
                     collection,
                     segment,
                     index,
@@ -155,7 +155,7 @@ impl WorkSelector {
                 (vec![task], Some(segment))
             }
         };
-        let exists = |work: &Work| image.work_state(*work).is_some();
+        let exists = |work: &WorkItemId| image.work_state(*work).is_some();
         if let Some(segment) = segment
             && image.segment(collection, segment).is_none()
             && !items.iter().any(exists)
@@ -168,7 +168,7 @@ impl WorkSelector {
         match self.replica {
             Some(id) if items.is_empty() => {
                 Err(Rejection::Coordinator(CoordinatorRejection::ReplicaNotFound {
-                    collection: described.name,
+                    collection: description.name,
                     id,
                 }))
             }
@@ -177,18 +177,23 @@ impl WorkSelector {
     }
 
     /// The collection's data channels and query channels. If a replica is selected, only its query channels.
-    fn channels(&self, image: &Image, collection: CollectionId) -> Vec<Work> {
+    fn channels(&self, image: &StateImage, collection: CollectionId) -> Vec<WorkItemId> {
         let channels = |kind| image.work_items(kind, collection).map(|(work, _)| work);
         // For a query channel or segment, `parts().1` is the replica id.
-        let is_selected = |work: &Work| self.replica.is_none_or(|replica| replica.0 == work.parts().1);
+        let is_selected = |work: &WorkItemId| self.replica.is_none_or(|replica| replica.0 == work.parts().1);
         let data_channels = channels(WorkKind::DataChannel).filter(|_| self.replica.is_none());
         let query_channels = channels(WorkKind::QueryChannel).filter(is_selected);
         data_channels.chain(query_channels).collect()
     }
 
     /// A segment's work item in each selected replica. If no replica is selected, also its index tasks.
-    fn segment_items(&self, image: &Image, collection: CollectionId, segment: SegmentId) -> Vec<Work> {
-        let in_replica = |replica| Work::QuerySegment {
+    fn segment_items(
+        &self,
+        image: &StateImage,
+        collection: CollectionId,
+        segment: SegmentId,
+    ) -> Vec<WorkItemId> {
+        let in_replica = |replica| WorkItemId::QuerySegment {
             collection,
             replica,
             segment,
@@ -213,13 +218,13 @@ impl WorkSelector {
         }
         if items.is_empty() {
             // No replica serves the segment. A placeholder lets `Explain` report that it is not loaded.
-            items.push(in_replica(QueryReplicaId(0)));
+            items.push(in_replica(NO_REPLICA));
         }
         let tasks = image.work_items_of_scope(WorkKind::IndexTask, collection, segment.0);
         items.extend(tasks.map(|(work, _)| work));
         let results = image.index_results(collection, segment).into_iter();
         let abandoned = results.filter(|result| matches!(result.outcome, IndexOutcome::Abandoned { .. }));
-        items.extend(abandoned.map(|result| Work::IndexTask {
+        items.extend(abandoned.map(|result| WorkItemId::IndexTask {
             collection,
             segment,
             index: result.index,
@@ -321,7 +326,7 @@ mod tests {
 
     /// A state in which "books" (loaded) and "papers" (not loaded) each have a growing segment, and the ids
     /// of those segments.
-    fn with_growing_segments() -> (Image, [u64; 2]) {
+    fn with_growing_segments() -> (StateImage, [u64; 2]) {
         let mut machine = machine();
         let image = machine.image();
         let wanted = ["books", "papers"].map(|name| {
@@ -363,8 +368,8 @@ mod tests {
             };
             change(&mut selector);
             let selector = work_selector("work", Some(selector)).expect("well-formed");
-            let items = selector.find(&image).map_err(|rejection| rejection.to_string())?;
-            Ok(items.iter().map(Work::kind).collect::<Vec<_>>())
+            let items = selector.resolve(&image).map_err(|error| error.to_string())?;
+            Ok(items.iter().map(WorkItemId::kind).collect::<Vec<_>>())
         };
         let all_channels = [
             DataChannel,

@@ -5,22 +5,22 @@ use quorate_coordinator::{LeaseId, Session, Worker, WorkerKind};
 use quorate_types::Epoch;
 use quorate_types::limits::{ADDRESS_BYTES_MAX, WORKER_CAPACITIES_MAX, WORKER_TEXT_BYTES_MAX};
 
-use super::proto::{IntoProto, ProtoEnum, enums, messages};
-use super::read::reads;
-use super::{Malformed, count, map_entry, page, text};
+use super::proto::{IntoProto, ProtoEnum, proto_enums, proto_messages};
+use super::read::impl_reads;
+use super::{Malformed, check_count, check_map_entry, page, valid_string};
 
-enums! {
+proto_enums! {
     WorkerKind <=> v1::WorkerKind { Proxy, QueryNode, DataNode, IndexNode }
 }
 
-messages! {
+proto_messages! {
     self; // Names the converted value. Fields before a `;` are copied under the same name.
 
     Worker => v1::Worker { kind, name, address, zone, resource_group, capacity }
     Session => v1::Session { epoch, worker, ttl_ms; session_id: self.id, opened_at_ms: self.opened_at }
 }
 
-reads! {
+impl_reads! {
     self, image; // Names the request and the read-only view of the state for the entry below.
 
     ListSessionsRequest -> ListSessionsResponse {
@@ -44,7 +44,7 @@ pub(crate) fn open_request(open: v1::OpenSession) -> Result<OpenRequest, Malform
     match (open.session_id, open.epoch) {
         (0, 0) => {
             let worker = open.worker.ok_or_else(|| Malformed::missing("worker"))?;
-            let worker = self::worker(worker).map_err(|malformed| malformed.under("worker"))?;
+            let worker = self::worker(worker).map_err(|malformed| malformed.nested_in("worker"))?;
             Ok(OpenRequest::New {
                 worker,
                 ttl_ms: open.ttl_ms,
@@ -67,16 +67,16 @@ pub(crate) fn open_request(open: v1::OpenSession) -> Result<OpenRequest, Malform
 
 fn worker(worker: v1::Worker) -> Result<Worker, Malformed> {
     let kind = WorkerKind::required("kind", worker.kind)?;
-    count("capacity", worker.capacity.len(), WORKER_CAPACITIES_MAX)?;
+    check_count("capacity", worker.capacity.len(), WORKER_CAPACITIES_MAX)?;
     for unit in worker.capacity.keys() {
-        map_entry("capacity", "unit", unit.len(), WORKER_TEXT_BYTES_MAX)?;
+        check_map_entry("capacity", "unit", unit.len(), WORKER_TEXT_BYTES_MAX)?;
     }
     Ok(Worker {
         kind,
-        name: text("name", worker.name, WORKER_TEXT_BYTES_MAX)?,
-        address: text("address", worker.address, ADDRESS_BYTES_MAX)?,
-        zone: text("zone", worker.zone, WORKER_TEXT_BYTES_MAX)?,
-        resource_group: text("resource_group", worker.resource_group, WORKER_TEXT_BYTES_MAX)?,
+        name: valid_string("name", worker.name, WORKER_TEXT_BYTES_MAX)?,
+        address: valid_string("address", worker.address, ADDRESS_BYTES_MAX)?,
+        zone: valid_string("zone", worker.zone, WORKER_TEXT_BYTES_MAX)?,
+        resource_group: valid_string("resource_group", worker.resource_group, WORKER_TEXT_BYTES_MAX)?,
         capacity: worker.capacity,
     })
 }

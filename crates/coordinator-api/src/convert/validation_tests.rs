@@ -9,7 +9,7 @@ use quorate_types::ClientId;
 
 use super::Malformed;
 use super::read::Read;
-use super::write::{Write, request_id, streamed};
+use super::write::{Write, parse_streamed, request_id};
 
 /// A message with these fields, and defaults in all others.
 macro_rules! message {
@@ -88,7 +88,7 @@ fn a_request_id_is_absent_or_complete() {
     assert_eq!(request_id(None), Ok(None));
     assert_eq!(request_id(Some(id(16, 4))), Ok(Some(complete)));
     let proposal = message!(FlushAllRequest { request: id(16, 4) }).proposal();
-    assert_eq!(proposal.unwrap().request, Some(complete));
+    assert_eq!(proposal.unwrap().request_id, Some(complete));
     assert_validation! {
         proposal;
         AllocIdRequest { request: id(0, 4) } => "request.client_id has 0 bytes; it must have 16";
@@ -101,7 +101,8 @@ fn a_request_id_is_absent_or_complete() {
 #[test]
 fn error_of_a_streamed_write_is_prefixed_with_the_kind_of_write() {
     let write = v1::write_request::Write::CreateCollection(Default::default());
-    assert_begins(streamed(write).map(drop), "create_collection.schema is missing");
+    let result = parse_streamed(write).map(drop);
+    assert_begins(result, "create_collection.schema is missing");
 }
 
 #[test]

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use quorate_api::v1;
 use quorate_coordinator::{Resource, ResourceChange, ResourceKind};
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_state::ChangeSet;
 use quorate_types::Revision;
 
-use super::proto::{IntoProto, ProtoEnum, enums};
-use super::{Malformed, count};
+use super::proto::{IntoProto, ProtoEnum, proto_enums};
+use super::{Malformed, check_count};
 
-enums! {
+proto_enums! {
     ResourceKind <=> v1::ResourceKind {
         Database, Collection, Partition, Alias, Session, ShardLeadership, Load, Index,
     }
@@ -19,12 +19,11 @@ enums! {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WatchStart {
-    /// With the current state, followed by later changes.
-    State,
-    /// With the next change.
-    Now,
-    /// With the changes of this revision.
-    From(Revision),
+    /// Sends the current state first, and then the later changes.
+    InitialState,
+    NextChange,
+    /// Starts with the changes of this revision.
+    At(Revision),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,17 +37,17 @@ pub(crate) struct WatchOptions {
 
 pub(crate) fn watch_options(request: &v1::WatchRequest) -> Result<WatchOptions, Malformed> {
     let start = match (request.with_state, request.from_revision) {
-        (true, 0) => WatchStart::State,
+        (true, 0) => WatchStart::InitialState,
         (true, _) => {
             return Err(Malformed::new(
                 "with_state",
                 "cannot be combined with from_revision; choose one",
             ));
         }
-        (false, 0) => WatchStart::Now,
-        (false, from) => WatchStart::From(Revision(from)),
+        (false, 0) => WatchStart::NextChange,
+        (false, from) => WatchStart::At(Revision(from)),
     };
-    count("kinds", request.kinds.len(), ResourceKind::ALL.len())?;
+    check_count("kinds", request.kinds.len(), ResourceKind::ALL.len())?;
     let mut kinds = BTreeSet::new();
     for (index, number) in request.kinds.iter().enumerate() {
         kinds.insert(ResourceKind::required(&format!("kinds[{index}]"), *number)?);
@@ -83,7 +82,7 @@ pub(crate) fn events<'a>(
 }
 
 /// An event of a watch's initial state, for an object that exists in `image` (a read-only state view).
-pub(crate) fn initial_event(object: Resource, image: &Image) -> v1::Event {
+pub(crate) fn initial_event(object: Resource, image: &StateImage) -> v1::Event {
     v1::Event {
         kind: object.kind().into_proto(),
         revision: image.revision().0,
@@ -125,16 +124,16 @@ mod tests {
         };
         let all = ResourceKind::ALL.to_vec();
         let cases: Vec<(v1::WatchRequest, Result<(WatchStart, Vec<ResourceKind>), &str>)> = vec![
-            (request(0, false, &[]), Ok((WatchStart::Now, all.clone()))),
+            (request(0, false, &[]), Ok((WatchStart::NextChange, all.clone()))),
             (
                 request(7, false, &[]),
-                Ok((WatchStart::From(Revision(7)), all.clone())),
+                Ok((WatchStart::At(Revision(7)), all.clone())),
             ),
-            (request(0, true, &[]), Ok((WatchStart::State, all))),
+            (request(0, true, &[]), Ok((WatchStart::InitialState, all))),
             (
                 request(0, true, &[5, 2, 2]),
                 Ok((
-                    WatchStart::State,
+                    WatchStart::InitialState,
                     vec![ResourceKind::Collection, ResourceKind::Session],
                 )),
             ),

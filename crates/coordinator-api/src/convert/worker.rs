@@ -2,33 +2,33 @@
 
 use quorate_api::v1;
 use quorate_coordinator::{
-    Assignment, CollectionId, CoordinatorRejection, Work, WorkKind, WorkLoad, WorkerId, WorkerState,
+    Assignment, CollectionId, CoordinatorRejection, WorkItemId, WorkKind, WorkLoad, WorkerId, WorkerState,
 };
-use quorate_machine::{Image, Rejection};
+use quorate_machine::{Rejection, StateImage};
 use quorate_planner::{AssignmentState, Explanation, explain};
 use quorate_types::{Epoch, LogTime};
 
-use super::assignment::work;
-use super::proto::{IntoProto, enums, messages};
-use super::read::{position, reads};
+use super::assignment::work_to_proto;
+use super::proto::{IntoProto, proto_enums, proto_messages};
+use super::read::{impl_reads, position};
 use super::selector::WorkSelector;
 use super::{Malformed, page};
 
 // The planner's names are on the left of `<=>`, and the API's names for the same states on the right.
-enums! {
+proto_enums! {
     AssignmentState <=> v1::explanation::Standing {
         Absent, Held, Moving;
         Unassigned <=> Free, AwaitingRetry <=> Resting, Assigned <=> Given, Retiring <=> Leaving,
     }
 }
 
-messages! {
+proto_messages! {
     self; // Names the converted value. The listed fields are copied under the same name.
 
     WorkLoad => v1::WorkLoad { kind, count, weight }
 }
 
-reads! {
+impl_reads! {
     self, image; // Names the request and the read-only view of the state for the entry below.
 
     ListWorkersRequest -> ListWorkersResponse {
@@ -40,7 +40,7 @@ reads! {
 }
 
 /// Converts a worker. The caller sets `suspect` (the worker has no stream to the leader) from local state.
-fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
+fn worker(image: &StateImage, worker: WorkerState) -> v1::WorkerInfo {
     v1::WorkerInfo {
         worker_id: worker.id.0,
         kind: worker.kind.into_proto(),
@@ -55,18 +55,18 @@ fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
 fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssignment {
     v1::WorkAssignment {
         held: assignment.is_held(epoch),
-        release: assignment.release,
-        work: Some(work(assignment.work)),
+        release: assignment.must_release,
+        work: Some(work_to_proto(assignment.work)),
     }
 }
 
-pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explanation {
+pub(crate) fn explanation(image: &StateImage, explanation: Explanation) -> v1::Explanation {
     let name = |worker: Option<WorkerId>| {
         let session = image.worker(worker?)?.session?;
         Some(image.session(session)?.worker.name)
     };
     v1::Explanation {
-        work: Some(work(explanation.work)),
+        work: Some(work_to_proto(explanation.work)),
         standing: explanation.state.into_proto(),
         holder: name(explanation.holder).unwrap_or_default(),
         next: name(explanation.next).unwrap_or_default(),
@@ -75,15 +75,15 @@ pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explan
 }
 
 pub(crate) fn explain_response(
-    image: &Image,
+    image: &StateImage,
     now: LogTime,
     selector: &WorkSelector,
 ) -> Result<v1::ExplainResponse, Rejection> {
-    let items = selector.find(image)?;
+    let items = selector.resolve(image)?;
     let explained = explain(image, now, &items);
-    let whole_collection = items.first().filter(|_| selector.is_all());
+    let whole_collection = items.first().filter(|_| selector.selects_all_channels());
     let (waiting, first_waiting) =
-        whole_collection.map_or((0, None), |work| unassigned_in(image, work.collection()));
+        whole_collection.map_or((0, None), |work| count_unassigned(image, work.collection()));
     Ok(v1::ExplainResponse {
         explanations: explained
             .into_iter()
@@ -91,13 +91,13 @@ pub(crate) fn explain_response(
             .collect(),
         position: position(image),
         waiting,
-        first_waiting: first_waiting.map(work),
+        first_waiting: first_waiting.map(work_to_proto),
     })
 }
 
 /// Counts a collection's unassigned segments and index tasks, and returns the first. Scans the unassigned
 /// work of the whole cluster, but no assigned work.
-fn unassigned_in(image: &Image, collection: CollectionId) -> (u64, Option<Work>) {
+fn count_unassigned(image: &StateImage, collection: CollectionId) -> (u64, Option<WorkItemId>) {
     let kinds = [WorkKind::QuerySegment, WorkKind::IndexTask].into_iter();
     let unassigned = kinds.flat_map(|kind| image.unassigned_work(kind));
     let mut in_collection = unassigned
@@ -108,7 +108,7 @@ fn unassigned_in(image: &Image, collection: CollectionId) -> (u64, Option<Work>)
 }
 
 pub(crate) fn describe_response(
-    image: &Image,
+    image: &StateImage,
     id: WorkerId,
     page: Option<&v1::Page>,
 ) -> Result<v1::DescribeWorkerResponse, Rejection> {

@@ -10,11 +10,11 @@ use quorate_types::limits::{CLIENT_IDLE_MS, CLIENT_RESULTS_MAX};
 
 use super::Malformed;
 
-/// A command to propose, with the client's request id if it sent one.
+/// A command to propose to the Raft log.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Proposal {
     pub(crate) command: Command,
-    pub(crate) request: Option<RequestId>,
+    pub(crate) request_id: Option<RequestId>,
 }
 
 pub(crate) trait Write: Sized + Send + 'static {
@@ -33,7 +33,7 @@ pub(super) fn request_id(request: Option<v1::RequestId>) -> Result<Option<Reques
     let Some(request) = request else {
         return Ok(None);
     };
-    let client = client_id(&request.client_id).map_err(|malformed| malformed.under("request"))?;
+    let client = client_id(&request.client_id).map_err(|malformed| malformed.nested_in("request"))?;
     if request.sequence == 0 {
         let why = "is 0; sequence numbers start at 1";
         return Err(Malformed::new("request.sequence", why));
@@ -57,7 +57,7 @@ impl Write for v1::RegisterRequest {
         let client = client_id(&self.client_id)?;
         Ok(Proposal {
             command: Command::RegisterClient { client },
-            request: None,
+            request_id: None,
         })
     }
 
@@ -82,8 +82,8 @@ macro_rules! writes {
             type Response = v1::$response;
 
             fn proposal($self) -> Result<$crate::convert::write::Proposal, Malformed> {
-                let request = $crate::convert::write::request_id($self.request)?;
-                Ok($crate::convert::write::Proposal { command: $command, request })
+                let request_id = $crate::convert::write::request_id($self.request)?;
+                Ok($crate::convert::write::Proposal { command: $command, request_id })
             }
 
             fn response(reply: Reply) -> Option<Self::Response> {
@@ -111,15 +111,15 @@ pub(crate) struct StreamedWrite {
     pub(crate) to_response: fn(Reply) -> Option<v1::write_response::Answer>,
 }
 
-/// Defines `streamed` from the list of writes that a stream accepts. `Answer` is the oneof of responses.
-macro_rules! streamed {
+/// Defines `parse_streamed` for the writes that a stream accepts. `Answer` is the oneof of responses.
+macro_rules! define_parse_streamed {
     ($($field:literal $variant:ident $path:literal $request:ident $response:ident;)*) => {
-        pub(crate) fn streamed(write: v1::write_request::Write) -> Result<StreamedWrite, Malformed> {
+        pub(crate) fn parse_streamed(write: v1::write_request::Write) -> Result<StreamedWrite, Malformed> {
             use v1::write_request::Write as Wrapped;
             use v1::write_response::Answer;
             match write {
                 $(Wrapped::$variant(write) => Ok(StreamedWrite {
-                    proposal: write.proposal().map_err(|malformed| malformed.under($field))?,
+                    proposal: write.proposal().map_err(|malformed| malformed.nested_in($field))?,
                     to_response: |reply| <v1::$request as Write>::response(reply).map(Answer::$variant),
                 }),)*
             }
@@ -127,4 +127,4 @@ macro_rules! streamed {
     };
 }
 
-quorate_api::with_streamed_writes!(streamed);
+quorate_api::with_streamed_writes!(define_parse_streamed);

@@ -13,13 +13,13 @@ use quorate_api::v1;
 use quorate_host::entropy;
 use quorate_replica::{Leadership, Unavailable};
 use quorate_server::Lifecycle;
-use quorate_server::status_message::{self, Membership};
+use quorate_server::status_message::{self, ClusterMembers};
 use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::{Request, Response, Status};
 
-use super::handler::{Messages, RpcResult};
+use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
 use crate::{deadline, status};
 
@@ -70,13 +70,13 @@ impl Cluster {
 
 #[tonic::async_trait]
 impl v1::cluster_server::Cluster for Cluster {
-    type WatchTopologyStream = Messages<v1::Topology>;
+    type WatchTopologyStream = ResponseStream<v1::Topology>;
 
     async fn watch_topology(
         &self,
         request: Request<v1::WatchTopologyRequest>,
     ) -> RpcResult<Self::WatchTopologyStream> {
-        if self.context.stopping().is_cancelled() {
+        if self.context.shutdown_token().is_cancelled() {
             return Err(status::unavailable(Unavailable::Stopped));
         }
         let mut debounced = self.debounced.clone();
@@ -85,13 +85,13 @@ impl v1::cluster_server::Cluster for Cluster {
         let watch = TopologyWatch {
             context: self.context.clone(),
             listeners: Arc::clone(&self.listeners),
-            hurried: request.get_ref().hurried,
+            skip_stagger: request.get_ref().hurried,
             leadership: self.context.replica().leadership(),
             debounced,
             members: self.context.replica().members(),
-            membership: Membership::default(),
+            membership: ClusterMembers::default(),
             last_sent: Leadership::default(),
-            due: None,
+            next_send_at: None,
         };
         let messages = stream::unfold(watch, |mut watch| async move {
             let topology = watch.next().await?;
@@ -119,12 +119,13 @@ impl v1::cluster_server::Cluster for Cluster {
     ) -> RpcResult<v1::TransferLeadershipResponse> {
         let deadline = deadline::for_call(request.metadata());
         self.context.require_root(request.metadata(), deadline).await?;
-        // Node 0 lets the leader choose its successor.
+        // A `to` of 0 lets the leader choose its successor.
         let to = Some(NodeId(request.get_ref().to)).filter(|node| node.0 != 0);
         self.context.check_leader()?;
         let transferred = self.context.replica().transfer_leadership(to, deadline).await;
-        let leadership = transferred.map_err(|error| status::transfer(error, &self.context.leadership()))?;
-        let leader = status::leader(&leadership);
+        let leadership =
+            transferred.map_err(|error| status::transfer_error(error, &self.context.leadership()))?;
+        let leader = status::leader_hint(&leadership);
         Ok(Response::new(v1::TransferLeadershipResponse { leader }))
     }
 }
@@ -132,30 +133,29 @@ impl v1::cluster_server::Cluster for Cluster {
 struct TopologyWatch {
     context: ServiceContext,
     listeners: Arc<()>,
-    /// The client asked for immediate updates, however many listeners there are.
-    hurried: bool,
+    skip_stagger: bool,
     leadership: watch::Receiver<Leadership>,
     debounced: watch::Receiver<Leadership>,
     members: watch::Receiver<Vec<Member>>,
-    membership: Membership,
+    membership: ClusterMembers,
     last_sent: Leadership,
-    /// When the next message is due. `None` means immediately.
-    due: Option<Instant>,
+    /// `None` means immediately.
+    next_send_at: Option<Instant>,
 }
 
 impl TopologyWatch {
     async fn next(&mut self) -> Option<v1::Topology> {
         let reload_members = loop {
-            let Some(due) = self.due else { break true };
+            let Some(due) = self.next_send_at else { break true };
             let listeners = Arc::strong_count(&self.listeners);
-            let staggered = (listeners > STAGGER_ABOVE_LISTENERS && !self.hurried).then_some(listeners);
+            let staggered = (listeners > STAGGER_ABOVE_LISTENERS && !self.skip_stagger).then_some(listeners);
             let leadership = match staggered {
                 Some(_) => &mut self.debounced,
                 None => &mut self.leadership,
             };
             tokio::select! {
                 biased;
-                () = self.context.stopping().cancelled() => return None,
+                () = self.context.shutdown_token().cancelled() => return None,
                 changed = leadership.changed() => {
                     changed.ok()?;
                     self.wait_to_send(staggered, due).await?;
@@ -172,9 +172,9 @@ impl TopologyWatch {
         // just before its cluster id, and clients ignore a topology without one.
         if reload_members || !self.membership.is_known() {
             self.members.mark_unchanged();
-            self.membership = Membership::of(&self.context.replica().status());
+            self.membership = ClusterMembers::from_status(&self.context.replica().status());
         }
-        self.due = Some(Instant::now() + REPEAT_INTERVAL);
+        self.next_send_at = Some(Instant::now() + REPEAT_INTERVAL);
         self.last_sent = self.leadership.borrow_and_update().clone();
         Some(self.membership.topology(&self.last_sent))
     }
@@ -195,7 +195,7 @@ impl TopologyWatch {
         };
         tokio::select! {
             biased;
-            () = self.context.stopping().cancelled() => None,
+            () = self.context.shutdown_token().cancelled() => None,
             () = waiting => Some(()),
             () = sleep_until(due) => Some(()),
         }

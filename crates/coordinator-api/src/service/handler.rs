@@ -4,4 +4,4 @@ use futures_util::stream::BoxStream;
 use tonic::{Response, Status};
 
 pub(super) type RpcResult<T> = Result<Response<T>, Status>;
-pub(super) type Messages<T> = BoxStream<'static, Result<T, Status>>;
+pub(super) type ResponseStream<T> = BoxStream<'static, Result<T, Status>>;

@@ -16,7 +16,7 @@ use crate::{deadline, status};
 const METHODS_WITHOUT_LOGIN: [&str; 2] = ["/quorate.v1.Cluster/Status", "/quorate.v1.Cluster/WatchTopology"];
 
 /// Puts the check in front of all routes, so that a new RPC is covered by default.
-pub(super) fn protect(router: Router, authorizer: Arc<dyn Authorizer>) -> Router {
+pub(super) fn require_login(router: Router, authorizer: Arc<dyn Authorizer>) -> Router {
     if authorizer.is_login_required() {
         router.layer(from_fn_with_state(Login(authorizer), check))
     } else {
@@ -31,14 +31,11 @@ fn needs_login(path: &str) -> bool {
     path.starts_with("/quorate.v1.") && !METHODS_WITHOUT_LOGIN.contains(&path)
 }
 
-async fn check(State(login): State<Login>, request: Request, next: Next) -> Response {
+async fn check(State(Login(authorizer)): State<Login>, request: Request, next: Next) -> Response {
     if needs_login(request.uri().path()) {
         let metadata = MetadataMap::from_headers(request.headers().clone());
-        let required = login
-            .0
-            .require_login(&metadata, deadline::for_call(&metadata))
-            .await;
-        if let Err(error) = required {
+        let deadline = deadline::for_call(&metadata);
+        if let Err(error) = authorizer.require_login(&metadata, deadline).await {
             return status::unauthorized(error).into_http();
         }
     }

@@ -25,12 +25,12 @@ impl v1::members_server::Members for Members {
     ) -> RpcResult<v1::ChangeMembersResponse> {
         let deadline = deadline::for_call(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
-        let change = member::change(request.into_inner()).map_err(status::malformed)?;
+        let change = member::change_from_proto(request.into_inner()).map_err(status::malformed)?;
         self.0.check_leader()?;
         let changed = tokio::time::timeout_at(deadline, self.0.replica().change_members(change)).await;
         // After a timeout, the change may still take effect.
         let changed = changed.unwrap_or(Err(MemberError::OutcomeUnknown));
-        changed.map_err(|error| status::member(&error, &self.0.leadership()))?;
+        changed.map_err(|error| status::member_error(&error, &self.0.leadership()))?;
         let members = status_message::members(&self.0.replica().status());
         Ok(Response::new(v1::ChangeMembersResponse { members }))
     }
@@ -51,11 +51,12 @@ impl v1::pending_members_server::PendingMembers for Members {
             .iter()
             .any(|member| new_member.matches(member));
         if image.kv_auth().is_on() && !is_member {
-            let command = Command::from(new_member);
+            let (command, request_id) = (Command::from(new_member), None);
             image.supports(&command).map_err(status::rejected)?;
             drop(image);
-            let request = None; // The proposal has no request id.
-            self.0.propose(&Proposal { command, request }, deadline).await?;
+            self.0
+                .propose(&Proposal { command, request_id }, deadline)
+                .await?;
         }
         Ok(Response::new(v1::AddPendingMemberResponse {}))
     }
@@ -69,7 +70,7 @@ impl v1::pending_members_server::PendingMembers for Members {
         let mut pending = self.0.image(deadline).await?.pending_members();
         let started = self.started_members();
         pending.retain(|pending| !started.iter().any(|member| pending.started_as(member)));
-        let members = pending.into_iter().map(member::pending).collect();
+        let members = pending.into_iter().map(member::pending_to_proto).collect();
         Ok(Response::new(v1::ListPendingMembersResponse { members }))
     }
 }

@@ -28,7 +28,7 @@ use tower::util::MapResponseLayer;
 
 use crate::auth::Authorizer;
 use crate::context::ServiceContext;
-use crate::session::attachments::Attachments;
+use crate::session::registry::StreamRegistry;
 use crate::status;
 
 /// Starts the background tasks of the coordinator API, and adds its services to `routes`. All of those routes
@@ -50,24 +50,24 @@ pub fn start(
         lifecycle.stopping.clone(),
     );
     let cluster = cluster::Cluster::start(context.clone(), lifecycle);
-    let attachments = Arc::new(Attachments::new(lifecycle.tasks.clone()));
+    let registry = Arc::new(StreamRegistry::new(lifecycle.tasks.clone()));
     lifecycle
         .tasks
-        .spawn(Arc::clone(&attachments).watch_state(replica, lifecycle.abort.clone()));
+        .spawn(Arc::clone(&registry).watch_state(replica, lifecycle.abort.clone()));
 
     let ids = ids::Ids(context.clone());
     let members = members::Members(context.clone());
     let roles = roles::Roles(context.clone());
     let sessions = sessions::Sessions {
         context: context.clone(),
-        attachments: Arc::clone(&attachments),
+        registry: Arc::clone(&registry),
     };
     let snapshots = snapshots::Snapshots::new(context.clone());
     let timestamps = timestamps::Timestamps(context.clone());
     let watch = watch::Watch(context.clone());
     let workers = workers::Workers {
         context: context.clone(),
-        attachments: Arc::clone(&attachments),
+        registry: Arc::clone(&registry),
     };
     let writes = writes::Writes(context.clone());
     let routes = routes
@@ -85,7 +85,7 @@ pub fn start(
     let router = unary::routes(routes.into_axum_router(), &context);
     let router = router.layer(MapResponseLayer::new(status::add_error_detail::<Body>));
     Services {
-        routes: login::protect(router, authorizer).into(),
-        has_session_stream: Box::new(move |session| attachments.has(LeaseId(session))),
+        routes: login::require_login(router, authorizer).into(),
+        session_stream_lookup: Box::new(move |session| registry.has_stream(LeaseId(session))),
     }
 }

@@ -1,4 +1,5 @@
-//! The `Roles` service: leader election for external processes, one of which holds each named role.
+//! The `Roles` service: leader election for external active/standby services. Each such service is an
+//! "elected role", which is unrelated to Raft roles and auth roles.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ impl v1::roles_server::Roles for Roles {
         request: Request<v1::RoleHeartbeatRequest>,
     ) -> RpcResult<v1::RoleHeartbeatResponse> {
         let deadline = deadline::for_call(request.metadata());
-        let command = role::heartbeat(request.into_inner()).map_err(status::malformed)?;
+        let command = role::heartbeat_command(request.into_inner()).map_err(status::malformed)?;
         let status = self.propose(command, deadline).await?;
         Ok(Response::new(role::heartbeat_response(status)))
     }
@@ -34,12 +35,12 @@ impl v1::roles_server::Roles for Roles {
         let deadline = deadline::for_call(request.metadata()).min(Instant::now() + WAIT_MAX);
         let last_seen = request.into_inner();
         let name = role::role_name(last_seen.role).map_err(status::malformed)?;
-        let roles = self.roles_if_leader()?;
+        let elections = self.elections_if_leader()?;
         tokio::select! {
-            _ = timeout_at(deadline, roles.changed(&name, last_seen.token, last_seen.stop_requested)) => {
+            _ = timeout_at(deadline, elections.changed(&name, last_seen.token, last_seen.stop_requested)) => {
                 Ok(Response::new(v1::WaitRoleResponse {}))
             }
-            () = self.0.stopping().cancelled() => Err(status::stopping(&self.0.leadership())),
+            () = self.0.shutdown_token().cancelled() => Err(status::stopping(&self.0.leadership())),
         }
     }
 
@@ -62,7 +63,7 @@ impl v1::roles_server::Roles for Roles {
         let deadline = deadline::for_call(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
         let name = request.get_ref().role.clone();
-        let command = role::transfer(request.into_inner()).map_err(status::malformed)?;
+        let command = role::transfer_command(request.into_inner()).map_err(status::malformed)?;
         self.propose(command, deadline).await?;
         let image = self.0.replica().stale_image().ok();
         let role = image.and_then(|image| image.role(&name)).as_ref().map(role::info);
@@ -71,14 +72,14 @@ impl v1::roles_server::Roles for Roles {
 }
 
 impl Roles {
-    fn roles_if_leader(&self) -> Result<quorate_replica::Roles, Status> {
+    fn elections_if_leader(&self) -> Result<quorate_replica::RoleElections, Status> {
         self.0.check_leader()?;
         self.0.replica().roles().map_err(status::unavailable)
     }
 
     async fn propose(&self, command: Command, deadline: Instant) -> Result<RoleStatus, Status> {
-        let roles = self.roles_if_leader()?;
-        match roles.propose(command, deadline).await {
+        let elections = self.elections_if_leader()?;
+        match elections.propose(command, deadline).await {
             Ok(Ok(Reply::Coordinator(CoordinatorReply::Role(status)))) => Ok(status),
             Ok(Ok(_)) => Err(Status::internal("a role command had another kind of result")),
             Ok(Err(rejection)) => Err(status::rejected(rejection)),

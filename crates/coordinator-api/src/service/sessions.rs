@@ -7,30 +7,25 @@ use quorate_api::v1;
 use quorate_host::Connection;
 use tonic::{Request, Response, Streaming};
 
-use super::handler::{Messages, RpcResult};
+use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
-use crate::session::attachments::Attachments;
+use crate::session::registry::StreamRegistry;
 use crate::session::stream::AttachStream;
 
 pub(super) struct Sessions {
     pub(super) context: ServiceContext,
-    pub(super) attachments: Arc<Attachments>,
+    pub(super) registry: Arc<StreamRegistry>,
 }
 
 #[tonic::async_trait]
 impl v1::sessions_server::Sessions for Sessions {
-    type AttachStream = Messages<v1::AttachResponse>;
+    type AttachStream = ResponseStream<v1::AttachResponse>;
 
     /// Sends the response headers at once. Everything else, including errors, is sent on the stream.
     async fn attach(&self, request: Request<Streaming<v1::AttachRequest>>) -> RpcResult<Self::AttachStream> {
-        let attachments = Arc::clone(&self.attachments);
+        let registry = Arc::clone(&self.registry);
         let connection = request.extensions().get::<Connection>().cloned();
-        let stream = AttachStream::new(
-            request.into_inner(),
-            connection,
-            self.context.clone(),
-            attachments,
-        );
+        let stream = AttachStream::new(request.into_inner(), connection, self.context.clone(), registry);
         let messages = stream::unfold(stream, |mut stream| async move {
             let message = stream.next().await?;
             Some((message, stream))

@@ -1,7 +1,7 @@
 //! The `Snapshots` service: streams a backup of the leader's state.
 //!
 //! A backup includes every write acknowledged before the call. Chunks are encoded from an immutable view of
-//! the state (`Image`) as HTTP/2 flow control allows, so a slow reader blocks nothing else. At most
+//! the state (`StateImage`) as HTTP/2 flow control allows, so a slow reader blocks nothing else. At most
 //! [`BACKUPS_MAX`] run at once. A stream that ends early always ends with an error.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::handler::{Messages, RpcResult};
+use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
 use crate::limits::BACKUPS_MAX;
 use crate::{deadline, status};
@@ -41,7 +41,7 @@ impl Snapshots {
         Ok(BackupStream {
             summary: Some(summary(&backup)),
             backup,
-            stopping: self.context.stopping().clone(),
+            stopping: self.context.shutdown_token().clone(),
             finished: false,
             _permit: permit,
         })
@@ -50,7 +50,7 @@ impl Snapshots {
 
 #[tonic::async_trait]
 impl v1::snapshots_server::Snapshots for Snapshots {
-    type SaveStream = Messages<v1::SaveSnapshotResponse>;
+    type SaveStream = ResponseStream<v1::SaveSnapshotResponse>;
 
     async fn save(&self, request: Request<v1::SaveSnapshotRequest>) -> RpcResult<Self::SaveStream> {
         let deadline = deadline::for_call(request.metadata());
@@ -73,7 +73,7 @@ fn summary(backup: &Backup) -> v1::SnapshotSummary {
     let image = &backup.image;
     v1::SnapshotSummary {
         cluster_id: backup.cluster.to_bytes().to_vec(),
-        index: image.position().map_or(0, |index| index.0),
+        index: image.applied_index().map_or(0, |index| index.0),
         revision: image.revision().0,
         state_digest: image.digest().to_be_bytes().to_vec(),
         row_bytes: image.counts().row_bytes,

@@ -15,7 +15,7 @@ use quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::handler::{Messages, RpcResult};
+use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
 use crate::convert::Malformed;
 use crate::limits::TIMESTAMP_BATCH_MAX;
@@ -28,7 +28,7 @@ pub(super) struct Timestamps(pub(super) ServiceContext);
 
 #[tonic::async_trait]
 impl v1::timestamps_server::Timestamps for Timestamps {
-    type AllocTimestampStreamStream = Messages<v1::AllocTimestampResponse>;
+    type AllocTimestampStreamStream = ResponseStream<v1::AllocTimestampResponse>;
 
     async fn alloc_timestamp(
         &self,
@@ -80,7 +80,7 @@ async fn allocate(
     let allocated = context.replica().take_timestamps(counts, deadline).await;
     let allocated = allocated
         .map_err(status::unavailable)?
-        .map_err(status::no_timestamps)?;
+        .map_err(status::timestamp_error)?;
     let responses = allocated.into_iter().zip(counts);
     let responses = responses.map(|(first, count)| v1::AllocTimestampResponse {
         first: first.0,
@@ -108,8 +108,8 @@ impl TimestampStream {
             }
             let context = self.context.clone();
             let served = tokio::select! {
-                served = self.serve() => served,
-                status = context.interrupted() => Err(status),
+                served = self.serve_batch() => served,
+                status = context.wait_for_stream_end() => Err(status),
             };
             if let Err(status) = served {
                 self.end = Some(Err(status));
@@ -118,7 +118,7 @@ impl TimestampStream {
     }
 
     /// Serves the next request, batched with all others that have already arrived.
-    async fn serve(&mut self) -> Result<(), Status> {
+    async fn serve_batch(&mut self) -> Result<(), Status> {
         let mut counts = Vec::new();
         let mut next = Some(self.requests.message().await);
         while let Some(request) = next.take() {
@@ -127,7 +127,7 @@ impl TimestampStream {
                 Ok(Ok(None)) => self.end = Some(Ok(())),
                 Ok(Err(malformed)) => self.end = Some(Err(malformed)),
                 // An undecodable request ends the stream with an error. A broken stream just ends.
-                Err(broken) => self.end = Some(status::unreadable(&broken).map_or(Ok(()), Err)),
+                Err(broken) => self.end = Some(status::decode_error(&broken).map_or(Ok(()), Err)),
             }
             if self.end.is_none() && counts.len() < TIMESTAMP_BATCH_MAX {
                 next = self.requests.message().now_or_never();

@@ -10,7 +10,7 @@ use axum::body::Body;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use prost::bytes::Bytes;
-use quorate_api::{BytesCodec, undecodable, v1, with_methods};
+use quorate_api::{BytesCodec, decode_error_status, v1, with_methods};
 use quorate_types::limits::REQUEST_BYTES_MAX;
 use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
@@ -93,7 +93,7 @@ where
 
 fn decoded<Req: Message + Default>(request: Request<Bytes>) -> Result<Request<Req>, Status> {
     let (metadata, extensions, message) = request.into_parts();
-    let message = Req::decode(message).map_err(undecodable)?;
+    let message = Req::decode(message).map_err(decode_error_status)?;
     Ok(Request::from_parts(metadata, extensions, message))
 }
 

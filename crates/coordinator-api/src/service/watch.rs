@@ -5,7 +5,7 @@
 //! duplicate. A progress message is sent at least every five seconds, so that the client can resume from a
 //! recent revision and detect a dead stream.
 //!
-//! A slow client delays only its own stream: messages are built from a read-only state view (`Image`) and the
+//! A slow client delays only its own stream: messages are built from a read-only state view (`StateImage`) and the
 //! replicated history as HTTP/2 flow control allows. A watch that falls behind the retained history is
 //! cancelled with the oldest available revision.
 
@@ -15,14 +15,14 @@ use std::time::Duration;
 use futures_util::{FutureExt, stream};
 use prost::Message;
 use quorate_api::v1;
-use quorate_machine::Image;
-use quorate_replica::{Cancelled, Replica, Unavailable, Watcher};
+use quorate_machine::StateImage;
+use quorate_replica::{Replica, Unavailable, WatchCancelled, Watcher};
 use quorate_state::ChangeSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::handler::{Messages, RpcResult};
+use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
 use crate::convert::watch::{WatchOptions, WatchStart, events, initial_event, watch_options};
 use crate::limits::{WATCH_MESSAGE_BYTES, WATCH_MESSAGE_EVENTS};
@@ -35,7 +35,7 @@ pub(super) struct Watch(pub(super) ServiceContext);
 
 #[tonic::async_trait]
 impl v1::watch_server::Watch for Watch {
-    type WatchStream = Messages<v1::WatchResponse>;
+    type WatchStream = ResponseStream<v1::WatchResponse>;
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> RpcResult<Self::WatchStream> {
         let options = watch_options(request.get_ref()).map_err(status::malformed)?;
@@ -53,14 +53,14 @@ impl Watch {
         let replica = self.0.replica();
         let image = replica.read_stale()?.image;
         // A deliberate bug that tests can enable, to prove that they detect a gap in a watch.
-        quorate_types::sabotage!(WatchGap => if matches!(options.start, WatchStart::From(from) if from.0 > 1) {
-            let start = WatchStart::Now;
+        quorate_types::planted_bug!(WatchGap => if matches!(options.start, WatchStart::At(from) if from.0 > 1) {
+            let start = WatchStart::NextChange;
             return self.begin(WatchOptions { start, ..options });
         });
         let (from, state) = match options.start {
-            WatchStart::From(revision) => (revision, None),
-            WatchStart::Now => (image.revision().next(), None),
-            WatchStart::State => (image.revision().next(), Some(state(image, &options))),
+            WatchStart::At(revision) => (revision, None),
+            WatchStart::NextChange => (image.revision().next(), None),
+            WatchStart::InitialState => (image.revision().next(), Some(initial_events(image, &options))),
         };
         Ok(ChangeWatch {
             watcher: replica.watch(from)?,
@@ -69,16 +69,15 @@ impl Watch {
             state,
             is_synced: false,
             last_sent: Instant::now(),
-            stopping: self.0.stopping().clone(),
+            stopping: self.0.shutdown_token().clone(),
             finished: false,
         })
     }
 }
 
-/// The objects in the initial state, as events.
-type State = Box<dyn Iterator<Item = v1::Event> + Send>;
+type InitialEvents = Box<dyn Iterator<Item = v1::Event> + Send>;
 
-fn state(image: Image, options: &WatchOptions) -> State {
+fn initial_events(image: StateImage, options: &WatchOptions) -> InitialEvents {
     let source = image.clone();
     let resources = options
         .kinds
@@ -93,7 +92,7 @@ struct ChangeWatch {
     replica: Replica,
     options: WatchOptions,
     /// The part of the initial state that has not been sent yet.
-    state: Option<State>,
+    state: Option<InitialEvents>,
     /// Whether the client has been told that it has caught up (a message with `synced` set).
     is_synced: bool,
     last_sent: Instant,
@@ -108,15 +107,15 @@ impl ChangeWatch {
         }
         let message = match &mut self.state {
             Some(state) => {
-                let events = batch(state);
+                let events = take_batch(state);
                 if events.is_empty() {
                     self.state = None;
-                    self.synced()
+                    self.mark_synced()
                 } else {
                     self.message(events)
                 }
             }
-            None => self.changes().await,
+            None => self.wait_for_changes().await,
         };
         self.finished = message.cancelled.is_some();
         self.options.notify_at = self
@@ -127,16 +126,16 @@ impl ChangeWatch {
         Some(message)
     }
 
-    /// Waits for the next changes. Returns a progress message if one is due first.
-    async fn changes(&mut self) -> v1::WatchResponse {
+    /// Returns the next changes, or a progress message if one is due first.
+    async fn wait_for_changes(&mut self) -> v1::WatchResponse {
         loop {
             if !self.is_synced && self.watcher.is_synced() {
-                return self.synced();
+                return self.mark_synced();
             }
             let due = self.last_sent + PROGRESS_INTERVAL;
             let first = tokio::select! {
                 biased;
-                () = self.stopping.cancelled() => return cancelled(Cancelled::Stopped),
+                () = self.stopping.cancelled() => return cancelled(WatchCancelled::Stopped),
                 first = self.watcher.next() => first,
                 () = sleep_until(due) => return self.message(Vec::new()),
             };
@@ -171,7 +170,7 @@ impl ChangeWatch {
         event_batch.events
     }
 
-    fn synced(&mut self) -> v1::WatchResponse {
+    fn mark_synced(&mut self) -> v1::WatchResponse {
         self.is_synced = true;
         v1::WatchResponse {
             synced: true,
@@ -181,8 +180,7 @@ impl ChangeWatch {
 
     fn message(&self, events: Vec<v1::Event>) -> v1::WatchResponse {
         let revision = self.watcher.next_revision().0.saturating_sub(1);
-        // `is_abreast`: the watcher is exactly at the latest revision of this replica.
-        let is_caught_up = self.state.is_none() && self.watcher.is_abreast();
+        let is_caught_up = self.state.is_none() && self.watcher.is_at_latest_revision();
         let contact = self.replica.leader_contact().filter(|_| is_caught_up);
         v1::WatchResponse {
             revision,
@@ -194,12 +192,12 @@ impl ChangeWatch {
     }
 }
 
-fn cancelled(why: Cancelled) -> v1::WatchResponse {
+fn cancelled(why: WatchCancelled) -> v1::WatchResponse {
     let compacted_below = match why {
-        Cancelled::Compacted {
+        WatchCancelled::Compacted {
             floor: oldest_retained,
         } => oldest_retained.0,
-        Cancelled::Stopped => 0,
+        WatchCancelled::Stopped => 0,
     };
     let cancelled = v1::WatchCancelled {
         compacted_below,
@@ -231,7 +229,7 @@ impl EventBatch {
 }
 
 /// Takes as many events as fit in one message. Returns an empty list at the end of the state.
-fn batch(state: &mut State) -> Vec<v1::Event> {
+fn take_batch(state: &mut InitialEvents) -> Vec<v1::Event> {
     let mut event_batch = EventBatch::default();
     while !event_batch.is_full()
         && let Some(event) = state.next()
@@ -271,10 +269,10 @@ mod tests {
             ("events larger than a message", 2, 3_000_000, vec![1, 1]),
         ];
         for (case, count, bytes, want) in cases {
-            let mut state: State = Box::new(std::iter::repeat_n(event(bytes), count));
+            let mut state: InitialEvents = Box::new(std::iter::repeat_n(event(bytes), count));
             let mut got = Vec::new();
             loop {
-                let events = batch(&mut state);
+                let events = take_batch(&mut state);
                 if events.is_empty() {
                     break;
                 }
@@ -286,12 +284,12 @@ mod tests {
 
     #[test]
     fn cancellation_reports_the_compaction_revision() {
-        let compacted = cancelled(Cancelled::Compacted { floor: Revision(9) })
+        let compacted = cancelled(WatchCancelled::Compacted { floor: Revision(9) })
             .cancelled
             .expect("cancelled");
         assert_eq!(compacted.compacted_below, 9);
         assert!(compacted.why.contains("revision 9"), "{}", compacted.why);
-        let stopped = cancelled(Cancelled::Stopped).cancelled.expect("cancelled");
+        let stopped = cancelled(WatchCancelled::Stopped).cancelled.expect("cancelled");
         assert_eq!(
             stopped.compacted_below, 0,
             "nothing is compacted; the watch can resume at another replica"

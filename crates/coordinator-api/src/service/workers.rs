@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use quorate_api::v1;
 use quorate_coordinator::{
-    CoordinatorRejection, CoordinatorReply, LeaseId, Work, WorkCommand, WorkMove, WorkReply, WorkerId,
+    CoordinatorRejection, CoordinatorReply, LeaseId, WorkCommand, WorkItemId, WorkMove, WorkReply, WorkerId,
 };
-use quorate_machine::{Command, Image, Rejection, Reply};
+use quorate_machine::{Command, Rejection, Reply, StateImage};
 use quorate_planner::{explain, explain_rejected_move};
 use quorate_types::LogTime;
 use tokio::time::Instant;
@@ -18,12 +18,12 @@ use crate::convert::selector::{WorkerSelector, work_selector, worker_selector};
 use crate::convert::worker::{describe_response, explain_response, explanation};
 use crate::convert::write::Proposal;
 use crate::convert::{Malformed, page};
-use crate::session::attachments::Attachments;
+use crate::session::registry::StreamRegistry;
 use crate::{deadline, status};
 
 pub(super) struct Workers {
     pub(super) context: ServiceContext,
-    pub(super) attachments: Arc<Attachments>,
+    pub(super) registry: Arc<StreamRegistry>,
 }
 
 #[tonic::async_trait]
@@ -78,20 +78,20 @@ impl v1::workers_server::Workers for Workers {
         let selector = work_selector("work", query.work).map_err(status::malformed)?;
         let to = worker_selector("to", query.to).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
-        let items = selector.find(&image).map_err(status::rejected)?;
+        let items = selector.resolve(&image).map_err(status::rejected)?;
         let to = find_worker(&image, &to)?;
         let work = select_item(&image, &items, to).map_err(status::malformed)?;
         let moved = self.try_move(&image, work, to, deadline).await?;
         let image = self.context.image(deadline).await?;
         let now = self.now(&image)?;
-        let mut explained = explain(&image, now, &[work]);
-        let mut explained = explanation(&image, explained.remove(0));
+        let mut explanations = explain(&image, now, &[work]);
+        let mut outcome = explanation(&image, explanations.remove(0));
         if !moved && let Some(reason) = explain_rejected_move(&image, now, work, to) {
-            explained.sentences.insert(0, reason);
+            outcome.sentences.insert(0, reason);
         }
         Ok(Response::new(v1::MoveWorkResponse {
             moved,
-            explanation: Some(explained),
+            explanation: Some(outcome),
         }))
     }
 
@@ -109,11 +109,11 @@ impl Workers {
     /// the leader, which also serves this request.
     fn mark_suspect(&self, info: &mut v1::WorkerInfo) {
         let session = info.session.as_ref().map(|session| LeaseId(session.session_id));
-        info.suspect = session.is_some_and(|session| !self.attachments.has(session));
+        info.suspect = session.is_some_and(|session| !self.registry.has_stream(session));
     }
 
     /// The current time on the planner's clock. `image` is a read-only view of the state.
-    fn now(&self, image: &Image) -> Result<LogTime, Status> {
+    fn now(&self, image: &StateImage) -> Result<LogTime, Status> {
         let now = self.context.replica().planning_time(image);
         now.map_err(status::unavailable)
     }
@@ -135,16 +135,15 @@ impl Workers {
     /// Proposes to move a work item. Returns whether it is now on `to` or moving there.
     async fn try_move(
         &self,
-        image: &Image,
-        work: Work,
+        image: &StateImage,
+        work: WorkItemId,
         to: WorkerId,
         deadline: Instant,
     ) -> Result<bool, Status> {
-        // `holder` is the worker that has the item, and `next` the worker that it is moving to.
         let state = image.work_state(work);
         if state
             .as_ref()
-            .is_some_and(|state| state.next.or(state.holder) == Some(to))
+            .is_some_and(|state| state.next_holder.or(state.holder) == Some(to))
         {
             return Ok(true);
         }
@@ -158,16 +157,16 @@ impl Workers {
     }
 
     async fn propose(&self, command: WorkCommand, deadline: Instant) -> Result<Reply, Status> {
-        let (command, request) = (Command::from(command), None);
+        let (command, request_id) = (Command::from(command), None);
         self.context
-            .propose(&Proposal { command, request }, deadline)
+            .propose(&Proposal { command, request_id }, deadline)
             .await
     }
 }
 
 /// Resolves a worker selector. The worker may have lost its session, but must still be in the state.
-fn find_worker(image: &Image, selector: &WorkerSelector) -> Result<WorkerId, Status> {
-    let id = selector.find(image).map_err(status::worker_lookup)?;
+fn find_worker(image: &StateImage, selector: &WorkerSelector) -> Result<WorkerId, Status> {
+    let id = selector.resolve(image).map_err(status::lookup_error)?;
     match image.worker(id) {
         Some(_) => Ok(id),
         None => Err(status::rejected(Rejection::Coordinator(
@@ -177,10 +176,10 @@ fn find_worker(image: &Image, selector: &WorkerSelector) -> Result<WorkerId, Sta
 }
 
 /// The only one of `items` that exists and suits the kind of the worker `to`.
-fn select_item(image: &Image, items: &[Work], to: WorkerId) -> Result<Work, Malformed> {
+fn select_item(image: &StateImage, items: &[WorkItemId], to: WorkerId) -> Result<WorkItemId, Malformed> {
     let kind = image.worker(to).map(|worker| worker.kind);
     let is_candidate =
-        |work: &&Work| Some(work.kind().worker()) == kind && image.work_state(**work).is_some();
+        |work: &&WorkItemId| Some(work.kind().worker_kind()) == kind && image.work_state(**work).is_some();
     let mut candidates = items.iter().filter(is_candidate);
     match (candidates.next(), candidates.next()) {
         (Some(work), None) => Ok(*work),

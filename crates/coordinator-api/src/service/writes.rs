@@ -19,10 +19,10 @@ use quorate_replica::Unavailable;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::handler::{Messages, RpcResult};
+use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
 use crate::convert::Malformed;
-use crate::convert::write::{StreamedWrite, streamed};
+use crate::convert::write::{StreamedWrite, parse_streamed};
 use crate::limits::WRITES_IN_FLIGHT_MAX;
 use crate::status;
 
@@ -33,7 +33,7 @@ pub(super) struct Writes(pub(super) ServiceContext);
 
 #[tonic::async_trait]
 impl v1::writes_server::Writes for Writes {
-    type WriteStream = Messages<v1::WriteResponse>;
+    type WriteStream = ResponseStream<v1::WriteResponse>;
 
     async fn write(&self, request: Request<Streaming<v1::WriteRequest>>) -> RpcResult<Self::WriteStream> {
         self.0.check_leader()?;
@@ -78,10 +78,10 @@ impl WriteStream {
                 request = read(&mut self.requests), if can_read => match request {
                     Ok(Some(request)) => self.start_write(request).await,
                     Ok(None) => self.requests = None,
-                    Err(broken) => return status::unreadable(&broken).map(Err),
+                    Err(broken) => return status::decode_error(&broken).map(Err),
                 },
                 Some(result) = self.in_flight.next(), if !self.in_flight.is_empty() => return Some(result),
-                status = self.context.interrupted() => return Some(Err(status)),
+                status = self.context.wait_for_stream_end() => return Some(Err(status)),
             }
         }
         None
@@ -111,7 +111,7 @@ async fn execute(context: ServiceContext, request: v1::WriteRequest) -> WriteRes
     let tag = request.tag;
     let result = match propose(&context, request).await {
         Ok(response) => response,
-        Err(WriteError::Write(status)) => v1::write_response::Answer::Error(encode_status(&status)),
+        Err(WriteError::Request(status)) => v1::write_response::Answer::Error(encode_status(&status)),
         Err(WriteError::Stream(status)) => return Err(status),
     };
     Ok(v1::WriteResponse {
@@ -122,14 +122,14 @@ async fn execute(context: ServiceContext, request: v1::WriteRequest) -> WriteRes
 
 enum WriteError {
     /// Only this write failed.
-    Write(Status),
+    Request(Status),
     /// The whole stream fails, and the client must resend its writes to another replica.
     Stream(Status),
 }
 
 impl From<Malformed> for WriteError {
     fn from(malformed: Malformed) -> Self {
-        Self::Write(status::malformed(malformed))
+        Self::Request(status::malformed(malformed))
     }
 }
 
@@ -140,25 +140,25 @@ async fn propose(
     let StreamedWrite {
         proposal,
         to_response,
-    } = streamed(request.write.ok_or_else(|| Malformed::missing("write"))?)?;
+    } = parse_streamed(request.write.ok_or_else(|| Malformed::missing("write"))?)?;
     context.check_leader().map_err(WriteError::Stream)?;
     let deadline = Instant::now() + WRITE_TIMEOUT;
     match context
         .replica()
-        .propose(&proposal.command, proposal.request, deadline)
+        .propose(&proposal.command, proposal.request_id, deadline)
         .await
     {
         Ok(result) => {
             let reply = result
                 .outcome
-                .map_err(|rejection| WriteError::Write(status::rejected(rejection)))?;
-            to_response(reply).ok_or_else(|| WriteError::Write(status::sequence_reused()))
+                .map_err(|rejection| WriteError::Request(status::rejected(rejection)))?;
+            to_response(reply).ok_or_else(|| WriteError::Request(status::sequence_reused()))
         }
         Err(
             error @ (Unavailable::OutcomeUnknown
             | Unavailable::Overloaded { .. }
             | Unavailable::TooLarge { .. }),
-        ) => Err(WriteError::Write(status::unavailable(error))),
+        ) => Err(WriteError::Request(status::unavailable(error))),
         Err(error @ (Unavailable::NotLeader { .. } | Unavailable::TimedOut | Unavailable::Stopped)) => {
             Err(WriteError::Stream(status::unavailable(error)))
         }

@@ -1,7 +1,7 @@
-//! The streams of worker sessions: keepalives, reports, and updates of assignments and shard views.
+//! The streams of worker sessions: keepalives, reports, and updates of assignments and segment maps.
 
-pub(crate) mod attachments;
 mod notifier;
 mod pending_updates;
+pub(crate) mod registry;
 pub(crate) mod stream;
 mod update_batch;

@@ -1,14 +1,15 @@
-//! Sends one worker its assignments and shard views (which node serves each segment of a shard).
+//! Sends one worker its assignments and segment maps, which say which node serves each segment of a shard.
 //!
-//! All messages up to a revision come from one state view (`Image`). A moved or replaced segment is released
-//! only after its shard leaders confirm the new location, so that no search misses it.
+//! All messages up to a revision come from one state view (`StateImage`). A worker is told to release
+//! (unload) a moved or replaced segment only after the shard leaders confirm its new location, so that no
+//! search misses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_coordinator::{Assignment, Work, WorkerId};
-use quorate_machine::Image;
+use quorate_coordinator::{Assignment, WorkItemId, WorkerId};
+use quorate_machine::StateImage;
 use quorate_types::Revision;
 use tokio::time::{Instant, sleep};
 
@@ -33,16 +34,16 @@ pub(crate) struct Notifier {
 /// Segments that the worker must release, but whose release has not been sent yet.
 #[derive(Debug, Default)]
 struct DeferredReleases {
-    waiting: BTreeMap<Work, DeferredRelease>,
+    waiting: BTreeMap<WorkItemId, DeferredRelease>,
     /// Releases that no longer need to wait, and are sent with the next update.
-    ready: BTreeSet<Work>,
+    ready: BTreeSet<WorkItemId>,
 }
 
 #[derive(Debug)]
 struct DeferredRelease {
-    /// The shard leaders that may search the segment on this worker until they apply the views at `since`.
+    /// The shard leaders that may search the segment on this worker until they apply `map_revision`.
     leaders: Vec<WorkerId>,
-    since: Revision,
+    map_revision: Revision,
     deadline: Instant,
 }
 
@@ -52,12 +53,12 @@ impl DeferredReleases {
     fn defer_release(
         &mut self,
         subscription: &Subscription,
-        image: &Image,
-        until: Revision,
+        image: &StateImage,
+        revision: Revision,
         assignment: &Assignment,
     ) -> bool {
         let work = assignment.work;
-        if !assignment.release || self.ready.contains(&work) {
+        if !assignment.must_release || self.ready.contains(&work) {
             self.waiting.remove(&work);
             return false;
         }
@@ -65,18 +66,20 @@ impl DeferredReleases {
             return true;
         }
         let leaders = match work {
-            Work::QuerySegment { .. } if is_held_in_session(image, subscription.worker(), assignment) => {
+            WorkItemId::QuerySegment { .. }
+                if is_held_in_session(image, subscription.worker(), assignment) =>
+            {
                 image.shard_of(work).map(|shard| image.leaders(shard))
             }
             _ => None,
         };
         let leaders = leaders.unwrap_or_default();
-        if subscription.have_applied(&leaders, until) {
+        if subscription.have_applied_maps(&leaders, revision) {
             return false;
         }
         let release = DeferredRelease {
             leaders,
-            since: until,
+            map_revision: revision,
             deadline: Instant::now() + RELEASE_TIMEOUT,
         };
         self.waiting.insert(work, release);
@@ -87,7 +90,7 @@ impl DeferredReleases {
     fn collect_ready(&mut self, subscription: &Subscription) {
         let now = Instant::now();
         let is_ready = |release: &DeferredRelease| {
-            now >= release.deadline || subscription.have_applied(&release.leaders, release.since)
+            now >= release.deadline || subscription.have_applied_maps(&release.leaders, release.map_revision)
         };
         let ready = self.waiting.extract_if(.., |_, release| is_ready(release));
         self.ready.extend(ready.map(|(work, _)| work));
@@ -95,11 +98,11 @@ impl DeferredReleases {
 }
 
 /// Whether the worker confirmed the assignment in its current session.
-fn is_held_in_session(image: &Image, worker: WorkerId, assignment: &Assignment) -> bool {
+fn is_held_in_session(image: &StateImage, worker: WorkerId, assignment: &Assignment) -> bool {
     let session = image
         .worker(worker)
         .and_then(|worker| image.session(worker.session?));
-    session.is_some_and(|session| session.epoch == assignment.held_epoch)
+    session.is_some_and(|session| session.epoch == assignment.confirmed_epoch)
 }
 
 impl Notifier {
@@ -131,14 +134,12 @@ impl Notifier {
         }
     }
 
-    /// Sends the state of these work items again, from a revision no older than `from`.
-    pub(crate) fn resend(&self, items: impl IntoIterator<Item = Work>, from: Revision) {
-        self.subscription.resend(items, from);
+    pub(crate) fn resend(&self, items: impl IntoIterator<Item = WorkItemId>, min_revision: Revision) {
+        self.subscription.resend(items, min_revision);
     }
 
-    /// Records that the worker has applied the shard views at this revision.
-    pub(crate) fn acknowledge_view(&self, view: u64) {
-        self.subscription.acknowledge_view(Revision(view));
+    pub(crate) fn acknowledge_maps(&self, revision: u64) {
+        self.subscription.acknowledge_maps(Revision(revision));
     }
 
     /// Builds the next message. Returns `None` if there is nothing to send.
@@ -159,22 +160,22 @@ impl Notifier {
                 UpdateBatch::new(subscription.worker(), subscription.take()?)
             }
         };
-        let until = update.until();
-        let defer_release = |image: &Image, assignment: &Assignment| {
-            deferred.defer_release(subscription, image, until, assignment)
+        let revision = update.revision();
+        let defer_release = |image: &StateImage, assignment: &Assignment| {
+            deferred.defer_release(subscription, image, revision, assignment)
         };
-        let mut message = update.next(&subscription.finished(), defer_release);
+        let mut message = update.next(&subscription.reported_done(), defer_release);
         if !update.is_finished() {
             *batch = Some(update);
             return Some(message);
         }
-        let view = update.has_views().then_some(until);
-        subscription.mark_sent(view);
-        message.view = view.map_or(0, |view| view.0);
+        let map_revision = update.has_sent_segment_maps().then_some(revision);
+        subscription.mark_sent(map_revision);
+        message.view = map_revision.map_or(0, |revision| revision.0);
         deferred.ready.clear();
         // Do not advance past a deferred release, which the worker must still get if it reconnects.
         if deferred.waiting.is_empty() {
-            *known_revision = until;
+            *known_revision = revision;
         }
         // Revision 0 would mean that more messages follow.
         message.revision = known_revision.0.max(1);

@@ -1,7 +1,7 @@
 //! Tracks which changes each worker has not been sent yet.
 //!
 //! A subscriber gets every change since the revision that it knows, or the full state if that revision is too
-//! old. It takes the changed keys together with one read-only state view (`Image`), and reads the values from
+//! old. It takes the changed keys together with one read-only state view (`StateImage`), and reads the values from
 //! it, so an update is consistent and never out of date. A slow worker costs a bounded set of keys and blocks
 //! no other worker. After a leader change, a worker that is up to date costs one map lookup.
 
@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_coordinator::{Work, WorkerId, WorkerUpdate};
-use quorate_machine::Image;
+use quorate_coordinator::{WorkItemId, WorkerId, WorkerUpdate};
+use quorate_machine::StateImage;
 use quorate_types::Revision;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -39,14 +39,12 @@ struct State {
 #[derive(Debug)]
 struct TrackedRevisions {
     /// All changes after this revision have been recorded.
-    after: Revision,
-    /// The last recorded revision.
-    until: Revision,
-    /// The state at `until`. Its watch history is stripped, because updates may keep it alive for seconds,
+    start: Revision,
+    latest: Revision,
+    /// The state at `latest`. Its watch history is stripped, because updates may keep it alive for seconds,
     /// and an old history needs far more memory than the rest of an old state.
-    image: Image,
-    /// The revision of each worker's last change.
-    last: BTreeMap<WorkerId, Revision>,
+    image: StateImage,
+    last_change: BTreeMap<WorkerId, Revision>,
     /// The revision at which all subscribers, even idle ones, were last scheduled for a message.
     all_notified_at: Revision,
 }
@@ -55,9 +53,8 @@ struct TrackedRevisions {
 #[derive(Debug)]
 pub(crate) struct RecentHistory {
     /// The history has all changes after this revision.
-    pub(crate) after: Revision,
-    /// The revision of each worker's last change in that history.
-    pub(crate) last: BTreeMap<WorkerId, Revision>,
+    pub(crate) start: Revision,
+    pub(crate) last_change: BTreeMap<WorkerId, Revision>,
 }
 
 #[derive(Debug)]
@@ -65,23 +62,23 @@ struct WorkerBacklog {
     subscription_id: u64,
     wake: Arc<Notify>,
     /// No update is built from a state older than this revision, so that it reflects the worker's own writes.
-    from: Revision,
+    min_revision: Revision,
     full_state: bool,
     changes: BTreeSet<WorkerUpdate>,
     /// The worker needs a message even if no key has changed: its own state changed, or it must learn the
     /// current revision.
     needs_message: bool,
     /// Work items that the worker has reported as released, failed or built since the last `take`.
-    finished: BTreeSet<Work>,
-    view_progress: ViewProgress,
+    reported_done: BTreeSet<WorkItemId>,
+    map_progress: SegmentMapProgress,
 }
 
 #[derive(Debug, Default)]
-struct ViewProgress {
+struct SegmentMapProgress {
     is_sending: bool,
-    /// The revision of the last shard views (segment locations) that were sent.
+    /// The revision of the last segment maps that were sent.
     sent: Revision,
-    /// The revision of the last views that the worker acknowledged.
+    /// The revision of the last segment maps that the worker acknowledged.
     acknowledged: Revision,
 }
 
@@ -99,9 +96,9 @@ pub(crate) struct Subscription {
 pub(crate) struct Update {
     pub(crate) full_state: bool,
     pub(crate) changes: BTreeSet<WorkerUpdate>,
-    pub(crate) image: Image,
+    pub(crate) image: StateImage,
     /// The update brings the worker up to this revision.
-    pub(crate) until: Revision,
+    pub(crate) revision: Revision,
 }
 
 impl WorkerBacklog {
@@ -110,7 +107,7 @@ impl WorkerBacklog {
     }
 
     fn add(&mut self, change: WorkerUpdate) {
-        if change == WorkerUpdate::Worker {
+        if change == WorkerUpdate::WorkerState {
             self.needs_message = true;
         } else if !self.full_state {
             self.changes.insert(change);
@@ -127,24 +124,24 @@ impl WorkerBacklog {
         self.wake.notify_one();
     }
 
-    /// The revision up to which the worker's views are known to be current. `until` is the newest revision.
-    fn applied_revision(&self, until: Revision) -> Revision {
+    /// The revision up to which the worker's segment maps are known to be current.
+    fn applied_revision(&self, latest: Revision) -> Revision {
         let is_up_to_date = !self.has_changes()
-            && !self.view_progress.is_sending
-            && self.view_progress.sent <= self.view_progress.acknowledged;
+            && !self.map_progress.is_sending
+            && self.map_progress.sent <= self.map_progress.acknowledged;
         if is_up_to_date {
-            until
+            latest
         } else {
-            self.view_progress.acknowledged
+            self.map_progress.acknowledged
         }
     }
 }
 
 impl TrackedRevisions {
     /// Whether a worker that is current up to `revision` has missed no change since.
-    fn covers(&self, worker: WorkerId, revision: Revision) -> bool {
-        let last = self.last.get(&worker).copied().unwrap_or_default();
-        revision >= self.after && revision >= last
+    fn has_missed_nothing(&self, worker: WorkerId, revision: Revision) -> bool {
+        let last_change = self.last_change.get(&worker).copied().unwrap_or_default();
+        revision >= self.start && revision >= last_change
     }
 }
 
@@ -154,16 +151,16 @@ impl PendingUpdates {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts tracking the changes after `until`, the revision of `image`. `history` covers earlier ones. All
-    /// current subscribers get the full state.
-    pub(crate) fn begin(&self, image: Image, until: Revision, history: RecentHistory) {
+    /// Starts tracking the changes after `latest`, the revision of `image`. `history` covers earlier ones.
+    /// All current subscribers get the full state.
+    pub(crate) fn begin(&self, image: StateImage, latest: Revision, history: RecentHistory) {
         let mut state = self.lock();
         state.tracked = Some(TrackedRevisions {
-            after: history.after,
-            until,
+            start: history.start,
+            latest,
             image: image.without_history(),
-            last: history.last,
-            all_notified_at: until,
+            last_change: history.last_change,
+            all_notified_at: latest,
         });
         state
             .subscriptions
@@ -171,12 +168,12 @@ impl PendingUpdates {
             .for_each(WorkerBacklog::require_full_update);
     }
 
-    /// Records the changes up to `until`, the revision of `image`.
+    /// Records the changes up to `latest`, the revision of `image`.
     pub(crate) fn record(
         &self,
         changes: Vec<(Revision, WorkerId, WorkerUpdate)>,
-        image: Image,
-        until: Revision,
+        image: StateImage,
+        latest: Revision,
     ) {
         let mut state = self.lock();
         let State {
@@ -188,54 +185,54 @@ impl PendingUpdates {
             return;
         };
         let oldest_retained = image.history_floor();
-        (tracked.until, tracked.image) = (until, image.without_history());
+        (tracked.latest, tracked.image) = (latest, image.without_history());
         for (revision, worker, change) in changes {
-            tracked.last.insert(worker, revision);
+            tracked.last_change.insert(worker, revision);
             if let Some(backlog) = subscriptions.get_mut(&worker) {
                 backlog.add(change);
             }
         }
-        if tracked.last.len() > TRACKED_WORKERS_MAX {
-            tracked.last.clear();
-            tracked.after = tracked.until;
+        if tracked.last_change.len() > TRACKED_WORKERS_MAX {
+            tracked.last_change.clear();
+            tracked.start = tracked.latest;
         }
         // A replica that starts now has history only from `oldest_retained`. If it becomes the leader, every
         // worker with an older revision needs the full state. Avoid that by advancing the revisions of idle
         // workers.
         if oldest_retained > tracked.all_notified_at {
-            tracked.all_notified_at = tracked.until;
+            tracked.all_notified_at = tracked.latest;
             subscriptions
                 .values_mut()
-                .for_each(|backlog| backlog.add(WorkerUpdate::Worker));
+                .for_each(|backlog| backlog.add(WorkerUpdate::WorkerState));
         }
     }
 
     /// Subscribes a worker that is current up to `known_revision`, and replaces its previous subscription. No
-    /// update is built from a state older than `from`.
+    /// update is built from a state older than `min_revision`.
     pub(crate) fn subscribe(
         self: &Arc<Self>,
         worker: WorkerId,
         known_revision: Revision,
-        from: Revision,
+        min_revision: Revision,
     ) -> Subscription {
         let mut state = self.lock();
         state.last_subscription_id += 1;
         let (subscription_id, wake) = (state.last_subscription_id, Arc::new(Notify::new()));
         let tracked = state.tracked.as_ref();
         let full_state = known_revision == Revision(0)
-            || !tracked.is_some_and(|tracked| tracked.covers(worker, known_revision));
+            || !tracked.is_some_and(|tracked| tracked.has_missed_nothing(worker, known_revision));
         let backlog = WorkerBacklog {
             subscription_id,
             wake: Arc::clone(&wake),
-            from,
+            min_revision,
             full_state,
             changes: BTreeSet::new(),
             // Even a worker that is up to date gets a message that confirms it.
             needs_message: true,
-            finished: BTreeSet::new(),
-            view_progress: ViewProgress {
+            reported_done: BTreeSet::new(),
+            map_progress: SegmentMapProgress {
                 acknowledged: if full_state { Revision(0) } else { known_revision },
-                ..ViewProgress::default()
+                ..SegmentMapProgress::default()
             },
         };
         state.subscriptions.insert(worker, backlog);
@@ -271,7 +268,9 @@ impl Subscription {
     /// Waits until an update is ready. Cancel-safe.
     pub(crate) async fn changed(&self) {
         let is_ready = |backlog: &mut WorkerBacklog, tracked: &TrackedRevisions| {
-            backlog.has_changes().then_some(tracked.until >= backlog.from)
+            backlog
+                .has_changes()
+                .then_some(tracked.latest >= backlog.min_revision)
         };
         loop {
             match self.with_backlog(is_ready) {
@@ -285,40 +284,40 @@ impl Subscription {
     /// Takes the pending update. Call [`Self::mark_sent`] once all of it has been sent.
     pub(crate) fn take(&self) -> Option<Update> {
         self.with_backlog(|backlog, tracked| {
-            if !backlog.has_changes() || tracked.until < backlog.from {
+            if !backlog.has_changes() || tracked.latest < backlog.min_revision {
                 return None;
             }
-            (backlog.needs_message, backlog.view_progress.is_sending) = (false, true);
-            backlog.finished.clear();
+            (backlog.needs_message, backlog.map_progress.is_sending) = (false, true);
+            backlog.reported_done.clear();
             Some(Update {
                 full_state: std::mem::take(&mut backlog.full_state),
                 changes: std::mem::take(&mut backlog.changes),
                 image: tracked.image.clone(),
-                until: tracked.until,
+                revision: tracked.latest,
             })
         })
     }
 
-    /// Records that the update has been sent. `view` is its revision, if it included shard views.
-    pub(crate) fn mark_sent(&self, view: Option<Revision>) {
+    /// Records that the update has been sent. `map_revision` is its revision, if it included segment maps.
+    pub(crate) fn mark_sent(&self, map_revision: Option<Revision>) {
         self.with_backlog(|backlog, _| {
-            backlog.view_progress.is_sending = false;
-            backlog.view_progress.sent = view.unwrap_or(backlog.view_progress.sent);
+            backlog.map_progress.is_sending = false;
+            backlog.map_progress.sent = map_revision.unwrap_or(backlog.map_progress.sent);
             Some(())
         });
     }
 
-    /// Records that the worker has applied the shard views at this revision.
-    pub(crate) fn acknowledge_view(&self, view: Revision) {
+    /// Records that the worker has applied the segment maps at this revision.
+    pub(crate) fn acknowledge_maps(&self, map_revision: Revision) {
         self.with_backlog(|backlog, _| {
-            let view_progress = &mut backlog.view_progress;
-            view_progress.acknowledged = view_progress.acknowledged.max(view.min(view_progress.sent));
+            let progress = &mut backlog.map_progress;
+            progress.acknowledged = progress.acknowledged.max(map_revision.min(progress.sent));
             Some(())
         });
     }
 
-    /// Whether each of these shard leaders has applied the views at `since` or later, or is gone.
-    pub(crate) fn have_applied(&self, leaders: &[WorkerId], since: Revision) -> bool {
+    /// Whether each of these shard leaders has applied the segment maps at `revision` or later, or is gone.
+    pub(crate) fn have_applied_maps(&self, leaders: &[WorkerId], revision: Revision) -> bool {
         let state = self.updates.lock();
         let Some(tracked) = &state.tracked else {
             return false;
@@ -326,7 +325,7 @@ impl Subscription {
         leaders
             .iter()
             .all(|leader| match state.subscriptions.get(leader) {
-                Some(backlog) => backlog.applied_revision(tracked.until) >= since,
+                Some(backlog) => backlog.applied_revision(tracked.latest) >= revision,
                 None => tracked
                     .image
                     .worker(*leader)
@@ -334,21 +333,21 @@ impl Subscription {
             })
     }
 
-    /// Sends the state of these work items again, changed or not, from a revision no older than `from`.
-    pub(crate) fn resend(&self, items: impl IntoIterator<Item = Work>, from: Revision) {
+    /// Sends the state of these work items again, changed or not, as of `min_revision` or later.
+    pub(crate) fn resend(&self, items: impl IntoIterator<Item = WorkItemId>, min_revision: Revision) {
         self.with_backlog(|backlog, _| {
-            backlog.from = backlog.from.max(from);
+            backlog.min_revision = backlog.min_revision.max(min_revision);
             for work in items {
-                backlog.finished.insert(work);
-                backlog.add(WorkerUpdate::Work(work));
+                backlog.reported_done.insert(work);
+                backlog.add(WorkerUpdate::Assignment(work));
             }
             Some(())
         });
     }
 
-    /// Work items to omit from the update that was taken last, because the worker has finished them since.
-    pub(crate) fn finished(&self) -> BTreeSet<Work> {
-        self.with_backlog(|backlog, _| Some(backlog.finished.clone()))
+    /// Work items to omit from the update that was taken last, because the worker is done with them.
+    pub(crate) fn reported_done(&self) -> BTreeSet<WorkItemId> {
+        self.with_backlog(|backlog, _| Some(backlog.reported_done.clone()))
             .unwrap_or_default()
     }
 }

@@ -1,6 +1,6 @@
-//! Tests which updates each worker gets, and the tracking of shard views (the locations of segments).
+//! Tests which updates each worker gets, and the tracking of segment maps (the locations of segments).
 //! `subscribe` takes the revision that the worker knows, and the minimum revision of its next update. An
-//! `Image` is a read-only view of the state, and `history_floor` its oldest retained revision.
+//! `StateImage` is a read-only view of the state, and `history_floor` its oldest retained revision.
 
 use quorate_coordinator::{AlterDatabase, CollectionId, CreateDatabase};
 use quorate_machine::{Command, Machine};
@@ -12,33 +12,33 @@ use super::*;
 const WORKER: WorkerId = WorkerId(7);
 const OTHER: WorkerId = WorkerId(8);
 
-fn channel(shard: u32) -> Work {
-    Work::DataChannel {
+fn channel(shard: u32) -> WorkItemId {
+    WorkItemId::DataChannel {
         collection: CollectionId(1),
         shard,
     }
 }
 
-fn image() -> Image {
+fn image() -> StateImage {
     Machine::genesis().image()
 }
 
-fn empty_history(until: u64) -> RecentHistory {
+fn empty_history(revision: u64) -> RecentHistory {
     RecentHistory {
-        after: Revision(until),
-        last: BTreeMap::new(),
+        start: Revision(revision),
+        last_change: BTreeMap::new(),
     }
 }
 
-fn tracking_from(until: u64) -> Arc<PendingUpdates> {
+fn tracking_from(revision: u64) -> Arc<PendingUpdates> {
     let updates = Arc::new(PendingUpdates::default());
-    updates.begin(image(), Revision(until), empty_history(until));
+    updates.begin(image(), Revision(revision), empty_history(revision));
     updates
 }
 
-fn change(updates: &PendingUpdates, revision: u64, worker: WorkerId, shards: impl IntoIterator<Item = u32>) {
+fn record(updates: &PendingUpdates, revision: u64, worker: WorkerId, shards: impl IntoIterator<Item = u32>) {
     let changes = shards.into_iter().map(|shard| {
-        let work_change = WorkerUpdate::Work(channel(shard));
+        let work_change = WorkerUpdate::Assignment(channel(shard));
         (Revision(revision), worker, work_change)
     });
     updates.record(changes.collect(), image(), Revision(revision));
@@ -49,18 +49,18 @@ fn next_update(subscription: &Subscription) -> Option<(Option<Vec<u32>>, u64)> {
     let update = subscription.take()?;
     subscription.mark_sent(None);
     let shards = update.changes.iter().map(|work_change| match work_change {
-        WorkerUpdate::Work(Work::DataChannel { shard, .. }) => *shard,
+        WorkerUpdate::Assignment(WorkItemId::DataChannel { shard, .. }) => *shard,
         other => panic!("{other:?}"),
     });
     let shards = shards.collect();
-    Some(((!update.full_state).then_some(shards), update.until.0))
+    Some(((!update.full_state).then_some(shards), update.revision.0))
 }
 
 #[test]
 fn only_a_worker_that_missed_changes_gets_the_full_state() {
     let updates = tracking_from(10);
-    change(&updates, 20, WORKER, [1]);
-    change(&updates, 30, OTHER, [2]);
+    record(&updates, 20, WORKER, [1]);
+    record(&updates, 30, OTHER, [2]);
     let full = Some((None, 30));
     let no_changes = Some((Some(vec![]), 30));
     let cases = [
@@ -86,8 +86,8 @@ fn only_a_worker_that_missed_changes_gets_the_full_state() {
 fn history_from_before_tracking_began_is_used() {
     let updates = Arc::new(PendingUpdates::default());
     let history = RecentHistory {
-        after: Revision(3),
-        last: BTreeMap::from([(WORKER, Revision(5))]),
+        start: Revision(3),
+        last_change: BTreeMap::from([(WORKER, Revision(5))]),
     };
     updates.begin(image(), Revision(10), history);
     let (full, no_changes) = (Some((None, 10)), Some((Some(vec![]), 10)));
@@ -103,7 +103,7 @@ fn history_from_before_tracking_began_is_used() {
     }
 }
 
-fn image_with_compacted_history() -> Image {
+fn image_with_compacted_history() -> StateImage {
     let mut machine = Machine::genesis();
     let name = || "d".to_owned();
     let create = Command::from(CreateDatabase {
@@ -150,11 +150,11 @@ fn backlog_overflows_into_a_full_update() {
     let updates = tracking_from(1);
     let subscription = updates.subscribe(WORKER, Revision(1), Revision(0));
     assert_eq!(next_update(&subscription), Some((Some(vec![]), 1)));
-    change(&updates, 2, WORKER, [3, 1]);
-    change(&updates, 3, OTHER, [7]);
-    change(&updates, 4, WORKER, [1, 2]);
+    record(&updates, 2, WORKER, [3, 1]);
+    record(&updates, 3, OTHER, [7]);
+    record(&updates, 4, WORKER, [1, 2]);
     assert_eq!(next_update(&subscription), Some((Some(vec![1, 2, 3]), 4)));
-    change(&updates, 5, WORKER, 0..=4_096);
+    record(&updates, 5, WORKER, 0..=4_096);
     assert_eq!(next_update(&subscription), Some((None, 5)));
     assert_eq!(next_update(&subscription), None);
 }
@@ -163,13 +163,13 @@ fn backlog_overflows_into_a_full_update() {
 fn update_is_never_older_than_the_workers_own_writes() {
     let updates = tracking_from(1);
     let subscription = updates.subscribe(WORKER, Revision(1), Revision(2));
-    assert_eq!(next_update(&subscription), None, "the state predates the session");
-    change(&updates, 2, OTHER, [1]);
+    assert_eq!(next_update(&subscription), None, "the state is too old");
+    record(&updates, 2, OTHER, [1]);
     assert_eq!(next_update(&subscription), Some((Some(vec![]), 2)));
     subscription.resend([channel(3)], Revision(4));
-    change(&updates, 3, WORKER, [1]);
-    assert_eq!(next_update(&subscription), None, "the state predates the resend");
-    change(&updates, 4, OTHER, [1]);
+    record(&updates, 3, WORKER, [1]);
+    assert_eq!(next_update(&subscription), None, "too old for the resend");
+    record(&updates, 4, OTHER, [1]);
     assert_eq!(next_update(&subscription), Some((Some(vec![1, 3]), 4)));
 }
 
@@ -186,10 +186,10 @@ fn new_subscription_replaces_the_old_one() {
 }
 
 #[test]
-fn shard_leader_is_current_once_it_acknowledges_its_views() {
+fn shard_leader_is_current_once_it_acknowledges_its_segment_maps() {
     let updates = tracking_from(1);
     let node = updates.subscribe(OTHER, Revision(1), Revision(0));
-    let has_applied = |since| node.have_applied(&[WORKER], Revision(since));
+    let has_applied = |revision| node.have_applied_maps(&[WORKER], Revision(revision));
     assert!(has_applied(9), "a missing shard leader is not waited for");
     let leader = updates.subscribe(WORKER, Revision(1), Revision(0));
     assert!(
@@ -197,16 +197,16 @@ fn shard_leader_is_current_once_it_acknowledges_its_views() {
         "the shard leader is at the revision from which it resumed"
     );
     assert!(next_update(&leader).is_some());
-    change(&updates, 5, OTHER, [1]);
+    record(&updates, 5, OTHER, [1]);
     assert!(has_applied(5), "the change does not affect the leader");
-    change(&updates, 6, WORKER, [1]);
+    record(&updates, 6, WORKER, [1]);
     assert!(!has_applied(6), "the update is pending");
     let update = leader.take().expect("an update");
     assert!(!has_applied(6), "the update is being sent");
-    leader.mark_sent(Some(update.until));
+    leader.mark_sent(Some(update.revision));
     assert!(!has_applied(6), "the update is not acknowledged");
-    leader.acknowledge_view(Revision(99));
+    leader.acknowledge_maps(Revision(99));
     assert!(has_applied(6));
-    change(&updates, 7, WORKER, [1]);
+    record(&updates, 7, WORKER, [1]);
     assert!(has_applied(6) && !has_applied(7));
 }

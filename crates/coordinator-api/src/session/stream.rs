@@ -18,7 +18,7 @@ use quorate_coordinator::{
 };
 use quorate_host::Connection;
 use quorate_machine::{Command, Rejection, Reply};
-use quorate_replica::{Grant, Unavailable};
+use quorate_replica::{SessionGrant, Unavailable};
 use quorate_server::status_message::millis;
 use quorate_types::{Epoch, Revision};
 use tokio::sync::OwnedSemaphorePermit;
@@ -27,8 +27,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-use super::attachments::{Attachment, Attachments};
 use super::notifier::Notifier;
+use super::registry::{Registration, StreamRegistry};
 use crate::context::ServiceContext;
 use crate::convert::session::{OpenRequest, open_request};
 use crate::convert::{Malformed, assignment};
@@ -47,7 +47,7 @@ pub(crate) struct AttachStream {
     /// `None` if the request does not identify its connection.
     connection: Option<Connection>,
     context: ServiceContext,
-    attachments: Arc<Attachments>,
+    registry: Arc<StreamRegistry>,
     phase: Phase,
 }
 
@@ -67,13 +67,13 @@ enum Wakeup {
     Update(Option<OwnedSemaphorePermit>),
 }
 
-enum Next {
+enum Action {
     Send(ResponseKind),
     Wait,
     /// Send this message and end the stream.
-    Last(v1::SessionClosed),
+    End(v1::SessionClosed),
     Fail(Status),
-    Broken,
+    Disconnected,
 }
 
 impl AttachStream {
@@ -81,44 +81,44 @@ impl AttachStream {
         requests: Streaming<v1::AttachRequest>,
         connection: Option<Connection>,
         context: ServiceContext,
-        attachments: Arc<Attachments>,
+        registry: Arc<StreamRegistry>,
     ) -> Self {
         Self {
             requests,
             connection,
             context,
-            attachments,
+            registry,
             phase: Phase::Opening,
         }
     }
 
     pub(crate) async fn next(&mut self) -> Option<Result<v1::AttachResponse, Status>> {
-        let next = loop {
-            let next = match &self.phase {
+        let action = loop {
+            let action = match &self.phase {
                 Phase::Opening => self.open().await,
                 Phase::Open(guard) => {
-                    let session_ended = guard.attachment.session_ended.clone();
+                    let session_ended = guard.registration.session_ended.clone();
                     self.serve(&session_ended).await
                 }
                 Phase::Finished => return None,
             };
-            if !matches!(next, Next::Wait) {
-                break next;
+            if !matches!(action, Action::Wait) {
+                break action;
             }
         };
-        match next {
-            Next::Wait => None,
-            Next::Send(kind) => Some(Ok(response(kind))),
-            Next::Last(closed) => {
+        match action {
+            Action::Wait => None,
+            Action::Send(kind) => Some(Ok(response(kind))),
+            Action::End(closed) => {
                 self.finish_cleanly();
                 Some(Ok(response(ResponseKind::Closed(closed))))
             }
             // Dropping the guard marks the session as suspect.
-            Next::Fail(status) => {
+            Action::Fail(status) => {
                 self.phase = Phase::Finished;
                 Some(Err(status))
             }
-            Next::Broken => {
+            Action::Disconnected => {
                 self.phase = Phase::Finished;
                 None
             }
@@ -132,12 +132,12 @@ impl AttachStream {
         self.phase = Phase::Finished;
     }
 
-    async fn open(&mut self) -> Next {
+    async fn open(&mut self) -> Action {
         let first = timeout(FIRST_REQUEST_TIMEOUT, self.requests.message());
         let first = tokio::select! {
             first = first => first,
-            () = self.context.stopping().cancelled() => {
-                return Next::Fail(status::stopping(&self.context.leadership()));
+            () = self.context.shutdown_token().cancelled() => {
+                return Action::Fail(status::stopping(&self.context.leadership()));
             }
         };
         let open = match first {
@@ -146,7 +146,7 @@ impl AttachStream {
             }))) => open,
             Ok(Ok(Some(_))) => return malformed(Malformed::new("open", "must be the first request")),
             Ok(Ok(None)) => return malformed(Malformed::missing("open")),
-            Ok(Err(broken)) => return unreadable(&broken),
+            Ok(Err(broken)) => return on_read_error(&broken),
             Err(_) => {
                 let why = format!("was not received within {FIRST_REQUEST_TIMEOUT:?}");
                 return malformed(Malformed::new("open", why));
@@ -155,73 +155,73 @@ impl AttachStream {
         let known_revision = open.takes_work.map(|takes| Revision(takes.revision));
         let request = match open_request(open) {
             Ok(request) => request,
-            Err(error) => return malformed(error.under("open")),
+            Err(error) => return malformed(error.nested_in("open")),
         };
         if let Err(redirect) = self.context.check_leader() {
-            return Next::Fail(redirect);
+            return Action::Fail(redirect);
         }
         tokio::select! {
-            next = self.grant(request) => match next {
-                Ok((grant, resumed)) => self.opened(grant, resumed, known_revision),
-                Err(next) => next,
+            action = self.open_or_resume(request) => match action {
+                Ok((grant, resumed)) => self.on_opened(grant, resumed, known_revision),
+                Err(action) => action,
             },
-            status = self.context.interrupted() => Next::Fail(status),
+            status = self.context.wait_for_stream_end() => Action::Fail(status),
         }
     }
 
-    /// Opens or resumes the session. Returns its lease grant, and whether the session was resumed.
-    async fn grant(&self, request: OpenRequest) -> Result<(Grant, bool), Next> {
+    /// Returns the session's lease grant, and whether the session was resumed.
+    async fn open_or_resume(&self, request: OpenRequest) -> Result<(SessionGrant, bool), Action> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let fail = |error| Next::Fail(status::unavailable(error));
+        let fail = |error| Action::Fail(status::unavailable(error));
         match request {
             OpenRequest::New { worker, ttl_ms } => {
                 let sessions = self.context.replica().sessions().map_err(fail)?;
                 let granted = sessions.open(worker, ttl_ms, deadline).await.map_err(fail)?;
-                let grant = granted.map_err(|rejection| Next::Fail(status::rejected(rejection)))?;
+                let grant = granted.map_err(|rejection| Action::Fail(status::rejected(rejection)))?;
                 Ok((grant, false))
             }
             OpenRequest::Resume { session, epoch } => {
                 let renewed = self
                     .renew(session, epoch, Some(deadline))
                     .await
-                    .map_err(Next::Fail)?;
+                    .map_err(Action::Fail)?;
                 match renewed {
                     Ok(grant) => Ok((grant, true)),
                     // Whatever the reason, the session has ended permanently.
-                    Err(_) => Err(Next::Last(closed(Why::Fenced))),
+                    Err(_) => Err(Action::End(closed(Why::Fenced))),
                 }
             }
         }
     }
 
-    /// Attaches the granted session. `known_revision` is set if the worker accepts assignments, and is the
+    /// Registers the stream. `known_revision` is set if the worker accepts assignments, and is the
     /// revision up to which it has received them.
-    fn opened(&mut self, grant: Grant, resumed: bool, known_revision: Option<Revision>) -> Next {
-        let attachment = self.attachments.attach(grant.session, grant.epoch);
+    fn on_opened(&mut self, grant: SessionGrant, resumed: bool, known_revision: Option<Revision>) -> Action {
+        let registration = self.registry.register(grant.session, grant.epoch);
         let stale = self.context.replica().read_stale();
         let image = stale.ok().map(|stale| stale.image);
         let session = image.as_ref().and_then(|image| image.session(grant.session));
-        // If the session ended between the grant and the attachment, this stream missed the notification.
+        // If the session ended between the grant and the registration, this stream missed the notification.
         let session = session.filter(|session| session.epoch == grant.epoch);
         if session.is_none() {
-            attachment.session_ended.cancel();
+            registration.session_ended.cancel();
         }
         let current_revision = image.map_or(Revision(0), |image| image.revision());
         let notifier = session.zip(known_revision).map(|(session, known_revision)| {
-            let pending_updates = &self.attachments.pending_updates;
+            let pending_updates = &self.registry.pending_updates;
             Notifier::new(
-                pending_updates.subscribe(session.worker_id(), known_revision, current_revision),
+                pending_updates.subscribe(session.worker_or_session_id(), known_revision, current_revision),
                 known_revision,
             )
         });
         self.phase = Phase::Open(SessionGuard {
-            attachment,
+            registration,
             connection: self.connection.clone(),
             notifier,
             context: self.context.clone(),
             ended_cleanly: false,
         });
-        Next::Send(ResponseKind::Opened(v1::SessionOpened {
+        Action::Send(ResponseKind::Opened(v1::SessionOpened {
             session_id: grant.session.0,
             epoch: grant.epoch.0,
             ttl_ms: millis(grant.ttl),
@@ -230,11 +230,11 @@ impl AttachStream {
         }))
     }
 
-    async fn serve(&mut self, session_ended: &CancellationToken) -> Next {
+    async fn serve(&mut self, session_ended: &CancellationToken) -> Action {
         let Phase::Open(guard) = &self.phase else {
-            return Next::Broken;
+            return Action::Disconnected;
         };
-        let (session, epoch) = (guard.attachment.session, guard.attachment.epoch);
+        let (session, epoch) = (guard.registration.session, guard.registration.epoch);
         let update = async {
             match &guard.notifier {
                 Some(notifier) => notifier.changed().await,
@@ -242,16 +242,16 @@ impl AttachStream {
             }
             // Let other tasks run between two messages.
             yield_now().await;
-            Arc::clone(&self.attachments.update_permits)
+            Arc::clone(&self.registry.update_permits)
                 .acquire_owned()
                 .await
                 .ok()
         };
         let woken = tokio::select! {
             biased;
-            () = session_ended.cancelled() => return Next::Last(closed(Why::Fenced)),
-            hint = self.context.wait_for_other_leader() => return Next::Last(leader_changed(Some(hint))),
-            () = self.context.stopping().cancelled() => return Next::Last(self.stopping()),
+            () = session_ended.cancelled() => return Action::End(closed(Why::Fenced)),
+            hint = self.context.wait_for_other_leader() => return Action::End(leader_changed(Some(hint))),
+            () = self.context.shutdown_token().cancelled() => return Action::End(self.shutdown_message()),
             request = self.requests.message() => Wakeup::Request(request),
             permit = update => Wakeup::Update(permit),
         };
@@ -261,8 +261,8 @@ impl AttachStream {
         };
         let request = match request {
             Ok(Some(request)) => request,
-            Ok(None) => return Next::Broken,
-            Err(broken) => return unreadable(&broken),
+            Ok(None) => return Action::Disconnected,
+            Err(broken) => return on_read_error(&broken),
         };
         match request.kind {
             Some(RequestKind::KeepAlive(_)) => {
@@ -277,12 +277,12 @@ impl AttachStream {
                 self.unless_interrupted(session_ended, self.drain(drain.draining))
                     .await
             }
-            Some(RequestKind::Seen(seen)) => self.acknowledge_view(seen.view),
+            Some(RequestKind::Seen(seen)) => self.acknowledge_maps(seen.view),
             // The close itself ends the session, so ignore `session_ended`, which would report `Fenced`.
             Some(RequestKind::Close(_)) => tokio::select! {
-                next = self.close(session, epoch) => next,
-                hint = self.context.wait_for_other_leader() => Next::Last(leader_changed(Some(hint))),
-                () = self.context.stopping().cancelled() => Next::Last(self.stopping()),
+                action = self.close(session, epoch) => action,
+                hint = self.context.wait_for_other_leader() => Action::End(leader_changed(Some(hint))),
+                () = self.context.shutdown_token().cancelled() => Action::End(self.shutdown_message()),
             },
             Some(RequestKind::Open(_)) => {
                 let why = "was already sent; open another stream for another session";
@@ -292,57 +292,57 @@ impl AttachStream {
         }
     }
 
-    async fn keep_alive(&self, session: LeaseId, epoch: Epoch) -> Next {
-        self.attachments.next_keepalive_batch().await;
+    async fn keep_alive(&self, session: LeaseId, epoch: Epoch) -> Action {
+        self.registry.next_keepalive_batch().await;
         match self.renew(session, epoch, None).await {
-            Ok(Ok(grant)) => Next::Send(ResponseKind::KeptAlive(v1::KeptAlive {
+            Ok(Ok(grant)) => Action::Send(ResponseKind::KeptAlive(v1::KeptAlive {
                 ttl_ms: millis(grant.ttl),
                 resume_within_ms: millis(grant.resume_within),
             })),
-            Ok(Err(_)) => Next::Last(closed(Why::Fenced)),
-            Err(_) => Next::Last(self.stopping()),
+            Ok(Err(_)) => Action::End(closed(Why::Fenced)),
+            Err(_) => Action::End(self.shutdown_message()),
         }
     }
 
-    /// Runs `next`, unless the session ends, another replica leads or the server stops first.
+    /// Runs `action`, unless the session ends, another replica leads or the server stops first.
     async fn unless_interrupted(
         &self,
         session_ended: &CancellationToken,
-        next: impl Future<Output = Next>,
-    ) -> Next {
+        action: impl Future<Output = Action>,
+    ) -> Action {
         tokio::select! {
-            next = next => next,
-            () = session_ended.cancelled() => Next::Last(closed(Why::Fenced)),
-            hint = self.context.wait_for_other_leader() => Next::Last(leader_changed(Some(hint))),
-            () = self.context.stopping().cancelled() => Next::Last(self.stopping()),
+            action = action => action,
+            () = session_ended.cancelled() => Action::End(closed(Why::Fenced)),
+            hint = self.context.wait_for_other_leader() => Action::End(leader_changed(Some(hint))),
+            () = self.context.shutdown_token().cancelled() => Action::End(self.shutdown_message()),
         }
     }
 
-    fn send_update(&mut self) -> Next {
+    fn send_update(&mut self) -> Action {
         let Phase::Open(SessionGuard {
             notifier: Some(notifier),
             ..
         }) = &mut self.phase
         else {
-            return Next::Wait;
+            return Action::Wait;
         };
-        notifier.next().map_or(Next::Wait, |message| {
-            Next::Send(ResponseKind::Assignments(message))
+        notifier.next().map_or(Action::Wait, |message| {
+            Action::Send(ResponseKind::Assignments(message))
         })
     }
 
-    fn acknowledge_view(&self, view: u64) -> Next {
+    fn acknowledge_maps(&self, revision: u64) -> Action {
         match self.notifier("seen") {
             Ok(notifier) => {
-                notifier.acknowledge_view(view);
-                Next::Wait
+                notifier.acknowledge_maps(revision);
+                Action::Wait
             }
-            Err(next) => next,
+            Err(action) => action,
         }
     }
 
     /// The stream's notifier. Fails, naming `field`, if the worker does not accept assignments.
-    fn notifier(&self, field: &str) -> Result<&Notifier, Next> {
+    fn notifier(&self, field: &str) -> Result<&Notifier, Action> {
         match &self.phase {
             Phase::Open(SessionGuard {
                 notifier: Some(notifier),
@@ -356,17 +356,17 @@ impl AttachStream {
     }
 
     /// Commits the worker's reports. The response lists those that were stale.
-    async fn report(&self, session: LeaseId, epoch: Epoch, report: v1::ReportWork) -> Next {
+    async fn report(&self, session: LeaseId, epoch: Epoch, report: v1::ReportWork) -> Action {
         let notifier = match self.notifier("report") {
             Ok(notifier) => notifier,
-            Err(next) => return next,
+            Err(action) => return action,
         };
-        let reports = match assignment::reports(report.reports) {
+        let reports = match assignment::reports_from_proto(report.reports) {
             Ok(reports) => reports,
-            Err(error) => return malformed(error.under("report")),
+            Err(error) => return malformed(error.nested_in("report")),
         };
         let ends_assignment = |kind: &ReportKind| !matches!(kind, ReportKind::Held { .. });
-        let finished: Vec<_> = reports
+        let reported_done: Vec<_> = reports
             .iter()
             .filter(|report| ends_assignment(&report.status))
             .map(|report| report.work)
@@ -378,43 +378,43 @@ impl AttachStream {
         };
         match self.commit(command).await {
             Ok(Ok(WorkReply::Reported { stale })) => {
-                // The worker ignored updates to the `finished` items while it awaited this ack; resend them.
+                // The worker ignored updates to these items while it awaited this ack; resend them.
                 if let Ok(local) = self.context.replica().read_stale() {
-                    notifier.resend(finished, local.image.revision());
+                    notifier.resend(reported_done, local.image.revision());
                 }
                 let number = report.number;
-                Next::Send(ResponseKind::Reported(v1::WorkReported { number, stale }))
+                Action::Send(ResponseKind::Reported(v1::WorkReported { number, stale }))
             }
             Ok(Err(Rejection::Coordinator(CoordinatorRejection::SessionFenced { .. }))) => {
-                Next::Last(closed(Why::Fenced))
+                Action::End(closed(Why::Fenced))
             }
-            Ok(Err(rejection)) => Next::Fail(status::rejected(rejection)),
-            Ok(Ok(_)) => Next::Wait,
-            Err(next) => next,
+            Ok(Err(rejection)) => Action::Fail(status::rejected(rejection)),
+            Ok(Ok(_)) => Action::Wait,
+            Err(action) => action,
         }
     }
 
     /// Starts or stops draining the worker. The worker learns the result through a regular update.
-    async fn drain(&self, draining: bool) -> Next {
+    async fn drain(&self, draining: bool) -> Action {
         let worker = match self.notifier("drain") {
             Ok(notifier) => notifier.worker(),
-            Err(next) => return next,
+            Err(action) => return action,
         };
         match self.commit(WorkCommand::Drain { worker, draining }).await {
-            Ok(Ok(_)) => Next::Wait,
+            Ok(Ok(_)) => Action::Wait,
             // Rejected: this kind of worker, or this cluster version, has no assignments to drain.
-            Ok(Err(_)) => Next::Send(ResponseKind::Assignments(v1::Assignments {
+            Ok(Err(_)) => Action::Send(ResponseKind::Assignments(v1::Assignments {
                 anew: true, // The (empty) list replaces all assignments.
                 revision: 1,
                 draining,
                 ..Default::default()
             })),
-            Err(next) => next,
+            Err(action) => action,
         }
     }
 
     /// Proposes a command, and retries until it has a result. These commands are idempotent.
-    async fn commit(&self, command: WorkCommand) -> Result<Result<WorkReply, Rejection>, Next> {
+    async fn commit(&self, command: WorkCommand) -> Result<Result<WorkReply, Rejection>, Action> {
         let command = Command::from(command);
         loop {
             let deadline = Instant::now() + ATTEMPT_TIMEOUT;
@@ -425,25 +425,25 @@ impl AttachStream {
                         other => unreachable!("unexpected reply to a work command: {other:?}"),
                     }));
                 }
-                Err(Unavailable::Stopped) => return Err(Next::Last(self.stopping())),
+                Err(Unavailable::Stopped) => return Err(Action::End(self.shutdown_message())),
                 Err(unavailable @ Unavailable::TooLarge { .. }) => {
-                    return Err(Next::Fail(status::unavailable(unavailable)));
+                    return Err(Action::Fail(status::unavailable(unavailable)));
                 }
                 Err(_) => sleep(RETRY_DELAY).await,
             }
         }
     }
 
-    /// Renews the session. Retries until there is a result, the replica stops, or `until` passes. The caller
-    /// must watch for another replica becoming the leader.
+    /// Renews the session. Retries until there is a result, the replica stops, or `retry_deadline` passes.
+    /// The caller must watch for another replica becoming the leader.
     async fn renew(
         &self,
         session: LeaseId,
         epoch: Epoch,
-        until: Option<Instant>,
-    ) -> Result<Result<Grant, Rejection>, Status> {
+        retry_deadline: Option<Instant>,
+    ) -> Result<Result<SessionGrant, Rejection>, Status> {
         loop {
-            let deadline = until.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT);
+            let deadline = retry_deadline.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT);
             let sessions = self.context.replica().sessions();
             let unavailable = match sessions {
                 Ok(sessions) => match sessions.renew(session, epoch, deadline).await {
@@ -452,7 +452,7 @@ impl AttachStream {
                 },
                 Err(unavailable) => unavailable,
             };
-            let is_late = until.is_some_and(|until| Instant::now() + RETRY_DELAY >= until);
+            let is_late = retry_deadline.is_some_and(|limit| Instant::now() + RETRY_DELAY >= limit);
             if is_late || unavailable == Unavailable::Stopped {
                 return Err(status::unavailable(unavailable));
             }
@@ -461,21 +461,21 @@ impl AttachStream {
     }
 
     /// Closes the session, and retries until the outcome is known. Closing twice is harmless.
-    async fn close(&self, session: LeaseId, epoch: Epoch) -> Next {
+    async fn close(&self, session: LeaseId, epoch: Epoch) -> Action {
         let mut may_have_closed = false;
         loop {
             let Ok(sessions) = self.context.replica().sessions() else {
-                return Next::Last(self.stopping());
+                return Action::End(self.shutdown_message());
             };
             match sessions
                 .close(session, epoch, Instant::now() + ATTEMPT_TIMEOUT)
                 .await
             {
-                Ok(Ok(())) => return Next::Last(closed(Why::Closed)),
+                Ok(Ok(())) => return Action::End(closed(Why::Closed)),
                 // The session has already ended, through an earlier attempt or for another reason.
-                Ok(Err(_)) if may_have_closed => return Next::Last(closed(Why::Closed)),
-                Ok(Err(_)) => return Next::Last(closed(Why::Fenced)),
-                Err(Unavailable::Stopped) => return Next::Last(self.stopping()),
+                Ok(Err(_)) if may_have_closed => return Action::End(closed(Why::Closed)),
+                Ok(Err(_)) => return Action::End(closed(Why::Fenced)),
+                Err(Unavailable::Stopped) => return Action::End(self.shutdown_message()),
                 Err(unavailable) => may_have_closed |= unavailable.outcome_unknown(),
             }
             sleep(RETRY_DELAY).await;
@@ -483,14 +483,14 @@ impl AttachStream {
     }
 
     /// The last message when this replica is about to stop. The session continues at the leader.
-    fn stopping(&self) -> v1::SessionClosed {
-        leader_changed(status::leader_elsewhere(&self.context.leadership()))
+    fn shutdown_message(&self) -> v1::SessionClosed {
+        leader_changed(status::other_leader_hint(&self.context.leadership()))
     }
 }
 
 /// Detects a broken stream by being dropped: HTTP/2 drops the response stream when the connection is gone.
 struct SessionGuard {
-    attachment: Attachment,
+    registration: Registration,
     connection: Option<Connection>,
     /// `None` if the worker does not accept assignments.
     notifier: Option<Notifier>,
@@ -500,15 +500,16 @@ struct SessionGuard {
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        let was_current = self.attachment.detach();
+        let was_current = self.registration.unregister();
         // A replica that stops or loses leadership also breaks the streams of healthy workers.
-        let is_serving = self.context.leadership().serving && !self.context.stopping().is_cancelled();
+        let is_serving = self.context.leadership().serving && !self.context.shutdown_token().is_cancelled();
         if was_current
             && is_serving
             && !self.ended_cleanly
             && let Ok(sessions) = self.context.replica().sessions()
         {
-            self.attachment.on_broken(self.connection.take(), sessions);
+            self.registration
+                .on_stream_broken(self.connection.take(), sessions);
         }
     }
 }
@@ -531,10 +532,10 @@ fn leader_changed(leader: Option<v1::LeaderHint>) -> v1::SessionClosed {
     }
 }
 
-fn malformed(error: Malformed) -> Next {
-    Next::Fail(status::malformed(error))
+fn malformed(error: Malformed) -> Action {
+    Action::Fail(status::malformed(error))
 }
 
-fn unreadable(broken: &Status) -> Next {
-    status::unreadable(broken).map_or(Next::Broken, Next::Fail)
+fn on_read_error(broken: &Status) -> Action {
+    status::decode_error(broken).map_or(Action::Disconnected, Action::Fail)
 }

@@ -1,17 +1,17 @@
-//! Splits one update of a worker into messages of bounded size.
+//! Splits one update for a worker into messages of bounded size.
 //!
-//! Assignments come first, then a view (the location of each segment) of each shard that the worker leads. A
-//! new shard leader gets the whole view.
+//! Assignments come first. Then comes the segment map of each shard that the worker leads, which says which
+//! query node serves each segment. A new shard leader gets the full map, and after that only its changes.
 
 use std::collections::BTreeSet;
 
 use quorate_api::v1;
-use quorate_coordinator::{Assignment, SegmentId, Work, WorkKind, WorkerId, WorkerUpdate};
-use quorate_machine::Image;
+use quorate_coordinator::{Assignment, SegmentId, WorkItemId, WorkKind, WorkerId, WorkerUpdate};
+use quorate_machine::StateImage;
 use quorate_types::Revision;
 
 use super::pending_updates::Update;
-use crate::convert::{assignment, shard_view};
+use crate::convert::{assignment, segment_map};
 
 const ITEMS_PER_MESSAGE: usize = 256;
 /// The maximum number of segments read for one message. Reading them blocks a thread for a few milliseconds.
@@ -21,25 +21,25 @@ const SEGMENTS_PER_MESSAGE: usize = 256;
 #[derive(Debug)]
 pub(super) struct UpdateBatch {
     worker: WorkerId,
-    /// A snapshot of the state at the revision `until`, from which all messages are built.
-    image: Image,
-    until: Revision,
+    /// A snapshot of the state at `revision`, from which all messages are built.
+    image: StateImage,
+    revision: Revision,
     items: WorkItems,
-    /// Full views that remain to be sent, each with the last segment sent so far (`None` at first).
-    shards: Vec<(Work, Option<SegmentId>)>,
-    /// Incremental changes to views, in reverse order.
+    /// The shards whose full map is still unsent, each with the last segment sent so far (`None` at first).
+    full_maps: Vec<(WorkItemId, Option<SegmentId>)>,
+    /// Incremental changes to segment maps, in reverse order.
     changes: Vec<WorkerUpdate>,
-    /// A cache of the nodes referenced so far. Most shards use the same nodes.
-    nodes: shard_view::NodeCache,
-    has_views: bool,
+    /// The query nodes that the segment maps have named so far. Most shards use the same nodes.
+    node_cache: segment_map::NodeCache,
+    has_sent_segment_maps: bool,
 }
 
 #[derive(Debug)]
 enum WorkItems {
-    /// The worker's full list of assignments, resuming after the item `after`.
-    All { after: Option<Work> },
+    /// The worker's full list of assignments, resuming after the item `last_sent`.
+    All { last_sent: Option<WorkItemId> },
     /// Only these items, in reverse order.
-    Changed(Vec<Work>),
+    Changed(Vec<WorkItemId>),
 }
 
 impl UpdateBatch {
@@ -47,46 +47,46 @@ impl UpdateBatch {
         let (mut items, mut changes) = (Vec::new(), Vec::new());
         for change in update.changes.into_iter().rev() {
             match change {
-                WorkerUpdate::Worker => {}
-                WorkerUpdate::Work(work) => items.push(work),
-                WorkerUpdate::Segment(..) | WorkerUpdate::Node(..) => changes.push(change),
+                WorkerUpdate::WorkerState => {}
+                WorkerUpdate::Assignment(work) => items.push(work),
+                WorkerUpdate::SegmentLocation(..) | WorkerUpdate::NodeRestarted(..) => changes.push(change),
             }
         }
         Self {
             worker,
             image: update.image,
-            until: update.until,
+            revision: update.revision,
             items: if update.full_state {
-                WorkItems::All { after: None }
+                WorkItems::All { last_sent: None }
             } else {
                 WorkItems::Changed(items)
             },
-            shards: Vec::new(),
+            full_maps: Vec::new(),
             changes,
-            nodes: shard_view::NodeCache::new(),
-            has_views: false,
+            node_cache: segment_map::NodeCache::new(),
+            has_sent_segment_maps: false,
         }
     }
 
-    pub(super) fn until(&self) -> Revision {
-        self.until
+    pub(super) fn revision(&self) -> Revision {
+        self.revision
     }
 
     pub(super) fn is_finished(&self) -> bool {
         let no_items = matches!(&self.items, WorkItems::Changed(items) if items.is_empty());
-        no_items && self.shards.is_empty() && self.changes.is_empty()
+        no_items && self.full_maps.is_empty() && self.changes.is_empty()
     }
 
-    pub(super) fn has_views(&self) -> bool {
-        self.has_views
+    pub(super) fn has_sent_segment_maps(&self) -> bool {
+        self.has_sent_segment_maps
     }
 
-    /// Builds the next message. Omits the items in `finished`, which the worker has since reported as
-    /// released, failed or built. Withholds an order to release an item if `defer_release` returns true.
+    /// Builds the next message. Omits the items that the worker has reported as done (unloaded, failed or
+    /// built). Holds back an order to release (unload) an item while `defer_release` returns true.
     pub(super) fn next(
         &mut self,
-        finished: &BTreeSet<Work>,
-        defer_release: impl FnMut(&Image, &Assignment) -> bool,
+        done_items: &BTreeSet<WorkItemId>,
+        defer_release: impl FnMut(&StateImage, &Assignment) -> bool,
     ) -> v1::Assignments {
         let draining = self
             .image
@@ -96,34 +96,35 @@ impl UpdateBatch {
             draining,
             ..Default::default()
         };
-        self.add_assignments(&mut message, finished, defer_release);
+        self.add_assignments(&mut message, done_items, defer_release);
         if matches!(&self.items, WorkItems::Changed(items) if items.is_empty()) {
             let mut budget = SEGMENTS_PER_MESSAGE;
-            while budget > 0 && self.add_view(&mut message, &mut budget).is_some() {}
+            while budget > 0 && self.add_segment_map(&mut message, &mut budget).is_some() {}
         }
-        self.has_views |= !message.shards.is_empty();
+        self.has_sent_segment_maps |= !message.shards.is_empty();
         message
     }
 
     fn add_assignments(
         &mut self,
         message: &mut v1::Assignments,
-        finished: &BTreeSet<Work>,
-        mut defer_release: impl FnMut(&Image, &Assignment) -> bool,
+        done_items: &BTreeSet<WorkItemId>,
+        mut defer_release: impl FnMut(&StateImage, &Assignment) -> bool,
     ) {
         let image = &self.image;
         match &mut self.items {
-            WorkItems::All { after } => {
-                message.anew = after.is_none(); // `anew`: replace the worker's whole list.
-                let mut remaining = image.assignments_after(self.worker, *after);
+            WorkItems::All { last_sent } => {
+                message.anew = last_sent.is_none(); // `anew`: replace the worker's whole list.
+                let mut remaining = image.assignments_after(self.worker, *last_sent);
                 for mut assigned in remaining.by_ref().take(ITEMS_PER_MESSAGE) {
-                    *after = Some(assigned.work);
-                    if finished.contains(&assigned.work) {
+                    *last_sent = Some(assigned.work);
+                    if done_items.contains(&assigned.work) {
                         continue;
                     }
-                    // A worker drops what a full list omits, so list a deferred release as a normal item.
-                    assigned.release &= !defer_release(image, &assigned);
-                    Self::add_assignment(image, &assigned, message, &mut self.shards);
+                    // A worker drops what a full list omits, so an item whose release is deferred is
+                    // listed as still assigned.
+                    assigned.must_release &= !defer_release(image, &assigned);
+                    Self::add_assignment(image, &assigned, message, &mut self.full_maps);
                 }
                 if remaining.next().is_none() {
                     self.items = WorkItems::Changed(Vec::new());
@@ -136,9 +137,11 @@ impl UpdateBatch {
                     .rev()
                 {
                     match image.assignment(self.worker, work) {
-                        Some(assigned) if finished.contains(&work) || defer_release(image, &assigned) => {}
-                        Some(assigned) => Self::add_assignment(image, &assigned, message, &mut self.shards),
-                        None => message.gone.push(assignment::work(work)),
+                        Some(assigned) if done_items.contains(&work) || defer_release(image, &assigned) => {}
+                        Some(assigned) => {
+                            Self::add_assignment(image, &assigned, message, &mut self.full_maps)
+                        }
+                        None => message.gone.push(assignment::work_to_proto(work)), // No longer assigned.
                     }
                 }
             }
@@ -146,67 +149,67 @@ impl UpdateBatch {
     }
 
     fn add_assignment(
-        image: &Image,
+        image: &StateImage,
         assigned: &Assignment,
         message: &mut v1::Assignments,
-        shards: &mut Vec<(Work, Option<SegmentId>)>,
+        full_maps: &mut Vec<(WorkItemId, Option<SegmentId>)>,
     ) {
-        message.assignments.push(assignment::assignment(image, assigned));
-        if assigned.work.kind() == WorkKind::QueryChannel && !assigned.release {
-            shards.push((assigned.work, None));
+        message.assignments.push(assignment::to_proto(image, assigned));
+        if assigned.work.kind() == WorkKind::QueryChannel && !assigned.must_release {
+            full_maps.push((assigned.work, None));
         }
     }
 
-    /// Adds the next part of a view to `message`. Returns `None` if no view is left.
-    fn add_view(&mut self, message: &mut v1::Assignments, budget: &mut usize) -> Option<()> {
+    /// Adds the next part of a segment map to `message`. Returns `None` if no map is left.
+    fn add_segment_map(&mut self, message: &mut v1::Assignments, budget: &mut usize) -> Option<()> {
         let image = &self.image;
-        if let Some((shard_work, after)) = self.shards.last_mut() {
-            let mut view = shard_view::ViewBuilder::new(image, *shard_work, &mut self.nodes);
-            if after.is_none() {
-                view.begin();
+        if let Some((shard_id, last_sent)) = self.full_maps.last_mut() {
+            let mut map = segment_map::SegmentMapBuilder::new(image, *shard_id, &mut self.node_cache);
+            if last_sent.is_none() {
+                map.begin_full_map();
             }
-            let mut flushed = image.flushed_shard_segments(*shard_work, after.unwrap_or_default());
+            let mut flushed = image.flushed_shard_segments(*shard_id, last_sent.unwrap_or_default());
             for (id, segment) in flushed.by_ref().take(*budget) {
-                *after = Some(id);
+                *last_sent = Some(id);
                 *budget -= 1;
-                segment.into_iter().for_each(|segment| view.add_segment(segment));
+                segment.into_iter().for_each(|segment| map.add_segment(segment));
             }
-            *budget = budget.saturating_sub(1);
-            message.shards.push(view.finish());
+            *budget = budget.saturating_sub(1); // An empty shard also costs one.
+            message.shards.push(map.finish());
             if flushed.next().is_none() {
-                self.shards.pop();
+                self.full_maps.pop();
             }
             return Some(());
         }
-        let shard_work = shard_of(self.changes.last()?)?;
-        let mut view = shard_view::ViewBuilder::new(image, shard_work, &mut self.nodes);
+        let shard_id = shard_of(self.changes.last()?)?;
+        let mut map = segment_map::SegmentMapBuilder::new(image, shard_id, &mut self.node_cache);
         while *budget > 0
-            && let Some(change) = self.changes.pop_if(|change| shard_of(change) == Some(shard_work))
+            && let Some(change) = self.changes.pop_if(|change| shard_of(change) == Some(shard_id))
         {
             *budget -= 1;
             match change {
-                WorkerUpdate::Segment(_, id) => match image.shard_segment(shard_work, id) {
-                    Some(segment) => view.add_segment(segment),
-                    None => view.remove_segment(id),
+                WorkerUpdate::SegmentLocation(_, id) => match image.shard_segment(shard_id, id) {
+                    Some(segment) => map.add_segment(segment),
+                    None => map.remove_segment(id),
                 },
-                WorkerUpdate::Node(_, node) => {
-                    view.add_node(node);
+                WorkerUpdate::NodeRestarted(_, node) => {
+                    map.add_node(node);
                 }
-                WorkerUpdate::Worker | WorkerUpdate::Work(_) => {}
+                WorkerUpdate::WorkerState | WorkerUpdate::Assignment(_) => {}
             }
         }
         // The shard may have been reassigned since the change.
-        let assigned = image.assignment(self.worker, shard_work);
-        if assigned.is_some_and(|assigned| !assigned.release) {
-            message.shards.push(view.finish());
+        let assigned = image.assignment(self.worker, shard_id);
+        if assigned.is_some_and(|assigned| !assigned.must_release) {
+            message.shards.push(map.finish());
         }
         Some(())
     }
 }
 
-fn shard_of(change: &WorkerUpdate) -> Option<Work> {
+fn shard_of(change: &WorkerUpdate) -> Option<WorkItemId> {
     match change {
-        WorkerUpdate::Segment(shard, _) | WorkerUpdate::Node(shard, _) => Some(*shard),
-        WorkerUpdate::Worker | WorkerUpdate::Work(_) => None,
+        WorkerUpdate::SegmentLocation(shard, _) | WorkerUpdate::NodeRestarted(shard, _) => Some(*shard),
+        WorkerUpdate::WorkerState | WorkerUpdate::Assignment(_) => None,
     }
 }

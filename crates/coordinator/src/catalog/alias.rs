@@ -27,8 +27,7 @@ pub struct Alias {
     pub collection_name: String,
 }
 
-/// The collection that an alias points at.
-pub(crate) fn target(rows: &impl Rows, database: DatabaseId, name: &str) -> Option<CollectionId> {
+pub(crate) fn target_collection(rows: &impl Rows, database: DatabaseId, name: &str) -> Option<CollectionId> {
     ALIASES
         .get(rows, (database, name))
         .map(|alias| alias.collection_id)
@@ -53,6 +52,6 @@ pub(crate) fn has(rows: &impl Rows, database: &str, name: &str) -> bool {
     describe(rows, database, name).is_ok()
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Alias> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Alias> {
     ALIASES.decode(key, value)
 }

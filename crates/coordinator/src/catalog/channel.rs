@@ -11,7 +11,7 @@ use quorate_types::limits::PHYSICAL_CHANNELS;
 use crate::object_id::CollectionId;
 use crate::txn::Txn;
 
-const USE_COUNTS: Table<(), ChannelUse> = Table::new(TableTag::ChannelUse);
+const USE_COUNTS: Table<(), ChannelUsage> = Table::new(TableTag::ChannelUse);
 
 /// The name of a physical channel is this prefix and its number.
 const PREFIX: &str = "q-dml_";
@@ -27,9 +27,9 @@ pub struct Shard {
 
 /// How many shards use each physical channel.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ChannelUse(pub(crate) [u32; PHYSICAL_CHANNELS as usize]);
+pub(crate) struct ChannelUsage(pub(crate) [u32; PHYSICAL_CHANNELS as usize]);
 
-impl ChannelUse {
+impl ChannelUsage {
     /// The `shards` least used channels, least used first.
     fn least_used(&self, shards: usize) -> Vec<usize> {
         let mut channels: Vec<usize> = (0..self.0.len()).collect();
@@ -82,8 +82,7 @@ pub(crate) fn release_channels(txn: &mut Txn<'_>, shards: &[Shard]) {
     USE_COUNTS.put(txn, (), &used);
 }
 
-/// How many shards use each physical channel.
-pub(crate) fn in_use(rows: &impl Rows) -> ChannelUse {
+pub(crate) fn usage(rows: &impl Rows) -> ChannelUsage {
     USE_COUNTS.get(rows, ()).unwrap_or_default()
 }
 
@@ -127,6 +126,6 @@ mod tests {
             allocate(&mut txn, CollectionId(3), 1)[0].physical_channel,
             "q-dml_0"
         );
-        assert_eq!(in_use(&txn).0[..3], [1, 0, 1]);
+        assert_eq!(usage(&txn).0[..3], [1, 0, 1]);
     }
 }

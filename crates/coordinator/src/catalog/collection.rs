@@ -76,7 +76,7 @@ pub(crate) fn put(txn: &mut Txn<'_>, collection: &Collection) {
     COLLECTIONS.put(txn, collection.id, collection);
 }
 
-pub(crate) fn any_in(rows: &impl Rows, database: DatabaseId) -> bool {
+pub(crate) fn any_in_database(rows: &impl Rows, database: DatabaseId) -> bool {
     BY_NAME
         .scan(rows, BY_NAME.prefix(database), None)
         .next()
@@ -84,12 +84,12 @@ pub(crate) fn any_in(rows: &impl Rows, database: DatabaseId) -> bool {
 }
 
 /// Whether this is the name of a collection, and not of an alias.
-pub(crate) fn is_own_name(rows: &impl Rows, database: DatabaseId, name: &str) -> bool {
+pub(crate) fn is_real_name(rows: &impl Rows, database: DatabaseId, name: &str) -> bool {
     BY_NAME.has(rows, (database, name))
 }
 
-/// Looks up a collection by its own name. An alias is rejected.
-pub(crate) fn by_own_name(rows: &impl Rows, database: &str, name: &str) -> Result<Collection, Rejection> {
+/// Looks up a collection by its real name. An alias is rejected.
+pub(crate) fn by_real_name(rows: &impl Rows, database: &str, name: &str) -> Result<Collection, Rejection> {
     let database_id = database::find(rows, database)?;
     if alias::exists(rows, database_id, name) {
         return Err(alias_conflict(or_default(database), name, AliasConflict::IsAlias));
@@ -104,7 +104,7 @@ pub(crate) fn find(rows: &impl Rows, database: &str, name: &str) -> Result<Colle
     let database_id = database::find(rows, database)?;
     BY_NAME
         .get(rows, (database_id, name))
-        .or_else(|| alias::target(rows, database_id, name))
+        .or_else(|| alias::target_collection(rows, database_id, name))
         .ok_or_else(|| not_found(database, name))
 }
 
@@ -153,11 +153,11 @@ pub(crate) fn list(
     })
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Collection> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Collection> {
     COLLECTIONS.decode(key, value)
 }
 
-pub(crate) fn indexed_id(key: &[u8], value: &[u8]) -> Option<CollectionId> {
+pub(crate) fn decode_name_row(key: &[u8], value: &[u8]) -> Option<CollectionId> {
     BY_NAME.decode(key, value)
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn name_key(collection: &Collection) -> Vec<u8> {
     BY_NAME.key((collection.database_id, &collection.name))
 }
 
-pub(crate) fn alias_of(collection: &Collection, name: &str) -> Alias {
+pub(crate) fn alias_row(collection: &Collection, name: &str) -> Alias {
     Alias {
         name: name.to_owned(),
         database_id: collection.database_id,
@@ -190,7 +190,7 @@ pub(crate) fn list_aliases(
     let after = page.after(&prefix)?;
     let keyed = collection.aliases.iter().map(|name| {
         let key = ALIASES.key((database_id, name));
-        (key, alias_of(&collection, name))
+        (key, alias_row(&collection, name))
     });
     page.collect(keyed.filter(|(key, _)| after.as_ref().is_none_or(|after| key > after)))
 }

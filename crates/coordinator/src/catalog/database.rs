@@ -54,11 +54,11 @@ pub(crate) fn list(rows: &impl Rows, page: &PageRequest) -> Result<Page<Database
     page.read(DATABASES, rows, DATABASES.start(), |database| database)
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Database> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Database> {
     DATABASES.decode(key, value)
 }
 
-pub(crate) fn indexed_id(key: &[u8], value: &[u8]) -> Option<DatabaseId> {
+pub(crate) fn decode_name_row(key: &[u8], value: &[u8]) -> Option<DatabaseId> {
     BY_NAME.decode(key, value)
 }
 

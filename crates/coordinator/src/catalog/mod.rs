@@ -1,7 +1,7 @@
 //! The catalog: databases, collections, partitions, aliases and channels, with Milvus' semantics.
 //!
 //! The rules follow Milvus 2.5 and 2.6 (`internal/proxy/{util,task}.go`, `internal/rootcoord/*.go`,
-//! `pkg/common`, `configs/milvus.yaml`). Where those releases differ, each file
+//! `pkg/common`, `configs/milvus.yaml`). Where those versions differ, each file
 //! says which it follows. Milvus functions, struct fields, clustering keys and adding fields are unsupported.
 
 pub(crate) mod alias;

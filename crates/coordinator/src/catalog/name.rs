@@ -10,7 +10,7 @@ use quorate_state::truncated;
 use quorate_types::limits::NAME_BYTES_MAX;
 
 use crate::rejection::CoordinatorRejection as Rejection;
-use crate::rejection::catalog::{NameKind, NameRule};
+use crate::rejection::catalog::{NameKind, NameViolation};
 
 /// The system fields, and keywords of Milvus' query language (`pkg/common/field_name_keywords`). The dynamic
 /// field and the namespace field start with a dollar sign, which no name may contain.
@@ -45,30 +45,30 @@ pub(crate) fn check(kind: NameKind, name: &str) -> Result<(), Rejection> {
     }
 }
 
-fn broken_rule(kind: NameKind, name: &str) -> Option<NameRule> {
+fn broken_rule(kind: NameKind, name: &str) -> Option<NameViolation> {
     let is_partition = kind == NameKind::Partition;
     let Some(first) = name.bytes().next() else {
-        return Some(NameRule::Empty);
+        return Some(NameViolation::Empty);
     };
     if name.len() > NAME_BYTES_MAX {
-        return Some(NameRule::TooLong);
+        return Some(NameViolation::TooLong);
     }
     if first != b'_' && !first.is_ascii_alphabetic() && !(is_partition && first.is_ascii_digit()) {
         return Some(if is_partition {
-            NameRule::PartitionFirstCharacter
+            NameViolation::PartitionFirstCharacter
         } else {
-            NameRule::FirstCharacter
+            NameViolation::FirstCharacter
         });
     }
     let allowed = |byte: u8| byte == b'_' || byte.is_ascii_alphanumeric() || (is_partition && byte == b'-');
     if !name.bytes().all(allowed) {
         return Some(if is_partition {
-            NameRule::PartitionCharacter
+            NameViolation::PartitionCharacter
         } else {
-            NameRule::Character
+            NameViolation::Character
         });
     }
-    (kind == NameKind::Field && is_reserved(name)).then_some(NameRule::Reserved)
+    (kind == NameKind::Field && is_reserved(name)).then_some(NameViolation::Reserved)
 }
 
 fn is_reserved(name: &str) -> bool {
@@ -89,36 +89,36 @@ mod tests {
         use NameKind::{Collection, Database, Field, Partition};
         let longest = "a".repeat(255);
         let too_long = "a".repeat(256);
-        let cases: &[(NameKind, &str, Option<NameRule>)] = &[
+        let cases: &[(NameKind, &str, Option<NameViolation>)] = &[
             (Collection, "books", None),
             (Collection, "_b00k5_", None),
             (Collection, "_", None),
             (Collection, &longest, None),
-            (Collection, "", Some(NameRule::Empty)),
-            (Collection, &too_long, Some(NameRule::TooLong)),
-            (Collection, "1books", Some(NameRule::FirstCharacter)),
-            (Collection, "$meta", Some(NameRule::FirstCharacter)),
-            (Collection, " books", Some(NameRule::FirstCharacter)),
-            (Collection, "books ", Some(NameRule::Character)),
-            (Collection, "bo-oks", Some(NameRule::Character)),
-            (Collection, "bücher", Some(NameRule::Character)),
-            (Collection, "b\0", Some(NameRule::Character)),
+            (Collection, "", Some(NameViolation::Empty)),
+            (Collection, &too_long, Some(NameViolation::TooLong)),
+            (Collection, "1books", Some(NameViolation::FirstCharacter)),
+            (Collection, "$meta", Some(NameViolation::FirstCharacter)),
+            (Collection, " books", Some(NameViolation::FirstCharacter)),
+            (Collection, "books ", Some(NameViolation::Character)),
+            (Collection, "bo-oks", Some(NameViolation::Character)),
+            (Collection, "bücher", Some(NameViolation::Character)),
+            (Collection, "b\0", Some(NameViolation::Character)),
             (Collection, "null", None),
             (Database, "default", None),
-            (Database, "a.b", Some(NameRule::Character)),
+            (Database, "a.b", Some(NameViolation::Character)),
             (Partition, "2024-06", None),
             (Partition, "_default", None),
-            (Partition, "-a", Some(NameRule::PartitionFirstCharacter)),
-            (Partition, "a.b", Some(NameRule::PartitionCharacter)),
+            (Partition, "-a", Some(NameViolation::PartitionFirstCharacter)),
+            (Partition, "a.b", Some(NameViolation::PartitionCharacter)),
             (Field, "vector", None),
             (Field, "Like", None),
-            (Field, "like", Some(NameRule::Reserved)),
-            (Field, "EXISTS", Some(NameRule::Reserved)),
+            (Field, "like", Some(NameViolation::Reserved)),
+            (Field, "EXISTS", Some(NameViolation::Reserved)),
             (Field, "Exists", None),
-            (Field, "nUlL", Some(NameRule::Reserved)),
-            (Field, "True", Some(NameRule::Reserved)),
-            (Field, "RowID", Some(NameRule::Reserved)),
-            (Field, "Timestamp", Some(NameRule::Reserved)),
+            (Field, "nUlL", Some(NameViolation::Reserved)),
+            (Field, "True", Some(NameViolation::Reserved)),
+            (Field, "RowID", Some(NameViolation::Reserved)),
+            (Field, "Timestamp", Some(NameViolation::Reserved)),
             (Field, "timestamp", None),
         ];
         for (kind, name, want) in cases {

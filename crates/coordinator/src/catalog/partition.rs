@@ -76,11 +76,11 @@ pub(crate) fn list(
     })
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Partition> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Partition> {
     PARTITIONS.decode(key, value)
 }
 
-pub(crate) fn indexed_id(key: &[u8], value: &[u8]) -> Option<PartitionId> {
+pub(crate) fn decode_name_row(key: &[u8], value: &[u8]) -> Option<PartitionId> {
     BY_NAME.decode(key, value)
 }
 

@@ -8,7 +8,7 @@ use quorate_state::stored::Stored;
 use quorate_state::{ScopedName, Value, stored_enum, stored_row, stored_struct, stored_with};
 
 use super::alias::Alias;
-use super::channel::{ChannelUse, Shard};
+use super::channel::{ChannelUsage, Shard};
 use super::collection::Collection;
 use super::database::Database;
 use super::partition::Partition;
@@ -32,7 +32,7 @@ stored_row! {
     key ScopedName<DatabaseId> = ScopedName(database_id, name) => [database_id, name];
 }
 
-impl Value<()> for ChannelUse {
+impl Value<()> for ChannelUsage {
     fn encode(&self) -> Vec<u8> {
         v1::ChannelUseRow {
             shards: self.0.to_vec(),

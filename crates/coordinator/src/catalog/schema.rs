@@ -20,7 +20,7 @@ use quorate_types::limits::{
 use super::name;
 use super::properties::{self, Properties};
 use crate::rejection::CoordinatorRejection as Rejection;
-use crate::rejection::catalog::{NameKind, SchemaRule};
+use crate::rejection::catalog::{NameKind, SchemaViolation};
 
 codes! {
     /// The type of a field. The numbers are Milvus'.
@@ -51,7 +51,7 @@ impl DataType {
     }
 
     /// Whether it can be the element type of an array.
-    pub fn is_element(self) -> bool {
+    pub fn can_be_array_element(self) -> bool {
         self.number() <= Self::VarChar.number()
     }
 }
@@ -144,21 +144,23 @@ impl Schema {
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         let fields = &self.fields;
         if fields.is_empty() {
-            return Err(schema_error(SchemaRule::NoFields));
+            return Err(schema_error(SchemaViolation::NoFields));
         }
         if fields.len() > FIELDS_MAX {
-            return Err(schema_error(SchemaRule::TooManyFields));
+            return Err(schema_error(SchemaViolation::TooManyFields));
         }
         match fields.iter().filter(|field| field.data_type.is_vector()).count() {
-            0 => return Err(schema_error(SchemaRule::NoVector)),
-            vectors if vectors > VECTOR_FIELDS_MAX => return Err(schema_error(SchemaRule::TooManyVectors)),
+            0 => return Err(schema_error(SchemaViolation::NoVector)),
+            vectors if vectors > VECTOR_FIELDS_MAX => {
+                return Err(schema_error(SchemaViolation::TooManyVectors));
+            }
             _ => {}
         }
         let mut names = BTreeSet::new();
         for field in fields {
             name::check(NameKind::Field, &field.name)?;
             if !names.insert(&field.name) {
-                return Err(field_error(field, SchemaRule::DuplicateName));
+                return Err(field_error(field, SchemaViolation::DuplicateName));
             }
         }
         self.check_keys()?;
@@ -174,26 +176,26 @@ impl Schema {
     fn check_keys(&self) -> Result<(), Rejection> {
         let mut primary_keys = self.fields.iter().filter(|field| field.primary_key);
         let Some(primary) = primary_keys.next() else {
-            return Err(schema_error(SchemaRule::NoPrimaryKey));
+            return Err(schema_error(SchemaViolation::NoPrimaryKey));
         };
         if let Some(second) = primary_keys.next() {
-            return Err(field_error(second, SchemaRule::SecondPrimaryKey));
+            return Err(field_error(second, SchemaViolation::SecondPrimaryKey));
         }
-        if !is_key(primary.data_type) {
-            return Err(field_error(primary, SchemaRule::PrimaryKeyType));
+        if !is_key_type(primary.data_type) {
+            return Err(field_error(primary, SchemaViolation::PrimaryKeyType));
         }
         if primary.nullable {
-            return Err(field_error(primary, SchemaRule::PrimaryKeyNullable));
+            return Err(field_error(primary, SchemaViolation::PrimaryKeyNullable));
         }
         if primary.default_value.is_some() {
-            return Err(field_error(primary, SchemaRule::PrimaryKeyDefault));
+            return Err(field_error(primary, SchemaViolation::PrimaryKeyDefault));
         }
         if let Some(field) = self
             .fields
             .iter()
             .find(|field| field.auto_id && !field.primary_key)
         {
-            return Err(field_error(field, SchemaRule::AutoIdNotPrimary));
+            return Err(field_error(field, SchemaViolation::AutoIdNotPrimary));
         }
 
         let mut partition_keys = self.fields.iter().filter(|field| field.partition_key);
@@ -201,33 +203,33 @@ impl Schema {
             return Ok(());
         };
         if let Some(second) = partition_keys.next() {
-            return Err(field_error(second, SchemaRule::SecondPartitionKey));
+            return Err(field_error(second, SchemaViolation::SecondPartitionKey));
         }
         if partition.primary_key {
-            return Err(field_error(partition, SchemaRule::PartitionKeyPrimary));
+            return Err(field_error(partition, SchemaViolation::PartitionKeyPrimary));
         }
         if partition.nullable {
-            return Err(field_error(partition, SchemaRule::PartitionKeyNullable));
+            return Err(field_error(partition, SchemaViolation::PartitionKeyNullable));
         }
-        if !is_key(partition.data_type) {
-            return Err(field_error(partition, SchemaRule::PartitionKeyType));
+        if !is_key_type(partition.data_type) {
+            return Err(field_error(partition, SchemaViolation::PartitionKeyType));
         }
         Ok(())
     }
 }
 
-fn is_key(data_type: DataType) -> bool {
+fn is_key_type(data_type: DataType) -> bool {
     matches!(data_type, DataType::Int64 | DataType::VarChar)
 }
 
-fn schema_error(rule: SchemaRule) -> Rejection {
+fn schema_error(rule: SchemaViolation) -> Rejection {
     Rejection::InvalidSchema {
         field: String::new(),
         rule,
     }
 }
 
-fn field_error(field: &Field, rule: SchemaRule) -> Rejection {
+fn field_error(field: &Field, rule: SchemaViolation) -> Rejection {
     Rejection::InvalidSchema {
         field: truncated(&field.name),
         rule,
@@ -235,13 +237,13 @@ fn field_error(field: &Field, rule: SchemaRule) -> Rejection {
 }
 
 impl Field {
-    /// The first rule that this field breaks by itself. A `..Stray` rule forbids a parameter for this type.
-    fn broken_rule(&self) -> Option<SchemaRule> {
+    /// The first rule that this field breaks by itself.
+    fn broken_rule(&self) -> Option<SchemaViolation> {
         if self.description.len() > DESCRIPTION_BYTES_MAX {
-            return Some(SchemaRule::DescriptionTooLong);
+            return Some(SchemaViolation::DescriptionTooLong);
         }
         if self.nullable && self.data_type.is_vector() {
-            return Some(SchemaRule::VectorNullable);
+            return Some(SchemaViolation::VectorNullable);
         }
         self.broken_element_rule()
             .or_else(|| self.broken_dimension_rule())
@@ -249,67 +251,67 @@ impl Field {
             .or_else(|| self.broken_default_rule())
     }
 
-    fn broken_element_rule(&self) -> Option<SchemaRule> {
+    fn broken_element_rule(&self) -> Option<SchemaViolation> {
         let array = self.data_type == DataType::Array;
         match self.element_type {
-            None if array => return Some(SchemaRule::ElementType),
-            Some(_) if !array => return Some(SchemaRule::ElementTypeStray),
-            Some(element) if !element.is_element() => return Some(SchemaRule::ElementType),
+            None if array => return Some(SchemaViolation::ElementType),
+            Some(_) if !array => return Some(SchemaViolation::ElementTypeNotAllowed),
+            Some(element) if !element.can_be_array_element() => return Some(SchemaViolation::ElementType),
             _ => {}
         }
         match (array, self.max_capacity) {
             (true, 1..=ARRAY_CAPACITY_MAX) | (false, 0) => None,
-            (true, _) => Some(SchemaRule::MaxCapacity),
-            (false, _) => Some(SchemaRule::MaxCapacityStray),
+            (true, _) => Some(SchemaViolation::MaxCapacity),
+            (false, _) => Some(SchemaViolation::MaxCapacityNotAllowed),
         }
     }
 
-    fn broken_dimension_rule(&self) -> Option<SchemaRule> {
+    fn broken_dimension_rule(&self) -> Option<SchemaViolation> {
         match (self.data_type, self.dimension) {
             (DataType::BinaryVector, dimension) => {
                 let fits = (DIMENSION_MIN..=BINARY_DIMENSION_MAX).contains(&dimension)
                     && dimension.is_multiple_of(8);
-                (!fits).then_some(SchemaRule::BinaryDimension)
+                (!fits).then_some(SchemaViolation::BinaryDimension)
             }
             (DataType::SparseFloatVector, 0) => None,
             (data_type, dimension) if data_type.is_vector() && data_type != DataType::SparseFloatVector => {
                 let fits = (DIMENSION_MIN..=DIMENSION_MAX).contains(&dimension);
-                (!fits).then_some(SchemaRule::Dimension)
+                (!fits).then_some(SchemaViolation::Dimension)
             }
             (_, 0) => None,
-            _ => Some(SchemaRule::DimensionStray),
+            _ => Some(SchemaViolation::DimensionNotAllowed),
         }
     }
 
-    fn broken_length_rule(&self) -> Option<SchemaRule> {
+    fn broken_length_rule(&self) -> Option<SchemaViolation> {
         let text = self.data_type == DataType::VarChar || self.element_type == Some(DataType::VarChar);
         match (text, self.max_length) {
             (true, 1..=VARCHAR_BYTES_MAX) | (false, 0) => None,
-            (true, _) => Some(SchemaRule::MaxLength),
-            (false, _) => Some(SchemaRule::MaxLengthStray),
+            (true, _) => Some(SchemaViolation::MaxLength),
+            (false, _) => Some(SchemaViolation::MaxLengthNotAllowed),
         }
     }
 
-    fn broken_default_rule(&self) -> Option<SchemaRule> {
+    fn broken_default_rule(&self) -> Option<SchemaViolation> {
         let value = self.default_value.as_ref()?;
-        let fits = |fits: bool| (!fits).then_some(SchemaRule::DefaultRange);
+        let fits = |fits: bool| (!fits).then_some(SchemaViolation::DefaultRange);
         match (self.data_type, value) {
-            (DataType::Array | DataType::Json, _) => Some(SchemaRule::DefaultNotAllowed),
-            (data_type, _) if data_type.is_vector() => Some(SchemaRule::DefaultNotAllowed),
+            (DataType::Array | DataType::Json, _) => Some(SchemaViolation::DefaultNotAllowed),
+            (data_type, _) if data_type.is_vector() => Some(SchemaViolation::DefaultNotAllowed),
             (DataType::Int8, DefaultValue::Int(value)) => fits(i8::try_from(*value).is_ok()),
             (DataType::Int16, DefaultValue::Int(value)) => fits(i16::try_from(*value).is_ok()),
             (DataType::Int32, DefaultValue::Int(value)) => fits(i32::try_from(*value).is_ok()),
             (DataType::Bool, DefaultValue::Bool(_)) | (DataType::Int64, DefaultValue::Int(_)) => None,
             (DataType::Float, DefaultValue::Float(value)) => {
-                (!value.is_finite()).then_some(SchemaRule::DefaultNotFinite)
+                (!value.is_finite()).then_some(SchemaViolation::DefaultNotFinite)
             }
             (DataType::Double, DefaultValue::Double(value)) => {
-                (!value.is_finite()).then_some(SchemaRule::DefaultNotFinite)
+                (!value.is_finite()).then_some(SchemaViolation::DefaultNotFinite)
             }
             (DataType::VarChar, DefaultValue::String(text)) => {
-                (text.len() > self.max_length as usize).then_some(SchemaRule::DefaultTooLong)
+                (text.len() > self.max_length as usize).then_some(SchemaViolation::DefaultTooLong)
             }
-            _ => Some(SchemaRule::DefaultType),
+            _ => Some(SchemaViolation::DefaultType),
         }
     }
 }

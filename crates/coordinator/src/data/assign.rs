@@ -7,8 +7,8 @@
 use quorate_state::{check_count, check_range};
 use quorate_types::LogTime;
 use quorate_types::limits::{
-    ASSIGNMENT_MS, ASSIGNMENTS_PER_REQUEST_MAX, ROWS_PER_ASSIGNMENT_MAX, SEGMENT_BYTES_MAX, SEGMENT_ROWS_MAX,
-    SEGMENT_ROWS_MIN,
+    ROW_ASSIGNMENT_TTL_MS, ROW_ASSIGNMENTS_PER_REQUEST_MAX, ROWS_PER_ASSIGNMENT_MAX, SEGMENT_BYTES_MAX,
+    SEGMENT_ROWS_MAX, SEGMENT_ROWS_MIN,
 };
 
 use super::command::{AssignedRows, DataReply, RowRequest};
@@ -24,28 +24,28 @@ use crate::txn::Txn;
 const VARIABLE_BYTES: u64 = 256;
 
 /// Reserves space for each request whose partition and shard exist.
-pub(crate) fn assign(txn: &mut Txn<'_>, wanted: &[RowRequest]) -> Result<DataReply, Rejection> {
-    check_count("wanted", wanted.len(), ASSIGNMENTS_PER_REQUEST_MAX)?;
-    for request in wanted {
+pub(crate) fn assign(txn: &mut Txn<'_>, requests: &[RowRequest]) -> Result<DataReply, Rejection> {
+    check_count("wanted", requests.len(), ROW_ASSIGNMENTS_PER_REQUEST_MAX)?;
+    for request in requests {
         check_range("wanted.rows", request.rows, 1, ROWS_PER_ASSIGNMENT_MAX)?;
     }
-    let until = LogTime(txn.log_time.0.saturating_add(ASSIGNMENT_MS));
-    let mut rows = Vec::with_capacity(wanted.len());
-    for (position, request) in (0..).zip(wanted) {
-        let mut left = request.rows;
-        while left > 0 {
+    let expires_at = LogTime(txn.log_time.0.saturating_add(ROW_ASSIGNMENT_TTL_MS));
+    let mut rows = Vec::with_capacity(requests.len());
+    for (position, request) in (0..).zip(requests) {
+        let mut rows_left = request.rows;
+        while rows_left > 0 {
             let Some(segment) = growing_or_new(txn, request) else {
                 break;
             };
-            let reserved = reserve(txn, segment, left, until);
-            left -= reserved.rows;
+            let reserved = reserve(txn, segment, rows_left, expires_at);
+            rows_left -= reserved.rows;
             rows.push(AssignedRows {
-                wanted: position,
+                request_index: position,
                 ..reserved
             });
         }
     }
-    Ok(DataReply::Assigned { until, rows })
+    Ok(DataReply::Assigned { expires_at, rows })
 }
 
 /// The growing segment of the requested partition and shard, or a new one. `None` if either does not exist.
@@ -70,13 +70,13 @@ fn growing_or_new(txn: &mut Txn<'_>, request: &RowRequest) -> Option<Segment> {
     Some(segment)
 }
 
-/// Reserves as many of the wanted rows as fit, and seals the segment if it is then full.
-fn reserve(txn: &mut Txn<'_>, mut segment: Segment, wanted: u64, until: LogTime) -> AssignedRows {
-    let rows = wanted.min(segment.rows_max - segment.rows_assigned);
+/// Reserves as many of the requested rows as fit, and seals the segment if it is then full.
+fn reserve(txn: &mut Txn<'_>, mut segment: Segment, row_count: u64, expires_at: LogTime) -> AssignedRows {
+    let rows = row_count.min(segment.rows_max - segment.rows_assigned);
     segment.rows_assigned += rows;
-    segment.assigned_until = until;
+    segment.assigned_until = expires_at;
     let assigned = AssignedRows {
-        wanted: 0, // The caller sets the index of the request.
+        request_index: 0, // The caller sets it.
         segment: segment.id,
         rows,
     };

@@ -6,7 +6,9 @@ use quorate_state::{FixedKey, Inconsistency, TableTag};
 
 use super::checkpoint::CHECKPOINTS;
 use super::segment::SEGMENTS;
-use super::segment_tables::{DROPPED, DataSize, GROWING, OPEN, SIZES, dropped_key, growing_key, open_key};
+use super::segment_tables::{
+    DROPPED, DataSize, GROWING, SIZES, UNFLUSHED, dropped_key, growing_key, unflushed_key,
+};
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 
 #[derive(Default)]
@@ -26,7 +28,7 @@ impl DataAudit {
             TableTag::Segment => {
                 let segment = SEGMENTS.decode(key, value)?;
                 let keys = [
-                    open_key(&segment).map(|key| OPEN.key(key)),
+                    unflushed_key(&segment).map(|key| UNFLUSHED.key(key)),
                     growing_key(&segment).map(|key| GROWING.key(key)),
                     dropped_key(&segment).map(|key| DROPPED.key(key)),
                 ];
@@ -41,7 +43,7 @@ impl DataAudit {
                 self.last_id = self.last_id.max(segment.id.0);
             }
             TableTag::OpenSegment => {
-                OPEN.decode(key, value)?;
+                UNFLUSHED.decode(key, value)?;
                 let ((_, id), _) = <(CollectionId, SegmentId)>::read(&key[1..])?;
                 self.found.insert(key.to_vec(), id);
             }

@@ -49,7 +49,7 @@ impl Binlog {
         files.fold(0, |sum, file| sum.saturating_add(file.bytes))
     }
 
-    fn to_format(&self) -> v1::Binlog {
+    fn to_proto(&self) -> v1::Binlog {
         v1::Binlog {
             id: self.id,
             kind: self.kind.number(),
@@ -59,8 +59,8 @@ impl Binlog {
         }
     }
 
-    /// Returns `None` if the message is invalid, or a newer release wrote it.
-    fn from_format(binlog: v1::Binlog) -> Option<Self> {
+    /// Returns `None` if the message is invalid, or its kind is unknown to this version.
+    fn from_proto(binlog: v1::Binlog) -> Option<Self> {
         if binlog.fields.len() != binlog.bytes.len() {
             return None;
         }
@@ -75,7 +75,7 @@ impl Binlog {
 }
 
 stored_with! {
-    Binlog => v1::Binlog, "a binlog", Binlog::to_format, Binlog::from_format;
+    Binlog => v1::Binlog, "a binlog", Binlog::to_proto, Binlog::from_proto;
 }
 
 /// Validates binlogs without reading the state.

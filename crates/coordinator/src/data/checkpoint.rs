@@ -13,7 +13,7 @@ use super::command::{CheckpointUpdate, DataReply};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::txn::Txn;
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 use crate::{session, work};
 
 pub(crate) const CHECKPOINTS: Table<(CollectionId, u32), Checkpoint> = Table::new(TableTag::Checkpoint);
@@ -52,7 +52,7 @@ pub(crate) fn update(
     let worker = reporting_worker(txn, session, epoch)?;
     let mut not_assigned = Vec::new();
     for (position, update) in (0..).zip(channels) {
-        if !consumes(txn, worker, update.collection, update.shard) {
+        if !consumes_channel(txn, worker, update.collection, update.shard) {
             not_assigned.push(position);
             continue;
         }
@@ -83,22 +83,22 @@ pub(crate) fn remove(txn: &mut Txn<'_>, collection: CollectionId, shards: u32) {
     }
 }
 
-/// The worker id (`work_as`) of the reporting session, which must be live. `None` if it accepts no work.
+/// The worker id of the reporting session, which must be live. `None` if it accepts no work.
 pub(crate) fn reporting_worker(
     rows: &impl Rows,
     session: LeaseId,
     epoch: Epoch,
 ) -> Result<Option<WorkerId>, Rejection> {
-    session::require_live(rows, session, epoch).map(|session| session.work_as)
+    session::require_live(rows, session, epoch).map(|session| session.worker_id)
 }
 
-/// Whether a worker consumes a channel. While the channel is moving, its old worker still consumes it.
-pub(crate) fn consumes(
+/// While a channel is moving, its old worker still consumes it.
+pub(crate) fn consumes_channel(
     rows: &impl Rows,
     worker: Option<WorkerId>,
     collection: CollectionId,
     shard: u32,
 ) -> bool {
-    let work_state = work::work_state(rows, Work::DataChannel { collection, shard });
+    let work_state = work::work_state(rows, WorkItemId::DataChannel { collection, shard });
     worker.is_some() && work_state.is_some_and(|work_state| work_state.holder == worker)
 }

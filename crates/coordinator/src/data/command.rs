@@ -123,7 +123,7 @@ pub enum DataReply {
     /// Space was reserved.
     Assigned {
         /// The log time at which the reservations expire.
-        until: LogTime,
+        expires_at: LogTime,
         /// The reservations, in request order. A request for a partition or shard that does not exist gets no
         /// reservation.
         rows: Vec<AssignedRows>,
@@ -131,7 +131,7 @@ pub enum DataReply {
     /// The segments are sealed, or a background job is sealing them.
     Flushing {
         /// No segment of this flush has a larger id.
-        until: SegmentId,
+        max_segment_id: SegmentId,
     },
     /// `count` segments were sealed.
     #[allow(missing_docs)]
@@ -139,7 +139,7 @@ pub enum DataReply {
     /// The binlogs were recorded.
     Saved {
         /// The reported segments that are dropped, or unknown in this shard.
-        gone: Vec<SegmentId>,
+        missing: Vec<SegmentId>,
     },
     /// The checkpoints were updated.
     CheckpointsUpdated {
@@ -159,8 +159,8 @@ pub enum DataReply {
 /// A reservation of rows in a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AssignedRows {
-    /// The index of the request that it is for.
-    pub wanted: u32,
+    /// The position of its [`RowRequest`] in the command.
+    pub request_index: u32,
     /// The segment.
     pub segment: SegmentId,
     /// The number of rows reserved.

@@ -1,7 +1,7 @@
 //! Seals segments. A sealed segment accepts no more rows, and its data node then flushes it.
 //!
 //! A flush returns the highest id allocated so far. Once all segments up to that id are flushed, all earlier
-//! rows are in files. One command seals a bounded number of segments, and a background job seals the rest.
+//! rows are in files. A command seals a few segments itself, and starts a background job if there are many.
 
 use quorate_state::check_count;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
@@ -16,7 +16,7 @@ use crate::rejection::CoordinatorRejection as Rejection;
 use crate::segment_state::SegmentState;
 use crate::txn::Txn;
 use crate::work;
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 use crate::work::job::{self, JobKind};
 
 /// During `FlushAll`, a collection with more growing segments than this gets its own job to seal them.
@@ -28,9 +28,10 @@ pub(crate) fn seal(txn: &mut Txn<'_>, mut segment: Segment) {
     notify_data_node(txn, &segment);
 }
 
-/// Notifies the data node of a changed segment, by raising the version of its channel assignment.
+/// Notifies the data node of a changed segment, by raising the generation of its channel's assignment, which
+/// makes the coordinator resend the assignment.
 pub(crate) fn notify_data_node(txn: &mut Txn<'_>, segment: &Segment) {
-    let channel = Work::DataChannel {
+    let channel = WorkItemId::DataChannel {
         collection: segment.collection,
         shard: segment.shard,
     };
@@ -51,17 +52,17 @@ pub(crate) fn flush(
             seal(txn, segment);
         }
     }
-    let until = SegmentId(txn.counters.last_id);
+    let max_segment_id = SegmentId(txn.counters.last_id);
     if segments.is_empty() {
         seal_all(txn, collection, SEGMENTS_PER_COMMAND_MAX);
     }
-    Ok(DataReply::Flushing { until })
+    Ok(DataReply::Flushing { max_segment_id })
 }
 
 pub(crate) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
-    job::begin(txn, JobKind::FlushAll, CollectionId(0), 0);
+    job::start(txn, JobKind::FlushAll, CollectionId(0), 0); // This job has no collection and no target.
     DataReply::Flushing {
-        until: SegmentId(txn.counters.last_id),
+        max_segment_id: SegmentId(txn.counters.last_id),
     }
 }
 
@@ -73,7 +74,7 @@ fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, inline_max: usize) {
         .collect();
     if growing.len() > inline_max {
         let last_id = txn.counters.last_id;
-        job::begin(txn, JobKind::SealSegments, collection, last_id);
+        job::start(txn, JobKind::SealSegments, collection, last_id);
         return;
     }
     for segment in growing {
@@ -81,18 +82,19 @@ fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, inline_max: usize) {
     }
 }
 
-/// A step of the `FlushAll` job: flushes the collection after id `after`. Returns its id; `None` at the end.
+/// A step of the `FlushAll` job: seals the segments of the first collection whose id is above `after`.
+/// Returns that id, or `None` at the end.
 pub(crate) fn flush_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     let collection = collection::next_after(txn, CollectionId(after))?;
     seal_all(txn, collection.id, INLINE_SEALS_MAX);
     Some(collection.id.0)
 }
 
-/// A step of the `SealSegments` job: seals the next unflushed segment with an id in `after + 1..=until`, if
-/// it is growing. Returns its id, or `None` at the end.
-pub(crate) fn seal_next(txn: &mut Txn<'_>, collection: CollectionId, until: u64, after: u64) -> Option<u64> {
+/// A step of the `SealSegments` job: seals the next unflushed segment with an id in `after + 1..=max_id`,
+/// if it is growing. Returns its id, or `None` at the end.
+pub(crate) fn seal_next(txn: &mut Txn<'_>, collection: CollectionId, max_id: u64, after: u64) -> Option<u64> {
     let next = segment_tables::unflushed(txn, collection, SegmentId(after)).next();
-    let segment = next.filter(|segment| segment.id.0 <= until)?;
+    let segment = next.filter(|segment| segment.id.0 <= max_id)?;
     let id = segment.id.0;
     if segment.state == SegmentState::Growing {
         seal(txn, segment);
@@ -101,14 +103,14 @@ pub(crate) fn seal_next(txn: &mut Txn<'_>, collection: CollectionId, until: u64,
 }
 
 /// Seals those of `segments` that are old enough, or have been idle long enough.
-pub(crate) fn seal_due(
+pub(crate) fn seal_if_due(
     txn: &mut Txn<'_>,
     segments: &[(CollectionId, SegmentId)],
 ) -> Result<DataReply, Rejection> {
     check_count("segments", segments.len(), SEGMENTS_PER_COMMAND_MAX)?;
     let mut count = 0;
     for &(collection, id) in segments {
-        let segment = segment::get(txn, collection, id).filter(|segment| segment.is_due(txn.log_time));
+        let segment = segment::get(txn, collection, id).filter(|segment| segment.should_seal(txn.log_time));
         if let Some(segment) = segment {
             seal(txn, segment);
             count += 1;

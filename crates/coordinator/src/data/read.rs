@@ -1,7 +1,7 @@
 //! Queries on segments and channels. A `rows` parameter is the coordinator's table storage, not entities.
 //!
 //! A page of a listing scans a bounded number of segments, so a filter that matches few of a million segments
-//! is not slow. A query for open (not yet flushed) segments visits no others.
+//! is not slow. A query for unflushed segments visits no others.
 
 use quorate_state::{FixedKey, Page, PageRequest, Rows, ValueRule, truncated};
 use quorate_types::LogTime;
@@ -15,7 +15,7 @@ use crate::catalog::partition;
 use crate::object_id::{CollectionId, PartitionId, SegmentId, WorkerId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::segment_state::SegmentState;
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 use crate::{session, work};
 
 /// Selects the segments of a listing.
@@ -38,8 +38,8 @@ impl SegmentFilter {
             && self.shard.is_none_or(|shard| shard == segment.shard)
     }
 
-    fn selects_only_open(&self) -> bool {
-        !self.states.is_empty() && self.states.iter().all(|state| state.is_open())
+    fn selects_only_unflushed(&self) -> bool {
+        !self.states.is_empty() && self.states.iter().all(|state| state.is_unflushed())
     }
 }
 
@@ -105,31 +105,31 @@ pub(crate) fn list(
         let key = SEGMENTS.key((collection, segment.id));
         (key, filter.matches(&segment).then_some(segment))
     };
-    if filter.selects_only_open() {
+    if filter.selects_only_unflushed() {
         page.collect_filtered(segment_tables::unflushed(rows, collection, after).map(to_item))
     } else {
         page.collect_filtered(segment::of_collection(rows, collection, after).map(to_item))
     }
 }
 
-/// Whether a flush is complete. Checks `segments`, or if that is empty, all segments with ids up to `until`,
-/// in one collection or in all.
+/// Whether a flush is complete. Checks `segments`, or if that is empty, all segments with ids up to
+/// `max_id`, in one collection or in all.
 pub(crate) fn is_flushed(
     rows: &impl Rows,
     collection: Option<CollectionId>,
     segments: &[SegmentId],
-    until: SegmentId,
+    max_id: SegmentId,
 ) -> Result<bool, Rejection> {
     let Some(collection) = collection else {
-        return Ok(segment_tables::unflushed_ids(rows, None).all(|id| id > until));
+        return Ok(segment_tables::unflushed_ids(rows, None).all(|id| id > max_id));
     };
     check_exists(rows, collection)?;
     if segments.is_empty() {
-        return Ok(segment_tables::unflushed_ids(rows, Some(collection)).all(|id| id > until));
+        return Ok(segment_tables::unflushed_ids(rows, Some(collection)).all(|id| id > max_id));
     }
     let mut is_flushed = true;
     for id in segments {
-        is_flushed &= !segment::find(rows, collection, *id)?.state.is_open();
+        is_flushed &= !segment::find(rows, collection, *id)?.state.is_unflushed();
     }
     Ok(is_flushed)
 }
@@ -155,14 +155,14 @@ pub(crate) fn size(
     Ok(SIZES.get(rows, (collection, id)).unwrap_or_default())
 }
 
-/// The open segments of a channel, in id order. A data node that takes over the channel resumes them.
-pub(crate) fn open_segments<R: Rows>(
+/// The unflushed segments of a channel, in id order. A data node that takes over the channel resumes them.
+pub(crate) fn unflushed_segments<R: Rows>(
     rows: &R,
     collection: CollectionId,
     shard: u32,
 ) -> impl Iterator<Item = Segment> + use<'_, R> {
-    let open = segment_tables::unflushed(rows, collection, SegmentId(0));
-    open.filter(move |segment| segment.shard == shard)
+    let unflushed = segment_tables::unflushed(rows, collection, SegmentId(0));
+    unflushed.filter(move |segment| segment.shard == shard)
 }
 
 pub(crate) fn channel(rows: &impl Rows, collection: CollectionId, shard: u32) -> Result<Channel, Rejection> {
@@ -174,19 +174,19 @@ pub(crate) fn channel(rows: &impl Rows, collection: CollectionId, shard: u32) ->
 fn build_channel(rows: &impl Rows, parent: &Collection, shard: u32) -> Option<Channel> {
     let collection = parent.id;
     let name = parent.shards.get(shard as usize)?.virtual_channel.clone();
-    let work = Work::DataChannel { collection, shard };
+    let work = WorkItemId::DataChannel { collection, shard };
     let mut state = ChannelState::ToWatch;
     let holder = work::work_state(rows, work).and_then(|work_state| work_state.holder);
     let worker = holder.map(|id| {
         let live = work::worker::get(rows, id)
             .and_then(|worker| worker.session)
             .and_then(|id| session::get(rows, id));
-        // `held_epoch` is the epoch of the session in which the worker last confirmed the assignment.
+        // `confirmed_epoch` is the epoch of the session in which the worker last confirmed the assignment.
         let assignment = work::worker::assignment(rows, id, work);
-        if assignment.is_some_and(|assignment| assignment.release) {
+        if assignment.is_some_and(|assignment| assignment.must_release) {
             state = ChannelState::ToRelease;
         } else if live.is_some()
-            && assignment.map(|assignment| assignment.held_epoch) == live.as_ref().map(|live| live.epoch)
+            && assignment.map(|assignment| assignment.confirmed_epoch) == live.as_ref().map(|live| live.epoch)
         {
             state = ChannelState::Watched;
         }
@@ -241,8 +241,8 @@ pub(crate) fn channels(
     page.collect(found)
 }
 
-/// The segments that are due to be sealed. Scans all growing segments.
-pub(crate) fn to_seal<R: Rows>(
+/// Scans all growing segments.
+pub(crate) fn due_for_sealing<R: Rows>(
     rows: &R,
     now: LogTime,
 ) -> impl Iterator<Item = (CollectionId, SegmentId)> + use<'_, R> {
@@ -250,10 +250,10 @@ pub(crate) fn to_seal<R: Rows>(
         let (collection, _) = CollectionId::read(&key[1..])?;
         segment::get(rows, collection, id)
     });
-    let due = growing.filter(move |segment| segment.is_due(now));
+    let due = growing.filter(move |segment| segment.should_seal(now));
     due.map(|segment| (segment.collection, segment.id))
 }
 
 pub(crate) fn any_to_purge(rows: &impl Rows, now: LogTime) -> bool {
-    purge_cutoff(now).is_some_and(|until| segment_tables::dropped_until(rows, until).next().is_some())
+    purge_cutoff(now).is_some_and(|cutoff| segment_tables::dropped_by(rows, cutoff).next().is_some())
 }

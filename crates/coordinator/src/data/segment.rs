@@ -1,4 +1,4 @@
-//! Segments: their stored form, state changes and lookups. A segment is open until it is flushed or dropped.
+//! Segments: their stored form, state changes and lookups.
 //! A segment's rows are its entities, whereas a `Rows` parameter is the coordinator's table storage.
 
 use quorate_format::v1;
@@ -30,7 +30,8 @@ pub(crate) fn decode_summary((collection, id): (CollectionId, SegmentId), bytes:
 stored_row! {
     Segment <=> v1::SegmentRow {
         shard, state, rows, bytes, version, rows_max, rows_assigned, checkpoint, compacted_from, binlogs;
-        partition_id: partition, created_at_ms: created_at, since_ms: since, assigned_until_ms: assigned_until
+        partition_id: partition, created_at_ms: created_at, since_ms: state_changed_at,
+        assigned_until_ms: assigned_until
     }
     key (CollectionId, SegmentId) = (collection, id) => [collection, id];
 }
@@ -54,8 +55,7 @@ pub struct Segment {
     /// Incremented whenever binlogs are added, so that a concurrent compaction detects them.
     pub version: u32,
     pub created_at: LogTime,
-    /// The log time at which it entered its state.
-    pub since: LogTime,
+    pub state_changed_at: LogTime,
     /// The capacity in rows; 0 once it is flushed.
     pub rows_max: u64,
     /// The number of rows reserved for proxies; 0 once it is flushed.
@@ -89,7 +89,7 @@ impl Segment {
             bytes: 0,
             version: 0,
             created_at: now,
-            since: now,
+            state_changed_at: now,
             rows_max: 0,
             rows_assigned: 0,
             assigned_until: LogTime(0),
@@ -108,8 +108,8 @@ impl Segment {
         deletes.fold(0, |sum, binlog| sum.saturating_add(binlog.rows))
     }
 
-    /// Whether the segment is due to be sealed, because it is old, or is idle and large enough.
-    pub fn is_due(&self, now: LogTime) -> bool {
+    /// Whether the segment is growing, and is either old, or idle and large enough.
+    pub fn should_seal(&self, now: LogTime) -> bool {
         let is_old = now.0 >= self.created_at.0.saturating_add(SEGMENT_AGE_MS_MAX);
         let is_idle = now.0 >= self.assigned_until.0.saturating_add(SEGMENT_IDLE_MS_MAX);
         self.state == SegmentState::Growing && (is_old || (is_idle && self.bytes >= SEGMENT_IDLE_BYTES_MIN))
@@ -121,8 +121,8 @@ impl Segment {
 
     /// Sets the state. The caller has checked the transition.
     pub(crate) fn set_state(&mut self, next: SegmentState, now: LogTime) {
-        (self.state, self.since) = (next, now);
-        if !next.is_open() {
+        (self.state, self.state_changed_at) = (next, now);
+        if !next.is_unflushed() {
             (self.rows_max, self.rows_assigned, self.assigned_until) = (0, 0, LogTime(0));
         }
     }
@@ -139,12 +139,12 @@ impl Segment {
     }
 
     /// Applies a data node's report. Idempotent.
-    pub(crate) fn save(&mut self, report: &SegmentReport, now: LogTime) -> Result<(), Rejection> {
+    pub(crate) fn apply_report(&mut self, report: &SegmentReport, now: LogTime) -> Result<(), Rejection> {
         let is_new = |binlog: &&Binlog| self.binlogs.iter().all(|known| known.id != binlog.id);
         let new: Vec<_> = report.binlogs.iter().filter(is_new).cloned().collect();
         let has_rows = new.iter().any(|binlog| binlog.kind == BinlogKind::Insert);
         // A worker that resumed from an earlier position is reporting rows that the segment already has.
-        if has_rows && (report.checkpoint <= self.checkpoint || !self.state.is_open()) {
+        if has_rows && (report.checkpoint <= self.checkpoint || !self.state.is_unflushed()) {
             return Err(Rejection::SegmentCheckpointStale {
                 segment: self.id,
                 checkpoint: self.checkpoint,
@@ -159,25 +159,25 @@ impl Segment {
         }
         self.checkpoint = self.checkpoint.max(report.checkpoint);
         match report.state {
-            Some(next) if next > self.state => self.advance(next, now),
+            Some(next) if next > self.state => self.advance_state(next, now),
             _ => Ok(()),
         }
     }
 
     /// Applies a state change that a data node requests. The node may seal the segment, or flush it once all
     /// row reservations have expired.
-    fn advance(&mut self, next: SegmentState, now: LogTime) -> Result<(), Rejection> {
+    fn advance_state(&mut self, next: SegmentState, now: LogTime) -> Result<(), Rejection> {
         if next == SegmentState::Dropped || !self.state.may_become(next) {
             return Err(Rejection::SegmentState {
                 segment: self.id,
-                is: self.state,
+                current: self.state,
                 wanted: next,
             });
         }
         if next != SegmentState::Sealed && now < self.assigned_until {
             return Err(Rejection::SegmentHasAllocations {
                 segment: self.id,
-                until: self.assigned_until,
+                valid_until: self.assigned_until,
             });
         }
         self.set_state(next, now);
@@ -210,7 +210,7 @@ pub(crate) fn of_collection<R: Rows>(
 }
 
 /// The row count of a segment, without decoding its binlogs; 0 if it does not exist.
-pub(crate) fn rows_of(rows: &impl Rows, collection: CollectionId, id: SegmentId) -> u64 {
+pub(crate) fn row_count(rows: &impl Rows, collection: CollectionId, id: SegmentId) -> u64 {
     let key = (collection, id);
     let row = rows.value(&SEGMENTS.key(key));
     row.map_or(0, |row| decode_summary(key, row).expect(DECODES).rows)
@@ -276,9 +276,9 @@ mod tests {
         for (name, bytes, assigned_until, now, want) in cases {
             let mut segment = Segment::new(CollectionId(1), PartitionId(2), 0, SegmentId(3), LogTime(0));
             (segment.bytes, segment.assigned_until) = (bytes, LogTime(assigned_until));
-            assert_eq!(segment.is_due(LogTime(now)), want, "{name}");
+            assert_eq!(segment.should_seal(LogTime(now)), want, "{name}");
             segment.state = SegmentState::Sealed;
-            assert!(!segment.is_due(LogTime(now)), "{name}, but sealed");
+            assert!(!segment.should_seal(LogTime(now)), "{name}, but sealed");
         }
     }
 }

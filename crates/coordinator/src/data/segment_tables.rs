@@ -1,21 +1,21 @@
-//! Writes segments, and maintains their lookup tables: the open (not yet flushed), growing and dropped
-//! segments, and the size of each partition.
+//! Writes segments, and maintains their lookup tables: the unflushed, growing and dropped segments, and
+//! the size of each partition.
 //!
 //! Every change to a [`Segment`] goes through [`put`] or [`purge`], which keep all these tables consistent. A
-//! scan of open segments never visits the flushed ones, of which there may be millions.
+//! scan of unflushed segments never visits the flushed ones, of which there may be millions.
 
 use quorate_format::v1;
 use quorate_state::{FixedKey, Rows, Table, TableTag, Value, stored_row};
 use quorate_types::LogTime;
-use quorate_types::limits::DROPPED_SEGMENT_MS;
+use quorate_types::limits::DROPPED_SEGMENT_TTL_MS;
 
 use super::segment::{self, SEGMENTS, Segment};
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::segment_state::SegmentState;
 use crate::txn::Txn;
 
-/// The open segments: growing, sealed or flushing. Some of their data may exist only in their channel.
-pub(crate) const OPEN: Table<(CollectionId, SegmentId), ()> = Table::new(TableTag::OpenSegment);
+/// The growing, sealed and flushing segments. Some of their data may exist only in their channel.
+pub(crate) const UNFLUSHED: Table<(CollectionId, SegmentId), ()> = Table::new(TableTag::OpenSegment);
 pub(crate) const GROWING: Table<(CollectionId, (PartitionId, u32)), SegmentId> =
     Table::new(TableTag::GrowingSegment);
 pub(crate) const SIZES: Table<(CollectionId, PartitionId), DataSize> = Table::new(TableTag::PartitionSize);
@@ -80,9 +80,9 @@ impl Value<(CollectionId, (PartitionId, u32))> for SegmentId {
     }
 }
 
-pub(crate) fn open_key(segment: &Segment) -> Option<(CollectionId, SegmentId)> {
-    let is_open = segment.state.is_open();
-    is_open.then_some((segment.collection, segment.id))
+pub(crate) fn unflushed_key(segment: &Segment) -> Option<(CollectionId, SegmentId)> {
+    let is_unflushed = segment.state.is_unflushed();
+    is_unflushed.then_some((segment.collection, segment.id))
 }
 
 pub(crate) fn growing_key(segment: &Segment) -> Option<(CollectionId, (PartitionId, u32))> {
@@ -92,7 +92,7 @@ pub(crate) fn growing_key(segment: &Segment) -> Option<(CollectionId, (Partition
 
 pub(crate) fn dropped_key(segment: &Segment) -> Option<(u64, (CollectionId, SegmentId))> {
     let is_dropped = segment.state == SegmentState::Dropped;
-    is_dropped.then_some((segment.since.0, (segment.collection, segment.id)))
+    is_dropped.then_some((segment.state_changed_at.0, (segment.collection, segment.id)))
 }
 
 pub(crate) fn put(txn: &mut Txn<'_>, segment: &Segment) {
@@ -107,8 +107,8 @@ pub(crate) fn purge(txn: &mut Txn<'_>, segment: &Segment) {
 }
 
 fn update_lookup_tables(txn: &mut Txn<'_>, before: Option<&Segment>, after: Option<&Segment>) {
-    let old_key = before.and_then(open_key);
-    move_index_row(txn, OPEN, old_key, after.and_then(open_key), &());
+    let old_key = before.and_then(unflushed_key);
+    move_index_row(txn, UNFLUSHED, old_key, after.and_then(unflushed_key), &());
     let old_key = before.and_then(dropped_key);
     move_index_row(txn, DROPPED, old_key, after.and_then(dropped_key), &());
     if let Some(id) = before.or(after).map(|segment| segment.id) {
@@ -175,40 +175,40 @@ pub(crate) fn all_growing<R: Rows>(
         .map(move |(_, id)| segment::get(rows, collection, id).expect(INDEXED_ROW_EXISTS))
 }
 
-/// The open segments of a collection in id order, after `after`.
+/// The unflushed segments of a collection in id order, after `after`.
 pub(crate) fn unflushed<R: Rows>(
     rows: &R,
     collection: CollectionId,
     after: SegmentId,
 ) -> impl Iterator<Item = Segment> + use<'_, R> {
-    let after = OPEN.key((collection, after));
-    let found = rows.scan(OPEN.prefix(collection), Some(&after));
-    found.map(move |(key, _)| segment::get(rows, collection, id_in_open_key(&key)).expect(INDEXED_ROW_EXISTS))
+    let after = UNFLUSHED.key((collection, after));
+    let found = rows.scan(UNFLUSHED.prefix(collection), Some(&after));
+    found.map(move |(key, _)| segment::get(rows, collection, id_in_key(&key)).expect(INDEXED_ROW_EXISTS))
 }
 
 pub(crate) fn unflushed_ids<R: Rows>(
     rows: &R,
     collection: Option<CollectionId>,
 ) -> impl Iterator<Item = SegmentId> + use<'_, R> {
-    let prefix = collection.map_or_else(|| OPEN.start(), |id| OPEN.prefix(id));
-    rows.scan(prefix, None).map(|(key, _)| id_in_open_key(&key))
+    let prefix = collection.map_or_else(|| UNFLUSHED.start(), |id| UNFLUSHED.prefix(id));
+    rows.scan(prefix, None).map(|(key, _)| id_in_key(&key))
 }
 
-fn id_in_open_key(key: &[u8]) -> SegmentId {
+fn id_in_key(key: &[u8]) -> SegmentId {
     let ((_, id), _) = <(CollectionId, SegmentId)>::read(&key[1..]).expect("a stored row decodes");
     id
 }
 
-/// The segments that were dropped at or before `until`, oldest first.
-pub(crate) fn dropped_until<R: Rows>(
+/// The segments that were dropped at or before `cutoff`, oldest first.
+pub(crate) fn dropped_by<R: Rows>(
     rows: &R,
-    until: LogTime,
+    cutoff: LogTime,
 ) -> impl Iterator<Item = (CollectionId, SegmentId)> + use<'_, R> {
     let keys = rows.scan(DROPPED.start(), None).map(|(key, _)| {
         let (key, _) = <(u64, (CollectionId, SegmentId))>::read(&key[1..]).expect("a stored row decodes");
         key
     });
-    keys.take_while(move |(since, _)| *since <= until.0)
+    keys.take_while(move |(dropped_at, _)| *dropped_at <= cutoff.0)
         .map(|(_, key)| key)
 }
 
@@ -216,5 +216,5 @@ const INDEXED_ROW_EXISTS: &str = "the index refers to an existing segment";
 
 /// Segments dropped at or before the returned time can be purged at `now`. `None` if none can be that old.
 pub(crate) fn purge_cutoff(now: LogTime) -> Option<LogTime> {
-    now.0.checked_sub(DROPPED_SEGMENT_MS).map(LogTime)
+    now.0.checked_sub(DROPPED_SEGMENT_TTL_MS).map(LogTime)
 }

@@ -1,5 +1,5 @@
 //! Maps the commands on segments and channels, and their results, to the protobuf messages that are stored.
-//! The stored names, on the right of `<=>`, are older: "forget" means purge, and "move" updates checkpoints.
+//! In the stored names, on the right of `<=>`, "forget" means purge, and "move" means update checkpoints.
 
 use quorate_format::v1;
 use quorate_format::v1::data_command::Command as StoredCommand;
@@ -41,10 +41,10 @@ stored_enum! {
 
 stored_enum! {
     DataReply <=> StoredReply {
-        Assigned { until, rows } <=> Assigned(v1::AssignedSegments { until_ms: until, rows });
-        Flushing { until } <=> Flushing(until);
+        Assigned { expires_at, rows } <=> Assigned(v1::AssignedSegments { until_ms: expires_at, rows });
+        Flushing { max_segment_id } <=> Flushing(max_segment_id);
         Sealed { count } <=> Sealed(count);
-        Saved { gone } <=> Saved(v1::SavedBinlogs { gone });
+        Saved { missing } <=> Saved(v1::SavedBinlogs { gone: missing });
         CheckpointsUpdated { not_assigned } <=> Moved(v1::MovedCheckpoints { stale: not_assigned });
         Compacted <=> Compacted;
         Dropped { count } <=> Dropped(count);
@@ -54,7 +54,7 @@ stored_enum! {
 
 stored_struct! {
     RowRequest <=> v1::WantedRows { shard, rows; collection_id: collection, partition_id: partition }
-    AssignedRows <=> v1::AssignedRows { wanted, rows; segment_id: segment }
+    AssignedRows <=> v1::AssignedRows { rows; wanted: request_index, segment_id: segment }
     SaveBinlogPaths <=> v1::SaveBinlogs { epoch, shard, segments; session_id: session, collection_id: collection }
     SegmentReport <=> v1::SavedSegment { checkpoint, state, binlogs; segment_id: segment }
     CheckpointUpdate <=> v1::MovedCheckpoint { shard, timestamp, message_id; collection_id: collection }

@@ -4,7 +4,7 @@ use quorate_state::truncated;
 use quorate_types::limits::ALIASES_PER_COLLECTION_MAX;
 
 use crate::catalog::alias::{self, ALIASES, Alias};
-use crate::catalog::collection::{self, Collection, alias_of};
+use crate::catalog::collection::{self, Collection, alias_row};
 use crate::catalog::database::{self, or_default};
 use crate::catalog::name;
 use crate::command::{AlterAlias, CreateAlias, DropAlias};
@@ -19,7 +19,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateAlias) -> Result<Reply, 
     name::check(NameKind::Alias, name)?;
     let database_id = database::find(txn, database)?;
     check_name(txn, database_id, database, name)?;
-    let mut collection = collection::by_own_name(txn, database, &command.collection)?;
+    let mut collection = collection::by_real_name(txn, database, &command.collection)?;
     match ALIASES.get(txn, (database_id, name)) {
         Some(alias) if alias.collection_id == collection.id => Ok(Reply::AliasCreated),
         Some(alias) => Err(Rejection::AliasExists {
@@ -41,7 +41,7 @@ pub(crate) fn alter(txn: &mut Txn<'_>, command: &AlterAlias) -> Result<Reply, Re
     name::check(NameKind::Alias, name)?;
     let database_id = database::find(txn, database)?;
     check_name(txn, database_id, database, name)?;
-    let mut collection = collection::by_own_name(txn, database, &command.collection)?;
+    let mut collection = collection::by_real_name(txn, database, &command.collection)?;
     let alias = alias::describe(txn, database, name)?;
     if alias.collection_id == collection.id {
         return Ok(Reply::AliasAltered);
@@ -64,9 +64,9 @@ pub(crate) fn drop_alias(txn: &mut Txn<'_>, command: &DropAlias) -> Result<Reply
     Ok(Reply::AliasDropped { existed: true })
 }
 
-/// Rejects an alias name that a collection in the database already has as its real (own) name.
+/// Rejects an alias name that a collection in the database already has as its real name.
 fn check_name(txn: &Txn<'_>, id: DatabaseId, database: &str, name: &str) -> Result<(), Rejection> {
-    if collection::is_own_name(txn, id, name) {
+    if collection::is_real_name(txn, id, name) {
         return Err(Rejection::AliasCollectionConflict {
             database: truncated(database),
             name: truncated(name),
@@ -92,7 +92,7 @@ fn attach(txn: &mut Txn<'_>, collection: &mut Collection, name: &str) {
         return;
     };
     collection.aliases.insert(index, name.to_owned());
-    ALIASES.put(txn, (collection.database_id, name), &alias_of(collection, name));
+    ALIASES.put(txn, (collection.database_id, name), &alias_row(collection, name));
     collection::put(txn, collection);
 }
 
@@ -106,7 +106,7 @@ fn detach(txn: &mut Txn<'_>, alias: &Alias) {
 
 pub(crate) fn update_collection_name(txn: &mut Txn<'_>, collection: &Collection) {
     for name in &collection.aliases {
-        ALIASES.put(txn, (collection.database_id, name), &alias_of(collection, name));
+        ALIASES.put(txn, (collection.database_id, name), &alias_row(collection, name));
     }
 }
 
@@ -115,7 +115,7 @@ mod tests {
     use quorate_state::PageRequest;
 
     use crate::command::{AlterAlias, CoordinatorCommand as Command, DropAlias};
-    use crate::fixture::{TestState, check, create, create_alias, create_database, format_outcome};
+    use crate::fixture::{TestState, check_cases, create, create_alias, create_database, format_outcome};
 
     fn alter(alias: &str, collection: &str) -> Command {
         Command::AlterAlias(AlterAlias {
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn aliases_are_created_moved_and_dropped() {
         let setup = || vec![create("books"), create("films"), create_alias("a", "books")];
-        check(vec![
+        check_cases(vec![
             (
                 "a new alias",
                 vec![create("books")],

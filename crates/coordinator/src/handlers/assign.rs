@@ -12,14 +12,16 @@ use crate::object_id::WorkerId;
 use crate::txn::Txn;
 use crate::work;
 use crate::work::command::{WorkMove, WorkReply};
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
-use crate::work::served::replica_at;
+use crate::work::served::replica_served_by;
+
+const NOT_PINNED: LogTime = LogTime(0);
 
 pub(crate) fn assign(txn: &mut Txn<'_>, moves: &[WorkMove]) -> WorkReply {
     let (mut done, mut rejected) = (0, 0);
     for planned in moves {
-        if apply_move(txn, planned, LogTime(0)).is_some() {
+        if apply_move(txn, planned, NOT_PINNED).is_some() {
             done += 1;
         } else {
             rejected += 1;
@@ -30,13 +32,13 @@ pub(crate) fn assign(txn: &mut Txn<'_>, moves: &[WorkMove]) -> WorkReply {
 
 /// Applies a move that an operator requested, and pins it for a while so that the balancer does not undo it.
 pub(crate) fn move_manually(txn: &mut Txn<'_>, planned: &WorkMove) -> WorkReply {
-    let stays_until = LogTime(txn.log_time.0.saturating_add(MANUAL_MOVE_PIN_MS));
-    let done = u32::from(apply_move(txn, planned, stays_until).is_some());
+    let pinned_until = LogTime(txn.log_time.0.saturating_add(MANUAL_MOVE_PIN_MS));
+    let done = u32::from(apply_move(txn, planned, pinned_until).is_some());
     let rejected = 1 - done;
     WorkReply::Assigned { done, rejected }
 }
 
-fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, stays_until: LogTime) -> Option<()> {
+fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, pinned_until: LogTime) -> Option<()> {
     let &WorkMove { work, from, to } = planned;
     let before = WORK_ITEMS.get(txn, work)?;
     work::worker::get(txn, to).filter(|worker| worker.accepts(work.kind()))?;
@@ -44,17 +46,17 @@ fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, stays_until: LogTime) -> Op
         return None;
     }
     let mut after = before.clone();
-    after.assign(from, to, stays_until).ok()?;
+    after.assign(from, to, pinned_until).ok()?;
     work::update::put(txn, work, Some(&before), after);
     Some(())
 }
 
-fn serves_another_replica(txn: &Txn<'_>, to: WorkerId, work: Work) -> bool {
+fn serves_another_replica(txn: &Txn<'_>, to: WorkerId, work: WorkItemId) -> bool {
     let replica = match work {
-        Work::QueryChannel { replica, .. } | Work::QuerySegment { replica, .. } => replica.0,
-        Work::DataChannel { .. } | Work::IndexTask { .. } => return false,
+        WorkItemId::QueryChannel { replica, .. } | WorkItemId::QuerySegment { replica, .. } => replica.0,
+        WorkItemId::DataChannel { .. } | WorkItemId::IndexTask { .. } => return false,
     };
-    replica_at(txn, to, work.collection()).is_some_and(|current| current.0 != replica)
+    replica_served_by(txn, to, work.collection()).is_some_and(|current| current.0 != replica)
 }
 
 /// Reclaims a batch of assignments from a worker whose session has ended. Does nothing for a live worker.
@@ -63,10 +65,10 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
     if !is_gone {
         return WorkReply::Reclaimed { done: 0, more: false };
     }
-    // `held_epoch` is 0 until the worker confirms that it has begun the item.
+    // `confirmed_epoch` is 0 until the worker confirms that it has begun the item.
     let mut batch: Vec<_> = ASSIGNMENTS
         .scan(txn, ASSIGNMENTS.prefix(id), None)
-        .map(|(_, assignment)| (assignment.work, assignment.held_epoch != Epoch(0)))
+        .map(|(_, assignment)| (assignment.work, assignment.confirmed_epoch != Epoch(0)))
         .take(RECLAIMED_PER_COMMAND_MAX + 1)
         .collect();
     let more = batch.len() > RECLAIMED_PER_COMMAND_MAX;
@@ -82,7 +84,7 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
             continue;
         }
         let mut after = before.clone();
-        after.left(id, txn.log_time); // Records that the worker no longer holds the item.
+        after.unassign(id, txn.log_time);
         work::update::put(txn, work, Some(&before), after);
     }
     WorkReply::Reclaimed {

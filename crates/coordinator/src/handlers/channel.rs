@@ -9,48 +9,48 @@ use crate::data::flush::CHANNEL_WEIGHT;
 use crate::object_id::{CollectionId, PartitionId};
 use crate::txn::Txn;
 use crate::work;
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 use crate::work::job::{self, JobKind};
 
-fn channels(collection: &Collection) -> impl Iterator<Item = Work> + use<> {
+fn channels(collection: &Collection) -> impl Iterator<Item = WorkItemId> + use<> {
     let id = collection.id;
     let shards = 0..collection.shards.len() as u32;
-    shards.map(move |shard| Work::DataChannel {
+    shards.map(move |shard| WorkItemId::DataChannel {
         collection: id,
         shard,
     })
 }
 
 /// Creates the work items for a new collection's channels, if the feature level supports assigning work.
-pub(crate) fn open_channels(txn: &mut Txn<'_>, collection: &Collection) {
+pub(crate) fn create_channels(txn: &mut Txn<'_>, collection: &Collection) {
     if txn.counters.feature_level >= feature::WORK {
         for channel in channels(collection) {
-            work::ensure(txn, channel, CHANNEL_WEIGHT, /* priority */ 0);
+            work::create_or_update(txn, channel, CHANNEL_WEIGHT, /* priority */ 0);
         }
     }
 }
 
 /// Retires the channels of a dropped collection, cancels its segment jobs, and starts a job to drop its
 /// segments.
-pub(crate) fn close_channels(txn: &mut Txn<'_>, collection: &Collection) {
+pub(crate) fn retire_channels(txn: &mut Txn<'_>, collection: &Collection) {
     for channel in channels(collection) {
         work::retire(txn, channel);
     }
     checkpoint::remove(txn, collection.id, collection.shards.len() as u32);
     for kind in [JobKind::DropPartitionSegments, JobKind::SealSegments] {
-        job::end_all(txn, kind, collection.id);
+        job::cancel_all(txn, kind, collection.id);
     }
-    drop_segments::begin(txn, collection.id, None);
+    drop_segments::start_job(txn, collection.id, None);
 }
 
 pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: CollectionId, partition: PartitionId) {
-    drop_segments::begin(txn, collection, Some(partition));
+    drop_segments::start_job(txn, collection, Some(partition));
 }
 
-/// A step of the upgrade job for collections that predate work assignment: opens the channels of the first
-/// collection after id `after`. Returns that collection's id, or `None` at the end.
-pub(crate) fn open_next_collection(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
-    let collection = collection::next_after(txn, CollectionId(after))?;
-    open_channels(txn, &collection);
+/// A step of the `BackfillChannels` job, for the first collection whose id is above `cursor`. Returns that
+/// id, or `None` at the end.
+pub(crate) fn create_channels_of_next_collection(txn: &mut Txn<'_>, cursor: u64) -> Option<u64> {
+    let collection = collection::next_after(txn, CollectionId(cursor))?;
+    create_channels(txn, &collection);
     Some(collection.id.0)
 }

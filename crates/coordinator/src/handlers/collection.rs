@@ -58,7 +58,7 @@ impl Sizes {
 
 impl Collection {
     /// Whether the command would create an identical collection, so that repeating it succeeds.
-    fn is_same(&self, command: &CreateCollection, sizes: &Sizes) -> bool {
+    fn has_same_definition(&self, command: &CreateCollection, sizes: &Sizes) -> bool {
         self.description == command.description
             && self.consistency_level == command.consistency_level
             && self.shards.len() == sizes.shards as usize
@@ -85,7 +85,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateCollection) -> Result<Re
     }
     if let Some(id) = BY_NAME.get(txn, (database_id, name)) {
         let existing = COLLECTIONS.get(txn, id).expect(INDEXED_ROW_EXISTS);
-        if existing.is_same(command, &sizes) {
+        if existing.has_same_definition(command, &sizes) {
             let shards = existing.shards;
             return Ok(Reply::CollectionCreated { id, shards });
         }
@@ -130,7 +130,7 @@ fn insert(
     collection::put(txn, &collection);
     BY_NAME.put(txn, (database_id, &collection.name), &id);
     partition::create_initial(txn, &collection);
-    handlers::channel::open_channels(txn, &collection);
+    handlers::channel::create_channels(txn, &collection);
     txn.counts.collections += 1;
     collection
 }
@@ -150,9 +150,9 @@ pub(crate) fn drop_collection(txn: &mut Txn<'_>, command: &DropCollection) -> Re
     if !collection.aliases.is_empty() {
         return Err(collection.alias_conflict(database, AliasConflict::HasAliases));
     }
-    handlers::channel::close_channels(txn, &collection);
+    handlers::channel::retire_channels(txn, &collection);
     load::drop_collection(txn, &collection);
-    index::collection_dropped(txn, id);
+    index::on_collection_dropped(txn, id);
     partition::drop_all(txn, &collection);
     channel::release_channels(txn, &collection.shards);
     BY_NAME.delete(txn, (database_id, name));
@@ -186,7 +186,7 @@ pub(crate) fn rename(txn: &mut Txn<'_>, command: &RenameCollection) -> Result<Re
         return Err(Rejection::invalid("new_name", ValueRule::Unchanged));
     }
     let new_database_id = database::find(txn, new_database)?;
-    let mut collection = collection::by_own_name(txn, database, name)?;
+    let mut collection = collection::by_real_name(txn, database, name)?;
     if alias::exists(txn, new_database_id, new_name) {
         return Err(alias_conflict(new_database, new_name, AliasConflict::NameTaken));
     }

@@ -43,7 +43,7 @@ pub(crate) fn drop_database(txn: &mut Txn<'_>, command: &DropDatabase) -> Result
     let Some(id) = BY_NAME.get(txn, name) else {
         return Ok(Reply::DatabaseDropped { existed: false });
     };
-    if collection::any_in(txn, id) {
+    if collection::any_in_database(txn, id) {
         return Err(Rejection::DatabaseNotEmpty {
             name: truncated(name),
         });
@@ -80,7 +80,7 @@ mod tests {
     use quorate_state::PageRequest;
 
     use crate::command::{AlterDatabase, CoordinatorCommand as Command, DropDatabase};
-    use crate::fixture::{TestState, check, create, create_database, create_with, format_outcome};
+    use crate::fixture::{TestState, check_cases, create, create_database, create_with, format_outcome};
 
     fn drop(name: &str) -> Command {
         Command::DropDatabase(DropDatabase { name: name.into() })
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn databases_are_created_altered_and_dropped() {
         let in_db = || create_with("books", |create| create.database = "db".into());
-        check(vec![
+        check_cases(vec![
             (
                 "a duplicate name",
                 vec![create_database("db")],

@@ -7,12 +7,12 @@ use super::{
 use crate::command::CoordinatorCommand as Command;
 use crate::data::command::{DataCommand, DataReply};
 use crate::data::{assign, checkpoint, flush};
+use crate::elected_role::election;
 use crate::index::command::{IndexCommand, IndexReply};
 use crate::query::command::{QueryCommand, QueryReply};
-use crate::query::group;
+use crate::query::resource_group;
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
-use crate::role::election;
 use crate::txn::Txn;
 use crate::work;
 use crate::work::command::{WorkCommand, WorkReply};
@@ -51,7 +51,7 @@ fn execute_data(txn: &mut Txn<'_>, command: &DataCommand) -> Result<DataReply, R
         DataCommand::AssignSegment { wanted } => assign::assign(txn, wanted),
         DataCommand::Flush { collection, segments } => flush::flush(txn, *collection, segments),
         DataCommand::FlushAll => Ok(flush::flush_all(txn)),
-        DataCommand::SealSegments { segments } => flush::seal_due(txn, segments),
+        DataCommand::SealSegments { segments } => flush::seal_if_due(txn, segments),
         DataCommand::SaveBinlogPaths(saved) => save_binlogs::save(txn, saved),
         DataCommand::UpdateChannelCheckpoint {
             session,
@@ -78,11 +78,11 @@ pub(crate) fn execute_query(txn: &mut Txn<'_>, command: &QueryCommand) -> Result
     match command {
         QueryCommand::Load(command) => load::load(txn, command),
         QueryCommand::Release(command) => load::release(txn, command),
-        QueryCommand::CreateResourceGroup { name } => group::create(txn, name),
-        QueryCommand::DropResourceGroup { name } => group::drop_group(txn, name),
-        QueryCommand::TransferNode(command) => group::transfer_node(txn, command),
+        QueryCommand::CreateResourceGroup { name } => resource_group::create(txn, name),
+        QueryCommand::DropResourceGroup { name } => resource_group::drop_group(txn, name),
+        QueryCommand::TransferNode(command) => resource_group::transfer_node(txn, command),
         QueryCommand::TransferReplicas(command) => load::transfer(txn, command),
-        QueryCommand::PauseBalance { paused } => Ok(group::pause_balance(txn, *paused)),
+        QueryCommand::PauseBalance { paused } => Ok(resource_group::pause_balance(txn, *paused)),
     }
 }
 

@@ -24,12 +24,11 @@ use crate::work::job::{self, JobKind};
 const SCANNED_MAX: usize = 16;
 
 /// Drops a segment that is not dropped yet, and notifies loading and indexing.
-pub(crate) fn drop_one(txn: &mut Txn<'_>, segment: &Segment) {
+pub(crate) fn drop_segment(txn: &mut Txn<'_>, segment: &Segment) {
     let mut dropped = segment.clone();
     dropped.set_state(SegmentState::Dropped, txn.log_time);
     data::segment_tables::put(txn, &dropped);
-    if segment.state.is_open() {
-        // The segment is not flushed yet.
+    if segment.state.is_unflushed() {
         flush::notify_data_node(txn, segment);
     }
     segment_event::publish(txn, SegmentEvent::Dropped(segment));
@@ -46,7 +45,7 @@ pub(crate) fn drop_segments(
     for id in segments {
         let segment = segment::find(txn, collection, *id)?;
         if segment.state != SegmentState::Dropped {
-            drop_one(txn, &segment);
+            drop_segment(txn, &segment);
             count += 1;
         }
     }
@@ -54,7 +53,7 @@ pub(crate) fn drop_segments(
 }
 
 /// Starts a background job that drops the segments of a dropped collection or partition.
-pub(crate) fn begin(txn: &mut Txn<'_>, collection: CollectionId, partition: Option<PartitionId>) {
+pub(crate) fn start_job(txn: &mut Txn<'_>, collection: CollectionId, partition: Option<PartitionId>) {
     let has_any = segment::of_collection(txn, collection, SegmentId(0))
         .next()
         .is_some();
@@ -65,20 +64,20 @@ pub(crate) fn begin(txn: &mut Txn<'_>, collection: CollectionId, partition: Opti
         Some(partition) => (JobKind::DropPartitionSegments, partition.0),
         None => (JobKind::DropCollectionSegments, 0),
     };
-    job::begin(txn, kind, collection, partition_id);
+    job::start(txn, kind, collection, partition_id);
 }
 
-/// Drops the next segment after `after`, in a collection or one of its partitions. Returns the id to continue
-/// after, or `None` at the end.
+/// Drops the next segment whose id is above `cursor`, in a collection or one of its partitions. Returns the
+/// next cursor, or `None` at the end.
 pub(crate) fn drop_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
     partition: Option<PartitionId>,
-    after: u64,
+    cursor: u64,
 ) -> Option<u64> {
     let mut last = None;
     let mut found = None;
-    for segment in segment::of_collection(txn, collection, SegmentId(after)).take(SCANNED_MAX) {
+    for segment in segment::of_collection(txn, collection, SegmentId(cursor)).take(SCANNED_MAX) {
         last = Some(segment.id.0);
         let is_selected = partition.is_none_or(|partition| segment.partition == partition);
         if is_selected && segment.state != SegmentState::Dropped {
@@ -87,14 +86,14 @@ pub(crate) fn drop_next(
         }
     }
     if let Some(segment) = found {
-        drop_one(txn, &segment);
+        drop_segment(txn, &segment);
     }
     last
 }
 
 pub(crate) fn purge(txn: &mut Txn<'_>) -> DataReply {
-    let expired: Vec<_> = purge_cutoff(txn.log_time).map_or_else(Vec::new, |until| {
-        data::segment_tables::dropped_until(txn, until)
+    let expired: Vec<_> = purge_cutoff(txn.log_time).map_or_else(Vec::new, |cutoff| {
+        data::segment_tables::dropped_by(txn, cutoff)
             .take(SEGMENTS_PER_COMMAND_MAX)
             .collect()
     });

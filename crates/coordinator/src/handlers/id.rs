@@ -36,15 +36,15 @@ mod tests {
         let mut allocate = |count| allocate(&mut txn, &AllocId { count });
         assert_eq!(allocate(3), Ok(Reply::IdsAllocated { first: 11, count: 3 }));
         assert_eq!(allocate(1), Ok(Reply::IdsAllocated { first: 14, count: 1 }));
-        let all = IDS_PER_REQUEST_MAX;
+        let max = IDS_PER_REQUEST_MAX;
         assert_eq!(
-            allocate(all),
+            allocate(max),
             Ok(Reply::IdsAllocated {
                 first: 15,
-                count: all
+                count: max
             })
         );
-        for count in [0, all + 1, u64::MAX] {
+        for count in [0, max + 1, u64::MAX] {
             let rejection = allocate(count).expect_err("out of range");
             assert_eq!(
                 rejection.to_string(),
@@ -54,7 +54,7 @@ mod tests {
         assert_eq!(
             allocate(1),
             Ok(Reply::IdsAllocated {
-                first: 15 + all,
+                first: 15 + max,
                 count: 1
             })
         );

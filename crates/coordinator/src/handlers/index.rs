@@ -10,7 +10,7 @@ use crate::index::rules::{self, MetricType};
 use crate::object_id::{CollectionId, IndexId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::rejection::catalog::NameKind;
-use crate::rejection::index::{IndexConflict, IndexRule};
+use crate::rejection::index::{IndexConflict, IndexViolation};
 use crate::txn::Txn;
 use crate::work::job::{self, JobKind};
 
@@ -29,7 +29,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateIndex) -> Result<IndexRe
     let field = fields.iter().find(|field| field.name == command.field);
     let field = field.ok_or_else(|| Rejection::InvalidIndex {
         name: truncated(&command.field),
-        rule: IndexRule::NoField,
+        rule: IndexViolation::NoField,
     })?;
     let metric_type = rules::check(field, command.index_type, command.metric_type, &command.params)?;
     let indexes = definition::of_collection(txn, collection.id);
@@ -68,7 +68,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateIndex) -> Result<IndexRe
         created_at: txn.log_time,
     };
     INDEXES.put(txn, (index.collection, index.id), &index);
-    job::begin(txn, JobKind::BuildIndex, index.collection, index.id.0);
+    job::start(txn, JobKind::BuildIndex, index.collection, index.id.0);
     Ok(IndexReply::Created { id: index.id })
 }
 
@@ -80,31 +80,30 @@ pub(crate) fn alter(txn: &mut Txn<'_>, command: &AlterIndex) -> Result<IndexRepl
         (index.params, index.version) = (params, index.version.wrapping_add(1));
         INDEXES.put(txn, (index.collection, index.id), &index);
     }
-    job::begin(txn, JobKind::BuildIndex, index.collection, index.id.0);
+    job::start(txn, JobKind::BuildIndex, index.collection, index.id.0);
     Ok(IndexReply::Altered)
 }
 
 pub(crate) fn drop_index(txn: &mut Txn<'_>, command: &DropIndex) -> Result<IndexReply, Rejection> {
     let collection = collection::describe(txn, &command.database, &command.collection)?;
-    let index = definition::named(txn, &collection, &command.name);
+    let index = definition::find(txn, &collection, &command.name);
     if let Ok(index) = &index {
         INDEXES.delete(txn, (index.collection, index.id));
-        job::end(txn, JobKind::BuildIndex, index.collection, index.id.0);
-        job::begin(txn, JobKind::RemoveIndex, index.collection, index.id.0);
+        job::cancel(txn, JobKind::BuildIndex, index.collection, index.id.0);
+        job::start(txn, JobKind::RemoveIndex, index.collection, index.id.0);
     }
     Ok(IndexReply::Dropped {
         existed: index.is_ok(),
     })
 }
 
-pub(crate) fn collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
+pub(crate) fn on_collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
     let indexes = definition::of_collection(txn, collection);
     for index in &indexes {
         INDEXES.delete(txn, (collection, index.id));
-        job::end(txn, JobKind::BuildIndex, index.collection, index.id.0);
+        job::cancel(txn, JobKind::BuildIndex, index.collection, index.id.0);
     }
     if !indexes.is_empty() {
-        // `build::ALL` is the index id that stands for every index of the collection.
-        job::begin(txn, JobKind::RemoveIndex, collection, build::ALL.0);
+        job::start(txn, JobKind::RemoveIndex, collection, build::ALL_INDEXES.0);
     }
 }

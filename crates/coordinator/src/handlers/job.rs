@@ -1,6 +1,7 @@
-//! Runs the steps of background jobs. `job.target_id` names a query replica, a partition or an index, or is
-//! the highest segment id to seal. The `Backfill` jobs run once, when a cluster reaches the feature level that
-//! assigns work: they create channels for its existing collections, and workers for its existing sessions.
+//! Runs the steps of background jobs. `job.target_id` is the id of a collection replica, a partition or an
+//! index, or for `SealSegments` the highest segment id to seal. The `Backfill` jobs run once, after an
+//! upgrade from a version that assigned no work to workers. They create the channels of the existing
+//! collections, and register the existing sessions as workers.
 
 use quorate_types::limits::JOB_STEP_OBJECTS_MAX;
 
@@ -13,31 +14,31 @@ use crate::work::job::{JOBS, Job, JobKind, Progress};
 
 /// Runs the next step. Returns whether the job is finished, or does not exist.
 pub(crate) fn step(txn: &mut Txn<'_>, job: Job) -> bool {
-    let Some(Progress { mut after }) = JOBS.get(txn, job.key()) else {
+    let Some(Progress { mut cursor }) = JOBS.get(txn, job.key()) else {
         return true;
     };
     for _ in 0..JOB_STEP_OBJECTS_MAX {
         let next = match job.kind {
-            JobKind::BackfillChannels => channel::open_next_collection(txn, after),
-            JobKind::BackfillWorkers => session::enroll_next_worker(txn, after),
-            JobKind::LoadReplicas => load::reconcile_next(txn, job.collection, job.target_id, after),
-            JobKind::ReleaseReplicas => load::release_next(txn, job.collection, job.target_id, after),
-            JobKind::DropCollectionSegments => drop_segments::drop_next(txn, job.collection, None, after),
+            JobKind::BackfillChannels => channel::create_channels_of_next_collection(txn, cursor),
+            JobKind::BackfillWorkers => session::register_next_worker(txn, cursor),
+            JobKind::LoadReplicas => load::reconcile_next(txn, job.collection, job.target_id, cursor),
+            JobKind::ReleaseReplicas => load::release_next(txn, job.collection, job.target_id, cursor),
+            JobKind::DropCollectionSegments => drop_segments::drop_next(txn, job.collection, None, cursor),
             JobKind::DropPartitionSegments => {
                 let partition = Some(PartitionId(job.target_id));
-                drop_segments::drop_next(txn, job.collection, partition, after)
+                drop_segments::drop_next(txn, job.collection, partition, cursor)
             }
-            JobKind::SealSegments => flush::seal_next(txn, job.collection, job.target_id, after),
-            JobKind::FlushAll => flush::flush_next(txn, after),
-            JobKind::BuildIndex => build::build_next(txn, job.collection, IndexId(job.target_id), after),
-            JobKind::RemoveIndex => build::remove_next(txn, job.collection, IndexId(job.target_id), after),
+            JobKind::SealSegments => flush::seal_next(txn, job.collection, job.target_id, cursor),
+            JobKind::FlushAll => flush::flush_next(txn, cursor),
+            JobKind::BuildIndex => build::build_next(txn, job.collection, IndexId(job.target_id), cursor),
+            JobKind::RemoveIndex => build::remove_next(txn, job.collection, IndexId(job.target_id), cursor),
         };
         let Some(next) = next else {
             JOBS.delete(txn, job.key());
             return true;
         };
-        after = next;
+        cursor = next;
     }
-    JOBS.put(txn, job.key(), &Progress { after });
+    JOBS.put(txn, job.key(), &Progress { cursor });
     false
 }

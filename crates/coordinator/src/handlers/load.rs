@@ -1,4 +1,4 @@
-//! Loads and releases collections, and transfers their replicas between resource groups.
+//! Loads and releases (unloads) collections, and transfers their replicas between resource groups.
 //! A `Load` records which partitions of a collection are loaded on query nodes, and in which replicas.
 
 use std::iter::repeat_n;
@@ -11,23 +11,23 @@ use crate::catalog::partition;
 use crate::data::segment;
 use crate::object_id::{CollectionId, PartitionId, QueryReplicaId, SegmentId};
 use crate::query::command::{LoadCollection, QueryReply, ReleaseCollection, TransferReplicas};
-use crate::query::group::{self, DEFAULT_RESOURCE_GROUP};
-use crate::query::handoff::{channel_work, serve, stop_serving};
+use crate::query::handoff::{channel_item, start_serving, stop_serving};
 use crate::query::load;
 use crate::query::load::{LOADS, Load, QueryReplica};
 use crate::query::partitions::LoadedPartitions;
+use crate::query::resource_group::{self, DEFAULT_RESOURCE_GROUP};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::segment_state::SegmentState;
 use crate::txn::Txn;
 use crate::work;
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 use crate::work::job::{self, JobKind};
 
 /// The work items for leading the shards of a replica.
-fn channels(collection: &Collection, replica: QueryReplicaId) -> impl Iterator<Item = Work> + use<> {
+fn channels(collection: &Collection, replica: QueryReplicaId) -> impl Iterator<Item = WorkItemId> + use<> {
     let id = collection.id;
     let shards = 0..collection.shards.len() as u32;
-    shards.map(move |shard| channel_work(id, replica, shard))
+    shards.map(move |shard| channel_item(id, replica, shard))
 }
 
 fn partition_ids(
@@ -44,12 +44,12 @@ pub(crate) fn load(txn: &mut Txn<'_>, command: &LoadCollection) -> Result<QueryR
     let named = partition_ids(txn, &collection, &command.partitions)?;
     let before = load::get(txn, collection.id);
     let replicas = before.as_ref().map_or(&[][..], |load| &load.replicas);
-    let groups = wanted_groups(txn, command, replicas)?;
+    let groups = requested_groups(txn, command, replicas)?;
 
     let mut selected = match &before {
         Some(load) if !named.is_empty() => load.partitions.clone(),
         None if !named.is_empty() => LoadedPartitions::Only(Vec::new()),
-        _ => LoadedPartitions::AllBut(Vec::new()),
+        _ => LoadedPartitions::AllExcept(Vec::new()),
     };
     for partition in named {
         selected.set(partition, true);
@@ -59,7 +59,7 @@ pub(crate) fn load(txn: &mut Txn<'_>, command: &LoadCollection) -> Result<QueryR
         collection: collection.id,
         partitions: selected,
         replicas: assign_groups(txn, replicas, groups),
-        since: before.as_ref().map_or(txn.log_time, |load| load.since),
+        loaded_at: before.as_ref().map_or(txn.log_time, |load| load.loaded_at),
     };
     put(txn, &collection, before.as_ref(), &load);
     if !has_same_partitions {
@@ -71,7 +71,7 @@ pub(crate) fn load(txn: &mut Txn<'_>, command: &LoadCollection) -> Result<QueryR
 }
 
 /// The resource group of each replica that the command asks for.
-fn wanted_groups(
+fn requested_groups(
     txn: &Txn<'_>,
     command: &LoadCollection,
     replicas: &[QueryReplica],
@@ -85,7 +85,7 @@ fn wanted_groups(
     check_count("resource_groups", named.len(), number)?;
     let named: Vec<_> = named
         .iter()
-        .map(|name| group::find(txn, name))
+        .map(|name| resource_group::find(txn, name))
         .collect::<Result<_, _>>()?;
     if named.is_empty() {
         let kept = replicas.iter().map(|replica| replica.resource_group.clone());
@@ -128,7 +128,7 @@ pub(crate) fn release(txn: &mut Txn<'_>, command: &ReleaseCollection) -> Result<
     for partition in &named {
         load.partitions.set(*partition, false);
     }
-    if named.is_empty() || load.partitions.is_none(collection.partitions) {
+    if named.is_empty() || load.partitions.is_empty_in(collection.partitions) {
         drop_collection(txn, &collection);
     } else if existed {
         LOADS.put(txn, collection.id, &load);
@@ -141,8 +141,11 @@ pub(crate) fn transfer(txn: &mut Txn<'_>, command: &TransferReplicas) -> Result<
     let wanted = command.replicas as usize;
     check_range("replicas", wanted as u64, 1, QUERY_REPLICAS_MAX as u64)?;
     let collection = collection::describe(txn, &command.database, &command.collection)?;
-    let (from, to) = (group::find(txn, &command.from)?, group::find(txn, &command.to)?);
-    let before = load::loaded(txn, &collection)?;
+    let (from, to) = (
+        resource_group::find(txn, &command.from)?,
+        resource_group::find(txn, &command.to)?,
+    );
+    let before = load::require_loaded(txn, &collection)?;
     let available = before
         .replicas
         .iter()
@@ -171,18 +174,18 @@ pub(crate) fn transfer(txn: &mut Txn<'_>, command: &TransferReplicas) -> Result<
 fn put(txn: &mut Txn<'_>, collection: &Collection, before: Option<&Load>, after: &Load) {
     let old_replicas = before.map_or(&[][..], |load| &load.replicas);
     for replica in old_replicas {
-        group::add_replica_count(txn, &replica.resource_group, -1);
+        resource_group::add_replica_count(txn, &replica.resource_group, -1);
         if after.replica(replica.id).is_none() {
             stop_replica(txn, collection, replica.id);
         }
     }
     for replica in &after.replicas {
-        group::add_replica_count(txn, &replica.resource_group, 1);
+        resource_group::add_replica_count(txn, &replica.resource_group, 1);
         if !old_replicas.iter().any(|before| before.id == replica.id) {
             for channel in channels(collection, replica.id) {
-                work::ensure(txn, channel, /* weight */ 1, /* priority */ 0);
+                work::create_or_update(txn, channel, /* weight */ 1, /* priority */ 0);
             }
-            job::begin(txn, JobKind::LoadReplicas, collection.id, replica.id.0);
+            job::start(txn, JobKind::LoadReplicas, collection.id, replica.id.0);
         }
     }
     LOADS.put(txn, collection.id, after);
@@ -192,13 +195,13 @@ fn stop_replica(txn: &mut Txn<'_>, collection: &Collection, replica: QueryReplic
     for channel in channels(collection, replica) {
         work::retire(txn, channel);
     }
-    job::begin(txn, JobKind::ReleaseReplicas, collection.id, replica.0);
+    job::start(txn, JobKind::ReleaseReplicas, collection.id, replica.0);
 }
 
 /// Starts a background job for each replica that reconciles its segments with the load.
 fn reconcile(txn: &mut Txn<'_>, load: &Load) {
     for replica in &load.replicas {
-        job::begin(txn, JobKind::LoadReplicas, load.collection, replica.id.0);
+        job::start(txn, JobKind::LoadReplicas, load.collection, replica.id.0);
     }
 }
 
@@ -208,7 +211,7 @@ pub(crate) fn drop_collection(txn: &mut Txn<'_>, collection: &Collection) {
         return;
     };
     for replica in &load.replicas {
-        group::add_replica_count(txn, &replica.resource_group, -1);
+        resource_group::add_replica_count(txn, &replica.resource_group, -1);
         stop_replica(txn, collection, replica.id);
     }
     LOADS.delete(txn, collection.id);
@@ -221,28 +224,28 @@ pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: &Collection, partiti
         return;
     };
     load.partitions.remove_dropped(partition);
-    if load.partitions.is_none(collection.partitions) {
+    if load.partitions.is_empty_in(collection.partitions) {
         drop_collection(txn, collection);
     } else {
         LOADS.put(txn, collection.id, &load);
     }
 }
 
-/// A step of the `LoadReplicas` job: starts or stops serving the first segment after id `after` in a replica,
+/// A step of the `LoadReplicas` job: starts or stops serving a replica's first segment after id `cursor`,
 /// as the load requires. Returns the segment's id, or `None` at the end.
 pub(crate) fn reconcile_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
     replica: u64,
-    after: u64,
+    cursor: u64,
 ) -> Option<u64> {
     let replica = QueryReplicaId(replica);
     let load = load::get(txn, collection).filter(|load| load.replica(replica).is_some())?;
-    let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
+    let segment = segment::of_collection(txn, collection, SegmentId(cursor)).next()?;
     // Skip dropped segments. A compaction's dropped input is released once its outputs are loaded.
     if segment.state == SegmentState::Flushed {
         if load.partitions.has(segment.partition) {
-            serve(txn, replica, &segment);
+            start_serving(txn, replica, &segment);
         } else {
             stop_serving(txn, collection, replica, segment.id);
         }
@@ -250,15 +253,15 @@ pub(crate) fn reconcile_next(
     Some(segment.id.0)
 }
 
-/// Stops serving a removed replica's first segment after id `after`. Returns its id, or `None` at the end.
+/// Stops serving a removed replica's first segment after id `cursor`. Returns its id, or `None` at the end.
 pub(crate) fn release_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
     replica: u64,
-    after: u64,
+    cursor: u64,
 ) -> Option<u64> {
     let replica = QueryReplicaId(replica);
-    let (segment, _) = work::segments(txn, collection, replica, SegmentId(after)).next()?;
+    let (segment, _) = work::replica_segments(txn, collection, replica, SegmentId(cursor)).next()?;
     stop_serving(txn, collection, replica, segment);
     Some(segment.0)
 }

@@ -120,7 +120,8 @@ mod tests {
     use super::*;
     use crate::command::CoordinatorCommand as Command;
     use crate::fixture::{
-        TestState, check, create, create_alias, create_partition, create_with, format_outcome, keyed_schema,
+        TestState, check_cases, create, create_alias, create_partition, create_with, format_outcome,
+        partition_key_schema,
     };
 
     fn drop(collection: &str, name: &str) -> Command {
@@ -134,10 +135,10 @@ mod tests {
     #[test]
     fn partitions_are_created_and_dropped_except_the_default_or_with_a_partition_key() {
         let books = || vec![create("books"), create_partition("books", "p")];
-        let keyed = || vec![create_with("k", |create| create.schema = keyed_schema())];
+        let keyed = || vec![create_with("k", |create| create.schema = partition_key_schema())];
         let by_key =
             "the partitions of a collection with a partition key cannot be created or dropped by hand";
-        check(vec![
+        check_cases(vec![
             (
                 "a new partition",
                 vec![create("books")],

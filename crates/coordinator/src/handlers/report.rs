@@ -4,7 +4,7 @@
 //! report changes nothing, and is listed in the reply. Reports are idempotent.
 
 use quorate_types::Epoch;
-use quorate_types::limits::{FAILURE_BYTES_MAX, INDEX_FAILURES_MAX};
+use quorate_types::limits::{FAILURE_REASON_BYTES_MAX, INDEX_FAILURES_MAX};
 
 use crate::index::build;
 use crate::object_id::{LeaseId, WorkerId};
@@ -12,7 +12,7 @@ use crate::query::handoff;
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::txn::Txn;
 use crate::work::command::{WorkReply, WorkReport, WorkStatus};
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
 use crate::work::state::WorkState;
 use crate::{session, work};
@@ -23,7 +23,7 @@ pub(crate) fn report(
     epoch: Epoch,
     reports: &[WorkReport],
 ) -> Result<WorkReply, Rejection> {
-    let worker = session::require_live(txn, session, epoch)?.work_as; // Its worker id, if it has one.
+    let worker = session::require_live(txn, session, epoch)?.worker_id;
     let is_applied = |report: &WorkReport| {
         worker
             .and_then(|worker| apply_report(txn, worker, epoch, report))
@@ -49,18 +49,18 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
     let mut after = before.clone();
     match &report.status {
         WorkStatus::Held { generation } => {
-            (assignment.held_epoch, assignment.held_generation) = (epoch, *generation);
+            (assignment.confirmed_epoch, assignment.confirmed_generation) = (epoch, *generation);
             ASSIGNMENTS.put(txn, (worker, work), &assignment);
-            if !assignment.is_held(epoch) || assignment.release {
+            if !assignment.is_held(epoch) || assignment.must_release {
                 return Some(());
             }
             if work.kind().is_task() {
                 return Some(());
             }
             // If the item was moving to this worker, the worker now becomes its holder.
-            after.held(work.kind().is_exclusive(), worker);
+            after.record_held(work.kind().is_exclusive(), worker);
         }
-        WorkStatus::Released => after.left(worker, txn.log_time),
+        WorkStatus::Released => after.unassign(worker, txn.log_time),
         WorkStatus::Failed { why } => {
             fail(txn, worker, work, &before, why);
             return Some(());
@@ -74,7 +74,7 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
         WorkStatus::Built(built) => {
             let recorded = build::record_built(txn, work, built);
             // The task ends even if its result is no longer needed.
-            work::update::finish(txn, work);
+            work::update::delete_finished(txn, work);
             return recorded;
         }
     }
@@ -87,13 +87,13 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
 }
 
 /// Records a failure, which starts a backoff. An index task is abandoned after too many failures.
-pub(crate) fn fail(txn: &mut Txn<'_>, worker: WorkerId, work: Work, before: &WorkState, why: &str) {
-    let why = &why[..why.floor_char_boundary(FAILURE_BYTES_MAX)];
+pub(crate) fn fail(txn: &mut Txn<'_>, worker: WorkerId, work: WorkItemId, before: &WorkState, why: &str) {
+    let why = &why[..why.floor_char_boundary(FAILURE_REASON_BYTES_MAX)];
     let mut after = before.clone();
-    after.failed(worker, why, txn.log_time);
+    after.record_failure(worker, why, txn.log_time);
     let should_abandon = work.kind().is_task() && after.failures >= INDEX_FAILURES_MAX;
     if should_abandon && build::abandon(txn, work, why).is_some() {
-        work::update::finish(txn, work);
+        work::update::delete_finished(txn, work);
     } else {
         work::update::put(txn, work, Some(before), after);
     }

@@ -8,7 +8,7 @@ use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use super::{drop_segments, segment_event};
 use crate::catalog::collection::check_exists;
-use crate::data::checkpoint::{consumes, reporting_worker};
+use crate::data::checkpoint::{consumes_channel, reporting_worker};
 use crate::data::command::{DataReply, SaveBinlogPaths};
 use crate::data::event::SegmentEvent;
 use crate::data::{self, binlog, flush, segment};
@@ -30,29 +30,29 @@ pub(crate) fn save(txn: &mut Txn<'_>, command: &SaveBinlogPaths) -> Result<DataR
     }
     let worker = reporting_worker(txn, session, epoch)?;
     check_exists(txn, collection)?;
-    if !consumes(txn, worker, collection, shard) {
+    if !consumes_channel(txn, worker, collection, shard) {
         return Err(Rejection::ChannelNotAssigned { collection, shard });
     }
-    let mut gone = Vec::new();
+    let mut missing = Vec::new();
     for report in segments {
         let known = segment::get(txn, collection, report.segment)
             .filter(|segment| segment.shard == shard && segment.state != SegmentState::Dropped);
         let Some(mut segment) = known else {
-            gone.push(report.segment);
+            missing.push(report.segment);
             continue;
         };
         let before = segment.state;
-        segment.save(report, txn.log_time)?;
+        segment.apply_report(report, txn.log_time)?;
         data::segment_tables::put(txn, &segment);
         let became_flushed = segment.state == SegmentState::Flushed && before != segment.state;
         if segment.state == SegmentState::Growing && segment.is_full() {
             flush::seal(txn, segment);
         } else if became_flushed && segment.rows == 0 {
             // An empty segment needs no loading or indexing.
-            drop_segments::drop_one(txn, &segment);
+            drop_segments::drop_segment(txn, &segment);
         } else if became_flushed {
             segment_event::publish(txn, SegmentEvent::Flushed(&segment));
         }
     }
-    Ok(DataReply::Saved { gone })
+    Ok(DataReply::Saved { missing })
 }

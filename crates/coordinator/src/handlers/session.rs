@@ -1,5 +1,5 @@
 //! Opens, closes and expires worker sessions. From feature level (cluster version) `WORK` on, a session also
-//! has a worker id, `work_as`, under which it receives assignments.
+//! has a worker id, under which it receives assignments.
 
 use quorate_state::{ValueRule, check_count, check_length, check_range, feature};
 use quorate_types::check_address;
@@ -63,14 +63,14 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
         return Err(Rejection::SessionLimit);
     }
 
-    let mut work_as = None;
+    let mut worker_id = None;
     if let Some(old) = replaced {
-        work_as = remove(txn, old).and_then(|old| old.work_as);
+        worker_id = remove(txn, old).and_then(|old| old.worker_id);
         lease::revoke(txn, old);
     }
     let id = lease::grant(txn, *ttl_ms).id;
     if txn.counters.feature_level >= feature::WORK && worker.kind != WorkerKind::Proxy {
-        work_as = work_as.or(Some(WorkerId(id.0)));
+        worker_id = worker_id.or(Some(WorkerId(id.0)));
     }
     let session = Session {
         id,
@@ -78,10 +78,10 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
         worker: worker.clone(),
         ttl_ms: *ttl_ms,
         opened_at: txn.log_time,
-        work_as,
+        worker_id,
     };
-    if let Some(worker) = work_as {
-        work::worker::join(txn, worker, &session);
+    if let Some(worker) = worker_id {
+        work::worker::record_new_session(txn, worker, &session);
     }
     SESSIONS.put(txn, session.id, &session);
     BY_WORKER.put(txn, (worker.kind, &worker.name), &session.id);
@@ -114,8 +114,8 @@ pub(crate) fn close(txn: &mut Txn<'_>, command: &CloseSession) -> Result<Reply, 
 /// Removes the session of a lease, if there is one. The caller deletes the lease. The worker's assignments
 /// are taken back and reassigned later.
 pub(crate) fn end(txn: &mut Txn<'_>, id: LeaseId) {
-    if let Some(worker) = remove(txn, id).and_then(|session| session.work_as) {
-        work::worker::leave(txn, worker);
+    if let Some(worker) = remove(txn, id).and_then(|session| session.worker_id) {
+        work::worker::record_session_end(txn, worker);
     }
 }
 
@@ -127,16 +127,15 @@ fn remove(txn: &mut Txn<'_>, id: LeaseId) -> Option<Session> {
     Some(session)
 }
 
-/// A step of the upgrade job for sessions that predate work assignment: gives the first session after id
-/// `after` a worker id (`work_as`), unless it is a proxy's. Returns the session id, or `None` if no session
-/// is left.
-pub(crate) fn enroll_next_worker(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
-    let after = SESSIONS.key(LeaseId(after));
+/// A step of the `BackfillWorkers` job: gives a worker id to the first session whose id is above `cursor`,
+/// unless it is a proxy's. Returns the session id, or `None` if no session is left.
+pub(crate) fn register_next_worker(txn: &mut Txn<'_>, cursor: u64) -> Option<u64> {
+    let after = SESSIONS.key(LeaseId(cursor));
     let (_, mut session) = SESSIONS.scan(txn, SESSIONS.start(), Some(&after)).next()?;
-    if session.work_as.is_none() && session.worker.kind != WorkerKind::Proxy {
-        let worker = session.worker_id();
-        session.work_as = Some(worker);
-        work::worker::join(txn, worker, &session);
+    if session.worker_id.is_none() && session.worker.kind != WorkerKind::Proxy {
+        let worker = session.worker_or_session_id();
+        session.worker_id = Some(worker);
+        work::worker::record_new_session(txn, worker, &session);
         SESSIONS.put(txn, session.id, &session);
     }
     Some(session.id.0)
@@ -163,7 +162,7 @@ mod tests {
 
     use super::*;
     use crate::command::CoordinatorCommand as Command;
-    use crate::fixture::{TestState, check, open_session, worker};
+    use crate::fixture::{TestState, check_cases, open_session, worker};
 
     fn close(session: u64, epoch: u64) -> Command {
         Command::CloseSession(CloseSession {
@@ -193,7 +192,7 @@ mod tests {
         let reopened = || vec![open_session("q1"), open_session("q1")];
         let fenced =
             "session 2 with epoch 1 has ended: it expired, was closed, or was replaced; open a new one";
-        check(vec![
+        check_cases(vec![
             (
                 "the first session",
                 vec![],
@@ -268,7 +267,7 @@ mod tests {
     #[test]
     fn worker_description_is_validated() {
         let long = "x".repeat(256);
-        check(vec![
+        check_cases(vec![
             (
                 "no name",
                 vec![],

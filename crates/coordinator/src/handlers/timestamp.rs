@@ -5,7 +5,7 @@ use quorate_types::Timestamp;
 
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
-use crate::timestamp::{self, BOUND, Bound};
+use crate::timestamp::{self, BOUND, TimestampBound};
 use crate::txn::Txn;
 
 /// Reserves the time from the end of the last reservation (the bound) up to `until_ms`.
@@ -18,7 +18,7 @@ pub(crate) fn reserve(txn: &mut Txn<'_>, until_ms: u64) -> Result<Reply, Rejecti
             until_ms: from_ms,
         });
     }
-    BOUND.put(txn, (), &Bound { until_ms });
+    BOUND.put(txn, (), &TimestampBound { until_ms });
     Ok(Reply::TimestampsReserved { from_ms, until_ms })
 }
 
@@ -31,7 +31,7 @@ mod tests {
 
     #[test]
     fn reservations_are_consecutive_and_never_overlap() {
-        let mut state = TestState::at_level(feature::WORK);
+        let mut state = TestState::at_feature_level(feature::WORK);
         let reserve = |until_ms| Command::ReserveTimestamps { until_ms };
 
         assert_eq!(state.image().timestamp_bound_ms(), 0);

@@ -11,16 +11,16 @@ use crate::data::segment;
 use crate::object_id::{CollectionId, IndexId, SegmentId};
 use crate::segment_state::SegmentState;
 use crate::work;
-use crate::work::item::{Work, WorkKind};
+use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::job::{self, JobKind};
 
 /// Decodes an index definition or a segment's build results, and returns its index or segment id. Returns
 /// `None` if it is invalid.
 pub(crate) fn visit_row(key: &[u8], value: &[u8]) -> Option<u64> {
     match TableTag::of(key)? {
-        TableTag::Index => definition::read(key, value).map(|index| index.id.0),
+        TableTag::Index => definition::decode_row(key, value).map(|index| index.id.0),
         TableTag::SegmentIndex => {
-            let row = build::decode(key, value)?;
+            let row = build::decode_row(key, value)?;
             let is_sorted = row.results.is_sorted_by(|a, b| a.index < b.index);
             (is_sorted && !row.results.is_empty()).then_some(row.segment.0)
         }
@@ -69,7 +69,7 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
     let mut check_build = |collection: CollectionId, segment: SegmentId, index: IndexId| {
         let is_being_dropped = || {
             has_job(JobKind::RemoveIndex, collection, index)
-                || has_job(JobKind::RemoveIndex, collection, build::ALL)
+                || has_job(JobKind::RemoveIndex, collection, build::ALL_INDEXES)
         };
         let is_being_built = || {
             let segment = segment::get(rows, collection, segment);
@@ -102,7 +102,7 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
     for (task, work_state) in work::of_kind(rows, WorkKind::IndexTask) {
         if let (
             false,
-            Work::IndexTask {
+            WorkItemId::IndexTask {
                 collection,
                 segment,
                 index,

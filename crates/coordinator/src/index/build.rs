@@ -7,32 +7,30 @@
 use quorate_format::v1;
 use quorate_format::v1::index_result::Outcome as StoredOutcome;
 use quorate_state::{FixedKey, Rows, Table, TableTag, stored_enum, stored_row, stored_struct};
-use quorate_types::limits::{INDEX_FILE_BYTES_MAX, INDEX_FILES_MAX, INDEX_ROWS_MIN};
+use quorate_types::limits::{INDEX_FILE_NAME_BYTES_MAX, INDEX_FILES_MAX, INDEX_ROWS_MIN};
 
 use super::definition::{self, FieldIndex};
 use crate::data::event::SegmentEvent;
 use crate::data::segment::{self, Segment};
 use crate::object_id::{CollectionId, IndexId, SegmentId};
-use crate::query::handoff::index_changed;
+use crate::query::handoff::reload_segment;
 use crate::segment_state::SegmentState;
 use crate::txn::Txn;
 use crate::work;
 use crate::work::command::BuiltIndex;
-use crate::work::item::{Work, WorkKind};
+use crate::work::item::{WorkItemId, WorkKind};
 
-const RESULTS: Table<(CollectionId, SegmentId), Results> = Table::new(TableTag::SegmentIndex);
+const RESULTS: Table<(CollectionId, SegmentId), SegmentResults> = Table::new(TableTag::SegmentIndex);
 
-/// Selects all indexes of a collection.
-pub(crate) const ALL: IndexId = IndexId(0);
+pub(crate) const ALL_INDEXES: IndexId = IndexId(0);
 
 /// The build priority of segments that already existed when an index was created or altered.
 const BACKLOG_PRIORITY: u32 = 0;
 /// The build priority of new segments. They go first because they are few, and slow to search until indexed.
 const NEW_SEGMENT_PRIORITY: u32 = 1;
 
-/// The build results of one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Results {
+pub(crate) struct SegmentResults {
     pub(crate) segment: SegmentId,
     /// In order of index id.
     pub(crate) results: Vec<IndexResult>,
@@ -62,7 +60,7 @@ pub enum IndexOutcome {
 }
 
 stored_row! {
-    Results <=> v1::SegmentIndexRow { results }
+    SegmentResults <=> v1::SegmentIndexRow { results }
     key (CollectionId, SegmentId) = (_, segment) => [segment];
 }
 
@@ -85,14 +83,14 @@ pub(crate) fn needs_build(index: &FieldIndex, segment: &Segment) -> bool {
 
 /// Removes the tasks and results of dropped segments, and creates tasks for new ones.
 pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
-    let (gone, new): (&[Segment], &[Segment]) = match event {
+    let (dropped, new): (&[Segment], &[Segment]) = match event {
         SegmentEvent::Flushed(segment) => (&[], std::slice::from_ref(segment)),
         SegmentEvent::Dropped(segment) => (std::slice::from_ref(segment), &[]),
         SegmentEvent::Compacted { inputs, outputs } => (inputs, outputs),
         SegmentEvent::Purged(_) => (&[], &[]),
     };
-    for segment in gone {
-        remove_builds(txn, segment.collection, segment.id, ALL);
+    for segment in dropped {
+        remove_builds(txn, segment.collection, segment.id, ALL_INDEXES);
     }
     let Some(first) = new.first() else {
         return;
@@ -116,32 +114,32 @@ fn schedule_build(txn: &mut Txn<'_>, index: &FieldIndex, segment: &Segment, prio
             if results[at].version != index.version {
                 results[at].version = index.version;
                 put(txn, collection, segment_id, results);
-                index_changed(txn, collection, segment_id);
+                reload_segment(txn, collection, segment_id);
             }
             return;
         }
         results.remove(at);
         put(txn, collection, segment_id, results);
     }
-    let task = Work::IndexTask {
+    let task = WorkItemId::IndexTask {
         collection,
         segment: segment_id,
         index: index.id,
     };
     if work::work_state(txn, task).is_none() {
-        work::ensure(txn, task, segment.rows, priority);
+        work::create_or_update(txn, task, segment.rows, priority);
     }
 }
 
-/// Schedules the build for the first segment after `after`. Returns its id, or `None` at the end.
+/// Schedules the build for the first segment after id `cursor`. Returns its id, or `None` at the end.
 pub(crate) fn build_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
     index: IndexId,
-    after: u64,
+    cursor: u64,
 ) -> Option<u64> {
     let index = definition::get(txn, collection, index)?;
-    let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
+    let segment = segment::of_collection(txn, collection, SegmentId(cursor)).next()?;
     if segment.state == SegmentState::Flushed {
         schedule_build(txn, &index, &segment, BACKLOG_PRIORITY);
     }
@@ -150,25 +148,25 @@ pub(crate) fn build_next(
 
 /// Whether the number and length of a result's file names are within limits. If not, the worker is faulty.
 pub(crate) fn is_within_limits(built: &BuiltIndex) -> bool {
-    let is_short = |file: &String| file.len() <= INDEX_FILE_BYTES_MAX;
+    let is_short = |file: &String| file.len() <= INDEX_FILE_NAME_BYTES_MAX;
     built.files.len() <= INDEX_FILES_MAX && built.files.iter().all(is_short)
 }
 
 /// Records the result of a task. Returns `None` if its index or its segment has been dropped.
-pub(crate) fn record_built(txn: &mut Txn<'_>, task: Work, built: &BuiltIndex) -> Option<()> {
+pub(crate) fn record_built(txn: &mut Txn<'_>, task: WorkItemId, built: &BuiltIndex) -> Option<()> {
     let (collection, segment) = record(txn, task, IndexOutcome::Built(built.clone()))?;
-    index_changed(txn, collection, segment);
+    reload_segment(txn, collection, segment);
     Some(())
 }
 
 /// Records that a task was abandoned after too many failures. Returns `None` if it is not a task of an
 /// existing index and segment.
-pub(crate) fn abandon(txn: &mut Txn<'_>, task: Work, why: &str) -> Option<()> {
+pub(crate) fn abandon(txn: &mut Txn<'_>, task: WorkItemId, why: &str) -> Option<()> {
     record(txn, task, IndexOutcome::Abandoned { why: why.to_owned() }).map(drop)
 }
 
-fn record(txn: &mut Txn<'_>, task: Work, outcome: IndexOutcome) -> Option<(CollectionId, SegmentId)> {
-    let Work::IndexTask {
+fn record(txn: &mut Txn<'_>, task: WorkItemId, outcome: IndexOutcome) -> Option<(CollectionId, SegmentId)> {
+    let WorkItemId::IndexTask {
         collection,
         segment,
         index,
@@ -190,9 +188,9 @@ fn record(txn: &mut Txn<'_>, task: Work, outcome: IndexOutcome) -> Option<(Colle
     Some((collection, segment))
 }
 
-/// Removes a segment's results and retires its tasks, for one index or for [`ALL`].
+/// Removes a segment's results and retires its tasks, for one index or for [`ALL_INDEXES`].
 fn remove_builds(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, index: IndexId) {
-    let is_selected = |id: IndexId| index == ALL || index == id;
+    let is_selected = |id: IndexId| index == ALL_INDEXES || index == id;
     // The scope of an index task is its segment.
     let tasks: Vec<_> = work::of_scope(txn, WorkKind::IndexTask, collection, segment.0)
         .map(|(task, _)| task)
@@ -206,21 +204,21 @@ fn remove_builds(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId
     after.retain(|result| !is_selected(result.index));
     if after.len() < before.len() {
         put(txn, collection, segment, after);
-        if index != ALL {
-            index_changed(txn, collection, segment);
+        if index != ALL_INDEXES {
+            reload_segment(txn, collection, segment);
         }
     }
 }
 
-/// Removes the tasks and results of an index, or of [`ALL`], from the first segment after `after` that has
-/// any. Returns its id, or `None` at the end.
+/// Removes the tasks and results of an index, or of [`ALL_INDEXES`], from the first segment after id
+/// `cursor` that has any. Returns its id, or `None` at the end.
 pub(crate) fn remove_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
     index: IndexId,
-    after: u64,
+    cursor: u64,
 ) -> Option<u64> {
-    let after = SegmentId(after);
+    let after = SegmentId(cursor);
     let result = RESULTS
         .scan(
             txn,
@@ -229,7 +227,7 @@ pub(crate) fn remove_next(
         )
         .next()
         .map(|(_, results)| results.segment.0);
-    let last = Work::IndexTask {
+    let last = WorkItemId::IndexTask {
         collection,
         segment: after,
         index: IndexId(u64::MAX),
@@ -250,12 +248,12 @@ fn put(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, results:
     if results.is_empty() {
         RESULTS.delete(txn, (collection, segment));
     } else {
-        RESULTS.put(txn, (collection, segment), &Results { segment, results });
+        RESULTS.put(txn, (collection, segment), &SegmentResults { segment, results });
     }
 }
 
 /// All results, ordered by collection and segment.
-pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = (CollectionId, Results)> + use<'_, R> {
+pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = (CollectionId, SegmentResults)> + use<'_, R> {
     RESULTS.scan(rows, RESULTS.start(), None).map(|(key, results)| {
         let (collection, _) =
             CollectionId::read(&key[1..]).expect("a results key starts with a collection id");
@@ -263,7 +261,7 @@ pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = (CollectionId, Resu
     })
 }
 
-pub(crate) fn decode(key: &[u8], value: &[u8]) -> Option<Results> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<SegmentResults> {
     RESULTS.decode(key, value)
 }
 

@@ -61,10 +61,10 @@ pub(crate) fn describe(
     collection: &str,
     name: &str,
 ) -> Result<FieldIndex, Rejection> {
-    named(rows, &collection::describe(rows, database, collection)?, name)
+    find(rows, &collection::describe(rows, database, collection)?, name)
 }
 
-pub(crate) fn named(rows: &impl Rows, collection: &Collection, name: &str) -> Result<FieldIndex, Rejection> {
+pub(crate) fn find(rows: &impl Rows, collection: &Collection, name: &str) -> Result<FieldIndex, Rejection> {
     let mut indexes = of_collection(rows, collection.id).into_iter();
     indexes
         .find(|index| index.name == name)
@@ -88,6 +88,6 @@ pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = FieldIndex> + use<'
     INDEXES.scan(rows, INDEXES.start(), None).map(|(_, index)| index)
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<FieldIndex> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<FieldIndex> {
     INDEXES.decode(key, value)
 }

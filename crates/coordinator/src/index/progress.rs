@@ -15,7 +15,7 @@ use crate::rejection::CoordinatorRejection as Rejection;
 use crate::segment_state::SegmentState;
 use crate::work;
 use crate::work::command::BuiltIndex;
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 
 /// The build state of an index, for one segment or for all, with Milvus' names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct SegmentIndex {
     pub rows: u64,
     pub state: IndexState,
     /// The message of the last failure; empty if there was none.
-    pub why: String,
+    pub last_failure: String,
     /// The built index. It has no files if the build is unfinished or not needed.
     pub built: BuiltIndex,
 }
@@ -61,7 +61,7 @@ pub struct IndexProgress {
     /// The number of segments whose build was abandoned.
     pub failed_segments: u64,
     /// The last failure message of one of the unfinished builds; empty if there is none.
-    pub why: String,
+    pub last_failure: String,
 }
 
 impl IndexProgress {
@@ -75,7 +75,7 @@ impl IndexProgress {
             segments: 0,
             indexed_segments: 0,
             failed_segments: 0,
-            why: String::new(),
+            last_failure: String::new(),
         }
     }
 
@@ -98,8 +98,8 @@ impl IndexProgress {
         if self.state != IndexState::Failed {
             self.state = state;
         }
-        if !segment.why.is_empty() {
-            self.why = segment.why;
+        if !segment.last_failure.is_empty() {
+            self.last_failure = segment.last_failure;
         }
     }
 }
@@ -123,7 +123,7 @@ fn segment_state(
         segment: segment.id,
         rows: segment.rows,
         state,
-        why: failure,
+        last_failure: failure,
         built,
     }
 }
@@ -133,7 +133,7 @@ fn task_state(metadata: &impl Rows, index: &FieldIndex, segment: &Segment) -> (I
     if !build::needs_build(index, segment) {
         return (IndexState::Finished, String::new());
     }
-    let task = Work::IndexTask {
+    let task = WorkItemId::IndexTask {
         collection: segment.collection,
         segment: segment.id,
         index: index.id,
@@ -157,7 +157,7 @@ fn flushed_with_results<R: Rows>(
         Some(&build::results_key(collection, after)),
     );
     let mut results = results
-        .filter_map(|(key, value)| build::decode(&key, value))
+        .filter_map(|(key, value)| build::decode_row(&key, value))
         .peekable();
     segment::flushed_summaries(metadata, collection, after).map(move |segment| {
         while results.next_if(|row| row.segment < segment.id).is_some() {}
@@ -189,12 +189,12 @@ pub(crate) fn statistics(
     Ok(all)
 }
 
-/// Lists the state of an index for each flushed segment, in id order. If `wanted` is not empty, lists only
-/// those segments.
+/// Lists the state of an index for each flushed segment, in id order. If `segment_ids` is not empty, lists
+/// only those segments.
 pub(crate) fn segments(
     metadata: &impl Rows,
     (database, collection, name): (&str, &str, &str),
-    wanted: &[SegmentId],
+    segment_ids: &[SegmentId],
     page: &PageRequest,
 ) -> Result<Page<SegmentIndex>, Rejection> {
     let index = definition::describe(metadata, database, collection, name)?;
@@ -209,13 +209,13 @@ pub(crate) fn segments(
         let state = segment_state(metadata, &index, &segment, &results);
         (build::results_key(id, segment.id), state)
     };
-    if wanted.is_empty() {
+    if segment_ids.is_empty() {
         return page.collect(flushed_with_results(metadata, id, after).map(to_item));
     }
-    let mut wanted: Vec<_> = wanted.iter().filter(|segment| **segment > after).collect();
-    wanted.sort_unstable();
-    wanted.dedup();
-    let found = wanted
+    let mut segment_ids: Vec<_> = segment_ids.iter().filter(|segment| **segment > after).collect();
+    segment_ids.sort_unstable();
+    segment_ids.dedup();
+    let found = segment_ids
         .into_iter()
         .filter_map(|segment| segment::get(metadata, id, *segment));
     let flushed = found.filter(|segment| segment.state == SegmentState::Flushed);

@@ -11,7 +11,7 @@ use quorate_types::limits::{PROPERTIES_MAX, PROPERTY_VALUE_BYTES_MAX};
 use crate::catalog::properties::{self, Properties};
 use crate::catalog::schema::{DataType, Field};
 use crate::rejection::CoordinatorRejection as Rejection;
-use crate::rejection::index::IndexRule;
+use crate::rejection::index::IndexViolation;
 
 codes! {
     /// The type of an index. The API uses these names, which are Milvus'.
@@ -65,7 +65,7 @@ enum Allowed {
     Boolean,
     Text,
     /// One of these strings. Any other string is rejected for the given reason.
-    OneOf(&'static [&'static str], IndexRule),
+    OneOf(&'static [&'static str], IndexViolation),
 }
 
 type Params = &'static [(&'static str, Allowed)];
@@ -82,7 +82,7 @@ struct TypeRules {
 
 /// The parameters that affect only how an index is served, and so can change without a rebuild. Every index
 /// accepts them.
-const SERVING_PARAMS: Params = &[
+const ALTERABLE_PARAMS: Params = &[
     ("mmap.enabled", Allowed::Boolean),
     ("indexoffsetcache.enabled", Allowed::Boolean),
 ];
@@ -108,7 +108,7 @@ const SPARSE_PARAMS: Params = &[
     ("bm25_b", Allowed::Number(1.0)),
     (
         "inverted_index_algo",
-        Allowed::OneOf(SPARSE_ALGORITHMS, IndexRule::SparseAlgorithm),
+        Allowed::OneOf(SPARSE_ALGORITHMS, IndexViolation::SparseAlgorithm),
     ),
 ];
 
@@ -185,7 +185,10 @@ const TYPE_RULES: &[TypeRules] = &[
             &[],
             &[
                 ("json_path", Allowed::Text),
-                ("json_cast_type", Allowed::OneOf(JSON_TYPES, IndexRule::JsonType)),
+                (
+                    "json_cast_type",
+                    Allowed::OneOf(JSON_TYPES, IndexViolation::JsonType),
+                ),
             ],
         )
     },
@@ -220,12 +223,12 @@ fn is_text(field: &Field) -> bool {
 }
 
 fn is_number(field: &Field) -> bool {
-    field.data_type.is_element() && !matches!(field.data_type, DataType::Bool | DataType::VarChar)
+    field.data_type.can_be_array_element() && !matches!(field.data_type, DataType::Bool | DataType::VarChar)
 }
 
 /// A scalar other than JSON, or an array of them.
 fn is_scalar(field: &Field) -> bool {
-    field.data_type.is_element() || field.data_type == DataType::Array
+    field.data_type.can_be_array_element() || field.data_type == DataType::Array
 }
 
 /// Whether the field can have few distinct values, as a bitmap index needs. A primary key cannot.
@@ -235,7 +238,7 @@ fn has_few_values(field: &Field) -> bool {
     is_scalar(field) && !is_float && !field.primary_key
 }
 
-fn invalid(name: &str, rule: IndexRule) -> Rejection {
+fn invalid(name: &str, rule: IndexViolation) -> Rejection {
     Rejection::InvalidIndex {
         name: truncated(name),
         rule,
@@ -252,43 +255,43 @@ pub(crate) fn check(
     let rules = TYPE_RULES
         .iter()
         .find(|rules| rules.index_type == index_type && (rules.accepts_field)(field))
-        .ok_or_else(|| invalid(&field.name, IndexRule::FieldType))?;
+        .ok_or_else(|| invalid(&field.name, IndexViolation::FieldType))?;
     if metric.is_some_and(|metric| !rules.metrics.contains(&metric)) {
-        return Err(invalid(&field.name, IndexRule::Metric));
+        return Err(invalid(&field.name, IndexViolation::Metric));
     }
     if index_type == IndexType::Scann && !field.dimension.is_multiple_of(2) {
-        return Err(invalid(&field.name, IndexRule::OddDimension));
+        return Err(invalid(&field.name, IndexViolation::OddDimension));
     }
     check_each("params", params, |key| {
-        let known = rules.params.iter().chain(SERVING_PARAMS);
-        find(known, key).ok_or(IndexRule::UnknownParameter)
+        let known = rules.params.iter().chain(ALTERABLE_PARAMS);
+        find(known, key).ok_or(IndexViolation::UnknownParameter)
     })?;
     if let Some(missing) = rules.required.iter().find(|key| !params.contains_key(**key)) {
-        return Err(invalid(missing, IndexRule::MissingParameter));
+        return Err(invalid(missing, IndexViolation::MissingParameter));
     }
     let subvectors = params
         .get("m")
         .and_then(|subvectors| subvectors.parse::<u32>().ok());
     if subvectors.is_some_and(|subvectors| !field.dimension.is_multiple_of(subvectors)) {
-        return Err(invalid("m", IndexRule::Divisor));
+        return Err(invalid("m", IndexViolation::NotADivisor));
     }
     Ok(metric.or(rules.metrics.first().copied()))
 }
 
 /// Rejects a change to any parameter that is fixed at creation, because changing it would need a rebuild.
 pub(crate) fn check_change(set: &Properties, remove: &[String]) -> Result<(), Rejection> {
-    let serving = |key: &str| find(SERVING_PARAMS.iter(), key).ok_or(IndexRule::Fixed);
+    let alterable = |key: &str| find(ALTERABLE_PARAMS.iter(), key).ok_or(IndexViolation::Immutable);
     for key in remove {
-        serving(key).map_err(|rule| invalid(key, rule))?;
+        alterable(key).map_err(|rule| invalid(key, rule))?;
     }
-    check_each("set", set, serving)
+    check_each("set", set, alterable)
 }
 
 /// The parameters that cannot be altered, which decide whether two indexes are the same.
 pub(crate) fn build_params(params: &Properties) -> impl Iterator<Item = (&String, &String)> {
     params
         .iter()
-        .filter(|(key, _)| find(SERVING_PARAMS.iter(), key).is_none())
+        .filter(|(key, _)| find(ALTERABLE_PARAMS.iter(), key).is_none())
 }
 
 fn find<'a>(mut among: impl Iterator<Item = &'a (&'static str, Allowed)>, key: &str) -> Option<Allowed> {
@@ -300,7 +303,7 @@ fn find<'a>(mut among: impl Iterator<Item = &'a (&'static str, Allowed)>, key: &
 fn check_each(
     parameter: &str,
     params: &Properties,
-    allowed: impl Fn(&str) -> Result<Allowed, IndexRule>,
+    allowed: impl Fn(&str) -> Result<Allowed, IndexViolation>,
 ) -> Result<(), Rejection> {
     check_count(parameter, params.len(), PROPERTIES_MAX)?;
     for (key, value) in params {
@@ -509,12 +512,17 @@ mod tests {
                 &vector,
                 IndexType::Hnsw,
                 Some(MetricType::Hamming),
-                IndexRule::Metric,
+                IndexViolation::Metric,
             ),
-            (&key, IndexType::StlSort, Some(MetricType::L2), IndexRule::Metric),
-            (&odd, IndexType::Scann, None, IndexRule::OddDimension),
-            (&key, IndexType::Bitmap, None, IndexRule::FieldType),
-            (&numbers, IndexType::Bitmap, None, IndexRule::FieldType),
+            (
+                &key,
+                IndexType::StlSort,
+                Some(MetricType::L2),
+                IndexViolation::Metric,
+            ),
+            (&odd, IndexType::Scann, None, IndexViolation::OddDimension),
+            (&key, IndexType::Bitmap, None, IndexViolation::FieldType),
+            (&numbers, IndexType::Bitmap, None, IndexViolation::FieldType),
         ];
         for (field, index_type, metric, rule) in cases {
             let want = Err(invalid("f", rule));

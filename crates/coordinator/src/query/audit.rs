@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_state::{Counters, FixedKey, Inconsistency, Rows, TableTag, feature};
 
-use super::group::{self, DEFAULT_RESOURCE_GROUP};
-use super::handoff::{self, Handoff, segment_work};
+use super::handoff::{self, Handoff, segment_item};
 use super::load::{self, Load};
 use super::partitions::LoadedPartitions;
+use super::resource_group::{self, DEFAULT_RESOURCE_GROUP};
 use crate::catalog::{collection, partition};
 use crate::data::segment::{self, Segment};
 use crate::object_id::{CollectionId, QueryReplicaId, SegmentId};
 use crate::segment_state::SegmentState;
 use crate::work;
-use crate::work::item::{Work, WorkKind};
+use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::job::{self, JobKind};
 
 type HandoffKey = (CollectionId, (QueryReplicaId, SegmentId));
@@ -41,21 +41,23 @@ impl QueryAudit {
     pub(crate) fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match TableTag::of(key)? {
             TableTag::Load => {
-                let load = load::read(key, value)?;
+                let load = load::decode_row(key, value)?;
                 self.loads.insert(load.collection, load);
             }
             TableTag::Handoff => {
                 let (handoff_key, _) = HandoffKey::read(&key[1..])?;
-                self.handoffs.push((handoff_key, handoff::read(key, value)?));
+                self.handoffs
+                    .push((handoff_key, handoff::decode_row(key, value)?));
             }
             TableTag::ResourceGroup => {
-                let group = group::read(key, value)?;
+                let group = resource_group::decode_row(key, value)?;
                 self.groups.insert(group.name, group.replicas);
             }
             TableTag::NodeGroup => {
-                self.transfer_targets.insert(group::read_node(key, value)?);
+                self.transfer_targets
+                    .insert(resource_group::decode_transfer_row(key, value)?);
             }
-            TableTag::Balance => group::check_balance(key, value).then_some(())?,
+            TableTag::Balance => resource_group::is_valid_balance_row(key, value).then_some(())?,
             _ => return None,
         }
         Some(())
@@ -105,7 +107,7 @@ impl QueryAudit {
             let shards = collection::by_id(rows, load.collection)
                 .map_or(0, |collection_row| collection_row.shards.len() as u32);
             for replica in &load.replicas {
-                expected.extend((0..shards).map(|shard| Work::QueryChannel {
+                expected.extend((0..shards).map(|shard| WorkItemId::QueryChannel {
                     collection: load.collection,
                     replica: replica.id,
                     shard,
@@ -123,21 +125,21 @@ impl QueryAudit {
     /// Checks the handoffs, which record where a new segment's data is served until a node has loaded it.
     fn check_handoffs(&self, rows: &impl Rows) -> Result<(), Inconsistency> {
         for ((collection, (replica, segment)), handoff) in &self.handoffs {
-            let work_state = work::work_state(rows, segment_work(*collection, *replica, *segment));
+            let work_state = work::work_state(rows, segment_item(*collection, *replica, *segment));
             let has_live_item = work_state.is_some_and(|work_state| !work_state.retired);
-            let is_sorted = handoff.together.is_sorted() && handoff.replaced.is_sorted();
-            // All outputs of one compaction (`together`) must store the same handoff. `awaits_swap` means
-            // that they have yet to replace the compaction's inputs (`replaced`).
-            let group_agrees = handoff.together.iter().all(|id| {
+            let is_sorted = handoff.outputs.is_sorted() && handoff.replaced.is_sorted();
+            // All outputs of one compaction must store the same handoff. `awaits_swap` means that they have
+            // yet to replace the compaction's inputs.
+            let outputs_agree = handoff.outputs.iter().all(|id| {
                 let handoff_key = (*collection, (*replica, *id));
                 let at = self
                     .handoffs
                     .binary_search_by_key(&handoff_key, |(handoff_key, _)| *handoff_key);
                 at.is_ok_and(|at| self.handoffs[at].1 == *handoff)
             });
-            let is_well_formed = handoff.awaits_swap() == handoff.together.contains(segment)
-                && handoff.awaits_swap() != handoff.together.is_empty();
-            if !has_live_item || !is_sorted || !group_agrees || !is_well_formed {
+            let is_well_formed = handoff.awaits_swap() == handoff.outputs.contains(segment)
+                && handoff.awaits_swap() != handoff.outputs.is_empty();
+            if !has_live_item || !is_sorted || !outputs_agree || !is_well_formed {
                 return inconsistent("the handoff of segment", segment.0);
             }
         }
@@ -194,11 +196,11 @@ impl QueryAudit {
 }
 
 fn check_load(rows: &impl Rows, counters: &Counters, load: &Load) -> Result<(), Inconsistency> {
-    use LoadedPartitions::{AllBut, Only};
-    let (AllBut(ids) | Only(ids)) = &load.partitions;
+    use LoadedPartitions::{AllExcept, Only};
+    let (AllExcept(ids) | Only(ids)) = &load.partitions;
     let replicas = load.replicas.iter().map(|replica| replica.id);
     let is_valid = collection::by_id(rows, load.collection)
-        .is_some_and(|collection| !load.partitions.is_none(collection.partitions))
+        .is_some_and(|collection| !load.partitions.is_empty_in(collection.partitions))
         && ids.is_sorted_by(|a, b| a < b)
         && ids
             .iter()

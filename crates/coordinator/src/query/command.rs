@@ -11,7 +11,7 @@ pub enum QueryCommand {
     /// Loads a collection or some of its partitions, or changes the number of its replicas or their resource
     /// groups.
     Load(LoadCollection),
-    /// Releases a collection or some of its partitions.
+    /// Releases (unloads) a collection or some of its partitions.
     Release(ReleaseCollection),
     /// Creates a group of query nodes.
     CreateResourceGroup {
@@ -23,7 +23,7 @@ pub enum QueryCommand {
         /// The name of the group.
         name: String,
     },
-    /// Moves a query node to another group, overriding the group that it declares.
+    /// Moves a query node to another group, overriding the group that its session asks to join.
     TransferNode(TransferNode),
     /// Moves replicas of a collection to another group.
     TransferReplicas(TransferReplicas),

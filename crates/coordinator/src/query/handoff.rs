@@ -11,7 +11,7 @@ use crate::data::segment::{self, Segment};
 use crate::object_id::{CollectionId, QueryReplicaId, SegmentId};
 use crate::txn::Txn;
 use crate::work;
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 use crate::work::served::LiveEpochs;
 
 /// This many bytes (one vector of 128 floats) add 1 to the weight of a segment.
@@ -23,12 +23,12 @@ const HANDOFFS: Table<(CollectionId, (QueryReplicaId, SegmentId)), Handoff> = Ta
 ///
 /// If both lists are empty, the segment was just flushed, and its shard leader still serves the rows.
 /// Otherwise a compaction created it, and the replaced segments are searched instead. All segments in
-/// `together` store the same handoff.
+/// `outputs` store the same handoff.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Handoff {
-    /// The segments that enter service together, including this one, in ascending order.
-    pub(crate) together: Vec<SegmentId>,
-    /// The segments that are searched until all of `together` are loaded, in ascending order.
+    /// The compaction outputs that enter service together, including this segment, in ascending order.
+    pub(crate) outputs: Vec<SegmentId>,
+    /// The segments that are searched until all of `outputs` are loaded, in ascending order.
     pub(crate) replaced: Vec<SegmentId>,
 }
 
@@ -39,8 +39,12 @@ impl Handoff {
     }
 }
 
-pub(crate) fn segment_work(collection: CollectionId, replica: QueryReplicaId, segment: SegmentId) -> Work {
-    Work::QuerySegment {
+pub(crate) fn segment_item(
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    segment: SegmentId,
+) -> WorkItemId {
+    WorkItemId::QuerySegment {
         collection,
         replica,
         segment,
@@ -48,8 +52,8 @@ pub(crate) fn segment_work(collection: CollectionId, replica: QueryReplicaId, se
 }
 
 /// The work item for leading a shard.
-pub(crate) fn channel_work(collection: CollectionId, replica: QueryReplicaId, shard: u32) -> Work {
-    Work::QueryChannel {
+pub(crate) fn channel_item(collection: CollectionId, replica: QueryReplicaId, shard: u32) -> WorkItemId {
+    WorkItemId::QueryChannel {
         collection,
         replica,
         shard,
@@ -69,9 +73,9 @@ fn weight(txn: &Txn<'_>, segment: &Segment) -> u64 {
 }
 
 /// Creates the work item for serving a segment in a replica.
-pub(crate) fn serve(txn: &mut Txn<'_>, replica: QueryReplicaId, segment: &Segment) {
-    let work = segment_work(segment.collection, replica, segment.id);
-    work::ensure(txn, work, weight(txn, segment), 0);
+pub(crate) fn start_serving(txn: &mut Txn<'_>, replica: QueryReplicaId, segment: &Segment) {
+    let work = segment_item(segment.collection, replica, segment.id);
+    work::create_or_update(txn, work, weight(txn, segment), /* priority */ 0);
 }
 
 /// Stops serving a segment in a replica. The other outputs of its compaction stop waiting and enter service
@@ -83,7 +87,7 @@ pub(crate) fn stop_serving(
     replica: QueryReplicaId,
     segment: SegmentId,
 ) {
-    work::retire(txn, segment_work(collection, replica, segment));
+    work::retire(txn, segment_item(collection, replica, segment));
     if let Some(handoff) = remove_handoff(txn, collection, replica, segment) {
         retire_replaced(txn, collection, replica, &handoff.replaced);
     }
@@ -106,7 +110,7 @@ fn on_flushed(txn: &mut Txn<'_>, segment: &Segment) {
         return;
     };
     for replica in &load.replicas {
-        serve(txn, replica.id, segment);
+        start_serving(txn, replica.id, segment);
         let key = (segment.collection, (replica.id, segment.id));
         HANDOFFS.put(txn, key, &Handoff::default());
     }
@@ -116,9 +120,9 @@ fn on_flushed(txn: &mut Txn<'_>, segment: &Segment) {
 fn on_dropped(txn: &mut Txn<'_>, segment: &Segment) {
     let (collection, id) = (segment.collection, segment.id);
     for replica in replicas(txn, collection) {
-        work::retire(txn, segment_work(collection, replica, id));
+        work::retire(txn, segment_item(collection, replica, id));
         if let Some(mut handoff) = remove_handoff(txn, collection, replica, id) {
-            handoff.together.retain(|other| *other != id);
+            handoff.outputs.retain(|other| *other != id);
             put_or_swap(txn, collection, replica, &handoff);
         }
     }
@@ -129,7 +133,7 @@ fn on_dropped(txn: &mut Txn<'_>, segment: &Segment) {
 fn on_purged(txn: &mut Txn<'_>, segment: &Segment) {
     let (collection, id) = (segment.collection, segment.id);
     for replica in replicas(txn, collection) {
-        if is_wanted(txn, segment_work(collection, replica, id))
+        if has_live_item(txn, segment_item(collection, replica, id))
             && let Some(successor) = successor(txn, collection, replica, id)
             && let Some(handoff) = remove_handoff(txn, collection, replica, successor)
         {
@@ -147,7 +151,7 @@ fn successor(
 ) -> Option<SegmentId> {
     let mut handoffs = HANDOFFS.scan(rows, HANDOFFS.prefix((collection, replica)), None);
     let (_, waiting) = handoffs.find(|(_, handoff)| handoff.replaced.contains(&segment))?;
-    waiting.together.first().copied()
+    waiting.outputs.first().copied()
 }
 
 fn replicas(rows: &impl Rows, collection: CollectionId) -> Vec<QueryReplicaId> {
@@ -156,7 +160,7 @@ fn replicas(rows: &impl Rows, collection: CollectionId) -> Vec<QueryReplicaId> {
     replicas.map(|replica| replica.id).collect()
 }
 
-fn is_wanted(rows: &impl Rows, work: Work) -> bool {
+fn has_live_item(rows: &impl Rows, work: WorkItemId) -> bool {
     work::work_state(rows, work).is_some_and(|work_state| !work_state.retired)
 }
 
@@ -192,24 +196,24 @@ fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outpu
         if existing.is_some_and(|existing| existing.awaits_swap())
             && let Some(older) = remove_handoff(txn, collection, replica, input)
         {
-            handoff.together.extend(older.together);
+            handoff.outputs.extend(older.outputs);
             handoff.replaced.extend(older.replaced);
         }
-        let work = segment_work(collection, replica, input);
-        if let Some(at) = handoff.together.iter().position(|id| *id == input) {
-            handoff.together.remove(at);
+        let work = segment_item(collection, replica, input);
+        if let Some(at) = handoff.outputs.iter().position(|id| *id == input) {
+            handoff.outputs.remove(at);
             work::retire(txn, work);
-        } else if is_wanted(txn, work) {
+        } else if has_live_item(txn, work) {
             handoff.replaced.push(input);
         } else {
             all_inputs_served = false;
         }
     }
     for output in outputs {
-        serve(txn, replica, output);
-        handoff.together.push(output.id);
+        start_serving(txn, replica, output);
+        handoff.outputs.push(output.id);
     }
-    handoff.together.sort_unstable();
+    handoff.outputs.sort_unstable();
     handoff.replaced.sort_unstable();
     if all_inputs_served {
         put_or_swap(txn, collection, replica, &handoff);
@@ -220,8 +224,8 @@ fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outpu
 
 /// Handles a node's report that it has loaded a segment. If all outputs of its compaction are now loaded,
 /// retires the replaced segments.
-pub(crate) fn on_loaded(txn: &mut Txn<'_>, work: Work) {
-    let Work::QuerySegment {
+pub(crate) fn on_loaded(txn: &mut Txn<'_>, work: WorkItemId) {
+    let WorkItemId::QuerySegment {
         collection,
         replica,
         segment,
@@ -237,22 +241,21 @@ pub(crate) fn on_loaded(txn: &mut Txn<'_>, work: Work) {
 }
 
 /// Makes the nodes that serve a segment reload it in place, after one of its indexes has changed.
-pub(crate) fn index_changed(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId) {
+pub(crate) fn reload_segment(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId) {
     let segment = segment::get(txn, collection, segment);
     if let Some((load, segment)) = load::get(txn, collection).zip(segment) {
         for replica in &load.replicas {
             work::bump_generation(
                 txn,
-                segment_work(collection, replica.id, segment.id),
+                segment_item(collection, replica.id, segment.id),
                 weight(txn, &segment),
             );
         }
     }
 }
 
-/// Whether a segment's rows are served elsewhere until the replica has loaded it. `live.server` returns the
-/// worker that has confirmed, in its current session, that it serves a work item.
-pub(crate) fn is_covered(
+/// Whether a segment's rows are served elsewhere until the replica has loaded it.
+pub(crate) fn is_served_elsewhere(
     rows: &impl Rows,
     live: &mut LiveEpochs,
     replica: QueryReplicaId,
@@ -262,11 +265,11 @@ pub(crate) fn is_covered(
     let Some(handoff) = get(rows, collection, replica, segment.id) else {
         return false;
     };
-    let channel = channel_work(collection, replica, segment.shard);
-    let has_leader = live.server(rows, channel).is_some();
+    let channel = channel_item(collection, replica, segment.shard);
+    let has_leader = live.serving_worker(rows, channel).is_some();
     let mut is_served = |id: &SegmentId| {
         let is_held = live
-            .server(rows, segment_work(collection, replica, *id))
+            .serving_worker(rows, segment_item(collection, replica, *id))
             .is_some();
         is_held || (has_leader && is_served_by_leader(rows, collection, replica, *id))
     };
@@ -296,16 +299,19 @@ fn can_stop_waiting(
     handoff: &Handoff,
 ) -> bool {
     let mut live = LiveEpochs::default();
-    let mut is_held = |id: &SegmentId| live.server(txn, segment_work(collection, replica, *id)).is_some();
-    handoff.together.len().max(handoff.replaced.len()) > REPLACED_SEGMENTS_MAX
-        || handoff.together.iter().all(&mut is_held)
+    let mut is_held = |id: &SegmentId| {
+        live.serving_worker(txn, segment_item(collection, replica, *id))
+            .is_some()
+    };
+    handoff.outputs.len().max(handoff.replaced.len()) > REPLACED_SEGMENTS_MAX
+        || handoff.outputs.iter().all(&mut is_held)
         || !handoff
             .replaced
             .iter()
             .any(|id| is_held(id) || is_served_by_leader(txn, collection, replica, *id))
 }
 
-/// Removes and returns a handoff, deleting it for every segment in `together`.
+/// Removes and returns a handoff, deleting it for every segment in `outputs`.
 fn remove_handoff(
     txn: &mut Txn<'_>,
     collection: CollectionId,
@@ -313,7 +319,7 @@ fn remove_handoff(
     segment: SegmentId,
 ) -> Option<Handoff> {
     let handoff = get(txn, collection, replica, segment)?;
-    let others = handoff.together.iter().copied().filter(|id| *id != segment);
+    let others = handoff.outputs.iter().copied().filter(|id| *id != segment);
     for id in others.chain([segment]) {
         HANDOFFS.delete(txn, (collection, (replica, id)));
     }
@@ -326,7 +332,7 @@ fn put_or_swap(txn: &mut Txn<'_>, collection: CollectionId, replica: QueryReplic
         retire_replaced(txn, collection, replica, &handoff.replaced);
         return;
     }
-    for id in &handoff.together {
+    for id in &handoff.outputs {
         HANDOFFS.put(txn, (collection, (replica, *id)), handoff);
     }
 }
@@ -338,7 +344,7 @@ fn retire_replaced(
     replaced: &[SegmentId],
 ) {
     for id in replaced {
-        work::retire(txn, segment_work(collection, replica, *id));
+        work::retire(txn, segment_item(collection, replica, *id));
         remove_handoff(txn, collection, replica, *id);
     }
 }
@@ -353,12 +359,12 @@ pub(crate) fn get(
     HANDOFFS.get(rows, (collection, (replica, segment)))
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Handoff> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Handoff> {
     HANDOFFS.decode(key, value)
 }
 
 pub(crate) fn decode_awaits_swap(key: &[u8], value: &[u8]) -> Option<bool> {
-    read(key, value).map(|handoff| handoff.awaits_swap())
+    decode_row(key, value).map(|handoff| handoff.awaits_swap())
 }
 
 #[cfg(test)]

@@ -22,8 +22,7 @@ pub struct Load {
     pub partitions: LoadedPartitions,
     /// The replicas, in id order. Never empty.
     pub replicas: Vec<QueryReplica>,
-    /// The log time at which it was loaded.
-    pub since: LogTime,
+    pub loaded_at: LogTime,
 }
 
 /// One served copy of a collection.
@@ -46,8 +45,7 @@ pub(crate) fn get(rows: &impl Rows, collection: CollectionId) -> Option<Load> {
     LOADS.get(rows, collection)
 }
 
-/// Like [`get`], but fails if the collection is not loaded.
-pub(crate) fn loaded(rows: &impl Rows, collection: &Collection) -> Result<Load, Rejection> {
+pub(crate) fn require_loaded(rows: &impl Rows, collection: &Collection) -> Result<Load, Rejection> {
     get(rows, collection.id).ok_or_else(|| Rejection::CollectionNotLoaded {
         collection: truncated(&collection.name),
     })
@@ -60,6 +58,6 @@ pub(crate) fn all_after<R: Rows>(rows: &R, after: CollectionId) -> impl Iterator
         .map(|(_, load)| load)
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Load> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Load> {
     LOADS.decode(key, value)
 }

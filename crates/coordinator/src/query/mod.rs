@@ -16,17 +16,17 @@
 //! The planner chooses the nodes. Unlike in Milvus, a collection can be loaded without an index, and is then
 //! searched slowly.
 //!
-//! `load` stores the loads, `handoff` handles segment changes, `view` computes where each segment is
-//! searched, `group` has resource groups and the rebalancing setting, and `read` reports progress.
+//! `load` stores the loads, `handoff` handles segment changes, `segment_map` computes where each segment is
+//! searched, `resource_group` also has the rebalancing setting, and `read` reports progress.
 
 pub(crate) mod audit;
 pub(crate) mod command;
-pub(crate) mod group;
 pub(crate) mod handoff;
 pub(crate) mod load;
 pub(crate) mod partitions;
 pub(crate) mod read;
+pub(crate) mod resource_group;
 pub(crate) mod row;
+pub(crate) mod segment_map;
 #[cfg(test)]
 mod tests;
-pub(crate) mod view;

@@ -6,7 +6,7 @@ use crate::object_id::PartitionId;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoadedPartitions {
     /// All partitions except these, including future ones.
-    AllBut(Vec<PartitionId>),
+    AllExcept(Vec<PartitionId>),
     /// Only these partitions.
     Only(Vec<PartitionId>),
 }
@@ -15,19 +15,19 @@ impl LoadedPartitions {
     /// Whether a partition is loaded.
     pub fn has(&self, partition: PartitionId) -> bool {
         match self {
-            Self::AllBut(ids) => ids.binary_search(&partition).is_err(),
+            Self::AllExcept(ids) => ids.binary_search(&partition).is_err(),
             Self::Only(ids) => ids.binary_search(&partition).is_ok(),
         }
     }
 
     /// Whether all partitions are loaded, including future ones.
     pub fn is_all(&self) -> bool {
-        matches!(self, Self::AllBut(ids) if ids.is_empty())
+        matches!(self, Self::AllExcept(ids) if ids.is_empty())
     }
 
     pub(crate) fn set(&mut self, partition: PartitionId, loaded: bool) {
         let (ids, should_list) = match self {
-            Self::AllBut(ids) => (ids, !loaded),
+            Self::AllExcept(ids) => (ids, !loaded),
             Self::Only(ids) => (ids, loaded),
         };
         match ids.binary_search(&partition) {
@@ -38,14 +38,14 @@ impl LoadedPartitions {
     }
 
     pub(crate) fn remove_dropped(&mut self, partition: PartitionId) {
-        let (Self::AllBut(ids) | Self::Only(ids)) = self;
+        let (Self::AllExcept(ids) | Self::Only(ids)) = self;
         ids.retain(|id| *id != partition);
     }
 
     /// Whether no partition is loaded, in a collection that has `partitions` of them.
-    pub(crate) fn is_none(&self, partitions: u32) -> bool {
+    pub(crate) fn is_empty_in(&self, partitions: u32) -> bool {
         match self {
-            Self::AllBut(ids) => ids.len() >= partitions as usize,
+            Self::AllExcept(ids) => ids.len() >= partitions as usize,
             Self::Only(ids) => ids.is_empty(),
         }
     }
@@ -62,19 +62,19 @@ mod tests {
         let cases: Vec<(&str, LoadedPartitions, Vec<(u64, bool)>, [bool; 4])> = vec![
             (
                 "all partitions, including a future partition",
-                LoadedPartitions::AllBut(vec![]),
+                LoadedPartitions::AllExcept(vec![]),
                 vec![],
                 [true, true, true, true],
             ),
             (
                 "one partition released",
-                LoadedPartitions::AllBut(vec![]),
+                LoadedPartitions::AllExcept(vec![]),
                 vec![(2, false), (2, false)],
                 [true, false, true, true],
             ),
             (
                 "a released partition is loaded again",
-                LoadedPartitions::AllBut(vec![]),
+                LoadedPartitions::AllExcept(vec![]),
                 vec![(3, false), (2, false), (2, true)],
                 [true, true, false, true],
             ),
@@ -97,7 +97,7 @@ mod tests {
             }
             let has = [1, 2, 3, 4].map(|partition| partitions.has(id(partition)));
             assert_eq!(has, want, "{name}");
-            assert_eq!(partitions.is_none(3), want[..3] == [false; 3], "{name}");
+            assert_eq!(partitions.is_empty_in(3), want[..3] == [false; 3], "{name}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate_state::{Page, PageRequest, Rows};
 
-use super::handoff::{channel_work, is_covered, segment_work};
+use super::handoff::{channel_item, is_served_elsewhere, segment_item};
 use super::load::Load;
 use crate::catalog::collection;
 use crate::data::{self, segment};
@@ -19,14 +19,14 @@ use crate::work::served::LiveEpochs;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ServedCount {
     /// The number that should be served, counted once for each replica.
-    pub wanted: u64,
+    pub total: u64,
     /// The number that are served.
     pub served: u64,
 }
 
 impl ServedCount {
     fn count(&mut self, is_served: bool) {
-        self.wanted += 1;
+        self.total += 1;
         self.served += u64::from(is_served);
     }
 
@@ -34,16 +34,16 @@ impl ServedCount {
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
-            wanted: self.wanted + other.wanted,
+            total: self.total + other.total,
             served: self.served + other.served,
         }
     }
 
     /// The progress from 0 to 100. It is 100 only when nothing is missing.
     pub fn percent(self) -> u32 {
-        match self.wanted {
+        match self.total {
             0 => 100,
-            wanted => (self.served * 100 / wanted) as u32,
+            total => (self.served * 100 / total) as u32,
         }
     }
 }
@@ -60,7 +60,7 @@ pub struct LoadProgress {
 
 impl LoadProgress {
     /// The totals over shards and segments.
-    pub fn all(&self) -> ServedCount {
+    pub fn totals(&self) -> ServedCount {
         self.shards.plus(self.segments())
     }
 
@@ -97,8 +97,7 @@ pub struct ServedSegment {
     /// The number of rows; 0 if the segment is purged and a node has yet to release it.
     pub rows: u64,
     pub is_served: bool,
-    /// Whether the segment is being released.
-    pub is_leaving: bool,
+    pub is_releasing: bool,
     /// The node that serves it or is loading it; `None` if it is unassigned.
     pub worker: Option<WorkerId>,
     /// Why the last attempt to load it failed.
@@ -115,34 +114,32 @@ const BULK_LOOKUP_SEGMENTS: u64 = 1_000;
 
 /// Computes the progress of a load, in O(segments of the collection).
 pub(crate) fn progress(rows: &impl Rows, load: &Load) -> LoadProgress {
-    // `live.server` returns the worker that has confirmed a work item in a session that is still live.
     let mut live = LiveEpochs::default();
     let mut progress = LoadProgress::default();
     for shard in 0..shards(rows, load) {
         for replica in &load.replicas {
-            let server = live.server(rows, channel_work(load.collection, replica.id, shard));
+            let server = live.serving_worker(rows, channel_item(load.collection, replica.id, shard));
             progress.shards.count(server.is_some());
         }
     }
     let collection = load.collection;
     let is_large =
         data::read::size(rows, collection, None).is_ok_and(|size| size.segments > BULK_LOOKUP_SEGMENTS);
-    let held = is_large.then(|| work::held_segments(rows, collection));
+    let held = is_large.then(|| work::served_segments(rows, collection));
     // Count segments and not work items, because a background job may still be creating the work items.
-    let wanted = segment::flushed_summaries(rows, collection, SegmentId(0))
+    let to_serve = segment::flushed_summaries(rows, collection, SegmentId(0))
         .filter(|segment| load.partitions.has(segment.partition));
-    for segment in wanted {
+    for segment in to_serve {
         let served = progress.partitions.entry(segment.partition).or_default();
         for replica in &load.replicas {
             let is_served = match &held {
                 Some(held) => held.binary_search(&(replica.id, segment.id)).is_ok(),
                 None => {
-                    let work = segment_work(collection, replica.id, segment.id);
-                    live.server(rows, work).is_some()
+                    let work = segment_item(collection, replica.id, segment.id);
+                    live.serving_worker(rows, work).is_some()
                 }
             };
-            // `is_covered`: the shard leader or the compaction's inputs serve the rows meanwhile.
-            served.count(is_served || is_covered(rows, &mut live, replica.id, &segment));
+            served.count(is_served || is_served_elsewhere(rows, &mut live, replica.id, &segment));
         }
     }
     progress
@@ -154,7 +151,7 @@ pub(crate) fn leaders(rows: &impl Rows, load: &Load) -> Vec<ShardLeader> {
     let mut leaders = Vec::new();
     for shard in 0..shards(rows, load) {
         for replica in &load.replicas {
-            let worker = live.server(rows, channel_work(load.collection, replica.id, shard));
+            let worker = live.serving_worker(rows, channel_item(load.collection, replica.id, shard));
             let node = worker.and_then(|worker| work::worker::session(rows, worker));
             leaders.extend(node.map(|node| ShardLeader {
                 shard,
@@ -170,7 +167,7 @@ pub(crate) fn leaders(rows: &impl Rows, load: &Load) -> Vec<ShardLeader> {
 /// serves.
 pub(crate) fn nodes(rows: &impl Rows, collection: CollectionId) -> Vec<(QueryReplicaId, Session)> {
     session::of_kind(rows, WorkerKind::QueryNode)
-        .filter_map(|node| Some((work::replica_at(rows, node.work_as?, collection)?, node)))
+        .filter_map(|node| Some((work::replica_served_by(rows, node.worker_id?, collection)?, node)))
         .collect()
 }
 
@@ -182,13 +179,13 @@ pub(crate) fn segments(
 ) -> Result<Page<ServedSegment>, Rejection> {
     let mut live = LiveEpochs::default();
     work::segments_page(rows, collection, replica, page, |work, work_state| {
-        let server = live.server(rows, work);
+        let server = live.serving_worker(rows, work);
         let id = SegmentId(work.parts().2); // The last part of the work item's key is its segment id.
         ServedSegment {
             segment: id,
-            rows: segment::rows_of(rows, collection, id),
+            rows: segment::row_count(rows, collection, id),
             is_served: server.is_some(),
-            is_leaving: work_state.retired,
+            is_releasing: work_state.retired,
             worker: server.or(work_state.holder),
             failure: work_state.failure,
         }

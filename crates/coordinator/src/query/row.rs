@@ -6,17 +6,17 @@ use quorate_format::v1;
 use quorate_state::{ScopedName, Value, stored_row};
 use quorate_types::LogTime;
 
-use super::group::{Balance, NodeGroup, ResourceGroup};
 use super::handoff::Handoff;
 use super::load::{Load, QueryReplica};
 use super::partitions::LoadedPartitions;
+use super::resource_group::{BalanceSetting, NodeTransfer, ResourceGroup};
 use crate::object_id::{CollectionId, PartitionId, QueryReplicaId, SegmentId};
 use crate::session::WorkerKind;
 
 impl Value<CollectionId> for Load {
     fn encode(&self) -> Vec<u8> {
-        let (all_but, partitions) = match &self.partitions {
-            LoadedPartitions::AllBut(ids) => (true, ids),
+        let (ids_are_excluded, partitions) = match &self.partitions {
+            LoadedPartitions::AllExcept(ids) => (true, ids),
             LoadedPartitions::Only(ids) => (false, ids),
         };
         let replica = |replica: &QueryReplica| v1::QueryReplica {
@@ -24,10 +24,10 @@ impl Value<CollectionId> for Load {
             resource_group: replica.resource_group.clone(),
         };
         v1::LoadRow {
-            all_but,
+            all_but: ids_are_excluded,
             partitions: partitions.iter().map(|id| id.0).collect(),
             replicas: self.replicas.iter().map(replica).collect(),
-            since_ms: self.since.0,
+            since_ms: self.loaded_at.0,
         }
         .encode_to_vec()
     }
@@ -42,26 +42,26 @@ impl Value<CollectionId> for Load {
         Some(Self {
             collection,
             partitions: if row.all_but {
-                LoadedPartitions::AllBut(partitions)
+                LoadedPartitions::AllExcept(partitions)
             } else {
                 LoadedPartitions::Only(partitions)
             },
             replicas: row.replicas.into_iter().map(replica).collect(),
-            since: LogTime(row.since_ms),
+            loaded_at: LogTime(row.since_ms),
         })
     }
 }
 
 stored_row! {
-    Handoff <=> v1::ArrivalRow { together, replaced }
+    Handoff <=> v1::ArrivalRow { replaced; together: outputs }
     key (CollectionId, (QueryReplicaId, SegmentId)) = _ => [];
 
     ResourceGroup <=> v1::ResourceGroupRow { replicas; created_at_ms: created_at }
     key String = name => [name];
 
-    Balance <=> v1::BalanceRow { paused; since_ms: since }
+    BalanceSetting <=> v1::BalanceRow { paused; since_ms: changed_at }
     key () = () => [];
 
-    NodeGroup <=> v1::NodeGroupRow { resource_group }
+    NodeTransfer <=> v1::NodeGroupRow { resource_group }
     key ScopedName<WorkerKind> = _ => [];
 }

@@ -1,19 +1,19 @@
-//! Table tests of the commands on loaded collections and resource groups. `check` runs cases of (label, setup
-//! commands, command under test, expected reply or error).
+//! Table-driven tests of the commands that load collections and manage resource groups. A case is (label,
+//! setup commands, command under test, expected reply or error). The group name "" means the default group.
 
 mod harness;
 mod scenarios;
-mod view;
+mod segment_map;
 mod watch;
 
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 
 use super::command::{LoadCollection, QueryCommand, ReleaseCollection, TransferNode, TransferReplicas};
-use super::group::DEFAULT_RESOURCE_GROUP;
+use super::resource_group::DEFAULT_RESOURCE_GROUP;
 use crate::command::{CoordinatorCommand as Command, OpenSession};
-use crate::fixture::check_with_assignments as check;
+use crate::fixture::check_cases_with_assignments as check_cases;
 use crate::fixture::{
-    TestState, create, create_alias, create_partition, drop_named, format_outcome, open_session, worker,
+    TestState, create, create_alias, create_partition, drop_collection, format_outcome, open_session, worker,
 };
 use crate::handlers::dispatch::execute_query;
 
@@ -71,8 +71,7 @@ fn pause(paused: bool) -> Command {
     Command::Query(QueryCommand::PauseBalance { paused })
 }
 
-/// Opens the session of a query node that declares a group.
-fn open_in(name: &str, group: &str) -> Command {
+fn open_session_in_group(name: &str, group: &str) -> Command {
     let mut worker = worker(name);
     worker.resource_group = group.into();
     Command::OpenSession(OpenSession {
@@ -91,7 +90,7 @@ fn collections_and_partitions_are_loaded_and_released() {
             load.resource_groups = vec![String::new(); groups];
         })
     };
-    check(vec![
+    check_cases(vec![
         (
             "one replica by default",
             books(),
@@ -217,7 +216,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
     let long = "g".repeat(256);
     let not_empty = "the resource group \"g\" still has nodes or replicas; transfer them first";
     let load_in_group = || load_with(|load| load.resource_groups = vec!["g".into()]);
-    check(vec![
+    check_cases(vec![
         (
             "new group",
             vec![],
@@ -270,8 +269,8 @@ fn resource_groups_are_created_and_dropped_when_empty() {
             "the default resource group cannot be dropped",
         ),
         (
-            "dropping a group that a node declares",
-            group_and(vec![open_in("q", "g")]),
+            "dropping a group that a node has joined",
+            group_and(vec![open_session_in_group("q", "g")]),
             drop_group("g"),
             not_empty,
         ),
@@ -299,7 +298,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
         ),
         (
             "dropping a group after its collection was dropped",
-            group_and(vec![create("books"), load_in_group(), drop_named("books")]),
+            group_and(vec![create("books"), load_in_group(), drop_collection("books")]),
             drop_group("g"),
             "Query(ResourceGroupDropped { existed: true })",
         ),
@@ -350,7 +349,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
 
 #[test]
 fn number_of_resource_groups_is_limited() {
-    let mut state = TestState::at_level(FEATURE_LEVEL_MAX);
+    let mut state = TestState::at_feature_level(FEATURE_LEVEL_MAX);
     state.change(|txn| {
         for number in 1..quorate_types::limits::RESOURCE_GROUPS_MAX {
             let name = format!("g{number}");

@@ -21,7 +21,7 @@ codes! {
 
 codes! {
     /// Why a name is invalid.
-    NameRule {
+    NameViolation {
         Empty = 1 => "is empty",
         TooLong = 2 => "is longer than 255 bytes",
         FirstCharacter = 3 => "must start with a letter or an underscore",
@@ -34,7 +34,7 @@ codes! {
 
 codes! {
     /// Why a schema is invalid.
-    SchemaRule {
+    SchemaViolation {
         NoFields = 1 => "it has no fields",
         TooManyFields = 2 => "it has too many fields",
         NoVector = 3 => "it has no vector field",
@@ -53,14 +53,14 @@ codes! {
         PartitionKeyNullable = 23 => "a partition key cannot be null",
         Dimension = 30 => "its dimension is out of range",
         BinaryDimension = 31 => "the dimension of a binary vector must be a multiple of 8 and in range",
-        DimensionStray = 32 => "only vectors other than sparse ones have a dimension",
+        DimensionNotAllowed = 32 => "only vectors other than sparse ones have a dimension",
         VectorNullable = 33 => "a vector cannot be null",
         MaxLength = 40 => "its max_length is missing or out of range",
-        MaxLengthStray = 41 => "only a varchar, or an array of them, has a max_length",
+        MaxLengthNotAllowed = 41 => "only a varchar, or an array of them, has a max_length",
         ElementType = 42 => "the elements of an array must be bools, integers, floats, doubles or varchars",
-        ElementTypeStray = 43 => "only an array has an element type",
+        ElementTypeNotAllowed = 43 => "only an array has an element type",
         MaxCapacity = 44 => "its max_capacity is missing or out of range",
-        MaxCapacityStray = 45 => "only an array has a max_capacity",
+        MaxCapacityNotAllowed = 45 => "only an array has a max_capacity",
         DefaultNotAllowed = 50 => "a field of this type cannot have a default value",
         DefaultType = 51 => "its default value has the wrong type",
         DefaultRange = 52 => "its default value does not fit its type",
@@ -69,7 +69,7 @@ codes! {
     }
 }
 
-impl SchemaRule {
+impl SchemaViolation {
     /// The limits of the rule, as a suffix for its message.
     pub(crate) fn limits(self) -> String {
         match self {

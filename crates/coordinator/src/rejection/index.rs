@@ -4,15 +4,15 @@ use quorate_state::codes;
 
 codes! {
     /// Why an index definition is invalid. The message follows the name of the offending field or parameter.
-    IndexRule {
+    IndexViolation {
         NoField = 1 => "the collection has no such field",
         FieldType = 2 => "this index type does not support this field",
         Metric = 3 => "this metric is not supported for this index type and field",
         OddDimension = 4 => "an index of this type needs an even dimension",
         UnknownParameter = 10 => "an index of this type has no such parameter",
         MissingParameter = 11 => "an index of this type needs this parameter",
-        Divisor = 12 => "it must divide the dimension of the vector",
-        Fixed = 13 => "only mmap.enabled and indexoffsetcache.enabled can change; drop the index and create it again",
+        NotADivisor = 12 => "it must divide the dimension of the vector",
+        Immutable = 13 => "only mmap.enabled and indexoffsetcache.enabled can change; drop the index and create it again",
         JsonType = 14 => "it must be BOOL, DOUBLE or VARCHAR",
         SparseAlgorithm = 15 => "it must be DAAT_MAXSCORE, DAAT_WAND or TAAT_NAIVE",
     }

@@ -3,6 +3,8 @@
 use super::CoordinatorRejection;
 use super::catalog::{AliasConflict, NameKind};
 
+const NO_MILVUS_CODE: u32 = 0;
+
 impl CoordinatorRejection {
     /// The code that Milvus uses for the same error (`pkg/util/merr/errors.go`); 0 when it has none.
     pub fn milvus_code(&self) -> u32 {
@@ -64,7 +66,7 @@ impl CoordinatorRejection {
             | Self::SegmentCheckpointStale { .. }
             | Self::SegmentChanged { .. }
             | Self::SegmentExists { .. }
-            | Self::SegmentBinlogLimit { .. } => 0,
+            | Self::SegmentBinlogLimit { .. } => NO_MILVUS_CODE,
         }
     }
 }

@@ -17,8 +17,8 @@ use quorate_types::{Epoch, LogTime};
 
 use crate::object_id::{CollectionId, LeaseId, QueryReplicaId, SegmentId, WorkerId};
 use crate::segment_state::SegmentState;
-use catalog::{AliasConflict, NameKind, NameRule, PartitionProtection, SchemaRule};
-use index::{IndexConflict, IndexRule};
+use catalog::{AliasConflict, NameKind, NameViolation, PartitionProtection, SchemaViolation};
+use index::{IndexConflict, IndexViolation};
 
 /// Why a command or a read was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,11 +30,11 @@ pub enum CoordinatorRejection {
     InvalidName {
         kind: NameKind,
         name: String,
-        rule: NameRule,
+        rule: NameViolation,
     },
-    /// `field` is empty when the rule is about the schema as a whole.
+    /// `field` is empty when the violation is about the schema as a whole.
     #[error("the schema is not valid{}: {rule}{}", field_suffix(field), rule.limits())]
-    InvalidSchema { field: String, rule: SchemaRule },
+    InvalidSchema { field: String, rule: SchemaViolation },
     #[error("there is no database {name:?}")]
     DatabaseNotFound { name: String },
     #[error("database {name:?} already exists")]
@@ -132,8 +132,8 @@ pub enum CoordinatorRejection {
     #[error("there is no query node {name:?} with a live session")]
     QueryNodeNotFound { name: String },
     #[error(
-        "{TRANSFERRED_NODES_MAX} nodes have been transferred out of the resource group that they declare, \
-         which is the limit; transfer one back first, or have the nodes declare their new group"
+        "{TRANSFERRED_NODES_MAX} nodes have been transferred out of their configured resource group, which \
+         is the limit; transfer one back first, or configure the nodes with their new group"
     )]
     TransferredNodeLimit,
     #[error("there is no segment {segment} in collection {collection}; it may have been dropped and purged")]
@@ -148,17 +148,20 @@ pub enum CoordinatorRejection {
          it"
     )]
     ChannelNotAssigned { collection: CollectionId, shard: u32 },
-    #[error("segment {segment} is {is}, so it cannot become {wanted}")]
+    #[error("segment {segment} is {current}, so it cannot become {wanted}")]
     SegmentState {
         segment: SegmentId,
-        is: SegmentState,
+        current: SegmentState,
         wanted: SegmentState,
     },
     #[error(
-        "segment {segment} has row allocations that are valid until {until} (Unix time in milliseconds); \
-         flush it after that"
+        "segment {segment} has row allocations that are valid until {valid_until} (Unix time in \
+         milliseconds); flush it after that"
     )]
-    SegmentHasAllocations { segment: SegmentId, until: LogTime },
+    SegmentHasAllocations {
+        segment: SegmentId,
+        valid_until: LogTime,
+    },
     #[error(
         "segment {segment} already has all rows up to timestamp {checkpoint}; continue after that \
          timestamp, and never add rows to a flushed segment"
@@ -175,7 +178,7 @@ pub enum CoordinatorRejection {
     SegmentBinlogLimit { segment: SegmentId },
     /// `name` is a field name or a parameter name.
     #[error("the index is not valid, {name:?}: {rule}")]
-    InvalidIndex { name: String, rule: IndexRule },
+    InvalidIndex { name: String, rule: IndexViolation },
     #[error("there is no index {name:?} in collection {collection:?}")]
     IndexNotFound { collection: String, name: String },
     #[error("index {name:?} of collection {collection:?}: {why}")]
@@ -216,7 +219,7 @@ mod tests {
                 CoordinatorRejection::InvalidName {
                     kind: NameKind::Database,
                     name: "1a".into(),
-                    rule: NameRule::FirstCharacter,
+                    rule: NameViolation::FirstCharacter,
                 },
                 802,
                 "the database name \"1a\" must start with a letter or an underscore",
@@ -224,7 +227,7 @@ mod tests {
             (
                 CoordinatorRejection::InvalidSchema {
                     field: "vec".into(),
-                    rule: SchemaRule::Dimension,
+                    rule: SchemaViolation::Dimension,
                 },
                 1100,
                 "the schema is not valid, field \"vec\": its dimension is out of range: 2 to 32768",
@@ -232,7 +235,7 @@ mod tests {
             (
                 CoordinatorRejection::InvalidSchema {
                     field: String::new(),
-                    rule: SchemaRule::NoVector,
+                    rule: SchemaViolation::NoVector,
                 },
                 1100,
                 "the schema is not valid: it has no vector field",
@@ -265,10 +268,10 @@ mod tests {
 
     #[test]
     fn rule_numbers_round_trip_and_unknown_numbers_are_rejected() {
-        for rule in SchemaRule::ALL {
-            assert_eq!(SchemaRule::from_number(rule.number()), Some(*rule));
+        for rule in SchemaViolation::ALL {
+            assert_eq!(SchemaViolation::from_number(rule.number()), Some(*rule));
         }
-        assert_eq!(SchemaRule::from_number(0), None);
-        assert_eq!(NameRule::from_number(99), None);
+        assert_eq!(SchemaViolation::from_number(0), None);
+        assert_eq!(NameViolation::from_number(99), None);
     }
 }

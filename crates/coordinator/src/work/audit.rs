@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate_state::{FixedKey, Inconsistency, TableTag};
 
-use super::item::{Work, WorkKind};
+use super::item::{WorkItemId, WorkKind};
 use super::job;
 use super::row::{ASSIGNMENTS, Assignment, UNASSIGNED, WORK_ITEMS, queue_key};
 use super::state::WorkState;
@@ -14,8 +14,8 @@ use crate::object_id::{LeaseId, WorkerId};
 
 #[derive(Default)]
 pub(crate) struct WorkAudit {
-    work_items: Vec<(Work, WorkState)>,
-    assignments: BTreeMap<(WorkerId, Work), Assignment>,
+    work_items: Vec<(WorkItemId, WorkState)>,
+    assignments: BTreeMap<(WorkerId, WorkItemId), Assignment>,
     unassigned: Vec<Vec<u8>>,
     workers: BTreeMap<WorkerId, WorkerState>,
 }
@@ -26,10 +26,10 @@ impl WorkAudit {
         match TableTag::of(key)? {
             TableTag::Work => {
                 let work_state = WORK_ITEMS.decode(key, value)?;
-                self.work_items.push((Work::read(&key[1..])?.0, work_state));
+                self.work_items.push((WorkItemId::read(&key[1..])?.0, work_state));
             }
             TableTag::Assignment => {
-                let (assigned, _) = <(WorkerId, Work)>::read(&key[1..])?;
+                let (assigned, _) = <(WorkerId, WorkItemId)>::read(&key[1..])?;
                 self.assignments.insert(assigned, ASSIGNMENTS.decode(key, value)?);
             }
             TableTag::UnassignedWork => {
@@ -37,28 +37,25 @@ impl WorkAudit {
                 self.unassigned.push(key.to_vec());
             }
             TableTag::Worker => {
-                let worker = worker::read(key, value)?;
+                let worker = worker::decode_row(key, value)?;
                 self.workers.insert(worker.id, worker);
             }
-            TableTag::Job => job::check(key, value).then_some(())?,
+            TableTag::Job => job::is_valid_row(key, value).then_some(())?,
             _ => return None,
         }
         Some(())
     }
 
-    /// Compares the recorded rows with what the work items imply, and the workers with the `sessions` that
-    /// accept assignments.
+    /// Compares the recorded rows with what the work items imply, and the worker rows with `sessions`.
     pub(crate) fn check(&mut self, sessions: &[(WorkerId, LeaseId)]) -> Result<(), Inconsistency> {
         let inconsistent = |what, id: u64| Err(Inconsistency::Object { what, id });
         let mut loads: BTreeMap<(WorkerId, WorkKind), (u64, u64)> = BTreeMap::new();
         let mut unassigned = Vec::new();
         for (work, work_state) in &self.work_items {
             let kind = work.kind();
-            // `release` means that the worker must give the item up. An exclusive item allows no overlap
-            // between its old and its new worker.
-            for (worker, release) in work_state.assigned(kind.is_exclusive()) {
+            for (worker, must_release) in work_state.assigned_workers(kind.is_exclusive()) {
                 let is_valid = self.assignments.remove(&(worker, *work)).is_some_and(|actual| {
-                    (actual.release, actual.generation) == (release, work_state.generation)
+                    (actual.must_release, actual.generation) == (must_release, work_state.generation)
                 });
                 if !is_valid {
                     return inconsistent("an assignment of worker", worker.0);
@@ -66,7 +63,7 @@ impl WorkAudit {
                 let load = loads.entry((worker, kind)).or_default();
                 *load = (load.0 + 1, load.1.saturating_add(work_state.weight));
             }
-            if work_state.is_free() {
+            if work_state.needs_worker() {
                 unassigned.push(UNASSIGNED.key(queue_key(*work, work_state)));
             }
             if work_state.can_be_deleted() {

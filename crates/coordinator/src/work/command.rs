@@ -1,5 +1,5 @@
 //! The commands that assign work items (channels, segments and index tasks) to workers, their results, and
-//! their encoding, which keeps older names: `Said` is a reported status, and a `Chore` is a background job.
+//! their encoding. The stored format calls a reported status `Said`, and a background job a `Chore`.
 
 use quorate_format::v1;
 use quorate_format::v1::work_command::Command as StoredCommand;
@@ -8,7 +8,7 @@ use quorate_format::v1::work_report::Said as StoredStatus;
 use quorate_state::{stored_enum, stored_required, stored_struct, stored_with};
 use quorate_types::Epoch;
 
-use super::item::{Work, WorkKind};
+use super::item::{WorkItemId, WorkKind};
 use super::job::Job;
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 
@@ -16,7 +16,7 @@ use crate::object_id::{CollectionId, LeaseId, WorkerId};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub enum WorkCommand {
-    /// Assigns work items to workers. Each move that is out of date is rejected on its own.
+    /// Assigns work items to workers. A move that is out of date is rejected, and the others still apply.
     Assign {
         /// The moves, which are applied in order.
         moves: Vec<WorkMove>,
@@ -46,7 +46,7 @@ pub enum WorkCommand {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub struct WorkMove {
-    pub work: Work,
+    pub work: WorkItemId,
     /// The worker that held the item when the move was planned. The move is rejected if that has changed.
     pub from: Option<WorkerId>,
     pub to: WorkerId,
@@ -56,7 +56,7 @@ pub struct WorkMove {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub struct WorkReport {
-    pub work: Work,
+    pub work: WorkItemId,
     pub status: WorkStatus,
 }
 
@@ -142,7 +142,7 @@ stored_struct! {
 }
 
 stored_with! {
-    Work => v1::Work, "a kind of assignment",
+    WorkItemId => v1::Work, "a kind of assignment",
         |work| {
             // `scope` is a replica or segment id, and `part` is the shard, segment or index within it.
             let (collection, scope, part) = work.parts();
@@ -150,8 +150,8 @@ stored_with! {
         },
         |work| {
             let kind = WorkKind::from_number(work.kind)?;
-            Work::from_parts(kind, CollectionId(work.collection_id), work.scope, work.part)
+            WorkItemId::from_parts(kind, CollectionId(work.collection_id), work.scope, work.part)
         };
 }
 
-stored_required!(Work <=> v1::Work);
+stored_required!(WorkItemId <=> v1::Work);

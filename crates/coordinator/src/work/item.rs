@@ -17,7 +17,7 @@ codes! {
 
 impl WorkKind {
     /// The kind of worker that such items are assigned to.
-    pub fn worker(self) -> WorkerKind {
+    pub fn worker_kind(self) -> WorkerKind {
         match self {
             Self::DataChannel => WorkerKind::DataNode,
             Self::QueryChannel | Self::QuerySegment => WorkerKind::QueryNode,
@@ -36,18 +36,17 @@ impl WorkKind {
     }
 }
 
-/// A work item: one thing that can be assigned to a worker.
+/// Identifies a work item: one thing that can be assigned to a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)] // The names are self-explanatory.
-pub enum Work {
+pub enum WorkItemId {
     /// Consuming a shard's channel, and writing its rows into segments.
     DataChannel {
         collection: CollectionId,
         /// The index of the shard in the collection, from 0.
         shard: u32,
     },
-    /// Leading a shard of a replica: serving the rows that are not flushed yet, and knowing which nodes serve
-    /// the rest.
+    /// Leading a shard of a replica: serving its unflushed rows, and knowing which nodes serve the rest.
     QueryChannel {
         collection: CollectionId,
         replica: QueryReplicaId,
@@ -68,7 +67,7 @@ pub enum Work {
     },
 }
 
-impl Work {
+impl WorkItemId {
     /// The kind of the item.
     pub fn kind(&self) -> WorkKind {
         match self {
@@ -134,7 +133,7 @@ impl Work {
     }
 }
 
-impl std::fmt::Display for Work {
+impl std::fmt::Display for WorkItemId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::DataChannel { collection, shard } => {
@@ -167,9 +166,8 @@ impl std::fmt::Display for Work {
 
 code_key!(WorkKind);
 
-/// The kind and the collection come first, so the items of one kind in a collection, or in a replica, form a
-/// range.
-impl FixedKey for Work {
+/// The kind and the collection come first, so the items of one kind in a collection or replica are adjacent.
+impl FixedKey for WorkItemId {
     fn write(self, out: &mut Vec<u8>) {
         let (collection, scope, local_id) = self.parts();
         (self.kind(), (collection, (scope, local_id))).write(out);

@@ -2,7 +2,7 @@
 //!
 //! Each step touches a bounded number of rows, and stores where it stopped, so any leader can continue. A
 //! step that is proposed twice continues with the next rows, and repeats nothing. A handler only creates the
-//! job, with [`begin`]. The leader proposes the steps.
+//! job, with [`start`]. The leader proposes the steps.
 
 use quorate_format::v1;
 use quorate_state::{FixedKey, Rows, Table, TableTag, code_key, codes, stored_row};
@@ -37,17 +37,17 @@ pub struct Job {
     pub kind: JobKind,
     /// The collection; 0 if the job is not about one.
     pub collection: CollectionId,
-    /// The partition, replica, index or last segment id that the job applies to, or 0.
+    /// The id of the partition, replica or index, or the highest segment id to seal; 0 for other jobs.
     pub target_id: u64,
 }
 
-/// A job's cursor: its next step continues after this id. The stored format calls a job a chore.
+/// A job's next step continues after the id `cursor`. The stored format calls a job a chore.
 pub(crate) struct Progress {
-    pub(crate) after: u64,
+    pub(crate) cursor: u64,
 }
 
 stored_row! {
-    Progress <=> v1::ChoreRow { after }
+    Progress <=> v1::ChoreRow { ; after: cursor }
     key (JobKind, (CollectionId, u64)) = _ => [];
 }
 
@@ -58,27 +58,27 @@ impl Job {
 }
 
 /// Starts a job. A job that is already running restarts from the beginning.
-pub(crate) fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, target_id: u64) {
-    JOBS.put(txn, (kind, (collection, target_id)), &Progress { after: 0 });
+pub(crate) fn start(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, target_id: u64) {
+    JOBS.put(txn, (kind, (collection, target_id)), &Progress { cursor: 0 });
 }
 
-/// Starts the jobs that create channels for the collections, and worker rows for the sessions, that existed
-/// before the cluster reached the feature level that introduced assignments.
-pub(crate) fn begin_upgrade_jobs(txn: &mut Txn<'_>) {
+/// Starts the jobs that create channels for existing collections, and worker rows for existing sessions.
+/// They run once, when the cluster is upgraded from a version that assigned no work to workers.
+pub(crate) fn start_backfill_jobs(txn: &mut Txn<'_>) {
     for kind in [JobKind::BackfillChannels, JobKind::BackfillWorkers] {
-        begin(txn, kind, CollectionId(0), 0);
+        start(txn, kind, CollectionId(0), 0); // These jobs have no collection and no target.
     }
 }
 
 /// Cancels a job, if it exists.
-pub(crate) fn end(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, target_id: u64) {
+pub(crate) fn cancel(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, target_id: u64) {
     let key = (kind, (collection, target_id));
     if JOBS.has(txn, key) {
         JOBS.delete(txn, key);
     }
 }
 
-pub(crate) fn end_all(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId) {
+pub(crate) fn cancel_all(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId) {
     let all: Vec<_> = all(txn)
         .filter(|job| (job.kind, job.collection) == (kind, collection))
         .collect();
@@ -87,8 +87,7 @@ pub(crate) fn end_all(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId
     }
 }
 
-/// Whether a row of this table is valid.
-pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
+pub(crate) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     JOBS.decode(key, value).is_some()
 }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_state::{FixedKey, Keyspace, Row};
 use quorate_types::Epoch;
 
-use super::item::{Work, WorkKind};
+use super::item::{WorkItemId, WorkKind};
 use super::row::{ASSIGNMENTS, WORK_ITEMS};
 use crate::object_id::{CollectionId, QueryReplicaId, WorkerId};
 
@@ -26,22 +26,22 @@ pub struct ShardLeadership {
     /// The epoch of the reporting session.
     pub epoch: Epoch,
     /// Whether the node must release the shard, because the shard has a new leader or is no longer loaded.
-    pub is_leaving: bool,
+    pub is_releasing: bool,
 }
 
 pub(crate) fn is_leadership_key(key: &[u8]) -> bool {
     parse_assignment_key(key).is_some_and(|(_, work)| work.kind() == WorkKind::QueryChannel)
 }
 
-fn parse_assignment_key(key: &[u8]) -> Option<(WorkerId, Work)> {
-    let (assigned, _) = <(WorkerId, Work)>::read(key.get(1..)?)?;
+fn parse_assignment_key(key: &[u8]) -> Option<(WorkerId, WorkItemId)> {
+    let (assigned, _) = <(WorkerId, WorkItemId)>::read(key.get(1..)?)?;
     Some(assigned)
 }
 
 /// Decodes a leadership from an assignment row. `None` until the node has reported that it leads.
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ShardLeadership> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<ShardLeadership> {
     let (worker, work) = parse_assignment_key(key)?;
-    let Work::QueryChannel {
+    let WorkItemId::QueryChannel {
         collection,
         replica,
         shard,
@@ -50,29 +50,30 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ShardLeadership> {
         return None;
     };
     let assignment = ASSIGNMENTS.decode(key, value)?;
-    (assignment.held_epoch != Epoch(0)).then_some(ShardLeadership {
+    assignment.was_confirmed().then_some(ShardLeadership {
         collection,
         replica,
         shard,
         worker,
-        epoch: assignment.held_epoch,
-        is_leaving: assignment.release,
+        epoch: assignment.confirmed_epoch,
+        is_releasing: assignment.must_release,
     })
 }
 
 /// The assignment rows that may be leaderships, ordered by shard. The iterator owns a clone of the keyspace.
-pub(crate) fn rows(rows: &Keyspace) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<> {
+pub(crate) fn candidate_rows(rows: &Keyspace) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<> {
     let work_items = rows.cursor(WORK_ITEMS.prefix(WorkKind::QueryChannel));
     let rows = rows.clone();
     work_items.flat_map(move |(key, row)| assignment_rows(&rows, &key, &row))
 }
 
 fn assignment_rows(rows: &Keyspace, key: &[u8], row: &Row) -> Vec<(Bytes, Arc<Row>)> {
-    let (Some((work, _)), Some(work_state)) = (Work::read(&key[1..]), WORK_ITEMS.decode(key, &row.value))
+    let (Some((work, _)), Some(work_state)) =
+        (WorkItemId::read(&key[1..]), WORK_ITEMS.decode(key, &row.value))
     else {
         return Vec::new();
     };
-    let assigned = work_state.assigned(work.kind().is_exclusive());
+    let assigned = work_state.assigned_workers(work.kind().is_exclusive());
     let found = assigned.filter_map(|(worker, _)| {
         let key = ASSIGNMENTS.key((worker, work));
         let row = rows.row(&key)?;

@@ -4,14 +4,15 @@ use quorate_format::v1;
 use quorate_state::{FixedKey, Rows, Table, TableTag, stored_row};
 use quorate_types::{Epoch, LogTime};
 
-use super::item::{Work, WorkKind};
+use super::item::{WorkItemId, WorkKind};
 use super::state::WorkState;
 use crate::object_id::{CollectionId, WorkerId};
 
-pub(crate) const WORK_ITEMS: Table<Work, WorkState> = Table::new(TableTag::Work);
-pub(crate) const ASSIGNMENTS: Table<(WorkerId, Work), Assignment> = Table::new(TableTag::Assignment);
+pub(crate) const WORK_ITEMS: Table<WorkItemId, WorkState> = Table::new(TableTag::Work);
+pub(crate) const ASSIGNMENTS: Table<(WorkerId, WorkItemId), Assignment> = Table::new(TableTag::Assignment);
 /// The unassigned work items, by kind and in placement order.
-pub(crate) const UNASSIGNED: Table<(WorkKind, (QueueOrder, Work)), ()> = Table::new(TableTag::UnassignedWork);
+pub(crate) const UNASSIGNED: Table<(WorkKind, (QueueOrder, WorkItemId)), ()> =
+    Table::new(TableTag::UnassignedWork);
 
 /// The order of an unassigned item: `(u32::MAX - priority, earliest time at which it may be assigned)`.
 pub(crate) type QueueOrder = (u32, u64);
@@ -20,44 +21,51 @@ pub(crate) type QueueOrder = (u32, u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assignment {
     /// The work item.
-    pub work: Work,
-    /// Whether the worker must release it.
-    pub release: bool,
+    pub work: WorkItemId,
+    /// Whether the worker must give the item up.
+    pub must_release: bool,
     /// The version of the item's content that the worker should load.
     pub generation: u32,
     /// The epoch in which the worker last confirmed that it holds the item; 0 if it never has. Each session
     /// has a new epoch, so an old epoch means that the worker has restarted since.
-    pub held_epoch: Epoch,
+    pub confirmed_epoch: Epoch,
     /// The generation that the worker confirmed.
-    pub held_generation: u32,
+    pub confirmed_generation: u32,
 }
 
 impl Assignment {
-    /// Whether the worker has confirmed the current generation in `epoch`, its live epoch.
+    /// Whether the worker has ever confirmed that it holds the item. No session has epoch 0.
+    pub(crate) fn was_confirmed(&self) -> bool {
+        self.confirmed_epoch != Epoch(0)
+    }
+
+    /// Whether the worker has confirmed the current generation in `epoch`, the epoch of its current session.
     pub fn is_held(&self, epoch: Epoch) -> bool {
-        self.held_epoch == epoch && self.held_generation == self.generation
+        self.confirmed_epoch == epoch && self.confirmed_generation == self.generation
     }
 }
 
-pub(crate) fn queue_key(work: Work, work_state: &WorkState) -> (WorkKind, (QueueOrder, Work)) {
+pub(crate) fn queue_key(work: WorkItemId, work_state: &WorkState) -> (WorkKind, (QueueOrder, WorkItemId)) {
     (
         work.kind(),
-        ((u32::MAX - work_state.priority, work_state.free_at.0), work),
+        ((u32::MAX - work_state.priority, work_state.assignable_at.0), work),
     )
 }
 
 stored_row! {
     WorkState <=> v1::WorkRow {
-        holder, next, former, retired, generation, weight, priority, failures, failure;
-        free_at_ms: free_at, stays_until_ms: stays_until
+        holder, retired, generation, weight, priority, failures, failure;
+        next: next_holder, former: former_holder, free_at_ms: assignable_at, stays_until_ms: pinned_until
     }
-    key Work = _ => [];
+    key WorkItemId = _ => [];
 
-    Assignment <=> v1::AssignmentRow { release, generation, held_epoch, held_generation }
-    key (WorkerId, Work) = (_, work) => [work];
+    Assignment <=> v1::AssignmentRow {
+        generation; release: must_release, held_epoch: confirmed_epoch, held_generation: confirmed_generation
+    }
+    key (WorkerId, WorkItemId) = (_, work) => [work];
 }
 
-pub(crate) fn work_state(rows: &impl Rows, work: Work) -> Option<WorkState> {
+pub(crate) fn work_state(rows: &impl Rows, work: WorkItemId) -> Option<WorkState> {
     WORK_ITEMS.get(rows, work)
 }
 
@@ -65,14 +73,14 @@ pub(crate) fn of_collection<R: Rows>(
     rows: &R,
     kind: WorkKind,
     collection: CollectionId,
-) -> impl Iterator<Item = (Work, WorkState)> + use<'_, R> {
+) -> impl Iterator<Item = (WorkItemId, WorkState)> + use<'_, R> {
     scan(rows, WORK_ITEMS.prefix((kind, collection)), None)
 }
 
 pub(crate) fn of_kind<R: Rows>(
     rows: &R,
     kind: WorkKind,
-) -> impl Iterator<Item = (Work, WorkState)> + use<'_, R> {
+) -> impl Iterator<Item = (WorkItemId, WorkState)> + use<'_, R> {
     scan(rows, WORK_ITEMS.prefix(kind), None)
 }
 
@@ -82,23 +90,23 @@ pub(crate) fn of_scope<R: Rows>(
     kind: WorkKind,
     collection: CollectionId,
     scope: u64,
-) -> impl Iterator<Item = (Work, WorkState)> + use<'_, R> {
+) -> impl Iterator<Item = (WorkItemId, WorkState)> + use<'_, R> {
     scan(rows, WORK_ITEMS.prefix((kind, (collection, scope))), None)
 }
 
-pub(crate) fn next_after(rows: &impl Rows, work: Work) -> Option<Work> {
+pub(crate) fn next_after(rows: &impl Rows, work: WorkItemId) -> Option<WorkItemId> {
     let prefix = WORK_ITEMS.prefix((work.kind(), work.collection()));
-    let mut later = scan(rows, prefix, Some(&WORK_ITEMS.key(work)));
-    later.next().map(|(work, _)| work)
+    let mut following = scan(rows, prefix, Some(&WORK_ITEMS.key(work)));
+    following.next().map(|(work, _)| work)
 }
 
 fn scan<'a, R: Rows>(
     rows: &'a R,
     prefix: Vec<u8>,
     after: Option<&[u8]>,
-) -> impl Iterator<Item = (Work, WorkState)> + use<'a, R> {
+) -> impl Iterator<Item = (WorkItemId, WorkState)> + use<'a, R> {
     WORK_ITEMS.scan(rows, prefix, after).map(|(key, work_state)| {
-        let (work, _) = Work::read(&key[1..]).expect("a stored row decodes");
+        let (work, _) = WorkItemId::read(&key[1..]).expect("a stored row decodes");
         (work, work_state)
     })
 }
@@ -109,27 +117,27 @@ pub struct UnassignedWork {
     /// Items with a higher priority come first.
     pub priority: u32,
     /// The log time at which it became unassigned, or at which its backoff ends.
-    pub free_at: LogTime,
+    pub assignable_at: LogTime,
     /// The work item.
-    pub work: Work,
+    pub work: WorkItemId,
 }
 
-/// The unassigned work items of a kind in placement order, after `after`. Items in backoff are included, with
-/// a `free_at` in the future.
+/// The unassigned work items of a kind in placement order, resuming after `after`. Items in backoff are
+/// included, with an `assignable_at` in the future.
 pub(crate) fn unassigned<R: Rows>(
     rows: &R,
     kind: WorkKind,
     after: Option<UnassignedWork>,
 ) -> impl Iterator<Item = UnassignedWork> + use<'_, R> {
-    let queue_key = |item: UnassignedWork| ((u32::MAX - item.priority, item.free_at.0), item.work);
+    let queue_key = |item: UnassignedWork| ((u32::MAX - item.priority, item.assignable_at.0), item.work);
     let after = after.map(|item| UNASSIGNED.key((kind, queue_key(item))));
     rows.scan(UNASSIGNED.prefix(kind), after.as_deref())
         .map(|(key, _)| {
-            let ((_, ((inverted_priority, free_at), work)), _) =
-                <(WorkKind, (QueueOrder, Work))>::read(&key[1..]).expect("a stored row decodes");
+            let ((_, ((inverted_priority, assignable_at), work)), _) =
+                <(WorkKind, (QueueOrder, WorkItemId))>::read(&key[1..]).expect("a stored row decodes");
             UnassignedWork {
                 priority: u32::MAX - inverted_priority,
-                free_at: LogTime(free_at),
+                assignable_at: LogTime(assignable_at),
                 work,
             }
         })

@@ -1,13 +1,11 @@
-//! Finds the workers that currently serve a work item, such as a segment or a channel. An assignment's
-//! `held_epoch` is the session epoch in which its worker confirmed it, or 0. `Work::parts` splits an item
-//! into its collection, replica, and segment or shard.
+//! Finds the workers that currently serve a work item, such as a segment or a channel.
 
 use std::collections::BTreeMap;
 
 use quorate_state::{FixedKey, Page, PageRequest, Rows};
 use quorate_types::Epoch;
 
-use super::item::{Work, WorkKind};
+use super::item::{WorkItemId, WorkKind};
 use super::row::{ASSIGNMENTS, WORK_ITEMS};
 use super::state::WorkState;
 use super::worker;
@@ -22,18 +20,18 @@ pub(crate) struct LiveEpochs(BTreeMap<WorkerId, Option<Epoch>>);
 impl LiveEpochs {
     /// The worker that has confirmed an item in its live epoch. A worker that is reloading the item still
     /// counts, because it serves the old content meanwhile.
-    pub(crate) fn server(&mut self, rows: &impl Rows, work: Work) -> Option<WorkerId> {
+    pub(crate) fn serving_worker(&mut self, rows: &impl Rows, work: WorkItemId) -> Option<WorkerId> {
         let work_state = WORK_ITEMS.get(rows, work)?;
-        let mut assigned = work_state.assigned(work.kind().is_exclusive());
+        let mut assigned = work_state.assigned_workers(work.kind().is_exclusive());
         let server = assigned.find(|(worker, _)| {
-            let live = self.live(rows, *worker);
+            let live = self.live_epoch(rows, *worker);
             let assignment = ASSIGNMENTS.get(rows, (*worker, work));
-            assignment.is_some_and(|assignment| Some(assignment.held_epoch) == live)
+            assignment.is_some_and(|assignment| Some(assignment.confirmed_epoch) == live)
         });
         server.map(|(worker, _)| worker)
     }
 
-    fn live(&mut self, rows: &impl Rows, worker: WorkerId) -> Option<Epoch> {
+    fn live_epoch(&mut self, rows: &impl Rows, worker: WorkerId) -> Option<Epoch> {
         let look_up = || worker::session(rows, worker).map(|session| session.epoch);
         *self.0.entry(worker).or_insert_with(look_up)
     }
@@ -41,22 +39,24 @@ impl LiveEpochs {
 
 /// Whether a worker has ever confirmed an assignment. It may have died or restarted since, which a caller
 /// notices when it contacts the worker.
-pub(crate) fn has_reported_held(rows: &impl Rows, worker: WorkerId, work: Work) -> bool {
+pub(crate) fn has_reported_held(rows: &impl Rows, worker: WorkerId, work: WorkItemId) -> bool {
     let assignment = ASSIGNMENTS.get(rows, (worker, work));
-    assignment.is_some_and(|assignment| assignment.held_epoch != Epoch(0))
+    assignment.is_some_and(|assignment| assignment.was_confirmed())
 }
 
-/// The segments of a collection that live workers serve, sorted by replica and segment. This equals
-/// [`LiveEpochs::server`] for every segment, but scans the workers' assignments, which is much faster than a
-/// lookup for each segment.
-pub(crate) fn held_segments(rows: &impl Rows, collection: CollectionId) -> Vec<(QueryReplicaId, SegmentId)> {
+/// The segments of a collection that live workers serve, sorted by replica and segment. This scans the
+/// workers' assignments, which is much faster than [`LiveEpochs::serving_worker`] for each segment.
+pub(crate) fn served_segments(
+    rows: &impl Rows,
+    collection: CollectionId,
+) -> Vec<(QueryReplicaId, SegmentId)> {
     let mut held = Vec::new();
     for worker in worker::all(rows) {
         let Some(session) = worker.session.and_then(|session| session::get(rows, session)) else {
             continue;
         };
         let assigned = worker::assignments_of_kind(rows, worker.id, WorkKind::QuerySegment, Some(collection));
-        let confirmed = assigned.filter(|assigned| assigned.held_epoch == session.epoch);
+        let confirmed = assigned.filter(|assigned| assigned.confirmed_epoch == session.epoch);
         held.extend(confirmed.map(|assigned| {
             let (_, replica, segment) = assigned.work.parts();
             (QueryReplicaId(replica), SegmentId(segment))
@@ -67,7 +67,7 @@ pub(crate) fn held_segments(rows: &impl Rows, collection: CollectionId) -> Vec<(
 }
 
 /// The collection's replica that a worker serves. A worker serves at most one replica of a collection.
-pub(crate) fn replica_at(
+pub(crate) fn replica_served_by(
     rows: &impl Rows,
     worker: WorkerId,
     collection: CollectionId,
@@ -83,13 +83,13 @@ pub(crate) fn replica_at(
 }
 
 /// The segments with ids above `after` that a replica serves or is releasing.
-pub(crate) fn segments<R: Rows>(
+pub(crate) fn replica_segments<R: Rows>(
     rows: &R,
     collection: CollectionId,
     replica: QueryReplicaId,
     after: SegmentId,
 ) -> impl Iterator<Item = (SegmentId, WorkState)> + use<'_, R> {
-    let after = Work::QuerySegment {
+    let after = WorkItemId::QuerySegment {
         collection,
         replica,
         segment: after,
@@ -105,7 +105,7 @@ pub(crate) fn segments_page<T>(
     collection: CollectionId,
     replica: QueryReplicaId,
     page: &PageRequest,
-    mut convert: impl FnMut(Work, WorkState) -> T,
+    mut convert: impl FnMut(WorkItemId, WorkState) -> T,
 ) -> Result<Page<T>, Rejection> {
     let prefix = replica_prefix(collection, replica);
     let after = page.after(&prefix)?;
@@ -117,7 +117,7 @@ fn replica_prefix(collection: CollectionId, replica: QueryReplicaId) -> Vec<u8> 
     WORK_ITEMS.prefix((WorkKind::QuerySegment, (collection, replica.0)))
 }
 
-fn decode_key(key: &[u8]) -> Work {
-    let (work, _) = Work::read(&key[1..]).expect("a stored row decodes");
+fn decode_key(key: &[u8]) -> WorkItemId {
+    let (work, _) = WorkItemId::read(&key[1..]).expect("a stored row decodes");
     work
 }

@@ -18,9 +18,9 @@ pub struct WorkState {
     /// The worker that the item is assigned to.
     pub holder: Option<WorkerId>,
     /// The worker that the item is moving to.
-    pub next: Option<WorkerId>,
+    pub next_holder: Option<WorkerId>,
     /// The previous holder, which has yet to release the item.
-    pub former: Option<WorkerId>,
+    pub former_holder: Option<WorkerId>,
     /// Whether the item is no longer needed. It is deleted once its last worker has released it.
     pub retired: bool,
     /// Rises when the item's content has changed and must be reloaded.
@@ -30,31 +30,31 @@ pub struct WorkState {
     /// Items with a higher priority are placed first.
     pub priority: u32,
     /// The log time at which the item became unassigned, or at which its backoff ends.
-    pub free_at: LogTime,
+    pub assignable_at: LogTime,
     /// The number of consecutive failures.
     pub failures: u32,
     /// The worker's message for the last failure.
     pub failure: String,
     /// After a manual move, the balancer leaves the item in place until this log time.
-    pub stays_until: LogTime,
+    pub pinned_until: LogTime,
 }
 
 /// Why a move is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MoveError {
     /// The item has another holder by now, is already moving, or is retired.
-    Changed,
+    Outdated,
 }
 
 impl WorkState {
-    /// Whether the item needs a worker.
-    pub fn is_free(&self) -> bool {
+    /// Whether the item is unassigned and not retired.
+    pub fn needs_worker(&self) -> bool {
         self.holder.is_none() && !self.retired
     }
 
     /// Whether the item is moving from one worker to another.
     pub fn is_moving(&self) -> bool {
-        self.next.is_some() || self.former.is_some()
+        self.next_holder.is_some() || self.former_holder.is_some()
     }
 
     pub(crate) fn can_be_deleted(&self) -> bool {
@@ -62,58 +62,60 @@ impl WorkState {
     }
 
     fn workers(&self) -> impl Iterator<Item = WorkerId> {
-        [self.holder, self.next, self.former].into_iter().flatten()
+        [self.holder, self.next_holder, self.former_holder]
+            .into_iter()
+            .flatten()
     }
 
     /// The workers that have an assignment for the item, and whether each must release it. A worker that
     /// waits for an exclusive item has no assignment yet.
-    pub(crate) fn assigned(&self, exclusive: bool) -> impl Iterator<Item = (WorkerId, bool)> + use<> {
+    pub(crate) fn assigned_workers(&self, exclusive: bool) -> impl Iterator<Item = (WorkerId, bool)> + use<> {
         let holder = self
             .holder
-            .map(|worker| (worker, self.retired || (exclusive && self.next.is_some())));
+            .map(|worker| (worker, self.retired || (exclusive && self.next_holder.is_some())));
         let next = self
-            .next
+            .next_holder
             .filter(|_| !exclusive)
             .map(|worker| (worker, self.retired));
-        let former = self.former.map(|worker| (worker, true));
+        let former = self.former_holder.map(|worker| (worker, true));
         [holder, next, former].into_iter().flatten()
     }
 
-    /// Assigns the item to `to`, if `from` still holds it. The balancer leaves it there until `stays_until`.
+    /// Assigns the item to `to`, if `from` still holds it. The balancer leaves it there until `pinned_until`.
     pub(crate) fn assign(
         &mut self,
         from: Option<WorkerId>,
         to: WorkerId,
-        stays_until: LogTime,
+        pinned_until: LogTime,
     ) -> Result<(), MoveError> {
         if self.retired || self.is_moving() || self.holder != from || from == Some(to) {
-            return Err(MoveError::Changed);
+            return Err(MoveError::Outdated);
         }
         match from {
-            // `free_at` has no meaning now, and a zero saves space in millions of rows.
-            None => (self.holder, self.free_at) = (Some(to), LogTime(0)),
-            Some(_) => self.next = Some(to),
+            // `assignable_at` has no meaning now, and a zero saves space in millions of rows.
+            None => (self.holder, self.assignable_at) = (Some(to), LogTime(0)),
+            Some(_) => self.next_holder = Some(to),
         }
-        self.stays_until = stays_until;
+        self.pinned_until = pinned_until;
         Ok(())
     }
 
     /// Records that a worker holds the item. If the item was moving to that worker, it becomes the holder.
-    pub(crate) fn held(&mut self, exclusive: bool, worker: WorkerId) {
-        if !exclusive && self.next == Some(worker) {
-            self.former = self.holder.replace(worker);
-            self.next = None;
+    pub(crate) fn record_held(&mut self, exclusive: bool, worker: WorkerId) {
+        if !exclusive && self.next_holder == Some(worker) {
+            self.former_holder = self.holder.replace(worker);
+            self.next_holder = None;
         }
         (self.failures, self.failure) = (0, String::new());
     }
 
     /// Records that a worker has released the item, or is gone. If it was the holder, the next or the former
     /// worker takes over, or else the item becomes unassigned.
-    pub(crate) fn left(&mut self, worker: WorkerId, now: LogTime) {
-        if self.next.or(self.holder) == Some(worker) {
-            self.stays_until = LogTime(0);
+    pub(crate) fn unassign(&mut self, worker: WorkerId, now: LogTime) {
+        if self.next_holder.or(self.holder) == Some(worker) {
+            self.pinned_until = LogTime(0);
         }
-        for slot in [&mut self.next, &mut self.former] {
+        for slot in [&mut self.next_holder, &mut self.former_holder] {
             if *slot == Some(worker) {
                 *slot = None;
             }
@@ -121,24 +123,24 @@ impl WorkState {
         if self.holder == Some(worker) {
             self.holder = None;
             if !self.retired {
-                self.promote(now);
+                self.choose_holder(now);
             }
         }
     }
 
     /// Records a failure. If the item becomes unassigned, it waits for a backoff before it is assigned again.
-    pub(crate) fn failed(&mut self, worker: WorkerId, failure: &str, now: LogTime) {
+    pub(crate) fn record_failure(&mut self, worker: WorkerId, failure: &str, now: LogTime) {
         self.failures = self.failures.saturating_add(1);
         failure.clone_into(&mut self.failure);
         let doublings = (self.failures - 1).min(16);
         let backoff_ms = (BACKOFF_MS << doublings).min(BACKOFF_MS_MAX);
-        self.left(worker, LogTime(now.0.saturating_add(backoff_ms)));
+        self.unassign(worker, LogTime(now.0.saturating_add(backoff_ms)));
     }
 
     pub(crate) fn retire(&mut self, exclusive: bool) {
         self.retired = true;
         if exclusive {
-            self.next = None;
+            self.next_holder = None;
         }
     }
 
@@ -146,15 +148,15 @@ impl WorkState {
     pub(crate) fn revive(&mut self, now: LogTime) {
         self.retired = false;
         if self.holder.is_none() {
-            self.promote(now);
+            self.choose_holder(now);
         }
     }
 
     /// Makes the next or else the former worker the holder. Without either, the item becomes unassigned.
-    fn promote(&mut self, now: LogTime) {
-        self.holder = self.next.take().or(self.former.take());
+    fn choose_holder(&mut self, now: LogTime) {
+        self.holder = self.next_holder.take().or(self.former_holder.take());
         if self.holder.is_none() {
-            self.free_at = now;
+            self.assignable_at = now;
         }
     }
 }
@@ -172,12 +174,12 @@ mod tests {
     /// Formats the assignments as text. A is 1, B is 2, and an `x` marks a worker that must release the item.
     fn format_assignments(work_state: &WorkState, exclusive: bool) -> String {
         let mut parts: Vec<_> = work_state
-            .assigned(exclusive)
-            .map(|(worker, release)| format!("{worker}{}", if release { "x" } else { "" }))
+            .assigned_workers(exclusive)
+            .map(|(worker, must_release)| format!("{worker}{}", if must_release { "x" } else { "" }))
             .collect();
         parts.sort_unstable();
-        if work_state.is_free() {
-            parts.push(format!("free at {}", work_state.free_at.0));
+        if work_state.needs_worker() {
+            parts.push(format!("free at {}", work_state.assignable_at.0));
         }
         if work_state.can_be_deleted() {
             parts.push("deletable".into());
@@ -206,14 +208,14 @@ mod tests {
             (
                 "A has released the moving item",
                 vec![|s| assign(None, A)(s), |s| assign(Some(A), B)(s), |s| {
-                    s.left(A, LogTime(9))
+                    s.unassign(A, LogTime(9))
                 }],
                 "2",
             ),
             (
                 "B is gone before A releases the item",
                 vec![|s| assign(None, A)(s), |s| assign(Some(A), B)(s), |s| {
-                    s.left(B, LogTime(9))
+                    s.unassign(B, LogTime(9))
                 }],
                 "1",
             ),
@@ -222,8 +224,8 @@ mod tests {
                 vec![
                     |s| assign(None, A)(s),
                     |s| assign(Some(A), B)(s),
-                    |s| s.left(B, LogTime(8)),
-                    |s| s.left(A, LogTime(9)),
+                    |s| s.unassign(B, LogTime(8)),
+                    |s| s.unassign(A, LogTime(9)),
                 ],
                 "free at 9",
             ),
@@ -231,7 +233,7 @@ mod tests {
             (
                 "retired and released",
                 vec![|s| assign(None, A)(s), |s| s.retire(true), |s| {
-                    s.left(A, LogTime(9))
+                    s.unassign(A, LogTime(9))
                 }],
                 "deletable",
             ),
@@ -246,9 +248,9 @@ mod tests {
                 "failed twice",
                 vec![
                     |s| assign(None, A)(s),
-                    |s| s.failed(A, "disk full", LogTime(1)),
+                    |s| s.record_failure(A, "disk full", LogTime(1)),
                     |s| assign(None, B)(s),
-                    |s| s.failed(B, "disk full", LogTime(1)),
+                    |s| s.record_failure(B, "disk full", LogTime(1)),
                 ],
                 "free at 501",
             ),
@@ -265,28 +267,28 @@ mod tests {
         let moving: [Step; 2] = [|s| assign(None, A)(s), |s| assign(Some(A), B)(s)];
         let cases: Vec<(&str, Vec<Step>, &str)> = vec![
             ("B is still loading", vec![], "1 2"),
-            ("B holds the item", vec![|s| s.held(false, B)], "1x 2"),
+            ("B holds the item", vec![|s| s.record_held(false, B)], "1x 2"),
             (
                 "B holds the item, and A has released it",
-                vec![|s| s.held(false, B), |s| s.left(A, LogTime(9))],
+                vec![|s| s.record_held(false, B), |s| s.unassign(A, LogTime(9))],
                 "2",
             ),
-            ("the target B is gone", vec![|s| s.left(B, LogTime(9))], "1"),
-            ("the holder A is gone", vec![|s| s.left(A, LogTime(9))], "2"),
+            ("the target B is gone", vec![|s| s.unassign(B, LogTime(9))], "1"),
+            ("the holder A is gone", vec![|s| s.unassign(A, LogTime(9))], "2"),
             (
                 "B is gone after loading the item, so A keeps the item",
-                vec![|s| s.held(false, B), |s| s.left(B, LogTime(9))],
+                vec![|s| s.record_held(false, B), |s| s.unassign(B, LogTime(9))],
                 "1",
             ),
             (
                 "A reports again that it holds the item",
-                vec![|s| s.held(false, A)],
+                vec![|s| s.record_held(false, A)],
                 "1 2",
             ),
             ("retired", vec![|s| s.retire(false)], "1x 2x"),
             (
                 "retired, released by A, then revived",
-                vec![|s| s.retire(false), |s| s.left(A, LogTime(8)), |s| {
+                vec![|s| s.retire(false), |s| s.unassign(A, LogTime(8)), |s| {
                     s.revive(LogTime(9))
                 }],
                 "2",
@@ -330,17 +332,17 @@ mod tests {
     #[test]
     fn manual_move_is_pinned_until_its_worker_leaves() {
         let cases: [(&str, Step, u64); 4] = [
-            ("A releases the item", |s| s.left(A, LogTime(1)), 7),
-            ("B holds the item", |s| s.held(false, B), 7),
-            ("the target B is gone", |s| s.left(B, LogTime(1)), 0),
-            ("the target B fails", |s| s.failed(B, "", LogTime(1)), 0),
+            ("A releases the item", |s| s.unassign(A, LogTime(1)), 7),
+            ("B holds the item", |s| s.record_held(false, B), 7),
+            ("the target B is gone", |s| s.unassign(B, LogTime(1)), 0),
+            ("the target B fails", |s| s.record_failure(B, "", LogTime(1)), 0),
         ];
         for (name, step, want) in cases {
             let mut work_state = WorkState::default();
             assign(None, A)(&mut work_state);
             assign(Some(A), B)(&mut work_state);
             step(&mut work_state);
-            assert_eq!(work_state.stays_until, LogTime(want), "{name}");
+            assert_eq!(work_state.pinned_until, LogTime(want), "{name}");
         }
     }
 
@@ -348,12 +350,12 @@ mod tests {
     fn backoff_does_not_overflow() {
         let mut work_state = WorkState::default();
         for _ in 0..100 {
-            work_state.failed(A, "", LogTime(0));
+            work_state.record_failure(A, "", LogTime(0));
         }
         // A was not the holder, so its failures are counted but set no backoff.
-        assert_eq!((work_state.failures, work_state.free_at), (100, LogTime(0)));
+        assert_eq!((work_state.failures, work_state.assignable_at), (100, LogTime(0)));
         assign(None, A)(&mut work_state);
-        work_state.failed(A, "", LogTime(u64::MAX));
-        assert_eq!(work_state.free_at, LogTime(u64::MAX));
+        work_state.record_failure(A, "", LogTime(u64::MAX));
+        assert_eq!(work_state.assignable_at, LogTime(u64::MAX));
     }
 }

@@ -1,13 +1,13 @@
-//! Tests the assignment of data channels to workers. `log` is a test state machine, read through `image()`.
+//! Tests the assignment of data channels to workers.
 
 use quorate_state::feature;
 use quorate_types::Epoch;
 
 use super::command::{WorkCommand, WorkMove, WorkReport, WorkStatus};
-use super::item::{Work, WorkKind};
+use super::item::{WorkItemId, WorkKind};
 use super::job::{Job, JobKind};
 use crate::command::{CoordinatorCommand as Command, OpenSession};
-use crate::fixture::{Outcome, TestState, create, create_with, drop_named, worker};
+use crate::fixture::{Outcome, TestState, create, create_with, drop_collection, worker};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::reply::CoordinatorReply as Reply;
 use crate::session::WorkerKind;
@@ -32,16 +32,16 @@ fn data_node(name: &str) -> Command {
 
 /// Two data nodes, with sessions 2 and 3 in epochs 1 and 2, and a collection with two shards.
 fn two_nodes_and_a_collection() -> TestState {
-    let mut log = TestState::at_level(feature::WORK);
+    let mut state = TestState::at_feature_level(feature::WORK);
     let books = create_with("books", |create| create.shards = 2);
     for command in [data_node("a"), data_node("b"), books] {
-        log.apply(&command).expect("accepted");
+        state.apply(&command).expect("accepted");
     }
-    log
+    state
 }
 
-fn channel(shard: u32) -> Work {
-    Work::DataChannel {
+fn channel(shard: u32) -> WorkItemId {
+    WorkItemId::DataChannel {
         collection: BOOKS,
         shard,
     }
@@ -86,13 +86,13 @@ fn format_outcome(outcome: &Outcome) -> String {
 }
 
 /// Formats the first shard's channel as "HOLDER then NEXT", with worker ids, or `-` for no worker.
-fn channel_state(log: &TestState) -> String {
-    let image = log.image();
+fn channel_state(state: &TestState) -> String {
+    let image = state.image();
     let Some(work_state) = image.work_state(channel(0)) else {
         return "gone".into();
     };
     let id = |id: Option<WorkerId>| id.map_or("-".into(), |id| id.to_string());
-    format!("{} then {}", id(work_state.holder), id(work_state.next))
+    format!("{} then {}", id(work_state.holder), id(work_state.next_holder))
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn channels_are_assigned_moved_and_reclaimed() {
         ),
         (
             "the collection is dropped",
-            drop_named("books"),
+            drop_collection("books"),
             "CollectionDropped { existed: true }",
             "2 then -",
         ),
@@ -210,66 +210,65 @@ fn channels_are_assigned_moved_and_reclaimed() {
             "gone",
         ),
     ];
-    let mut log = two_nodes_and_a_collection();
+    let mut state = two_nodes_and_a_collection();
     for (name, command, reply, expected_state) in steps {
-        assert_eq!(format_outcome(&log.apply(&command)), reply, "{name}");
-        assert_eq!(channel_state(&log), expected_state, "{name}");
+        assert_eq!(format_outcome(&state.apply(&command)), reply, "{name}");
+        assert_eq!(channel_state(&state), expected_state, "{name}");
     }
-    let image = log.image();
+    let image = state.image();
     assert_eq!(image.workers().map(|worker| worker.id).collect::<Vec<_>>(), [A]);
     assert_eq!(image.unassigned_work(WorkKind::DataChannel).count(), 0);
 }
 
 #[test]
 fn next_worker_may_leave_before_the_channel_is_released() {
-    let mut log = two_nodes_and_a_collection();
+    let mut state = two_nodes_and_a_collection();
     for command in [
         assign_channel(0, None, A),
         assign_channel(0, Some(A), B),
         expire(3),
     ] {
-        log.apply(&command).expect("accepted");
+        state.apply(&command).expect("accepted");
     }
-    assert_eq!(channel_state(&log), "2 then 3");
+    assert_eq!(channel_state(&state), "2 then 3");
     assert!(
-        log.image().worker(B).is_none(),
+        state.image().worker(B).is_none(),
         "B had no assignments, so its row is deleted"
     );
-    let released = log.apply(&send_report(2, 1, 0, WorkStatus::Released));
+    let released = state.apply(&send_report(2, 1, 0, WorkStatus::Released));
     assert_eq!(format_outcome(&released), "Reported { stale: [] }");
-    assert_eq!(channel_state(&log), "- then -");
-    log.apply(&assign_channel(0, None, A)).expect("accepted");
-    assert_eq!(channel_state(&log), "2 then -");
+    assert_eq!(channel_state(&state), "- then -");
+    state.apply(&assign_channel(0, None, A)).expect("accepted");
+    assert_eq!(channel_state(&state), "2 then -");
 }
 
 #[test]
 fn restarted_worker_keeps_its_assignments_and_must_confirm_them_again() {
-    let mut log = two_nodes_and_a_collection();
+    let mut state = two_nodes_and_a_collection();
     for command in [
         assign_channel(0, None, A),
         send_report(2, 1, 0, held(0)),
         data_node("a"),
     ] {
-        log.apply(&command).expect("accepted");
+        state.apply(&command).expect("accepted");
     }
-    let image = log.image();
+    let image = state.image();
     let restarted = image.worker(A).expect("the worker exists");
     let session = image
         .session(restarted.session.expect("the worker has a session"))
         .expect("the session exists");
-    let worker_id = session.work_as;
-    assert_eq!((worker_id, session.epoch), (Some(A), Epoch(3)));
+    assert_eq!((session.worker_id, session.epoch), (Some(A), Epoch(3)));
     let assignment = image.assignments(A).next().expect("A keeps its assignment");
     assert!(assignment.is_held(Epoch(1)) && !assignment.is_held(session.epoch));
-    let late = log.apply(&send_report(2, 1, 0, held(0)));
+    let late = state.apply(&send_report(2, 1, 0, held(0)));
     assert!(late.is_err(), "the old session is fenced");
 }
 
 #[test]
 fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
     let drain = |worker, draining| Command::Work(WorkCommand::Drain { worker, draining });
-    let mut log = two_nodes_and_a_collection();
-    let query_node = log
+    let mut state = two_nodes_and_a_collection();
+    let query_node = state
         .apply(&open_session(WorkerKind::QueryNode, "q"))
         .expect("opened");
     let Reply::SessionOpened { session, .. } = query_node else {
@@ -303,29 +302,28 @@ fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
         ),
     ];
     for (name, command, want) in cases {
-        assert_eq!(format_outcome(&log.apply(&command)), want, "{name}");
+        assert_eq!(format_outcome(&state.apply(&command)), want, "{name}");
     }
 }
 
 #[test]
-fn jobs_create_channels_and_workers_for_objects_that_predate_assignments() {
-    let mut log = TestState::new();
+fn an_upgrade_creates_channels_for_existing_collections_and_workers_for_existing_sessions() {
+    let mut state = TestState::new();
     for command in [data_node("a"), open_session(WorkerKind::Proxy, "p")] {
-        log.apply(&command).expect("accepted");
+        state.apply(&command).expect("accepted");
     }
     for number in 0..300 {
-        log.apply(&create(&format!("c{number}"))).expect("created");
+        state.apply(&create(&format!("c{number}"))).expect("created");
     }
-    assert_eq!(log.image().unassigned_work(WorkKind::DataChannel).count(), 0);
-    log.raise(feature::WORK); // Upgrades the cluster to the feature level that has assignments.
-    let jobs: Vec<Job> = log.image().jobs().collect();
+    assert_eq!(state.image().unassigned_work(WorkKind::DataChannel).count(), 0);
+    state.raise_feature_level(feature::WORK); // This level adds assignments.
+    let jobs: Vec<Job> = state.image().jobs().collect();
     let kinds: Vec<_> = jobs.iter().map(|job| job.kind).collect();
-    // These jobs create the channels of existing collections, and the workers of existing sessions.
     assert_eq!(kinds, [JobKind::BackfillChannels, JobKind::BackfillWorkers]);
     let mut steps = Vec::new();
     for job in jobs {
         loop {
-            let reply = format_outcome(&log.apply(&Command::Work(WorkCommand::Step(job))));
+            let reply = format_outcome(&state.apply(&Command::Work(WorkCommand::Step(job))));
             let is_done = reply == "Stepped { done: true }";
             steps.push(reply);
             if is_done {
@@ -338,7 +336,7 @@ fn jobs_create_channels_and_workers_for_objects_that_predate_assignments() {
         3,
         "2 steps for collections, 1 for sessions: {steps:?}"
     );
-    let image = log.image();
+    let image = state.image();
     assert_eq!(image.unassigned_work(WorkKind::DataChannel).count(), 300);
     assert_eq!(image.workers().map(|worker| worker.id.0).collect::<Vec<_>>(), [2]);
     assert_eq!(image.jobs().count(), 0);
@@ -346,23 +344,24 @@ fn jobs_create_channels_and_workers_for_objects_that_predate_assignments() {
 
 #[test]
 fn many_assignments_are_reclaimed_in_batches() {
-    let mut log = two_nodes_and_a_collection();
+    let mut state = two_nodes_and_a_collection();
     let shards = 16;
     for number in 0..40 {
         let create = create_with(&format!("c{number}"), |create| create.shards = shards);
-        log.apply(&create).expect("created");
+        state.apply(&create).expect("created");
     }
-    let free: Vec<_> = log.image().unassigned_work(WorkKind::DataChannel).collect();
+    let free: Vec<_> = state.image().unassigned_work(WorkKind::DataChannel).collect();
     let moves = free.iter().map(|(_, work)| WorkMove {
         work: *work,
         from: None,
         to: A,
     });
     let moves = moves.collect();
-    log.apply(&Command::Work(WorkCommand::Assign { moves }))
+    state
+        .apply(&Command::Work(WorkCommand::Assign { moves }))
         .expect("assigned");
-    log.apply(&expire(2)).expect("expired");
-    let replies = [(); 3].map(|()| format_outcome(&log.apply(&reclaim(A))));
+    state.apply(&expire(2)).expect("expired");
+    let replies = [(); 3].map(|()| format_outcome(&state.apply(&reclaim(A))));
     assert_eq!(
         replies,
         [
@@ -371,5 +370,5 @@ fn many_assignments_are_reclaimed_in_batches() {
             "Reclaimed { done: 0, more: false }",
         ]
     );
-    assert!(log.image().worker(A).is_none());
+    assert!(state.image().worker(A).is_none());
 }

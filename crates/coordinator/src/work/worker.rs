@@ -1,13 +1,12 @@
-//! Stores the workers that accept assignments, and the load (count and weight of assignments) of each.
+//! Stores the workers that accept assignments, and the count and total weight of each one's assignments.
 //!
 //! A worker that restarts while its session is live keeps its id, and so its assignments. A worker whose
-//! session has ended stays in the table until all its assignments are reclaimed (taken back for
-//! reassignment).
+//! session has ended stays in the table until all its assignments are reclaimed.
 
 use quorate_format::v1;
 use quorate_state::{Page, PageRequest, Rows, Table, TableTag, stored_row, stored_struct};
 
-use super::item::{Work, WorkKind};
+use super::item::{WorkItemId, WorkKind};
 use super::row::{ASSIGNMENTS, Assignment};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -58,7 +57,7 @@ impl WorkerState {
 
     /// Whether the worker can get new assignments of this kind.
     pub fn accepts(&self, kind: WorkKind) -> bool {
-        self.session.is_some() && !self.draining && self.kind == kind.worker()
+        self.session.is_some() && !self.draining && self.kind == kind.worker_kind()
     }
 
     fn can_be_deleted(&self) -> bool {
@@ -99,7 +98,7 @@ fn put(txn: &mut Txn<'_>, worker: &WorkerState) {
 }
 
 /// Records a worker's new session. A worker that has restarted keeps its load, and stops draining.
-pub(crate) fn join(txn: &mut Txn<'_>, id: WorkerId, session: &Session) {
+pub(crate) fn record_new_session(txn: &mut Txn<'_>, id: WorkerId, session: &Session) {
     let loads = get(txn, id).map_or_else(Vec::new, |worker| worker.loads);
     let worker = WorkerState {
         id,
@@ -112,7 +111,7 @@ pub(crate) fn join(txn: &mut Txn<'_>, id: WorkerId, session: &Session) {
 }
 
 /// Records that a worker's session has ended, and that no new session replaces it.
-pub(crate) fn leave(txn: &mut Txn<'_>, id: WorkerId) {
+pub(crate) fn record_session_end(txn: &mut Txn<'_>, id: WorkerId) {
     if let Some(mut worker) = get(txn, id) {
         worker.session = None;
         put(txn, &worker);
@@ -149,7 +148,7 @@ pub(crate) fn session(rows: &impl Rows, id: WorkerId) -> Option<Session> {
     session::get(rows, get(rows, id)?.session?)
 }
 
-pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<WorkerState> {
+pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<WorkerState> {
     WORKERS.decode(key, value)
 }
 
@@ -159,7 +158,7 @@ pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = WorkerState> + use<
     found.map(|(_, worker)| worker)
 }
 
-pub(crate) fn assignment(rows: &impl Rows, id: WorkerId, work: Work) -> Option<Assignment> {
+pub(crate) fn assignment(rows: &impl Rows, id: WorkerId, work: WorkItemId) -> Option<Assignment> {
     ASSIGNMENTS.get(rows, (id, work))
 }
 
@@ -171,7 +170,7 @@ pub(crate) fn assignments<R: Rows>(rows: &R, id: WorkerId) -> impl Iterator<Item
 pub(crate) fn assignments_after<R: Rows>(
     rows: &R,
     id: WorkerId,
-    after: Option<Work>,
+    after: Option<WorkItemId>,
 ) -> impl Iterator<Item = Assignment> + use<'_, R> {
     let table = ASSIGNMENTS;
     let after = after.map(|work| table.key((id, work)));

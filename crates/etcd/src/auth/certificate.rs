@@ -22,8 +22,7 @@ impl CertificateTokens {
         }
     }
 
-    /// Gives the request a token for its certificate. As in etcd, a token sent by the client takes
-    /// precedence.
+    /// Gives the request a token for its certificate. As in etcd, the client's own token takes precedence.
     pub(super) fn attach<B>(&self, request: &mut Request<B>) {
         if HEADERS
             .iter()

@@ -1,4 +1,4 @@
-//! Checks etcd's tokens for the coordinator API, which shares the client port.
+//! Checks etcd's auth tokens for the coordinator API, which shares the client port.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,14 @@ use tonic::service::Routes;
 use tower::util::MapRequestLayer;
 
 use super::credentials::Credentials;
-use super::guard::Guard;
+use super::guard::AuthGuard;
 use crate::rejection::Denied;
 
-/// Checks a replica's requests against etcd's users. Everything is permitted while authentication is off.
-/// Cheap to clone.
+/// Checks requests against etcd's users, and permits everything while authentication is off. Cheap to clone.
 #[derive(Clone)]
 pub struct TokenChecker {
     replica: Replica,
-    pub(crate) guard: Guard,
+    pub(crate) guard: AuthGuard,
     client_cert_auth_enabled: bool,
 }
 
@@ -31,7 +30,7 @@ impl TokenChecker {
     pub fn new(replica: Replica, clock: Arc<dyn Clock>, token_ttl: Duration) -> Self {
         Self {
             replica,
-            guard: Guard::with_clock(clock, token_ttl),
+            guard: AuthGuard::with_clock(clock, token_ttl),
             client_cert_auth_enabled: false,
         }
     }
@@ -62,8 +61,8 @@ impl TokenChecker {
     /// clients log in with their password only after that error.
     fn prompt_for_login(&self, credentials: &Credentials, denied: Denied) -> Denied {
         match denied {
-            Denied::Rule(_) if self.guard.certificate_user(credentials).is_some() => {
-                Denied::Rule(KvAuthRule::UserEmpty)
+            Denied::NotPermitted(_) if self.guard.certificate_user(credentials).is_some() => {
+                Denied::NotPermitted(KvAuthRule::UserEmpty)
             }
             other => other,
         }
@@ -90,8 +89,7 @@ impl TokenChecker {
         })
     }
 
-    /// Checks that the caller has the root role in the current state. Also fails if no leader confirms that
-    /// state before `deadline`.
+    /// Checks that the caller has the root role now. Fails if no leader confirms the state by `deadline`.
     pub fn require_root(
         &self,
         metadata: &MetadataMap,

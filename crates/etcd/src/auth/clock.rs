@@ -30,7 +30,7 @@ pub(super) struct TokenClock {
 #[derive(Clone, Copy)]
 struct Sample {
     leader_ms: u64,
-    taken: Instant,
+    taken_at: Instant,
     term: Term,
 }
 
@@ -56,12 +56,12 @@ impl TokenClock {
 
     /// Samples the leader's clock. If that fails, the wall clock is used alone.
     pub(super) async fn synchronize<R: ReplicaApi>(&self, replica: &R, deadline: Instant) {
-        let (taken, term) = (Instant::now(), replica.header_fields().term);
+        let (taken_at, term) = (Instant::now(), replica.header_fields().term);
         let latest = *self.sample();
-        if latest.is_some_and(|sample| sample.term == term && sample.taken.elapsed() < SAMPLE_EVERY) {
+        if latest.is_some_and(|sample| sample.term == term && sample.taken_at.elapsed() < SAMPLE_EVERY) {
             return;
         }
-        // The leader's time is recorded only in log entries, so propose a no-op. Every release that supports
+        // The leader's time is recorded only in log entries, so propose a no-op. Every version that supports
         // authentication can apply this command.
         let no_op = Command::Kv(KvCommand::ExpireLeases { grants: Vec::new() });
         if Box::pin(replica.propose(no_op, deadline)).await.is_ok()
@@ -70,7 +70,7 @@ impl TokenClock {
             let leader_ms = image.log_time().0;
             *self.sample() = Some(Sample {
                 leader_ms,
-                taken,
+                taken_at,
                 term,
             });
         }
@@ -78,10 +78,10 @@ impl TokenClock {
 
     fn leader_ms(&self, wall_ms: u64) -> u64 {
         let latest = *self.sample();
-        let Some(sample) = latest.filter(|sample| sample.taken.elapsed() < SAMPLE_VALID_FOR) else {
+        let Some(sample) = latest.filter(|sample| sample.taken_at.elapsed() < SAMPLE_VALID_FOR) else {
             return wall_ms;
         };
-        let elapsed_ms = u64::try_from(sample.taken.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let elapsed_ms = u64::try_from(sample.taken_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         let now_ms = sample.leader_ms.saturating_add(elapsed_ms);
         now_ms.clamp(
             wall_ms.saturating_sub(SKEW_MAX_MS),
@@ -125,7 +125,7 @@ mod tests {
         for (leader_ms, issue_ms, check_ms) in cases {
             *clock.sample() = Some(Sample {
                 leader_ms,
-                taken: Instant::now(),
+                taken_at: Instant::now(),
                 term: Term(1),
             });
             assert_eq!(

@@ -1,6 +1,6 @@
 //! The headers that identify a request's caller.
 
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use super::token::{self, Token};
@@ -12,21 +12,21 @@ const BEARER: &str = "Bearer ";
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Credentials {
     pub(super) token: Option<Box<str>>,
-    /// The id with which a proxy deduplicates a write; see [`proxy::REQUEST_ID`].
+    /// The id with which a proxy deduplicates a write; see [`proxy::REQUEST_ID_HEADER`].
     pub(super) request_id: Option<AsciiMetadataValue>,
-    /// A proxy ends its keepalive stream by sending a keepalive for this lease id; see [`proxy::END_MARKER`].
-    pub(crate) end_marker: Option<i64>,
+    /// A proxy renews this lease id to end its keepalive stream; see [`proxy::END_MARKER_HEADER`].
+    pub(crate) end_stream_lease: Option<i64>,
 }
 
 impl Credentials {
     pub(crate) fn of(metadata: &MetadataMap) -> Self {
         let token = token::HEADERS.iter().find_map(|key| metadata.get(*key));
         let token = token.and_then(|token| token.to_str().ok());
-        let end_marker = metadata.get(proxy::END_MARKER);
+        let end_marker = metadata.get(proxy::END_MARKER_HEADER);
         Self {
             token: token.map(|token| token.strip_prefix(BEARER).unwrap_or(token).into()),
-            request_id: metadata.get(proxy::REQUEST_ID).cloned(),
-            end_marker: end_marker.and_then(|marker| marker.to_str().ok()?.parse().ok()),
+            request_id: metadata.get(proxy::REQUEST_ID_HEADER).cloned(),
+            end_stream_lease: end_marker.and_then(|marker| marker.to_str().ok()?.parse().ok()),
         }
     }
 
@@ -34,9 +34,8 @@ impl Credentials {
         self.request_id.is_some()
     }
 
-    /// The parsed token, if this cluster signed it and its user's password has not changed since. It may have
-    /// expired.
-    pub(super) fn verified(&self, image: &Image) -> Option<Token> {
+    /// The token, if this cluster signed it and its user's password is unchanged. It may have expired.
+    pub(super) fn verified_token(&self, image: &StateImage) -> Option<Token> {
         let auth = image.kv_auth();
         let token = token::verify(auth.secret()?, self.token.as_deref()?)?;
         auth.current_user(&token.caller).is_some().then_some(token)

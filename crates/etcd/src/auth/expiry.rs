@@ -22,8 +22,7 @@ pub(super) struct TokenUsage {
 
 #[derive(Default)]
 struct Uses {
-    /// The time of each token's last use, by token id.
-    last: BTreeMap<u128, Instant>,
+    last_use_by_id: BTreeMap<u128, Instant>,
     last_eviction: Option<Instant>,
 }
 
@@ -42,12 +41,12 @@ impl TokenUsage {
         let is_recent = |used: &Instant| now.saturating_duration_since(*used) < self.ttl;
         // A token from a replica whose clock is ahead has age zero.
         let age = Duration::from_millis(now_ms.saturating_sub(token.issued_ms));
-        let was_used = uses.last.get(&token.id).is_some_and(is_recent);
+        let was_used = uses.last_use_by_id.get(&token.id).is_some_and(is_recent);
         if !was_used && age >= self.ttl {
             return false;
         }
         if was_used || uses.has_capacity(now, self.ttl) {
-            uses.last.insert(token.id, now);
+            uses.last_use_by_id.insert(token.id, now);
         }
         true
     }
@@ -55,7 +54,7 @@ impl TokenUsage {
 
 impl Uses {
     fn has_capacity(&mut self, now: Instant, ttl: Duration) -> bool {
-        if self.last.len() < TOKENS_TRACKED_MAX {
+        if self.last_use_by_id.len() < TOKENS_TRACKED_MAX {
             return true;
         }
         // Limit the scans, or a table full of live tokens would be scanned on every request.
@@ -64,10 +63,10 @@ impl Uses {
             .is_none_or(|then| now.saturating_duration_since(then) >= EVICT_EVERY);
         if is_due {
             self.last_eviction = Some(now);
-            self.last
+            self.last_use_by_id
                 .retain(|_, used| now.saturating_duration_since(*used) < ttl);
         }
-        self.last.len() < TOKENS_TRACKED_MAX
+        self.last_use_by_id.len() < TOKENS_TRACKED_MAX
     }
 }
 

@@ -1,13 +1,13 @@
 //! Finds a state that is current enough to authorise a request.
 //!
-//! The local state of a replica that is joining, restarting or lagging can predate `auth enable`, or a
+//! The local state of a replica that is joining, restarting or lagging can miss `auth enable`, or a
 //! revocation. Only a read barrier (a ReadIndex round) proves that the state is current.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_kv::KV_ROOT;
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_replica::Unavailable;
 use tokio::time::{Instant, sleep_until};
 
@@ -21,11 +21,11 @@ pub(super) const BARRIER_VALID_FOR: Duration = Duration::from_millis(250);
 /// heard from a reachable leader, and knows whether it is behind.
 pub(super) const FALLBACK_AFTER: Duration = Duration::from_secs(1);
 /// Once the fallback is in use, each request still tries a barrier for this long first.
-const RETRY_FOR: Duration = Duration::from_millis(50);
+const BARRIER_RETRY_FOR: Duration = Duration::from_millis(50);
 
 /// A state for a request that does not have to be linearizable.
-pub(crate) struct Recent {
-    pub(crate) image: Image,
+pub(crate) struct RecentState {
+    pub(crate) image: StateImage,
     /// False if no leader could be reached to confirm it.
     pub(crate) is_confirmed: bool,
 }
@@ -48,7 +48,7 @@ impl Freshness {
         &self,
         replica: &R,
         deadline: Instant,
-    ) -> Result<Image, Unavailable> {
+    ) -> Result<StateImage, Unavailable> {
         let began = Instant::now();
         let image = replica.read(deadline).await?;
         let mut barriers = self.barriers();
@@ -58,7 +58,7 @@ impl Freshness {
     }
 
     /// Whether the state has been current at some time since this replica started.
-    pub(super) fn was_current(&self) -> bool {
+    pub(super) fn has_caught_up(&self) -> bool {
         self.barriers().last_success.is_some()
     }
 
@@ -67,7 +67,7 @@ impl Freshness {
         &self,
         replica: &R,
         deadline: Instant,
-    ) -> Result<Image, Unavailable> {
+    ) -> Result<StateImage, Unavailable> {
         if self.has_recent_barrier() {
             replica.read_stale()
         } else {
@@ -80,23 +80,23 @@ impl Freshness {
         &self,
         replica: &R,
         deadline: Instant,
-    ) -> Result<Recent, Unavailable> {
-        let confirmed = |image| Recent {
+    ) -> Result<RecentState, Unavailable> {
+        let confirmed = |image| RecentState {
             image,
             is_confirmed: true,
         };
-        if !self.has_recent_barrier() && fallback(replica).is_some() {
+        if !self.has_recent_barrier() && fallback_state(replica).is_some() {
             let now = Instant::now();
             let fallback_at = *self.barriers().waiting_since.get_or_insert(now) + FALLBACK_AFTER;
-            let give_up_at = fallback_at.max(now + RETRY_FOR).min(deadline);
+            let give_up_at = fallback_at.max(now + BARRIER_RETRY_FOR).min(deadline);
             if let Ok(image) = self.current(replica, give_up_at).await {
                 return Ok(confirmed(image));
             }
             // Wait for the full `FALLBACK_AFTER`, or a client could force the fallback with a short deadline.
             if fallback_at <= deadline {
                 sleep_until(fallback_at).await;
-                if let Some(image) = fallback(replica) {
-                    return Ok(Recent {
+                if let Some(image) = fallback_state(replica) {
+                    return Ok(RecentState {
                         image,
                         is_confirmed: false,
                     });
@@ -118,7 +118,7 @@ impl Freshness {
 
 /// The local state, for use without a leader. `None` if it is known to be old, or if it has the root user:
 /// authentication may then have been enabled since.
-fn fallback<R: ReplicaApi>(replica: &R) -> Option<Image> {
+fn fallback_state<R: ReplicaApi>(replica: &R) -> Option<StateImage> {
     if replica.is_behind() {
         return None;
     }

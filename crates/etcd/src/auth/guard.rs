@@ -1,4 +1,4 @@
-//! Authorises etcd requests. An `Image` is a read-only view of the state.
+//! Authorises etcd requests. An `StateImage` is a read-only view of the state.
 //!
 //! A write is checked here, which keeps most rejected writes out of the log, and again when it is applied.
 //! A read is checked against the state that it is served from. Any other request is checked against a state
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_host::Clock;
 use quorate_kv::{KvAuthRule, KvCaller, KvRequirement, KvSecret};
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_replica::Unavailable;
 use tokio::time::Instant;
 use tonic::Status;
@@ -19,7 +19,7 @@ use super::certificate::CertificateTokens;
 use super::clock::TokenClock;
 use super::credentials::Credentials;
 use super::expiry::TokenUsage;
-use super::freshness::{Freshness, Recent};
+use super::freshness::{Freshness, RecentState};
 use super::token::{self, Token};
 use crate::error;
 use crate::rejection::Denied;
@@ -27,14 +27,14 @@ use crate::replica_api::ReplicaApi;
 
 /// Checks the credentials and permissions of requests. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Guard {
+pub(crate) struct AuthGuard {
     usage: Arc<TokenUsage>,
     freshness: Arc<Freshness>,
     clock: Arc<TokenClock>,
     pub(super) certificates: Arc<CertificateTokens>,
 }
 
-impl Guard {
+impl AuthGuard {
     #[cfg(test)]
     pub(crate) fn new() -> Self {
         Self::with_clock(Arc::new(quorate_host::SystemClock), crate::limits::TOKEN_TTL)
@@ -57,8 +57,7 @@ impl Guard {
         token::issue(secret, caller, self.clock.issue_ms())
     }
 
-    /// A new token for the caller, and its lifetime. `None` if authentication is off or the caller has no
-    /// signed token.
+    /// A new token and its lifetime. `None` if authentication is off or the caller has no signed token.
     pub(crate) async fn renew_token<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -75,7 +74,7 @@ impl Guard {
         );
         let (Some(_), Some(old), Some(secret)) = (
             caller.await?,
-            credentials.verified(&image),
+            credentials.verified_token(&image),
             image.kv_auth().secret(),
         ) else {
             return Ok(None);
@@ -89,29 +88,28 @@ impl Guard {
         self.certificates.caller(credentials.token.as_deref()?)
     }
 
-    fn caller(&self, image: &Image, credentials: &Credentials) -> Result<Option<KvCaller>, Denied> {
+    fn caller(&self, image: &StateImage, credentials: &Credentials) -> Result<Option<KvCaller>, Denied> {
         if credentials.token.is_none() {
             return Ok(None);
         }
         if let Some(caller) = self.certificate_user(credentials) {
             return match image.kv_auth().user(&caller.user) {
                 Some(_) => Ok(Some(caller)),
-                None => Err(Denied::Rule(KvAuthRule::PermissionDenied)),
+                None => Err(Denied::NotPermitted(KvAuthRule::PermissionDenied)),
             };
         }
         let is_live = |token: &Token| {
             self.usage
                 .check_and_refresh(token, self.clock.check_ms(), Instant::now())
         };
-        let token = credentials.verified(image).filter(is_live);
-        token.map(|token| Some(token.caller)).ok_or(Denied::Token)
+        let token = credentials.verified_token(image).filter(is_live);
+        token.map(|token| Some(token.caller)).ok_or(Denied::InvalidToken)
     }
 
-    /// Checks the caller's permission against `image`. Returns the caller, or `None` if authentication is
-    /// off.
+    /// Checks the caller's permission in `image`. Returns the caller, or `None` if authentication is off.
     fn authorize(
         &self,
-        image: &Image,
+        image: &StateImage,
         credentials: &Credentials,
         need: &KvRequirement<'_>,
     ) -> Result<Option<KvCaller>, Denied> {
@@ -119,7 +117,9 @@ impl Guard {
             return Ok(None);
         }
         let caller = self.caller(image, credentials)?;
-        image.kv_permits(caller.as_ref(), need).map_err(Denied::Rule)?;
+        image
+            .kv_permits(caller.as_ref(), need)
+            .map_err(Denied::NotPermitted)?;
         Ok(caller)
     }
 
@@ -128,13 +128,13 @@ impl Guard {
     pub(super) async fn check<R: ReplicaApi>(
         &self,
         replica: &R,
-        image: &Image,
+        image: &StateImage,
         credentials: &Credentials,
         need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<Option<KvCaller>, Denied> {
         let result = self.authorize(image, credentials, need);
-        if result != Err(Denied::Token) || credentials.verified(image).is_none() {
+        if result != Err(Denied::InvalidToken) || credentials.verified_token(image).is_none() {
             return result;
         }
         self.clock.synchronize(replica, deadline).await;
@@ -143,14 +143,14 @@ impl Guard {
 
     /// Checks a request against `image` and, if that denies it, against the current state. Returns the state
     /// that permitted the request, and the caller.
-    pub(crate) async fn admit<R: ReplicaApi>(
+    pub(crate) async fn check_or_recheck<R: ReplicaApi>(
         &self,
         replica: &R,
-        image: Image,
+        image: StateImage,
         credentials: &Credentials,
         need: &KvRequirement<'_>,
         deadline: Instant,
-    ) -> Result<(Image, Option<KvCaller>), Denied> {
+    ) -> Result<(StateImage, Option<KvCaller>), Denied> {
         let denied = match self.authorize(&image, credentials, need) {
             Ok(caller) => return Ok((image, caller)),
             Err(denied) => denied,
@@ -164,11 +164,11 @@ impl Guard {
     }
 
     /// The state for a serializable read or a new watch: a recently confirmed state, or else the local one.
-    pub(crate) async fn recent<R: ReplicaApi>(
+    pub(crate) async fn recent_state<R: ReplicaApi>(
         &self,
         replica: &R,
         deadline: Instant,
-    ) -> Result<Recent, Unavailable> {
+    ) -> Result<RecentState, Unavailable> {
         self.freshness.recent_or_local(replica, deadline).await
     }
 
@@ -187,8 +187,8 @@ impl Guard {
             .map(drop)
     }
 
-    /// Checks a request against a state that a recent read barrier confirmed. Unlike [`Self::recent`], it
-    /// never falls back to an unconfirmed state.
+    /// Checks a request against a state that a recent read barrier confirmed. Unlike
+    /// [`Self::recent_state`], it never falls back to an unconfirmed state.
     pub(super) async fn require_in_recent_state<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -198,13 +198,12 @@ impl Guard {
     ) -> Result<(), Denied> {
         let image = self.freshness.recent(replica, deadline).await;
         let image = image.map_err(Denied::Unavailable)?;
-        self.admit(replica, image, credentials, need, deadline)
+        self.check_or_recheck(replica, image, credentials, need, deadline)
             .await
             .map(drop)
     }
 
-    /// Checks a request against the local state, however old. For status probes, which must work without a
-    /// leader.
+    /// Checks a request against the local state, however old, so that status probes work without a leader.
     pub(crate) async fn require_local<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -213,7 +212,7 @@ impl Guard {
         deadline: Instant,
     ) -> Result<(), Denied> {
         let image = replica.read_stale().map_err(Denied::Unavailable)?;
-        self.admit(replica, image, credentials, need, deadline)
+        self.check_or_recheck(replica, image, credentials, need, deadline)
             .await
             .map(drop)
     }
@@ -227,27 +226,29 @@ impl Guard {
         need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<(), Denied> {
-        if self.freshness.was_current() {
+        if self.freshness.has_caught_up() {
             self.require_local(replica, credentials, need, deadline).await
         } else {
             self.require(replica, credentials, need, deadline).await
         }
     }
 
-    /// Checks a read of `image`, which must come from a read barrier or from [`Self::recent`]. Returns the
-    /// state to serve.
+    /// Checks a read of `image`, which must come from a read barrier or from [`Self::recent_state`].
+    /// Returns the state to serve.
     pub(crate) async fn check_read<R: ReplicaApi>(
         &self,
         replica: &R,
-        image: Image,
+        image: StateImage,
         credentials: &Credentials,
         need: &KvRequirement<'_>,
         deadline: Instant,
-    ) -> Result<Image, Status> {
+    ) -> Result<StateImage, Status> {
         if !image.kv_auth().is_on() {
             return Ok(image);
         }
-        let admitted = self.admit(replica, image, credentials, need, deadline).await;
+        let admitted = self
+            .check_or_recheck(replica, image, credentials, need, deadline)
+            .await;
         admitted.map(|(image, _)| image).map_err(error::denied)
     }
 }

@@ -8,8 +8,7 @@
 //! watches, which were authorised when they were created.
 //!
 //! The other services pass a request's `credentials` to the `guard`, which authorises it. `freshness` chooses
-//! the state to check against, `expiry` tracks when tokens expire, and `proposal` attaches the caller to a
-//! write.
+//! the state to check against, `expiry` tracks when tokens expire, and `proposal` adds the caller to a write.
 
 mod certificate;
 mod checker;
@@ -39,7 +38,7 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_host::entropy;
 use quorate_kv::{KvAuthChange, KvAuthRule, KvCaller, KvPassword, KvReply, KvRequirement, KvSecret};
-use quorate_machine::{Command, Image, Reply};
+use quorate_machine::{Command, Reply, StateImage};
 use quorate_state::feature::ETCD_OPERATIONS;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -51,25 +50,25 @@ use crate::convert::auth as convert;
 use crate::deadline;
 use crate::error::{self, RpcResult};
 use crate::replica_api::{self, ReplicaApi};
-use password::Passwords;
+use password::PasswordHasher;
 
 pub use checker::TokenChecker;
 pub(crate) use credentials::Credentials;
-pub(crate) use guard::Guard;
+pub(crate) use guard::AuthGuard;
 
 pub(crate) struct Auth<R> {
     replica: R,
-    guard: Guard,
-    passwords: Passwords,
+    guard: AuthGuard,
+    passwords: PasswordHasher,
 }
 
 impl<R: ReplicaApi> Auth<R> {
-    /// Passwords are hashed on blocking threads of `hashing`, tracked by `tasks`.
-    pub(crate) fn new(replica: R, guard: Guard, tasks: TaskTracker, hashing: Handle) -> Self {
+    /// Passwords are hashed on blocking threads of `runtime`, tracked by `tasks`.
+    pub(crate) fn new(replica: R, guard: AuthGuard, tasks: TaskTracker, runtime: Handle) -> Self {
         Self {
             replica,
             guard,
-            passwords: Passwords::new(tasks, hashing),
+            passwords: PasswordHasher::new(tasks, runtime),
         }
     }
 
@@ -83,7 +82,7 @@ impl<R: ReplicaApi> Auth<R> {
         let result = self.guard.propose(&self.replica, credentials, command, deadline);
         match result.await? {
             Reply::Kv(KvReply::AuthChanged { revision }) => Ok(Some(self.replica.header(revision))),
-            _ => Err(error::unexpected()),
+            _ => Err(error::unexpected_reply()),
         }
     }
 
@@ -101,7 +100,7 @@ impl<R: ReplicaApi> Auth<R> {
         &self,
         metadata: &MetadataMap,
         need: &KvRequirement<'_>,
-    ) -> Result<(Option<ResponseHeader>, Image), Status> {
+    ) -> Result<(Option<ResponseHeader>, StateImage), Status> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         let image = self.current_image(deadline).await?;
         let checked = self
@@ -111,17 +110,16 @@ impl<R: ReplicaApi> Auth<R> {
         Ok((Some(self.header(&image)), image))
     }
 
-    async fn current_image(&self, deadline: Instant) -> Result<Image, Status> {
+    async fn current_image(&self, deadline: Instant) -> Result<StateImage, Status> {
         self.replica.read(deadline).await.map_err(error::unavailable)
     }
 
-    fn header(&self, image: &Image) -> ResponseHeader {
+    fn header(&self, image: &StateImage) -> ResponseHeader {
         self.replica.header(image.kv_revision())
     }
 
-    /// The hash to store for a new password. Checks the caller first, so that only root can start a slow
-    /// hash.
-    async fn hash(
+    /// Hashes a new password. Checks the caller first, so that only root can start a slow hash.
+    async fn hash_password(
         &self,
         credentials: &Credentials,
         password: NewPassword,
@@ -131,28 +129,32 @@ impl<R: ReplicaApi> Auth<R> {
             .guard
             .require(&self.replica, credentials, &KvRequirement::Root, deadline);
         required.await.map_err(error::denied)?;
-        let has_bcrypt = self.current_image(deadline).await?.feature_level() >= ETCD_OPERATIONS;
+        let use_bcrypt = self.current_image(deadline).await?.feature_level() >= ETCD_OPERATIONS;
         match password {
             NewPassword::Plain(password) => {
-                let hashed = self.passwords.hash(password, has_bcrypt, deadline).await;
+                let hashed = self.passwords.hash(password, use_bcrypt, deadline).await;
                 hashed.map_err(|_| error::too_many_requests())
             }
-            NewPassword::Hashed(_) if !has_bcrypt => Err(error::hashed_password_needs_upgrade()),
-            NewPassword::Hashed(hash) => password::parse_hashed(&hash).ok_or_else(error::hashed_password),
+            NewPassword::Hashed(_) if !use_bcrypt => Err(error::hashed_password_needs_upgrade()),
+            NewPassword::Hashed(hash) => password::parse_hashed(&hash).ok_or_else(error::bad_hashed_password),
         }
     }
 
-    /// The secret that signs tokens. A cluster imported from etcd gets it at its first login.
-    async fn secret(&self, image: &Image, deadline: Instant) -> Result<KvSecret, Status> {
+    /// The key that signs auth tokens. A cluster imported from etcd gets the key at its first login.
+    async fn signing_key(&self, image: &StateImage, deadline: Instant) -> Result<KvSecret, Status> {
         if let Some(secret) = image.kv_auth().secret() {
             return Ok(secret.clone());
         }
-        let secret = random_secret();
+        let secret = random_signing_key();
         let command = Command::from(KvAuthChange::InitSecret { secret });
         replica_api::propose(&self.replica, command, deadline).await?;
-        // A concurrent login may have set a different secret first.
+        // A concurrent login may have set a different key first.
         let image = self.current_image(deadline).await?;
-        image.kv_auth().secret().cloned().ok_or_else(error::unexpected)
+        image
+            .kv_auth()
+            .secret()
+            .cloned()
+            .ok_or_else(error::unexpected_reply)
     }
 }
 
@@ -162,7 +164,7 @@ enum NewPassword {
     Hashed(String),
 }
 
-fn random_secret() -> KvSecret {
+fn random_signing_key() -> KvSecret {
     let secret = [entropy::random_u128(), entropy::random_u128()].map(u128::to_be_bytes);
     KvSecret(secret.concat().into())
 }
@@ -170,7 +172,7 @@ fn random_secret() -> KvSecret {
 #[tonic::async_trait]
 impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     async fn auth_enable(&self, request: Request<AuthEnableRequest>) -> RpcResult<AuthEnableResponse> {
-        let secret = random_secret();
+        let secret = random_signing_key();
         let change = KvAuthChange::Enable { secret };
         let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthEnableResponse { header }))
@@ -212,7 +214,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         if !is_correct.map_err(|_| error::too_many_requests())? {
             return Err(error::auth_failed());
         }
-        let secret = self.secret(&image, deadline).await?;
+        let secret = self.signing_key(&image, deadline).await?;
         self.guard.synchronize_clock(&self.replica, deadline).await;
         // Use the auth revision at which the password was read, so that a concurrent password change
         // invalidates the token.
@@ -234,14 +236,13 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         let password = if no_password {
             None
         } else {
-            // If both are given, etcd's `UserAdd` uses the plain password, whereas `UserChangePassword` uses
-            // the hash.
+            // Given both, etcd's `UserAdd` uses the plain password, but `UserChangePassword` uses the hash.
             let password = if request.password.is_empty() && !request.hashed_password.is_empty() {
                 NewPassword::Hashed(request.hashed_password)
             } else {
                 NewPassword::Plain(request.password)
             };
-            Some(self.hash(&credentials, password, deadline).await?)
+            Some(self.hash_password(&credentials, password, deadline).await?)
         };
         let change = KvAuthChange::AddUser {
             name: request.name,
@@ -258,7 +259,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             .authorized_read(request.metadata(), &KvRequirement::User(name))
             .await?;
         let user = image.kv_auth().user(name);
-        let user = user.ok_or_else(|| error::rule(KvAuthRule::UserNotFound))?;
+        let user = user.ok_or_else(|| error::auth(KvAuthRule::UserNotFound))?;
         let roles = user.roles.clone();
         Ok(Response::new(AuthUserGetResponse { header, roles }))
     }
@@ -299,7 +300,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             (_, false) => Some(NewPassword::Hashed(hashed_password)),
         };
         let password = match password {
-            Some(password) => Some(self.hash(&credentials, password, deadline).await?),
+            Some(password) => Some(self.hash_password(&credentials, password, deadline).await?),
             None => None,
         };
         let change = KvAuthChange::ChangePassword { name, password };
@@ -340,7 +341,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             .authorized_read(request.metadata(), &KvRequirement::Role(role))
             .await?;
         let permissions = image.kv_auth().role(role);
-        let permissions = permissions.ok_or_else(|| error::rule(KvAuthRule::RoleNotFound))?;
+        let permissions = permissions.ok_or_else(|| error::auth(KvAuthRule::RoleNotFound))?;
         let perm = convert::permissions(permissions);
         Ok(Response::new(AuthRoleGetResponse { header, perm }))
     }
@@ -367,7 +368,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         &self,
         request: Request<AuthRoleGrantPermissionRequest>,
     ) -> RpcResult<AuthRoleGrantPermissionResponse> {
-        let change = convert::grant_permission(request.get_ref()).map_err(error::rule)?;
+        let change = convert::grant_permission(request.get_ref()).map_err(error::auth)?;
         let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthRoleGrantPermissionResponse { header }))
     }

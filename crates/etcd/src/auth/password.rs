@@ -2,7 +2,7 @@
 //!
 //! Only a salted hash enters the log. Hashing runs on blocking threads, a few at once, and the queue for them
 //! is bounded in length and in time. New passwords get bcrypt, as in etcd. PBKDF2 is used until all members
-//! are upgraded to a release that has bcrypt, and for passwords that bcrypt would truncate.
+//! are upgraded to a version that has bcrypt, and for passwords that bcrypt would truncate.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -29,8 +29,7 @@ const BCRYPT_PASSWORD_BYTES_MAX: usize = 71;
 const PBKDF2_ROUNDS: u32 = if cfg!(test) { 10 } else { 210_000 };
 const PBKDF2_HASH_BYTES: usize = 64;
 
-/// Parses a request's `hashedPassword`: a bcrypt hash in base64. `None` if it is not one, or if its cost is
-/// too high.
+/// Parses a request's `hashedPassword`, a bcrypt hash in base64. `None` if it is malformed or too costly.
 pub(super) fn parse_hashed(hashed_password: &str) -> Option<KvPassword> {
     let text = base64::engine::general_purpose::STANDARD.decode(hashed_password);
     KvPassword::bcrypt(&text.ok()?).filter(|hash| hash.rounds <= KV_BCRYPT_COST_MAX)
@@ -81,9 +80,9 @@ pub(super) struct Busy;
 /// Fingerprints of the passwords that were found correct. They stay in memory, and a wrong guess never
 /// matches one, so guessing still costs the slow hash.
 #[derive(Default)]
-struct Verified(Mutex<BTreeSet<Vec<u8>>>);
+struct VerifiedCache(Mutex<BTreeSet<Vec<u8>>>);
 
-impl Verified {
+impl VerifiedCache {
     /// An HMAC of the password, keyed by the stored hash, so that it matches nothing after a password change.
     fn fingerprint(password: &str, stored: &KvPassword) -> Vec<u8> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &stored.hash);
@@ -91,35 +90,35 @@ impl Verified {
     }
 
     fn contains(&self, fingerprint: &[u8]) -> bool {
-        self.all().contains(fingerprint)
+        self.lock().contains(fingerprint)
     }
 
     fn insert(&self, fingerprint: Vec<u8>) {
-        let mut all = self.all();
+        let mut all = self.lock();
         if all.len() >= PASSWORDS_VERIFIED_MAX {
             all.clear();
         }
         all.insert(fingerprint);
     }
 
-    fn all(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-pub(super) struct Passwords {
-    waiting: Semaphore,
+pub(super) struct PasswordHasher {
+    queue_slots: Semaphore,
     permits: Arc<Semaphore>,
-    verified: Arc<Verified>,
+    verified: Arc<VerifiedCache>,
     tasks: TaskTracker,
     runtime: Handle,
 }
 
-impl Passwords {
+impl PasswordHasher {
     /// Hashes on blocking threads of `runtime`, tracked by `tasks`.
     pub(super) fn new(tasks: TaskTracker, runtime: Handle) -> Self {
         Self {
-            waiting: Semaphore::new(PASSWORDS_WAITING_MAX),
+            queue_slots: Semaphore::new(PASSWORDS_WAITING_MAX),
             permits: Arc::new(Semaphore::new(PASSWORD_HASHES_MAX)),
             verified: Arc::default(),
             tasks,
@@ -127,16 +126,16 @@ impl Passwords {
         }
     }
 
-    /// Hashes a new password. `has_bcrypt` is true if every replica can verify a bcrypt hash.
+    /// Hashes a new password. `use_bcrypt` is true if every replica can verify a bcrypt hash.
     pub(super) async fn hash(
         &self,
         password: String,
-        has_bcrypt: bool,
+        use_bcrypt: bool,
         deadline: Instant,
     ) -> Result<KvPassword, Busy> {
         let salt = entropy::random_u128().to_be_bytes();
         self.run_with_permit(deadline, move || {
-            let preferred = has_bcrypt.then(|| bcrypt_hash(&password, salt)).flatten();
+            let preferred = use_bcrypt.then(|| bcrypt_hash(&password, salt)).flatten();
             preferred.unwrap_or_else(|| pbkdf2_hash(&password, salt))
         })
         .await
@@ -148,7 +147,7 @@ impl Passwords {
         stored: KvPassword,
         deadline: Instant,
     ) -> Result<bool, Busy> {
-        let fingerprint = Verified::fingerprint(&password, &stored);
+        let fingerprint = VerifiedCache::fingerprint(&password, &stored);
         if self.verified.contains(&fingerprint) {
             return Ok(true);
         }
@@ -173,7 +172,7 @@ impl Passwords {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Busy> {
         let permit = {
-            let _queue_slot = self.waiting.try_acquire().map_err(|_| Busy)?;
+            let _queue_slot = self.queue_slots.try_acquire().map_err(|_| Busy)?;
             let permit = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned()).await;
             permit.map_err(|_| Busy)?.map_err(|_| Busy)?
         };
@@ -207,9 +206,9 @@ mod tests {
     #[tokio::test]
     async fn only_the_correct_password_matches_its_hash() {
         use KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
-        let passwords = Passwords::new(TaskTracker::new(), Handle::current());
+        let passwords = PasswordHasher::new(TaskTracker::new(), Handle::current());
         let (longest, too_long) = ("x".repeat(71), "x".repeat(72));
-        for (password, has_bcrypt, kind) in [
+        for (password, use_bcrypt, kind) in [
             ("secret", true, Bcrypt),
             ("", true, Bcrypt),
             (longest.as_str(), true, Bcrypt),
@@ -217,7 +216,7 @@ mod tests {
             ("é\0é", true, Pbkdf2HmacSha512),
             ("secret", false, Pbkdf2HmacSha512),
         ] {
-            let hash = || passwords.hash(password.to_owned(), has_bcrypt, deadline());
+            let hash = || passwords.hash(password.to_owned(), use_bcrypt, deadline());
             let (stored, again) = (hash().await.unwrap(), hash().await.unwrap());
             assert_eq!(stored.kind, kind, "{password:?}");
             assert_ne!(stored, again, "each hash has a different salt");
@@ -255,7 +254,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_repeated_correct_password_skips_the_slow_hash() {
-        let passwords = Passwords::new(TaskTracker::new(), Handle::current());
+        let passwords = PasswordHasher::new(TaskTracker::new(), Handle::current());
         let hash = || passwords.hash("secret".to_owned(), true, deadline());
         let (stored, other_hash) = (hash().await.unwrap(), hash().await.unwrap());
         for (password, want) in [("secret", true), ("guess", false)] {
@@ -266,7 +265,7 @@ mod tests {
                 Ok(want)
             );
         }
-        // From here on, whatever needs the slow hash fails.
+        // From here on, every check that needs the slow hash fails.
         passwords.permits.close();
         let cases = [
             ("secret", &stored, Ok(true)),
@@ -286,7 +285,7 @@ mod tests {
 
     #[tokio::test]
     async fn hashing_fails_at_the_deadline_or_when_the_queue_is_full() {
-        let passwords = Passwords::new(TaskTracker::new(), Handle::current());
+        let passwords = PasswordHasher::new(TaskTracker::new(), Handle::current());
         let semaphore = Arc::clone(&passwords.permits);
         let concurrency = u32::try_from(PASSWORD_HASHES_MAX).unwrap();
         let permits = semaphore
@@ -297,7 +296,7 @@ mod tests {
         assert_eq!(late, Err(Busy), "the deadline has passed");
         let full = u32::try_from(PASSWORDS_WAITING_MAX).unwrap();
         let waiting = passwords
-            .waiting
+            .queue_slots
             .acquire_many(full)
             .await
             .expect("the queue is empty");

@@ -1,4 +1,4 @@
-//! Proposes a write on behalf of its caller, whose permissions `Guard` checks now and again at apply time.
+//! Proposes a write for a caller. Its permissions are checked first, and again when the write is applied.
 //!
 //! A write may carry a proxy's request id ([`crate::proxy`]). The state machine returns a cached result to
 //! any caller that repeats such an id. To prevent leaks, the id's `client` is a hash of the proxy's secret
@@ -6,7 +6,7 @@
 //! can fetch only its own results, and never those of a replica or of the coordinator API.
 
 use quorate_kv::{KvAuthRule, KvCommand, KvRejection};
-use quorate_machine::{Command, Image, Rejection, Reply, RequestId};
+use quorate_machine::{Command, Rejection, Reply, RequestId, StateImage};
 use quorate_types::ClientId;
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
@@ -14,16 +14,17 @@ use tonic::Status;
 use tonic::metadata::AsciiMetadataValue;
 
 use super::credentials::Credentials;
-use super::guard::Guard;
+use super::guard::AuthGuard;
 use super::token;
+use crate::error;
+use crate::proxy::{self, REQUEST_ID_HEADER};
 use crate::replica_api::{self, ReplicaApi};
-use crate::{error, proxy};
 
 /// The maximum number of proposals for one request. A write is proposed again if the caller's credentials
 /// were out of date when it was applied.
-const ATTEMPTS: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
-impl Guard {
+impl AuthGuard {
     pub(crate) async fn propose<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -39,14 +40,14 @@ impl Guard {
                 return replica_api::propose(replica, command, deadline).await;
             }
             // Many clusters use client certificates with authentication off. Leave the check to the state
-            // machine then, because taking an `Image` (a view of the state) here would slow down writes.
+            // machine then, because taking an `StateImage` (a view of the state) here would slow down writes.
             if let Some(caller) = self.certificate_user(credentials) {
                 return replica_api::propose(replica, Command::AsUser(caller, Box::new(command)), deadline)
                     .await;
             }
         }
         let mut image = replica.local_image()?;
-        for _ in 1..ATTEMPTS {
+        for _ in 1..ATTEMPTS_MAX {
             let proposal = self
                 .build_proposal(replica, image, credentials, &command, deadline)
                 .await?;
@@ -75,7 +76,7 @@ impl Guard {
     async fn build_proposal<R: ReplicaApi>(
         &self,
         replica: &R,
-        image: Image,
+        image: StateImage,
         credentials: &Credentials,
         command: &Command,
         deadline: Instant,
@@ -83,7 +84,9 @@ impl Guard {
         let Some(need) = command.as_kv().and_then(KvCommand::requirement) else {
             return Ok(command.clone());
         };
-        let authorised = self.admit(replica, image, credentials, &need, deadline).await;
+        let authorised = self
+            .check_or_recheck(replica, image, credentials, &need, deadline)
+            .await;
         let (_, caller) = authorised.map_err(error::denied)?;
         Ok(match caller {
             Some(caller) => Command::AsUser(caller, Box::new(command.clone())),
@@ -120,7 +123,7 @@ impl Guard {
         mut command: Command,
         deadline: Instant,
     ) -> Result<Reply, Status> {
-        let malformed = || Status::invalid_argument(format!("etcdserver: invalid {}", proxy::REQUEST_ID));
+        let malformed = || Status::invalid_argument(format!("etcdserver: invalid {REQUEST_ID_HEADER}"));
         let request = self.request_id(credentials).ok_or_else(malformed)?;
         // The state machine returns a retry's cached result without a permission check. So verify the token
         // here, and do not trust a local state in which authentication is off.
@@ -147,15 +150,15 @@ impl Guard {
         let outcome = match rejection {
             // The proxy could not be registered for deduplication, so report no outcome for the write.
             Rejection::ClientLimit => return Err(error::rejected(rejection)),
-            Rejection::ClientUnknown { .. } => proxy::EXPIRED,
+            Rejection::ClientUnknown { .. } => proxy::PROXY_EVICTED,
             Rejection::Kv(KvRejection::Auth {
                 rule: KvAuthRule::OldRevision | KvAuthRule::UserEmpty,
-            }) => proxy::REJECTED_STALE,
+            }) => proxy::STALE_LOGIN,
             _ => proxy::REJECTED,
         };
         let mut status = error::rejected(rejection);
         let outcome = AsciiMetadataValue::from_static(outcome);
-        status.metadata_mut().insert(proxy::OUTCOME, outcome);
+        status.metadata_mut().insert(proxy::OUTCOME_HEADER, outcome);
         Err(status)
     }
 }

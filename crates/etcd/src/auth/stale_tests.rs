@@ -1,7 +1,7 @@
 //! Tests of requests to a replica whose local state is older than the cluster's. `enable_auth` creates root,
-//! and a user `one` that may read the key `a` through the role `r`. `Guard` checks a request's credentials.
-//! It trusts the local state for `BARRIER_VALID_FOR` after a ReadIndex round. `start_lagging` hides later
-//! writes from the replica; its argument says whether the replica knows that it is behind.
+//! and a user `one` that may read the key `a` through the role `r`. `AuthGuard` trusts the local state for
+//! `BARRIER_VALID_FOR` after a ReadIndex round. `start_lagging` hides later writes from the replica; its
+//! argument says whether the replica knows that it is behind.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use tonic::{Request, Status};
 
 use super::freshness::{BARRIER_VALID_FOR, FALLBACK_AFTER};
 use super::testing::{as_root, enable_auth, request_as};
-use super::{Credentials, Guard};
+use super::{AuthGuard, Credentials};
 use crate::cluster::Cluster;
 use crate::convert::member::Scheme;
 use crate::error;
@@ -58,14 +58,14 @@ fn serializable(user: &str) -> Request<RangeRequest> {
 
 /// Makes a call without credentials, as the first call after the replica's start.
 async fn call(replica: &TestReplica, name: &str) -> Result<(), Status> {
-    let guard = Guard::new();
+    let guard = AuthGuard::new();
     let kv = Kv::new(replica.clone(), guard.clone());
     let maintenance = Maintenance::new(replica.clone(), guard.clone());
     let cluster = Cluster {
         replica: replica.clone(),
         guard: guard.clone(),
         scheme: Scheme::Http,
-        list_access: crate::cluster::ListAccess::new(false),
+        list_access: crate::cluster::MemberListAccess::new(false),
     };
     match name {
         "Range" => kv.range(serializable("")).await.map(drop),
@@ -133,7 +133,7 @@ async fn a_joining_replica_without_a_leader_serves_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
-    let kv = Kv::new(replica_with_a_key(), Guard::new());
+    let kv = Kv::new(replica_with_a_key(), AuthGuard::new());
     enable_auth(&kv.replica);
     kv.range(serializable("one")).await.unwrap();
     kv.replica.start_lagging(false);
@@ -147,7 +147,7 @@ async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
 
 #[tokio::test(start_paused = true)]
 async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
-    let kv = Kv::new(replica_with_a_key(), Guard::new());
+    let kv = Kv::new(replica_with_a_key(), AuthGuard::new());
     kv.replica.fail_without_leader();
     let began = Instant::now();
     let mut short_timeout = serializable("");
@@ -168,7 +168,7 @@ async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
         .await
         .expect("readable without a root user");
 
-    kv.replica.recover();
+    kv.replica.stop_failing();
     enable_auth(&kv.replica);
     kv.replica.fail_without_leader();
     let status = kv

@@ -5,7 +5,7 @@ use quorate_kv::{KvAccess, KvAuthChange, KvCaller, KvPassword, KvPasswordKind, K
 use quorate_machine::Command;
 use tonic::Request;
 
-use super::Guard;
+use super::AuthGuard;
 use crate::testing::TestReplica;
 
 const SECRET: &[u8] = &[7; 32];
@@ -59,7 +59,7 @@ pub(crate) fn request_as<T>(user: &str, message: T) -> Request<T> {
     if !user.is_empty() {
         let user = user.to_owned();
         let revision = 1_000; // Above the auth revision of any test, so the token is never out of date.
-        let token = Guard::new().issue_token(&secret(), &KvCaller { user, revision });
+        let token = AuthGuard::new().issue_token(&secret(), &KvCaller { user, revision });
         let token = token.parse().unwrap();
         request.metadata_mut().insert("token", token);
     }

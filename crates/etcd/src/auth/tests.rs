@@ -26,7 +26,7 @@ use crate::testing::{
 };
 
 fn services() -> (Auth<TestReplica>, Kv<TestReplica>) {
-    let (replica, guard) = (TestReplica::new(), Guard::new());
+    let (replica, guard) = (TestReplica::new(), AuthGuard::new());
     let auth = Auth::new(
         replica.clone(),
         guard.clone(),
@@ -328,7 +328,7 @@ async fn a_full_quota_rejects_puts_but_not_deletes_of_an_authenticated_user() {
     let replica = TestReplica::new();
     enable_auth(&replica);
     replica.set_free_quota(0);
-    let kv = Kv::new(replica, Guard::new());
+    let kv = Kv::new(replica, AuthGuard::new());
     let (code, _) = error_of(kv.put(request_as("one", put_request("a", "v"))).await);
     assert_eq!(code, Code::ResourceExhausted);
     assert!(
@@ -342,12 +342,12 @@ async fn a_full_quota_rejects_puts_but_not_deletes_of_an_authenticated_user() {
 async fn maintenance_and_membership_changes_need_root() {
     let (auth, _) = services();
     enable_auth(&auth.replica);
-    let maintenance = Maintenance::new(auth.replica.clone(), Guard::new());
+    let maintenance = Maintenance::new(auth.replica.clone(), AuthGuard::new());
     let cluster = Cluster {
         replica: auth.replica.clone(),
-        guard: Guard::new(),
+        guard: AuthGuard::new(),
         scheme: Scheme::Http,
-        list_access: crate::cluster::ListAccess::new(false),
+        list_access: crate::cluster::MemberListAccess::new(false),
     };
     let unknown_code = |text: &str| (Code::Unknown, format!("auth: {text}"));
     for (user, want) in [
@@ -480,7 +480,7 @@ async fn bcrypt_is_used_only_once_every_replica_supports_it_and_older_hashes_kee
     let kind = |name: &str| Some(replica.image().kv_auth().user(name)?.password.as_ref()?.kind);
     let auth = Auth::new(
         replica.clone(),
-        Guard::new(),
+        AuthGuard::new(),
         TaskTracker::new(),
         Handle::current(),
     );

@@ -1,6 +1,6 @@
 //! Signed auth tokens.
 //!
-//! A token cannot be forged or altered without the cluster's secret, and every replica verifies it locally.
+//! A token cannot be forged or altered without the cluster's signing key. Every replica verifies it locally.
 //! etcd's simple token is a number that every member must remember. This token contains the user, the auth
 //! revision of the login and the issue time, so it also works at a new leader or at a replica that missed the
 //! login. [`super::expiry`] decides whether it has expired, and [`super::guard`] checks that its user exists.

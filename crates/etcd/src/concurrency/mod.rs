@@ -8,8 +8,7 @@
 //! waiters is bounded, and a waiter whose key is deleted fails at once instead of when it reaches the front.
 //!
 //! Reads and writes go through `KV` and `Lease` with the caller's token. So a user needs permission to read
-//! the queue and to write its own key. If the user may no longer delete that key, it stays until its lease
-//! ends.
+//! the queue and to write its own key. A key that its user may no longer delete stays until its lease ends.
 
 pub(crate) mod queue;
 #[cfg(test)]
@@ -25,7 +24,7 @@ use quorate_api::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest,
     RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
-use quorate_api::timeout_of;
+use quorate_api::grpc_timeout;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -42,6 +41,7 @@ use crate::replica_api::ReplicaApi;
 use crate::watch::Watch;
 use queue::{Enqueued, Queue, QueueEntry, QueuePosition};
 
+const NO_LEASE: i64 = 0;
 /// The TTL of the lease that is granted to a waiter without one, in seconds.
 const LEASE_TTL_S: i64 = 60;
 /// The timeout for deleting a waiter's key, after which the key stays until its lease ends. It is shorter
@@ -62,7 +62,7 @@ pub(crate) struct WaitQueues<R> {
 #[derive(Debug, Clone)]
 pub(crate) struct Waiter {
     pub(crate) name: Bytes,
-    /// The lease id, or 0 to grant a new lease.
+    /// The lease id, or [`NO_LEASE`] to grant a new lease.
     pub(crate) lease: i64,
     /// The value for the waiter's key. If the key exists already, its value is replaced.
     pub(crate) value: Option<Bytes>,
@@ -98,8 +98,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
         }
     }
 
-    /// Joins the queue and waits until the waiter is first. This runs in a task, which deletes the key if the
-    /// call is dropped.
+    /// Joins the queue and waits to be first. A task does this, and deletes the key if the call is dropped.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         metadata: MetadataMap,
@@ -107,7 +106,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
     ) -> Result<Acquired, Status> {
         let permit = self.try_permit()?;
         let cancelled = CancellationToken::new();
-        let _until_dropped = cancelled.clone().drop_guard();
+        let _cancel_on_drop = cancelled.clone().drop_guard();
         let queues = Arc::clone(self);
         let task = self.tasks.spawn(async move {
             let acquired = queues.enqueue_and_wait(&metadata, waiter, &cancelled).await;
@@ -124,7 +123,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
         cancelled: &CancellationToken,
     ) -> Result<Acquired, Status> {
         // Start the timer first, because the time to write the key counts too.
-        let timed_out = sleep_or_pend(timeout_of(metadata));
+        let timed_out = sleep_or_pend(grpc_timeout(metadata));
         let (lease, is_new_lease) = self.lease_or_grant(metadata, waiter.lease).await?;
         let attempt = async {
             let queue = Queue::of(&waiter.name);
@@ -175,13 +174,13 @@ impl<R: ReplicaApi> WaitQueues<R> {
         }
     }
 
-    /// Returns `lease`, or grants a new lease if it is 0. The flag is true for a new lease.
+    /// Returns `lease`, or grants a new lease for [`NO_LEASE`]. The flag is true for a new lease.
     pub(crate) async fn lease_or_grant(
         &self,
         metadata: &MetadataMap,
         lease: i64,
     ) -> Result<(i64, bool), Status> {
-        if lease != 0 {
+        if lease != NO_LEASE {
             return Ok((lease, false));
         }
         let request = LeaseGrantRequest {
@@ -190,7 +189,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
         };
         let mut request = request_with(metadata, request);
         // Remove the proxy's request id: it is meant for the write of the waiter's key, not for this grant.
-        request.metadata_mut().remove(crate::proxy::REQUEST_ID);
+        request.metadata_mut().remove(crate::proxy::REQUEST_ID_HEADER);
         let granted = self.lease.lease_grant(request).await;
         let granted = granted.map_err(error::from_internal_call)?;
         Ok((granted.into_inner().id, true))
@@ -206,11 +205,10 @@ impl<R: ReplicaApi> WaitQueues<R> {
     ) -> Result<Enqueued, Status> {
         let value = waiter.value.clone().unwrap_or_default();
         let response = self.txn(metadata, queue.enqueue(key, &value, lease)).await?;
-        Enqueued::of(response).ok_or_else(error::unexpected)
+        Enqueued::of(response).ok_or_else(error::unexpected_reply)
     }
 
-    /// Waits until the waiter has no predecessor. Returns the header of a linearizable read that finds its
-    /// key.
+    /// Waits until the waiter is first. Returns the header of a linearizable read that finds its key.
     async fn wait_until_first(
         &self,
         metadata: &MetadataMap,
@@ -224,7 +222,9 @@ impl<R: ReplicaApi> WaitQueues<R> {
             // The view of the state (`local_image`) is dropped at once, and not held while waiting.
             let position = entry.position_in(&self.kv.replica.local_image()?);
             match position.map_err(error::rejected)? {
-                QueuePosition::Lost => return Err(error::concurrency(ConcurrencyError::SessionExpired)),
+                QueuePosition::KeyDeleted => {
+                    return Err(error::concurrency(ConcurrencyError::SessionExpired));
+                }
                 QueuePosition::First => break,
                 QueuePosition::Behind(predecessor) if watched.as_ref() == Some(&predecessor) => {
                     notifier.changed().await

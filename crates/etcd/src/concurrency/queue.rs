@@ -14,9 +14,9 @@ use quorate_api::etcdserverpb::{
     TxnRequest, TxnResponse,
 };
 use quorate_kv::{KvOrder, KvRange, KvTarget};
-use quorate_machine::{Image, Rejection};
+use quorate_machine::{Rejection, StateImage};
 
-use crate::convert::unsigned;
+use crate::convert::to_u64;
 
 /// The keys of one lock or election.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,8 +53,7 @@ pub(super) enum QueuePosition {
     First,
     /// The waiter is behind the predecessor with this key.
     Behind(Bytes),
-    /// The waiter's key was deleted.
-    Lost,
+    KeyDeleted,
 }
 
 impl Queue {
@@ -73,7 +72,7 @@ impl Queue {
         [&self.prefix, number.as_bytes()].concat().into()
     }
 
-    pub(crate) fn first(&self) -> RangeRequest {
+    pub(crate) fn read_first(&self) -> RangeRequest {
         RangeRequest {
             key: self.prefix.clone(),
             range_end: self.end.clone(),
@@ -86,7 +85,7 @@ impl Queue {
 
     /// A transaction that creates the waiter's key unless it exists, and reads the first waiter's key.
     pub fn enqueue(&self, key: &Bytes, value: &Bytes, lease: i64) -> TxnRequest {
-        let first = || op(Request::RequestRange(self.first()));
+        let first = || op(Request::RequestRange(self.read_first()));
         let put = Request::RequestPut(put(key, value, lease));
         TxnRequest {
             compare: vec![create_revision_is(key, 0)],
@@ -129,8 +128,8 @@ impl Enqueued {
 
 impl QueueEntry {
     /// The waiter's position in `image`, a read-only view of the state.
-    pub(super) fn position_in(&self, image: &Image) -> Result<QueuePosition, Rejection> {
-        let create_revision = unsigned(self.create_revision);
+    pub(super) fn position_in(&self, image: &StateImage) -> Result<QueuePosition, Rejection> {
+        let create_revision = to_u64(self.create_revision);
         let own = KvRange {
             key: self.key.clone(),
             keys_only: true,
@@ -138,7 +137,7 @@ impl QueueEntry {
         };
         let own = image.kv_range(&own)?;
         if own.rows.first().map(|row| row.row.create_revision.0) != Some(create_revision) {
-            return Ok(QueuePosition::Lost);
+            return Ok(QueuePosition::KeyDeleted);
         }
         let predecessor = KvRange {
             key: self.queue.prefix.clone(),
@@ -174,7 +173,7 @@ impl QueueEntry {
             sort_order: SortOrder::Descend.into(),
             max_create_revision: (self.create_revision - 1).max(1),
             keys_only: true,
-            ..self.queue.first()
+            ..self.queue.read_first()
         };
         TxnRequest {
             success: [self.read(), predecessor]
@@ -284,8 +283,8 @@ mod tests {
             ("the first waiter", entry("q/1", 2), QueuePosition::First),
             ("the second waiter", entry("q/2", 3), behind("q/1")),
             ("the third waiter", entry("q/3", 5), behind("q/2")),
-            ("a deleted key", entry("q/4", 9), QueuePosition::Lost),
-            ("a recreated key", entry("q/3", 4), QueuePosition::Lost),
+            ("a deleted key", entry("q/4", 9), QueuePosition::KeyDeleted),
+            ("a recreated key", entry("q/3", 4), QueuePosition::KeyDeleted),
         ];
         for (case, entry, want) in cases {
             assert_eq!(entry.position_in(&replica.image()).unwrap(), want, "{case}");

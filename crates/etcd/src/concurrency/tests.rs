@@ -10,7 +10,7 @@ use tonic::Code;
 use super::*;
 use crate::auth::testing::{enable_auth, request_as};
 use crate::lock::Lock;
-use crate::testing::{Fixture, bytes, delete_command, error_of, failure};
+use crate::testing::{LockFixture, bytes, delete_command, error_of, failure};
 
 fn request(lease: i64) -> Request<LockRequest> {
     Request::new(LockRequest {
@@ -19,12 +19,15 @@ fn request(lease: i64) -> Request<LockRequest> {
     })
 }
 
-fn spawn_lock(fixture: &Fixture, request: Request<LockRequest>) -> JoinHandle<Result<LockResponse, Status>> {
+fn spawn_lock(
+    fixture: &LockFixture,
+    request: Request<LockRequest>,
+) -> JoinHandle<Result<LockResponse, Status>> {
     let lock = Lock(Arc::clone(&fixture.queues));
     tokio::spawn(async move { lock.lock(request).await.map(Response::into_inner) })
 }
 
-async fn lock(fixture: &Fixture, lease: i64) -> Result<LockResponse, Status> {
+async fn lock(fixture: &LockFixture, lease: i64) -> Result<LockResponse, Status> {
     spawn_lock(fixture, request(lease)).await.unwrap()
 }
 
@@ -36,7 +39,7 @@ fn acquired(response: Result<LockResponse, Status>) -> (i64, Bytes) {
 
 #[tokio::test]
 async fn waiters_acquire_the_lock_in_request_order() {
-    let fixture = Fixture::with_leases(&[1, 2, 3]);
+    let fixture = LockFixture::with_leases(&[1, 2, 3]);
     assert_eq!(acquired(lock(&fixture, 1).await), (2, bytes("l/1")));
     assert_eq!(
         acquired(lock(&fixture, 1).await),
@@ -69,7 +72,7 @@ async fn waiters_acquire_the_lock_in_request_order() {
 
 #[tokio::test]
 async fn cancelling_a_waiter_does_not_give_its_successor_the_lock() {
-    let fixture = Fixture::with_leases(&[1, 2, 3]);
+    let fixture = LockFixture::with_leases(&[1, 2, 3]);
     acquired(lock(&fixture, 1).await);
     let second = spawn_lock(&fixture, request(2));
     fixture.wait_for_key("l/2", true).await;
@@ -87,11 +90,10 @@ async fn cancelling_a_waiter_does_not_give_its_successor_the_lock() {
 
 #[tokio::test]
 async fn a_request_cancelled_while_its_key_is_written_leaves_no_key() {
-    let fixture = Fixture::with_leases(&[1]);
+    let fixture = LockFixture::with_leases(&[1]);
     let cancelled = CancellationToken::new();
     cancelled.cancel();
-    // Lease 0 makes the server grant a lease for the waiter.
-    for (lease, remaining_leases) in [(1, 1), (0, 1)] {
+    for (lease, remaining_leases) in [(1, 1), (NO_LEASE, 1)] {
         let waiter = Waiter {
             name: bytes("l"),
             lease,
@@ -113,7 +115,7 @@ async fn a_request_cancelled_while_its_key_is_written_leaves_no_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_that_times_out_leaves_no_key() {
-    let fixture = Fixture::with_leases(&[1, 2]);
+    let fixture = LockFixture::with_leases(&[1, 2]);
     acquired(lock(&fixture, 1).await);
     let mut with_timeout = request(2);
     with_timeout.set_timeout(Duration::from_secs(60));
@@ -129,7 +131,7 @@ async fn a_waiter_that_times_out_leaves_no_key() {
 
 #[tokio::test]
 async fn a_waiter_whose_key_is_deleted_fails_at_once() {
-    let fixture = Fixture::with_leases(&[1, 2, 3]);
+    let fixture = LockFixture::with_leases(&[1, 2, 3]);
     acquired(lock(&fixture, 1).await);
     let expired = || failure(Code::Unknown, "mutex: session is expired");
     let deleted = spawn_lock(&fixture, request(2));
@@ -147,14 +149,14 @@ async fn a_waiter_whose_key_is_deleted_fails_at_once() {
 
 #[tokio::test]
 async fn a_waiter_without_a_lease_is_granted_one() {
-    let fixture = Fixture::with_leases(&[]);
-    let (_, key) = acquired(lock(&fixture, 0).await);
+    let fixture = LockFixture::with_leases(&[]);
+    let (_, key) = acquired(lock(&fixture, NO_LEASE).await);
     let leases = fixture.replica.image().kv_leases();
     let granted = leases.iter().next().unwrap();
     assert_eq!(granted.ttl_s, 60);
     assert_eq!(key, format!("l/{:x}", granted.grant.lease));
     // Cancelling the second waiter revokes the lease that it was granted.
-    let second = spawn_lock(&fixture, request(0));
+    let second = spawn_lock(&fixture, request(NO_LEASE));
     let mut revisions = fixture.replica.kv_revisions().await;
     revisions
         .wait_for(|revision| revision.0 == 3)
@@ -169,8 +171,8 @@ async fn a_waiter_without_a_lease_is_granted_one() {
 }
 
 #[tokio::test]
-async fn a_leader_change_interrupts_no_wait() {
-    let fixture = Fixture::with_leases(&[1, 2]);
+async fn a_raft_leader_change_does_not_interrupt_a_waiter() {
+    let fixture = LockFixture::with_leases(&[1, 2]);
     acquired(lock(&fixture, 1).await);
     let second = spawn_lock(&fixture, request(2));
     fixture.wait_for_key("l/2", true).await;
@@ -178,7 +180,7 @@ async fn a_leader_change_interrupts_no_wait() {
     fixture.replica.set_has_leader(false);
     yield_now().await;
     assert!(!second.is_finished());
-    fixture.replica.recover();
+    fixture.replica.stop_failing();
     fixture.replica.set_has_leader(true);
     fixture.replica.apply_all([delete_command("l/1", "")]);
     assert_eq!(acquired(second.await.unwrap()), (4, bytes("l/2")));
@@ -186,7 +188,7 @@ async fn a_leader_change_interrupts_no_wait() {
 
 #[tokio::test]
 async fn shutdown_fails_waiters_and_deletes_their_keys() {
-    let fixture = Fixture::with_leases(&[1, 2]);
+    let fixture = LockFixture::with_leases(&[1, 2]);
     acquired(lock(&fixture, 1).await);
     let second = spawn_lock(&fixture, request(2));
     fixture.wait_for_key("l/2", true).await;
@@ -198,7 +200,7 @@ async fn shutdown_fails_waiters_and_deletes_their_keys() {
 
 #[tokio::test]
 async fn a_lock_needs_permission_for_its_keys() {
-    let fixture = Fixture::with_leases(&[1, 2]);
+    let fixture = LockFixture::with_leases(&[1, 2]);
     enable_auth(&fixture.replica); // The user "one" may read the keys a..m, and write a..c.
     let lock_as = |user: &str, name: &str, lease| {
         let name = bytes(name);
@@ -238,7 +240,7 @@ async fn a_lock_needs_permission_for_its_keys() {
 
 #[tokio::test]
 async fn failed_lock_requests_get_etcds_errors() {
-    let fixture = Fixture::with_leases(&[1]);
+    let fixture = LockFixture::with_leases(&[1]);
     let no_lease = failure(Code::Unknown, "etcdserver: requested lease not found");
     assert_eq!(error_of(lock(&fixture, 404).await), no_lease);
     let service = Lock(Arc::clone(&fixture.queues));
@@ -248,7 +250,7 @@ async fn failed_lock_requests_get_etcds_errors() {
     fixture.replica.fail_without_leader();
     let no_leader = failure(Code::Unavailable, "etcdserver: no leader");
     assert_eq!(error_of(lock(&fixture, 1).await), no_leader);
-    fixture.replica.recover();
+    fixture.replica.stop_failing();
     let permits = u32::try_from(WAITERS_MAX).unwrap();
     let taken = Arc::clone(&fixture.queues.permits).try_acquire_many_owned(permits);
     let too_many = failure(Code::ResourceExhausted, "etcdserver: too many requests");

@@ -5,12 +5,12 @@
 
 use quorate_api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_kv::{KvAlarm, KvAlarmKind};
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_replica::KvSpace;
 use quorate_types::NodeId;
 
 /// The sorted alarms that the replica `member` reports, given its state (`image`) and its quota usage.
-pub(crate) fn active(image: &Image, member: NodeId, space: &KvSpace) -> Vec<KvAlarm> {
+pub(crate) fn active_alarms(image: &StateImage, member: NodeId, space: &KvSpace) -> Vec<KvAlarm> {
     let mut alarms = image.kv_alarms();
     alarms.extend(space.is_full().then_some(KvAlarm {
         kind: KvAlarmKind::NoSpace,
@@ -22,7 +22,7 @@ pub(crate) fn active(image: &Image, member: NodeId, space: &KvSpace) -> Vec<KvAl
 }
 
 /// The alarm that a request names; `None` for the type `NONE` and for unknown types.
-pub(crate) fn named(request: &AlarmRequest) -> Option<KvAlarm> {
+pub(crate) fn from_request(request: &AlarmRequest) -> Option<KvAlarm> {
     let kind = match request.alarm() {
         AlarmType::None => return None,
         AlarmType::Nospace => KvAlarmKind::NoSpace,
@@ -32,7 +32,7 @@ pub(crate) fn named(request: &AlarmRequest) -> Option<KvAlarm> {
     Some(KvAlarm { kind, member })
 }
 
-pub(crate) fn message(alarm: KvAlarm) -> AlarmMember {
+pub(crate) fn to_proto(alarm: KvAlarm) -> AlarmMember {
     let kind = match alarm.kind {
         KvAlarmKind::NoSpace => AlarmType::Nospace,
         KvAlarmKind::Corrupt => AlarmType::Corrupt,
@@ -44,7 +44,7 @@ pub(crate) fn message(alarm: KvAlarm) -> AlarmMember {
 }
 
 /// An alarm as etcd prints it among a member's errors, with the trailing space.
-pub(crate) fn text(alarm: &KvAlarm) -> String {
+pub(crate) fn error_text(alarm: &KvAlarm) -> String {
     match alarm.member {
         0 => format!("alarm:{} ", alarm.kind),
         member => format!("memberID:{member} alarm:{} ", alarm.kind),

@@ -11,7 +11,7 @@ use quorate_kv::{KvCompare, KvOperand, KvRelation};
 /// A version is never negative, so version compares can express "always", "never" and "the key exists".
 const ALWAYS: (KvRelation, KvOperand) = (KvRelation::Greater, KvOperand::Version(-1));
 const NEVER: (KvRelation, KvOperand) = (KvRelation::Less, KvOperand::Version(0));
-const PRESENT: (KvRelation, KvOperand) = (KvRelation::Greater, KvOperand::Version(0));
+const KEY_EXISTS: (KvRelation, KvOperand) = (KvRelation::Greater, KvOperand::Version(0));
 
 pub(super) fn convert(compare: Compare) -> KvCompare {
     let target = CompareTarget::try_from(compare.target);
@@ -24,7 +24,7 @@ pub(super) fn convert(compare: Compare) -> KvCompare {
         (Ok(CompareResult::Equal), Err(_)) => ALWAYS,
         (Ok(_), Err(_)) => NEVER,
         // A value compare on a missing key is false, whatever the relation.
-        (Err(_), Ok(CompareTarget::Value)) => PRESENT,
+        (Err(_), Ok(CompareTarget::Value)) => KEY_EXISTS,
         (Err(_), _) => ALWAYS,
     };
     KvCompare {
@@ -108,7 +108,7 @@ mod tests {
             (2, -1, None, NEVER),
             (3, i32::MAX, None, NEVER),
             (4, 0, Some(TargetUnion::Version(9)), ALWAYS),
-            (-1, 3, Some(TargetUnion::Value(value())), PRESENT),
+            (-1, 3, Some(TargetUnion::Value(value())), KEY_EXISTS),
             (4, 5, None, ALWAYS),
         ];
         for (result, target, target_union, want) in cases {

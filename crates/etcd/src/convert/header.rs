@@ -3,7 +3,7 @@
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_types::{ClusterId, NodeId, Revision, Term};
 
-use super::signed;
+use super::to_i64;
 
 /// The fields of a response header that identify the responding replica and its term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl HeaderFields {
         ResponseHeader {
             cluster_id: low_bits.max(1),
             member_id: self.node.0,
-            revision: signed(revision.0),
+            revision: to_i64(revision.0),
             raft_term: self.term.0,
         }
     }

@@ -9,9 +9,9 @@ use quorate_machine::Command;
 use quorate_replica::KvLeaseTime;
 use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 
-use super::signed;
+use super::to_i64;
 use crate::limits::LEASE_TTL_S_MIN;
-use crate::rejection::Invalid;
+use crate::rejection::BadRequest;
 
 /// Returns the lease id, the TTL in seconds and the command for a grant. The id is derived from `random` if
 /// the client chose none. The TTL is capped at `ttl_max_s`.
@@ -19,7 +19,7 @@ pub(crate) fn grant(
     request: &LeaseGrantRequest,
     random: u64,
     ttl_max_s: Option<u64>,
-) -> Result<(i64, u64, Command), Invalid> {
+) -> Result<(i64, u64, Command), BadRequest> {
     let lease = match request.id {
         // A generated id is positive, as in etcd.
         0 => (random & i64::MAX.cast_unsigned()).max(1).cast_signed(),
@@ -28,7 +28,7 @@ pub(crate) fn grant(
     // A TTL below the minimum, even a negative one, is raised to the minimum.
     let ttl_s = u64::try_from(request.ttl).unwrap_or(0).max(LEASE_TTL_S_MIN);
     if ttl_s > KV_LEASE_TTL_S_MAX {
-        return Err(Invalid::TtlTooLarge);
+        return Err(BadRequest::TtlTooLarge);
     }
     let ttl_s = ttl_max_s.map_or(ttl_s, |max| ttl_s.min(max));
     Ok((lease, ttl_s, Command::Kv(KvCommand::GrantLease { lease, ttl_s })))
@@ -38,7 +38,7 @@ pub(crate) fn granted(header: ResponseHeader, lease: i64, ttl_s: u64) -> LeaseGr
     LeaseGrantResponse {
         header: Some(header),
         id: lease,
-        ttl: signed(ttl_s),
+        ttl: to_i64(ttl_s),
         error: String::new(),
     }
 }
@@ -52,7 +52,7 @@ pub(crate) fn keep_alive(
     LeaseKeepAliveResponse {
         header: Some(header),
         id: lease,
-        ttl: time.map_or(0, |time| signed(time.ttl_s)),
+        ttl: time.map_or(0, |time| to_i64(time.ttl_s)),
     }
 }
 
@@ -66,8 +66,8 @@ pub(crate) fn time_to_live(
     LeaseTimeToLiveResponse {
         header: Some(header),
         id: lease,
-        ttl: time.map_or(-1, |time| signed(time.left.as_secs())),
-        granted_ttl: time.map_or(0, |time| signed(time.ttl_s)),
+        ttl: time.map_or(-1, |time| to_i64(time.left.as_secs())),
+        granted_ttl: time.map_or(0, |time| to_i64(time.ttl_s)),
         keys,
     }
 }
@@ -97,7 +97,12 @@ mod tests {
             ("a negative TTL", 7, i64::MIN, Ok((7, 2))),
             ("a TTL below the minimum", 7, 1, Ok((7, 2))),
             ("the maximum TTL", 7, max, Ok((7, KV_LEASE_TTL_S_MAX))),
-            ("a TTL above the maximum", 7, max + 1, Err(Invalid::TtlTooLarge)),
+            (
+                "a TTL above the maximum",
+                7,
+                max + 1,
+                Err(BadRequest::TtlTooLarge),
+            ),
         ];
         for (name, id, ttl, want) in cases {
             let parsed = grant(&LeaseGrantRequest { id, ttl }, 9, None);
@@ -114,7 +119,7 @@ mod tests {
             ("at the cap", 10, Ok(10)),
             ("below the cap", 3, Ok(3)),
             ("a TTL of zero", 0, Ok(2)),
-            ("above etcd's maximum", max + 1, Err(Invalid::TtlTooLarge)),
+            ("above etcd's maximum", max + 1, Err(BadRequest::TtlTooLarge)),
         ];
         for (name, ttl, want) in cases {
             let parsed = grant(&LeaseGrantRequest { id: 7, ttl }, 9, Some(10));

@@ -7,8 +7,8 @@ use quorate_kv::KvAlarm;
 use quorate_replica::KvSpace;
 use quorate_types::{Index, NodeId};
 
-use super::{alarm, signed};
-use crate::rejection::{AdminError, Invalid};
+use super::{alarm, to_i64};
+use crate::rejection::{AdminError, BadRequest};
 
 /// The etcd version that this API reports. Clients compare it to detect features. Quorate's own version
 /// appears in `quorate status`, in `/status.json` and in snapshots.
@@ -34,7 +34,7 @@ pub(crate) fn status(
     let index = |index: Option<Index>| index.map_or(0, |index| index.0);
     // The state is in memory and has no free pages, so both sizes are equal. They are never 0, because
     // etcdctl 3.6 divides by the size.
-    let bytes = signed(space.taken_bytes.max(1));
+    let bytes = to_i64(space.taken_bytes.max(1));
     let no_leader = raft_status
         .leader
         .is_none()
@@ -49,10 +49,10 @@ pub(crate) fn status(
         raft_applied_index: index(raft_status.applied),
         errors: no_leader
             .into_iter()
-            .chain(alarms.iter().map(alarm::text))
+            .chain(alarms.iter().map(alarm::error_text))
             .chain(raft_status.fault)
             .collect(),
-        db_size_quota: signed(space.quota_bytes),
+        db_size_quota: to_i64(space.quota_bytes),
         is_learner: raft_status.is_learner,
         header: Some(header),
         ..StatusResponse::default()
@@ -61,12 +61,12 @@ pub(crate) fn status(
 
 /// Downgrades are not supported, so this always returns an error for the client: `Err` rejects the target
 /// version, and `Ok` holds the error for any other action.
-pub(crate) fn downgrade(request: &DowngradeRequest) -> Result<AdminError, Invalid> {
+pub(crate) fn downgrade_error(request: &DowngradeRequest) -> Result<AdminError, BadRequest> {
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate | DowngradeAction::Enable) => Err(if is_version(&request.version) {
-            Invalid::DowngradeTarget
+            BadRequest::DowngradeTarget
         } else {
-            Invalid::DowngradeFormat
+            BadRequest::DowngradeFormat
         }),
         Ok(DowngradeAction::Cancel) => Ok(AdminError::NoDowngrade),
         Err(_) => Ok(AdminError::UnknownMethod),
@@ -168,17 +168,17 @@ mod tests {
     fn every_downgrade_request_is_rejected() {
         let (validate, enable, cancel) = (0, 1, 2);
         let cases = [
-            (validate, "3.4", Err(Invalid::DowngradeTarget)),
-            (enable, "3.4", Err(Invalid::DowngradeTarget)),
-            (validate, "3.4.7", Err(Invalid::DowngradeTarget)),
-            (validate, "3.4.7-rc.0+x", Err(Invalid::DowngradeTarget)),
-            (validate, "", Err(Invalid::DowngradeFormat)),
-            (validate, "3", Err(Invalid::DowngradeFormat)),
-            (validate, "3.4-rc.0", Err(Invalid::DowngradeFormat)),
-            (validate, "3.4.7.1", Err(Invalid::DowngradeFormat)),
-            (enable, "v3.4", Err(Invalid::DowngradeFormat)),
-            (enable, "3.+4", Err(Invalid::DowngradeFormat)),
-            (enable, "3.99999999999999999999", Err(Invalid::DowngradeFormat)),
+            (validate, "3.4", Err(BadRequest::DowngradeTarget)),
+            (enable, "3.4", Err(BadRequest::DowngradeTarget)),
+            (validate, "3.4.7", Err(BadRequest::DowngradeTarget)),
+            (validate, "3.4.7-rc.0+x", Err(BadRequest::DowngradeTarget)),
+            (validate, "", Err(BadRequest::DowngradeFormat)),
+            (validate, "3", Err(BadRequest::DowngradeFormat)),
+            (validate, "3.4-rc.0", Err(BadRequest::DowngradeFormat)),
+            (validate, "3.4.7.1", Err(BadRequest::DowngradeFormat)),
+            (enable, "v3.4", Err(BadRequest::DowngradeFormat)),
+            (enable, "3.+4", Err(BadRequest::DowngradeFormat)),
+            (enable, "3.99999999999999999999", Err(BadRequest::DowngradeFormat)),
             (cancel, "", Ok(AdminError::NoDowngrade)),
             (3, "3.4", Ok(AdminError::UnknownMethod)),
         ];
@@ -187,7 +187,7 @@ mod tests {
                 action,
                 version: version.to_owned(),
             };
-            assert_eq!(downgrade(&request), want, "{request:?}");
+            assert_eq!(downgrade_error(&request), want, "{request:?}");
         }
     }
 }

@@ -11,7 +11,7 @@ use quorate_kv::PendingMember;
 use quorate_replica::{MemberChange, Relocation};
 use quorate_types::{Member, NodeId, check_address};
 
-use crate::rejection::{AdminError, Invalid};
+use crate::rejection::{AdminError, BadRequest};
 
 /// The schemes of the members' client and peer URLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Members {
     }
 
     /// As in etcd, an unstarted member has no name and no client URL.
-    pub(crate) fn listed(&self, scheme: Scheme) -> Vec<pb::Member> {
+    pub(crate) fn to_proto(&self, scheme: Scheme) -> Vec<pb::Member> {
         let unstarted = self.unstarted.iter().map(|pending| {
             let address = Some(&pending.new.peer_address).filter(|address| !address.is_empty());
             pb::Member {
@@ -69,7 +69,7 @@ impl Members {
                 ..pb::Member::default()
             }
         });
-        let mut members = listed(&self.started, scheme);
+        let mut members = to_proto(&self.started, scheme);
         members.extend(unstarted);
         members
     }
@@ -98,51 +98,51 @@ impl Members {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Addition {
+pub(crate) enum AddAction {
     /// Adds an unstarted member with this peer address.
-    Unstarted(String),
+    AddUnstarted(String),
     /// Changes nothing, because the replica has already joined as a learner.
-    Joined(NodeId),
+    AlreadyLearner(NodeId),
     /// Promotes a learner that has joined already.
     Promote(NodeId),
 }
 
-pub(crate) fn listed(membership: &[(Member, bool)], scheme: Scheme) -> Vec<pb::Member> {
-    let listed = |(member, is_voter): &(Member, bool)| pb::Member {
+pub(crate) fn to_proto(membership: &[(Member, bool)], scheme: Scheme) -> Vec<pb::Member> {
+    let convert = |(member, is_voter): &(Member, bool)| pb::Member {
         id: member.node.0,
         name: member.name.to_string(),
         peer_ur_ls: vec![scheme.peer_url(&member.peer_address)],
         client_ur_ls: vec![scheme.client_url(&member.client_address)],
         is_learner: !is_voter,
     };
-    membership.iter().map(listed).collect()
+    membership.iter().map(convert).collect()
 }
 
 /// The `host:port` of each URL. At least one URL is required. The scheme is ignored, because the cluster's
 /// configuration decides whether a port uses TLS.
-pub(crate) fn addresses(urls: &[String]) -> Result<BTreeSet<String>, Invalid> {
+pub(crate) fn parse_peer_urls(urls: &[String]) -> Result<BTreeSet<String>, BadRequest> {
     if urls.is_empty() {
-        return Err(Invalid::MemberUrls);
+        return Err(BadRequest::MemberUrls);
     }
     urls.iter().map(|url| address(url)).collect()
 }
 
-fn address(url: &str) -> Result<String, Invalid> {
-    let (scheme, address) = url.trim().split_once("://").ok_or(Invalid::MemberUrls)?;
+fn address(url: &str) -> Result<String, BadRequest> {
+    let (scheme, address) = url.trim().split_once("://").ok_or(BadRequest::MemberUrls)?;
     // etcd accepts Unix socket URLs too, although no member listens on one here.
     let is_known = ["http", "https", "unix", "unixs"].contains(&scheme);
     if is_known && check_address(address).is_ok() {
         Ok(address.to_owned())
     } else {
-        Err(Invalid::MemberUrls)
+        Err(BadRequest::MemberUrls)
     }
 }
 
-pub(crate) fn addition(
+pub(crate) fn add_action(
     addresses: BTreeSet<String>,
     is_learner: bool,
     members: &Members,
-) -> Result<Addition, AdminError> {
+) -> Result<AddAction, AdminError> {
     let is_joined =
         |(member, is_voter): &&(Member, bool)| !is_voter && addresses.iter().eq([&member.peer_address]);
     let joined = members
@@ -150,11 +150,11 @@ pub(crate) fn addition(
         .iter()
         .find(is_joined)
         .map(|(member, _)| member.node);
-    let address = free_address(addresses, joined, members)?;
+    let address = unused_address(addresses, joined, members)?;
     Ok(match joined {
-        None => Addition::Unstarted(address),
-        Some(node) if is_learner => Addition::Joined(node),
-        Some(node) => Addition::Promote(node),
+        None => AddAction::AddUnstarted(address),
+        Some(node) if is_learner => AddAction::AlreadyLearner(node),
+        Some(node) => AddAction::Promote(node),
     })
 }
 
@@ -188,7 +188,7 @@ pub(crate) fn promote_change(node: NodeId) -> MemberChange {
 }
 
 /// Returns the only address. Fails if there are several, or if a member other than `owner` uses one.
-pub(crate) fn free_address(
+pub(crate) fn unused_address(
     mut addresses: BTreeSet<String>,
     owner: Option<NodeId>,
     members: &Members,
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_member_is_listed_with_its_urls() {
-        let list_with = |scheme| listed(&membership(&[1], &[4]), scheme);
+        let list_with = |scheme| to_proto(&membership(&[1], &[4]), scheme);
         let member = |id, name: &str, peer: &str, client: &str, is_learner| pb::Member {
             id,
             name: name.to_owned(),
@@ -250,8 +250,8 @@ mod tests {
     fn urls_are_checked_as_etcd_checks_them() {
         let long = format!("http://{}:1", "a".repeat(300));
         let long = [long.as_str()];
-        let bad = Err(Invalid::MemberUrls);
-        let cases: Vec<(&[&str], Result<&[&str], Invalid>)> = vec![
+        let bad = Err(BadRequest::MemberUrls);
+        let cases: Vec<(&[&str], Result<&[&str], BadRequest>)> = vec![
             (&["http://a:2380"], Ok(&["a:2380"])),
             (&["https://10.0.0.1:2380"], Ok(&["10.0.0.1:2380"])),
             (&["  http://[::1]:2380 "], Ok(&["[::1]:2380"])),
@@ -272,7 +272,7 @@ mod tests {
         ];
         for (peer_urls, want) in cases {
             let want = want.map(|addresses| addresses.iter().map(|text| (*text).to_owned()).collect());
-            assert_eq!(addresses(&urls(peer_urls)), want, "{peer_urls:?}");
+            assert_eq!(parse_peer_urls(&urls(peer_urls)), want, "{peer_urls:?}");
         }
     }
 
@@ -280,10 +280,10 @@ mod tests {
     fn adding_a_member_depends_on_the_owner_of_its_peer_url() {
         let members = Members::new(membership(&[1, 2, 3], &[4, 5]), Vec::new());
         let (joined, promote) = (
-            |id| Ok(Addition::Joined(NodeId(id))),
-            |id| Ok(Addition::Promote(NodeId(id))),
+            |id| Ok(AddAction::AlreadyLearner(NodeId(id))),
+            |id| Ok(AddAction::Promote(NodeId(id))),
         );
-        let cases: Vec<(&str, &[&str], bool, Result<Addition, AdminError>)> = vec![
+        let cases: Vec<(&str, &[&str], bool, Result<AddAction, AdminError>)> = vec![
             ("a learner that has joined", &["http://r4:2380"], true, joined(4)),
             (
                 "a learner, added as a voter",
@@ -295,13 +295,13 @@ mod tests {
                 "a new address",
                 &["http://r9:2380"],
                 true,
-                Ok(Addition::Unstarted("r9:2380".to_owned())),
+                Ok(AddAction::AddUnstarted("r9:2380".to_owned())),
             ),
             (
                 "a learner's client port",
                 &["http://r4:2379"],
                 false,
-                Ok(Addition::Unstarted("r4:2379".to_owned())),
+                Ok(AddAction::AddUnstarted("r4:2379".to_owned())),
             ),
             (
                 "a voter, added as a learner",
@@ -329,8 +329,8 @@ mod tests {
             ),
         ];
         for (case, peer_urls, is_learner, want) in cases {
-            let addresses = addresses(&urls(peer_urls)).unwrap();
-            assert_eq!(addition(addresses, is_learner, &members), want, "{case}");
+            let addresses = parse_peer_urls(&urls(peer_urls)).unwrap();
+            assert_eq!(add_action(addresses, is_learner, &members), want, "{case}");
         }
     }
 
@@ -385,8 +385,8 @@ mod tests {
             ),
         ];
         for (case, peer_urls, want) in cases {
-            let addresses = addresses(&urls(peer_urls)).unwrap();
-            let got = free_address(addresses, Some(NodeId(2)), &members);
+            let addresses = parse_peer_urls(&urls(peer_urls)).unwrap();
+            let got = unused_address(addresses, Some(NodeId(2)), &members);
             let want = want.map(str::to_owned);
             assert_eq!(got, want, "{case}");
         }

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::{RequestOp, TxnRequest};
 
-use crate::rejection::Invalid;
+use crate::rejection::BadRequest;
 
 /// Checks each branch separately, because only one of them runs.
-pub(super) fn check(request: &TxnRequest) -> Result<(), Invalid> {
+pub(super) fn check(request: &TxnRequest) -> Result<(), BadRequest> {
     writes(&request.success)?;
     writes(&request.failure)?;
     Ok(())
@@ -28,7 +28,7 @@ struct Writes<'a> {
     deletes: Deletes<'a>,
 }
 
-fn writes(ops: &[RequestOp]) -> Result<Writes<'_>, Invalid> {
+fn writes(ops: &[RequestOp]) -> Result<Writes<'_>, BadRequest> {
     let mut all = Writes::default();
     for op in ops {
         if let Some(Request::RequestDeleteRange(delete)) = &op.request {
@@ -37,7 +37,7 @@ fn writes(ops: &[RequestOp]) -> Result<Writes<'_>, Invalid> {
     }
     for op in ops {
         if let Some(Request::RequestTxn(nested)) = &op.request {
-            all.include(writes(&nested.success)?, writes(&nested.failure)?)?;
+            all.add_nested(writes(&nested.success)?, writes(&nested.failure)?)?;
         }
     }
     for op in ops {
@@ -51,7 +51,7 @@ fn writes(ops: &[RequestOp]) -> Result<Writes<'_>, Invalid> {
 
 impl<'a> Writes<'a> {
     /// Adds the writes of a nested transaction. Only one of its branches runs, so they may put the same key.
-    fn include(&mut self, success: Self, failure: Self) -> Result<(), Invalid> {
+    fn add_nested(&mut self, success: Self, failure: Self) -> Result<(), BadRequest> {
         for &key in &success.puts {
             let is_put_already = self.puts.contains(key);
             self.put(key, is_put_already)?;
@@ -65,9 +65,9 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    fn put(&mut self, key: &'a [u8], is_put_already: bool) -> Result<(), Invalid> {
+    fn put(&mut self, key: &'a [u8], is_put_already: bool) -> Result<(), BadRequest> {
         if is_put_already || self.deletes.contains(key) {
-            return Err(Invalid::DuplicateKey);
+            return Err(BadRequest::DuplicateKey);
         }
         self.puts.insert(key);
         Ok(())
@@ -127,9 +127,9 @@ mod tests {
 
     #[test]
     fn duplicate_keys_are_detected_as_in_etcd() {
-        let (ok, duplicate) = (Ok(()), Err(Invalid::DuplicateKey));
+        let (ok, duplicate) = (Ok(()), Err(BadRequest::DuplicateKey));
         let nested = |success, failure| txn(&[], success, failure);
-        let cases: Vec<(&str, Vec<RequestOp>, Result<(), Invalid>)> = vec![
+        let cases: Vec<(&str, Vec<RequestOp>, Result<(), BadRequest>)> = vec![
             ("no operations", vec![], ok),
             ("two keys", vec![put("a"), put("b")], ok),
             ("one key twice", vec![put("a"), put("a")], duplicate),

@@ -9,9 +9,9 @@ use quorate_api::etcdserverpb::{
 use quorate_kv::{KvCommand, KvDelete, KvOp, KvOrder, KvPut, KvRange, KvTarget, KvTxn};
 use quorate_machine::Command;
 
-use super::{compare, overlap, unsigned};
+use super::{compare, overlap, to_u64};
 use crate::limits::{REQUEST_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_MAX};
-use crate::rejection::Invalid;
+use crate::rejection::BadRequest;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
@@ -28,13 +28,13 @@ impl Limits {
 }
 
 /// Converts a read. As in etcd, `request_bytes` does not limit a read, because it does not enter the log.
-pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
+pub(crate) fn range(request: RangeRequest) -> Result<KvRange, BadRequest> {
     check_key(&request.key)?;
     let order = match SortOrder::try_from(request.sort_order) {
         Ok(SortOrder::None) => KvOrder::None,
         Ok(SortOrder::Ascend) => KvOrder::Ascend,
         Ok(SortOrder::Descend) => KvOrder::Descend,
-        Err(_) => return Err(Invalid::SortOption),
+        Err(_) => return Err(BadRequest::SortOption),
     };
     let target = match SortTarget::try_from(request.sort_target) {
         Ok(SortTarget::Key) => KvTarget::Key,
@@ -42,7 +42,7 @@ pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
         Ok(SortTarget::Create) => KvTarget::Create,
         Ok(SortTarget::Mod) => KvTarget::Mod,
         Ok(SortTarget::Value) => KvTarget::Value,
-        Err(_) => return Err(Invalid::SortOption),
+        Err(_) => return Err(BadRequest::SortOption),
     };
     let (min_mod_revision, max_mod_revision) = bounds(request.min_mod_revision, request.max_mod_revision);
     let (min_create_revision, max_create_revision) =
@@ -50,8 +50,8 @@ pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
     Ok(KvRange {
         key: request.key,
         range_end: request.range_end,
-        limit: unsigned(request.limit),
-        revision: unsigned(request.revision),
+        limit: to_u64(request.limit),
+        revision: to_u64(request.revision),
         order,
         target,
         keys_only: request.keys_only,
@@ -63,28 +63,27 @@ pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
     })
 }
 
-/// Converts revision bounds. A negative upper bound matches nothing, so it becomes `min = u64::MAX`; 0 means
-/// no bound.
+/// Converts revision bounds, where 0 is no bound. A negative `max` matches nothing, as `min = u64::MAX` does.
 fn bounds(min: i64, max: i64) -> (u64, u64) {
     match max {
         ..0 => (u64::MAX, 0),
-        max => (unsigned(min), unsigned(max)),
+        max => (to_u64(min), to_u64(max)),
     }
 }
 
-pub(crate) fn put(request: PutRequest, limits: Limits) -> Result<Command, Invalid> {
+pub(crate) fn put(request: PutRequest, limits: Limits) -> Result<Command, BadRequest> {
     check_put(&request)?;
     check_size(&request, limits)?;
     Ok(single_op_txn(KvOp::Put(convert_put(request))))
 }
 
-pub(crate) fn delete(request: DeleteRangeRequest, limits: Limits) -> Result<Command, Invalid> {
+pub(crate) fn delete(request: DeleteRangeRequest, limits: Limits) -> Result<Command, BadRequest> {
     check_key(&request.key)?;
     check_size(&request, limits)?;
     Ok(single_op_txn(KvOp::Delete(convert_delete(request))))
 }
 
-pub(crate) fn txn(request: TxnRequest, limits: Limits) -> Result<Command, Invalid> {
+pub(crate) fn txn(request: TxnRequest, limits: Limits) -> Result<Command, BadRequest> {
     check_txn(&request, limits.txn_ops, TXN_DEPTH_MAX)?;
     // Rejects a transaction that writes the same key twice.
     overlap::check(&request)?;
@@ -100,8 +99,8 @@ pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
 }
 
 /// Converts a compaction. `physical` is ignored, because a compaction frees its space at once.
-pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, Invalid> {
-    let revision = u64::try_from(request.revision).map_err(|_| Invalid::Compacted)?;
+pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, BadRequest> {
+    let revision = u64::try_from(request.revision).map_err(|_| BadRequest::Compacted)?;
     Ok(Command::Kv(KvCommand::Compact { revision }))
 }
 
@@ -113,34 +112,33 @@ fn single_op_txn(op: KvOp) -> Command {
     })
 }
 
-fn check_key(key: &[u8]) -> Result<(), Invalid> {
+fn check_key(key: &[u8]) -> Result<(), BadRequest> {
     match key {
-        [] => Err(Invalid::KeyMissing),
+        [] => Err(BadRequest::KeyMissing),
         _ => Ok(()),
     }
 }
 
-fn check_put(request: &PutRequest) -> Result<(), Invalid> {
+fn check_put(request: &PutRequest) -> Result<(), BadRequest> {
     check_key(&request.key)?;
     if request.ignore_value && !request.value.is_empty() {
-        return Err(Invalid::ValueProvided);
+        return Err(BadRequest::ValueProvided);
     }
     if request.ignore_lease && request.lease != 0 {
-        return Err(Invalid::LeaseProvided);
+        return Err(BadRequest::LeaseProvided);
     }
     Ok(())
 }
 
-fn check_range(request: &RangeRequest) -> Result<(), Invalid> {
+fn check_range(request: &RangeRequest) -> Result<(), BadRequest> {
     check_key(&request.key)?;
     let order = SortOrder::try_from(request.sort_order);
     let target = SortTarget::try_from(request.sort_target);
-    order.and(target.map(drop)).map_err(|_| Invalid::SortOption)
+    order.and(target.map(drop)).map_err(|_| BadRequest::SortOption)
 }
 
-/// Validates a transaction. `ops_max` and `depth_max` are the limits minus what the enclosing transactions
-/// use.
-fn check_txn(request: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(), Invalid> {
+/// Validates a transaction. `ops_max` and `depth_max` exclude what the enclosing transactions use.
+fn check_txn(request: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(), BadRequest> {
     let lists = [
         request.compare.len(),
         request.success.len(),
@@ -148,7 +146,7 @@ fn check_txn(request: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(
     ];
     let longest = lists.into_iter().max().unwrap_or(0);
     if longest > ops_max || depth_max == 0 {
-        return Err(Invalid::TooManyOps);
+        return Err(BadRequest::TooManyOps);
     }
     for compare in &request.compare {
         check_key(&compare.key)?;
@@ -159,15 +157,15 @@ fn check_txn(request: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(
             Some(Request::RequestPut(put)) => check_put(put)?,
             Some(Request::RequestDeleteRange(delete)) => check_key(&delete.key)?,
             Some(Request::RequestTxn(nested)) => check_txn(nested, ops_max - longest, depth_max - 1)?,
-            None => return Err(Invalid::OpMissing),
+            None => return Err(BadRequest::OpMissing),
         }
     }
     Ok(())
 }
 
-fn check_size(request: &impl Message, limits: Limits) -> Result<(), Invalid> {
+fn check_size(request: &impl Message, limits: Limits) -> Result<(), BadRequest> {
     match request.encoded_len() {
-        bytes if bytes > limits.request_bytes => Err(Invalid::TooLarge),
+        bytes if bytes > limits.request_bytes => Err(BadRequest::TooLarge),
         _ => Ok(()),
     }
 }
@@ -191,7 +189,7 @@ fn convert_delete(request: DeleteRangeRequest) -> KvDelete {
     }
 }
 
-fn convert_txn(request: TxnRequest) -> Result<KvTxn, Invalid> {
+fn convert_txn(request: TxnRequest) -> Result<KvTxn, BadRequest> {
     let branch = |ops: Vec<RequestOp>| ops.into_iter().map(convert_op).collect::<Result<_, _>>();
     Ok(KvTxn {
         compares: request.compare.into_iter().map(compare::convert).collect(),
@@ -200,8 +198,8 @@ fn convert_txn(request: TxnRequest) -> Result<KvTxn, Invalid> {
     })
 }
 
-fn convert_op(op: RequestOp) -> Result<KvOp, Invalid> {
-    Ok(match op.request.ok_or(Invalid::OpMissing)? {
+fn convert_op(op: RequestOp) -> Result<KvOp, BadRequest> {
+    Ok(match op.request.ok_or(BadRequest::OpMissing)? {
         Request::RequestRange(request) => KvOp::Range(range(request)?),
         Request::RequestPut(request) => KvOp::Put(convert_put(request)),
         Request::RequestDeleteRange(request) => KvOp::Delete(convert_delete(request)),

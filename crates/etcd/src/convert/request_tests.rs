@@ -37,22 +37,22 @@ fn reads_are_checked_as_etcd_checks_them() {
         range(request).map(drop)
     };
     assert_eq!(convert_with(|_| ()), Ok(()));
-    assert_eq!(convert_with(|r| r.key.clear()), Err(Invalid::KeyMissing));
+    assert_eq!(convert_with(|r| r.key.clear()), Err(BadRequest::KeyMissing));
     assert_eq!(
         convert_with(|r| (r.key, r.range_end) = (Bytes::new(), bytes("z"))),
-        Err(Invalid::KeyMissing)
+        Err(BadRequest::KeyMissing)
     );
     assert_eq!(
         convert_with(|r| (r.key, r.sort_order) = (Bytes::new(), 9)),
-        Err(Invalid::KeyMissing)
+        Err(BadRequest::KeyMissing)
     );
     assert_eq!(convert_with(|r| r.sort_order = 2), Ok(()));
-    assert_eq!(convert_with(|r| r.sort_order = 3), Err(Invalid::SortOption));
-    assert_eq!(convert_with(|r| r.sort_order = -1), Err(Invalid::SortOption));
-    assert_eq!(convert_with(|r| r.sort_target = 5), Err(Invalid::SortOption));
+    assert_eq!(convert_with(|r| r.sort_order = 3), Err(BadRequest::SortOption));
+    assert_eq!(convert_with(|r| r.sort_order = -1), Err(BadRequest::SortOption));
+    assert_eq!(convert_with(|r| r.sort_target = 5), Err(BadRequest::SortOption));
     assert_eq!(
         convert_with(|r| r.sort_target = i32::MIN),
-        Err(Invalid::SortOption)
+        Err(BadRequest::SortOption)
     );
     assert_eq!(
         convert_with(|r| r.key = Bytes::from_static(&[0xff, 0x00])),
@@ -122,31 +122,31 @@ fn writes_are_checked_as_etcd_checks_them() {
         put_command(request)
     };
     assert_eq!(convert_with(|_| ()), Ok(()));
-    assert_eq!(convert_with(|p| p.key.clear()), Err(Invalid::KeyMissing));
+    assert_eq!(convert_with(|p| p.key.clear()), Err(BadRequest::KeyMissing));
     assert_eq!(convert_with(|p| p.value.clear()), Ok(()));
     assert_eq!(
         convert_with(|p| p.ignore_value = true),
-        Err(Invalid::ValueProvided)
+        Err(BadRequest::ValueProvided)
     );
     assert_eq!(
         convert_with(|p| (p.lease, p.ignore_lease) = (-1, true)),
-        Err(Invalid::LeaseProvided)
+        Err(BadRequest::LeaseProvided)
     );
     assert_eq!(
         convert_with(|p| (p.lease, p.ignore_lease, p.ignore_value) = (1, true, true)),
-        Err(Invalid::ValueProvided)
+        Err(BadRequest::ValueProvided)
     );
     assert_eq!(
         convert_with(|p| (p.key, p.ignore_lease, p.ignore_value) = (Bytes::new(), true, true)),
-        Err(Invalid::KeyMissing)
+        Err(BadRequest::KeyMissing)
     );
     assert_eq!(
         convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX].into()),
-        Err(Invalid::TooLarge)
+        Err(BadRequest::TooLarge)
     );
     assert_eq!(
         convert_with(|p| (p.key, p.value) = (Bytes::new(), vec![0; REQUEST_BYTES_MAX].into())),
-        Err(Invalid::KeyMissing)
+        Err(BadRequest::KeyMissing)
     );
     // The encoding adds 7 bytes: 3 for the one-byte key, and 4 for the value's tag and length.
     assert_eq!(
@@ -155,17 +155,17 @@ fn writes_are_checked_as_etcd_checks_them() {
     );
     assert_eq!(
         convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX - 6].into()),
-        Err(Invalid::TooLarge)
+        Err(BadRequest::TooLarge)
     );
     assert_eq!(delete_command("k", ""), Ok(()));
-    assert_eq!(delete_command("", "z"), Err(Invalid::KeyMissing));
+    assert_eq!(delete_command("", "z"), Err(BadRequest::KeyMissing));
 }
 
-fn put_command(request: PutRequest) -> Result<(), Invalid> {
+fn put_command(request: PutRequest) -> Result<(), BadRequest> {
     super::put(request, Limits::DEFAULT).map(drop)
 }
 
-fn delete_command(key: &str, range_end: &str) -> Result<(), Invalid> {
+fn delete_command(key: &str, range_end: &str) -> Result<(), BadRequest> {
     super::delete(delete_request(key, range_end), Limits::DEFAULT).map(drop)
 }
 
@@ -186,8 +186,8 @@ fn transactions_are_checked_as_etcd_checks_them() {
         compare: vec![is_absent("k"); count],
         ..TxnRequest::default()
     };
-    let too_many_ops = Err(Invalid::TooManyOps);
-    let cases: Vec<(&str, TxnRequest, Result<(), Invalid>)> = vec![
+    let too_many_ops = Err(BadRequest::TooManyOps);
+    let cases: Vec<(&str, TxnRequest, Result<(), BadRequest>)> = vec![
         ("an empty transaction", TxnRequest::default(), Ok(())),
         ("128 compares", compares(128), Ok(())),
         ("129 compares", compares(129), too_many_ops),
@@ -212,7 +212,7 @@ fn transactions_are_checked_as_etcd_checks_them() {
                 compare: vec![Compare::default()],
                 ..TxnRequest::default()
             },
-            Err(Invalid::KeyMissing),
+            Err(BadRequest::KeyMissing),
         ),
         (
             "a compare without a key before a bad operation",
@@ -220,42 +220,42 @@ fn transactions_are_checked_as_etcd_checks_them() {
                 compare: vec![Compare::default()],
                 ..txn_request(vec![empty_op()], vec![])
             },
-            Err(Invalid::KeyMissing),
+            Err(BadRequest::KeyMissing),
         ),
         (
             "an operation without a request",
             txn_request(vec![empty_op()], vec![]),
-            Err(Invalid::OpMissing),
+            Err(BadRequest::OpMissing),
         ),
         (
             "the success branch is checked before the failure branch",
             txn_request(vec![empty_op()], vec![bad_put()]),
-            Err(Invalid::OpMissing),
+            Err(BadRequest::OpMissing),
         ),
         (
             "a bad put",
             txn_request(vec![bad_put()], vec![]),
-            Err(Invalid::ValueProvided),
+            Err(BadRequest::ValueProvided),
         ),
         (
             "a bad get",
             txn_request(vec![], vec![bad_get()]),
-            Err(Invalid::SortOption),
+            Err(BadRequest::SortOption),
         ),
         (
             "a get without a key",
             txn_request(vec![get("")], vec![]),
-            Err(Invalid::KeyMissing),
+            Err(BadRequest::KeyMissing),
         ),
         (
             "a delete without a key",
             txn_request(vec![delete("", "z")], vec![]),
-            Err(Invalid::KeyMissing),
+            Err(BadRequest::KeyMissing),
         ),
         (
             "a bad put in a nested transaction",
             txn_request(vec![nested(&[], vec![], vec![bad_put()])], vec![]),
-            Err(Invalid::ValueProvided),
+            Err(BadRequest::ValueProvided),
         ),
         // The limit for a nested transaction is 128 minus the length of the outer transaction's longest list.
         (
@@ -301,7 +301,7 @@ fn transactions_are_checked_as_etcd_checks_them() {
         (
             "a key twice",
             txn_request(vec![put("k"), put("k")], vec![]),
-            Err(Invalid::DuplicateKey),
+            Err(BadRequest::DuplicateKey),
         ),
         (
             "a key in both branches",
@@ -311,7 +311,7 @@ fn transactions_are_checked_as_etcd_checks_them() {
         (
             "a key twice, then an empty key",
             txn_request(vec![put("k"), put("k"), put("")], vec![]),
-            Err(Invalid::KeyMissing),
+            Err(BadRequest::KeyMissing),
         ),
     ];
     for (name, request, want) in cases {
@@ -329,10 +329,13 @@ fn the_size_of_a_transaction_is_checked_last() {
     let distinct_keys = txn_request(vec![large("a"), large("b")], vec![]);
     assert_eq!(
         txn(distinct_keys, Limits::DEFAULT).map(drop),
-        Err(Invalid::TooLarge)
+        Err(BadRequest::TooLarge)
     );
     let twice = txn_request(vec![large("a"), large("a")], vec![]);
-    assert_eq!(txn(twice, Limits::DEFAULT).map(drop), Err(Invalid::DuplicateKey));
+    assert_eq!(
+        txn(twice, Limits::DEFAULT).map(drop),
+        Err(BadRequest::DuplicateKey)
+    );
 }
 
 #[test]
@@ -416,5 +419,5 @@ fn a_compaction_needs_a_non_negative_revision() {
         convert_with(5),
         Ok(Command::Kv(KvCommand::Compact { revision: 5 }))
     );
-    assert_eq!(convert_with(-1), Err(Invalid::Compacted));
+    assert_eq!(convert_with(-1), Err(BadRequest::Compacted));
 }

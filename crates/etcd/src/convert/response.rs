@@ -13,14 +13,14 @@ use quorate_kv::{KeyRow, KvRangeResult, KvResult, KvResultKind, KvTxnReply, KvTx
 use quorate_types::Revision;
 
 use super::header::HeaderFields;
-use super::signed;
+use super::to_i64;
 
 pub(crate) fn range(header: ResponseHeader, range_result: KvRangeResult) -> RangeResponse {
     RangeResponse {
         header: Some(header),
         kvs: range_result.rows.into_iter().map(key_value).collect(),
         more: range_result.more,
-        count: signed(range_result.count),
+        count: to_i64(range_result.count),
     }
 }
 
@@ -59,7 +59,7 @@ fn put_response(header: ResponseHeader, before: Option<KeyRow>) -> PutResponse {
 fn delete_response(header: ResponseHeader, deleted: u64, before: Vec<KeyRow>) -> DeleteRangeResponse {
     DeleteRangeResponse {
         header: Some(header),
-        deleted: signed(deleted),
+        deleted: to_i64(deleted),
         prev_kvs: before.into_iter().map(key_value).collect(),
     }
 }
@@ -74,7 +74,7 @@ fn txn_response(header: ResponseHeader, result: KvTxnResult) -> TxnResponse {
 
 pub(crate) fn op_header(revision: Revision) -> ResponseHeader {
     ResponseHeader {
-        revision: signed(revision.0),
+        revision: to_i64(revision.0),
         ..ResponseHeader::default()
     }
 }
@@ -97,9 +97,9 @@ fn op(result: KvResult) -> ResponseOp {
 pub(crate) fn key_value(key_row: KeyRow) -> KeyValue {
     KeyValue {
         key: key_row.key,
-        create_revision: signed(key_row.row.create_revision.0),
-        mod_revision: signed(key_row.row.mod_revision.0),
-        version: signed(key_row.row.version),
+        create_revision: to_i64(key_row.row.create_revision.0),
+        mod_revision: to_i64(key_row.row.mod_revision.0),
+        version: to_i64(key_row.row.version),
         // Shared with the state, not copied.
         value: key_row.row.value.clone(),
         lease: key_row.row.lease,

@@ -61,7 +61,7 @@ impl<R: ReplicaApi> election_server::Election for Election<R> {
 
     async fn leader(&self, request: Request<LeaderRequest>) -> RpcResult<LeaderResponse> {
         let (metadata, _, LeaderRequest { name }) = request.into_parts();
-        let first = self.0.range(&metadata, Queue::of(&name).first()).await?;
+        let first = self.0.range(&metadata, Queue::of(&name).read_first()).await?;
         let header = first.header;
         let kv = first.kvs.into_iter().next();
         let kv = kv.ok_or_else(|| error::concurrency(ConcurrencyError::NoLeader))?;
@@ -84,7 +84,7 @@ impl<R: ReplicaApi> election_server::Election for Election<R> {
 }
 
 fn parse_leader_key(leader: Option<LeaderKey>) -> Result<(QueueEntry, i64), Status> {
-    let leader = leader.ok_or_else(|| error::concurrency(ConcurrencyError::LeaderMissing))?;
+    let leader = leader.ok_or_else(|| error::concurrency(ConcurrencyError::LeaderKeyMissing))?;
     let entry = QueueEntry {
         queue: Queue::of(&leader.name),
         key: leader.key,

@@ -85,7 +85,7 @@ impl<R: ReplicaApi> Observer<R> {
 
     /// Reads the current leader and watches its key. If there is no leader, watches the queue.
     async fn find_leader(&mut self) -> Result<Option<LeaderResponse>, Status> {
-        let first = self.queues.range(&self.metadata, self.queue.first()).await?;
+        let first = self.queues.range(&self.metadata, self.queue.read_first()).await?;
         let header = first.header.unwrap_or_default();
         match first.kvs.into_iter().next() {
             Some(kv) => {
@@ -157,7 +157,7 @@ impl<R: ReplicaApi> Observer<R> {
         if response.canceled && response.created {
             // The watch was rejected, either for lack of permission or because there are too many watches. In
             // the first case this read fails too, and returns the auth error.
-            self.queues.range(&self.metadata, self.queue.first()).await?;
+            self.queues.range(&self.metadata, self.queue.read_first()).await?;
             return Err(error::too_many_requests());
         }
         if response.canceled {
@@ -187,11 +187,11 @@ fn leader_response(header: ResponseHeader, kv: KeyValue) -> LeaderResponse {
 mod tests {
     use super::*;
     use crate::auth::testing::enable_auth;
-    use crate::testing::{Fixture, bytes};
+    use crate::testing::{LockFixture, bytes};
 
     #[tokio::test]
     async fn an_observer_behind_a_compaction_resumes_with_the_current_leader() {
-        let fixture = Fixture::with_leases(&[]);
+        let fixture = LockFixture::with_leases(&[]);
         fixture.replica.put(&[("e/1", "a"), ("e/1", "b")]);
         let compacted = WatchResponse {
             canceled: true,

@@ -8,16 +8,16 @@ use tokio::task::{JoinHandle, yield_now};
 use tonic::Code;
 
 use super::*;
-use crate::testing::{Fixture, bytes, delete_command, error_of};
+use crate::testing::{LockFixture, bytes, delete_command, error_of};
 
 type Observed = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
-fn election(fixture: &Fixture) -> Election<crate::testing::TestReplica> {
+fn election(fixture: &LockFixture) -> Election<crate::testing::TestReplica> {
     Election(Arc::clone(&fixture.queues))
 }
 
 fn spawn_campaign(
-    fixture: &Fixture,
+    fixture: &LockFixture,
     lease: i64,
     value: &str,
 ) -> JoinHandle<Result<CampaignResponse, Status>> {
@@ -52,7 +52,7 @@ fn key(lease: i64, rev: i64) -> LeaderKey {
     }
 }
 
-async fn proclaim(fixture: &Fixture, leader: &LeaderKey, value: &str) -> Result<i64, Status> {
+async fn proclaim(fixture: &LockFixture, leader: &LeaderKey, value: &str) -> Result<i64, Status> {
     let request = ProclaimRequest {
         leader: Some(leader.clone()),
         value: bytes(value),
@@ -61,7 +61,7 @@ async fn proclaim(fixture: &Fixture, leader: &LeaderKey, value: &str) -> Result<
     Ok(response.into_inner().header.unwrap().revision)
 }
 
-async fn resign(fixture: &Fixture, leader: &LeaderKey) -> i64 {
+async fn resign(fixture: &LockFixture, leader: &LeaderKey) -> i64 {
     let leader = Some(leader.clone());
     let response = election(fixture)
         .resign(Request::new(ResignRequest { leader }))
@@ -69,13 +69,13 @@ async fn resign(fixture: &Fixture, leader: &LeaderKey) -> i64 {
     response.unwrap().into_inner().header.unwrap().revision
 }
 
-async fn leader(fixture: &Fixture) -> Result<(i64, String), Status> {
+async fn leader(fixture: &LockFixture) -> Result<(i64, String), Status> {
     let request = LeaderRequest { name: bytes("e") };
     let response = election(fixture).leader(Request::new(request)).await?;
     Ok(summarize(response.into_inner()))
 }
 
-async fn observe(fixture: &Fixture) -> Observed {
+async fn observe(fixture: &LockFixture) -> Observed {
     let request = LeaderRequest { name: bytes("e") };
     let response = election(fixture).observe(Request::new(request)).await;
     response.unwrap().into_inner()
@@ -107,7 +107,7 @@ fn unknown_code_error(text: &str) -> (Code, String) {
 
 #[tokio::test]
 async fn candidates_lead_one_after_the_other() {
-    let fixture = Fixture::with_leases(&[1, 2]);
+    let fixture = LockFixture::with_leases(&[1, 2]);
     assert_eq!(
         error_of(leader(&fixture).await),
         unknown_code_error("election: no leader")
@@ -148,7 +148,7 @@ async fn candidates_lead_one_after_the_other() {
 
 #[tokio::test]
 async fn a_campaign_fails_when_the_candidates_lease_is_revoked() {
-    let fixture = Fixture::with_leases(&[1, 2]);
+    let fixture = LockFixture::with_leases(&[1, 2]);
     elected(spawn_campaign(&fixture, 1, "a")).await;
     let second = spawn_campaign(&fixture, 2, "b");
     fixture.wait_for_key("e/2", true).await;
@@ -161,7 +161,7 @@ async fn a_campaign_fails_when_the_candidates_lease_is_revoked() {
 
 #[tokio::test]
 async fn requests_without_a_leader_key_are_rejected() {
-    let fixture = Fixture::with_leases(&[1]);
+    let fixture = LockFixture::with_leases(&[1]);
     let missing = unknown_code_error("\"leader\" field must be provided");
     let proclaimed = election(&fixture)
         .proclaim(Request::new(ProclaimRequest::default()))
@@ -178,7 +178,7 @@ async fn requests_without_a_leader_key_are_rejected() {
 
 #[tokio::test]
 async fn observers_receive_each_leaders_values() {
-    let fixture = Fixture::with_leases(&[1, 2]);
+    let fixture = LockFixture::with_leases(&[1, 2]);
     let mut early = observe(&fixture).await;
     assert!(early.next().now_or_never().is_none(), "there is no leader yet");
     fixture.replica.put(&[("e", "none"), ("e0", "none")]);
@@ -219,7 +219,7 @@ async fn observers_receive_each_leaders_values() {
 
 #[tokio::test]
 async fn observe_streams_end_when_the_server_stops() {
-    let fixture = Fixture::with_leases(&[1]);
+    let fixture = LockFixture::with_leases(&[1]);
     elected(spawn_campaign(&fixture, 1, "a")).await;
     let mut observed = observe(&fixture).await;
     next(&mut observed).await;

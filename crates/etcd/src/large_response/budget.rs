@@ -51,7 +51,7 @@ impl Pool {
     }
 
     /// The permits that a response of `bytes` needs. A response larger than the pool takes the whole pool.
-    fn share(&self, bytes: usize) -> usize {
+    fn permits_for(&self, bytes: usize) -> usize {
         bytes.min(self.bytes)
     }
 }
@@ -80,7 +80,7 @@ impl Budget {
         } else {
             &self.large
         };
-        let permits = u32::try_from(pool.share(bytes)).expect("a pool is smaller than 4 GiB");
+        let permits = u32::try_from(pool.permits_for(bytes)).expect("a pool is smaller than 4 GiB");
         pool.waiters.fetch_add(1, Ordering::Relaxed);
         let _waiter = Waiter(pool);
         let Ok(Ok(permits)) = timeout_at(deadline, pool.free.acquire_many(permits)).await else {
@@ -97,11 +97,11 @@ impl Budget {
 impl Reservation {
     /// Gives the permits for `bytes` sent bytes back to the pool.
     pub(super) fn release(&mut self, bytes: usize) {
-        let held = self.pool.share(self.unsent_bytes);
+        let held = self.pool.permits_for(self.unsent_bytes);
         self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
         self.pool
             .free
-            .add_permits(held - self.pool.share(self.unsent_bytes));
+            .add_permits(held - self.pool.permits_for(self.unsent_bytes));
     }
 
     pub(super) fn has_waiters(&self) -> bool {

@@ -12,20 +12,20 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::blocking::blocking;
+use super::blocking::run_blocking;
 use super::budget::Reservation;
 use crate::limits::{RESPONSE_BYTES_PER_SECOND_MIN, RESPONSE_IDLE_MAX, RESPONSE_LAG_MAX};
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// The chunks of a response. Ends with an error if the client was too slow.
-pub(crate) struct Delivery<T> {
+pub(crate) struct ChunkStream<T> {
     /// `None` follows the last chunk.
     chunks: mpsc::Receiver<Option<T>>,
     is_finished: bool,
 }
 
-impl<T: Send + 'static> Delivery<T> {
+impl<T: Send + 'static> ChunkStream<T> {
     /// Starts the task that sends `chunks`, each of which comes with its size in bytes.
     pub(super) fn start(
         mut chunks: impl Iterator<Item = (usize, T)> + Send + 'static,
@@ -36,7 +36,7 @@ impl<T: Send + 'static> Delivery<T> {
             let mut reservation = reservation;
             if deliver(&mut chunks, &mut reservation, sender).await.is_none() {
                 // There may be millions of key-value pairs left to free.
-                blocking(|| drop(chunks));
+                run_blocking(|| drop(chunks));
             }
         });
         Self {
@@ -53,13 +53,13 @@ async fn deliver<T>(
     sender: mpsc::Sender<Option<T>>,
 ) -> Option<()> {
     let mut last_read = Instant::now();
-    // After `due`, the client is too slow if other responses wait for memory. Each chunk that it reads
-    // postpones `due` by `bytes / minimum rate` seconds.
-    let mut due = last_read + RESPONSE_LAG_MAX;
+    // After `lag_limit`, the client is too slow if other responses wait for memory. Each chunk that it reads
+    // postpones `lag_limit` by `bytes / minimum rate` seconds.
+    let mut lag_limit = last_read + RESPONSE_LAG_MAX;
     loop {
         let slot = timeout(CHECK_EVERY, sender.reserve()).await;
         let now = Instant::now();
-        let delays_others = now > due && reservation.as_ref().is_some_and(Reservation::has_waiters);
+        let delays_others = now > lag_limit && reservation.as_ref().is_some_and(Reservation::has_waiters);
         if delays_others || now > last_read + RESPONSE_IDLE_MAX {
             tracing::warn!("cancelled a large response because its client reads too slowly");
             return None;
@@ -76,7 +76,7 @@ async fn deliver<T>(
             reservation.release(bytes);
         }
         let earned = Duration::from_secs_f64(bytes as f64 / RESPONSE_BYTES_PER_SECOND_MIN as f64);
-        (last_read, due) = (now, (due.max(now) + earned).min(now + RESPONSE_LAG_MAX));
+        (last_read, lag_limit) = (now, (lag_limit.max(now) + earned).min(now + RESPONSE_LAG_MAX));
     }
 }
 
@@ -84,7 +84,7 @@ pub(super) fn client_too_slow() -> Status {
     Status::resource_exhausted("etcdserver: the client reads the response too slowly")
 }
 
-impl<T> Stream for Delivery<T> {
+impl<T> Stream for ChunkStream<T> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -15,7 +15,7 @@ use quorate_api::etcdserverpb::{
 use quorate_kv::{KeyRow, KvRangeResult, KvResultKind, KvTxnReply, KvTxnResult};
 
 use crate::convert::header::HeaderFields;
-use crate::convert::{response, signed};
+use crate::convert::{response, to_i64};
 
 const CHUNK_BYTES: usize = 64 * 1024;
 
@@ -30,7 +30,7 @@ const OP_DELETE: u32 = 3;
 const OP_TXN: u32 = 4;
 
 /// A message whose length is known, and whose rows are not encoded yet.
-pub(crate) struct Encoded {
+pub(crate) struct ChunkedMessage {
     parts: VecDeque<Part>,
     bytes: usize,
 }
@@ -41,13 +41,12 @@ enum Part {
     Rows(u32, IntoIter<KeyRow>),
 }
 
-impl Encoded {
-    pub(crate) fn range(header: ResponseHeader, ranged: KvRangeResult) -> Self {
-        Self::operation(header, KvResultKind::Range(ranged)).1
+impl ChunkedMessage {
+    pub(crate) fn range(header: ResponseHeader, result: KvRangeResult) -> Self {
+        Self::operation(header, KvResultKind::Range(result)).1
     }
 
-    /// The response to a put or a delete.
-    pub(crate) fn single(fields: &HeaderFields, reply: KvTxnReply) -> Option<Self> {
+    pub(crate) fn put_or_delete(fields: &HeaderFields, reply: KvTxnReply) -> Option<Self> {
         let header = fields.header(reply.revision);
         Some(Self::operation(header, response::single_result(reply)?).1)
     }
@@ -76,7 +75,7 @@ impl Encoded {
                     header,
                     kvs: Vec::new(),
                     more,
-                    count: signed(count),
+                    count: to_i64(count),
                 };
                 (OP_RANGE, Self::new(&without_rows).with_rows(RANGE_KVS, rows))
             }
@@ -93,7 +92,7 @@ impl Encoded {
             KvResultKind::Delete { deleted, before } => {
                 let without_rows = DeleteRangeResponse {
                     header,
-                    deleted: signed(deleted),
+                    deleted: to_i64(deleted),
                     prev_kvs: Vec::new(),
                 };
                 (
@@ -213,8 +212,7 @@ fn put_prefix(field: u32, bytes: usize, buffer: &mut Vec<u8>) {
     encode_varint(bytes as u64, buffer);
 }
 
-/// The messages of `RangeStream` with their sizes. As in etcd, only the last has the header, `more` and
-/// `count`.
+/// `RangeStream`'s messages and their sizes. As in etcd, only the last has the header, `more` and `count`.
 pub(super) fn range_stream(
     header: ResponseHeader,
     KvRangeResult { rows, more, count }: KvRangeResult,
@@ -233,7 +231,7 @@ pub(super) fn range_stream(
         }
         is_finished = rows.as_slice().is_empty();
         if is_finished {
-            (response.header, response.more, response.count) = (Some(header), more, signed(count));
+            (response.header, response.more, response.count) = (Some(header), more, to_i64(count));
         }
         let range_response = Some(response);
         Some((bytes, RangeStreamResponse { range_response }))

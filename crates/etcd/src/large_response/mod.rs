@@ -17,7 +17,7 @@ use bytes::Bytes;
 use quorate_api::ChunkedBody;
 use quorate_api::etcdserverpb::{RangeStreamResponse, ResponseHeader};
 use quorate_kv::{KeyRow, KvCost, KvRangeResult, KvResultKind, KvTxnReply, KvTxnResult};
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_types::Revision;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -25,11 +25,11 @@ use tonic::{Response, Status};
 
 use crate::error;
 use crate::limits::{RESPONSE_BUDGET_BYTES_MIN, RESPONSE_BYTES_MAX, SMALL_RESPONSE_BYTES};
-use blocking::blocking;
+use blocking::run_blocking;
 use budget::{Budget, Reservation};
 
-pub(crate) use delivery::Delivery;
-pub(crate) use encode::Encoded;
+pub(crate) use delivery::ChunkStream;
+pub(crate) use encode::ChunkedMessage;
 
 /// The memory that each row of a result takes in addition to its key and value.
 const ROW_BYTES: usize = 128;
@@ -50,7 +50,7 @@ pub(crate) struct Budgeted<T> {
 
 impl<T> Budgeted<T> {
     /// Wraps the result of a short read, for which no memory was reserved.
-    pub(crate) fn short(result: T) -> Self {
+    pub(crate) fn small(result: T) -> Self {
         Self {
             result,
             reservation: None,
@@ -59,7 +59,7 @@ impl<T> Budgeted<T> {
 }
 
 impl Responder {
-    /// Creates a responder for a service whose responses pass through [`with_chunks`].
+    /// Creates a responder for a service whose responses pass through [`with_chunked_body`].
     pub(crate) fn chunked(quota_bytes: u64) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Self {
@@ -70,7 +70,7 @@ impl Responder {
     }
 
     /// Creates a responder that returns whole messages, for a service that is called directly.
-    pub(crate) fn whole() -> Self {
+    pub(crate) fn unchunked() -> Self {
         Self {
             is_chunked: false,
             ..Self::chunked(0)
@@ -80,10 +80,10 @@ impl Responder {
     /// Estimates the size of a result with `cost`, reserves that memory, and builds the result with `read`.
     pub(crate) async fn build<T>(
         &self,
-        image: Image,
+        image: StateImage,
         deadline: Instant,
-        cost: impl FnOnce(&Image) -> KvCost,
-        read: impl FnOnce(&Image) -> Result<T, Status>,
+        cost: impl FnOnce(&StateImage) -> KvCost,
+        read: impl FnOnce(&StateImage) -> Result<T, Status>,
     ) -> Result<Budgeted<T>, Status> {
         let cost = self.scan(deadline, || cost(&image)).await?;
         // Reject a transaction that reads the same rows many times over. A single range always passes,
@@ -93,8 +93,7 @@ impl Responder {
             return Err(too_large());
         }
         let reservation = self.budget.reserve(row_bytes + cost.bytes, deadline).await?;
-        // Drop the image in the scan too: dropping an old view of the state can free much memory, which is
-        // slow.
+        // Drop the image in the scan too, because that can free much memory, which is slow.
         let result = self.scan(deadline, move || read(&image)).await??;
         Ok(Budgeted { result, reservation })
     }
@@ -103,31 +102,33 @@ impl Responder {
         let Ok(Ok(_permit)) = timeout_at(deadline, self.scans.acquire()).await else {
             return Err(error::too_many_requests());
         };
-        Ok(blocking(work))
+        Ok(run_blocking(work))
     }
 
     /// Builds the response of a unary call. A small result is converted by `whole`. A large result is
-    /// converted by `encoded`, and is attached to an empty placeholder message for [`with_chunks`].
-    pub(crate) async fn respond<T: Rows, M: Default>(
+    /// converted by `encoded`, and is attached to an empty placeholder for [`with_chunked_body`].
+    pub(crate) async fn respond<T: RowBytes, M: Default>(
         &self,
         Budgeted { result, reservation }: Budgeted<T>,
         deadline: Instant,
         whole: impl FnOnce(T) -> Option<M>,
-        encoded: impl FnOnce(T) -> Option<Encoded>,
+        encoded: impl FnOnce(T) -> Option<ChunkedMessage>,
     ) -> Result<Response<M>, Status> {
         if !self.is_chunked || result.bytes_left(SMALL_RESPONSE_BYTES).is_some() {
-            return whole(result).map(Response::new).ok_or_else(error::unexpected);
+            return whole(result)
+                .map(Response::new)
+                .ok_or_else(error::unexpected_reply);
         }
-        let encoded = blocking(|| match encoded(result) {
+        let encoded = run_blocking(|| match encoded(result) {
             Some(encoded) if encoded.bytes() > RESPONSE_BYTES_MAX => Err(too_large()),
-            encoded => encoded.ok_or_else(error::unexpected),
+            encoded => encoded.ok_or_else(error::unexpected_reply),
         })?;
         let reservation = match reservation {
             None => self.budget.reserve(encoded.bytes(), deadline).await?,
             reserved => reserved,
         };
         let chunks = encoded.into_chunks().map(|chunk| (chunk.len(), chunk));
-        let delivery = Delivery::start(chunks, reservation);
+        let delivery = ChunkStream::start(chunks, reservation);
         let mut response = Response::new(M::default());
         response
             .extensions_mut()
@@ -140,7 +141,7 @@ impl Responder {
         Budgeted { result, reservation }: Budgeted<KvRangeResult>,
         header: ResponseHeader,
         deadline: Instant,
-    ) -> Result<Delivery<RangeStreamResponse>, Status> {
+    ) -> Result<ChunkStream<RangeStreamResponse>, Status> {
         let reservation = match reservation {
             None => {
                 self.budget
@@ -149,7 +150,10 @@ impl Responder {
             }
             reserved => reserved,
         };
-        Ok(Delivery::start(encode::range_stream(header, result), reservation))
+        Ok(ChunkStream::start(
+            encode::range_stream(header, result),
+            reservation,
+        ))
     }
 }
 
@@ -157,8 +161,7 @@ fn too_large() -> Status {
     Status::resource_exhausted("etcdserver: response is too large; read fewer keys in each request")
 }
 
-/// The error for an applied write whose response cannot be sent. Clients do not retry this code, so the write
-/// is not repeated.
+/// The error for an applied write whose response cannot be sent. Clients never retry a write on this code.
 pub(crate) fn applied_without_response(revision: Revision, cause: &Status) -> Status {
     let cause = cause.message().trim_start_matches("etcdserver: ");
     Status::unknown(format!(
@@ -169,10 +172,10 @@ pub(crate) fn applied_without_response(revision: Revision, cause: &Status) -> St
 /// The real body of a response. tonic encodes a unary response in one piece, so the body bypasses tonic as a
 /// response extension.
 #[derive(Clone)]
-struct Chunks(Arc<Mutex<Option<Delivery<Bytes>>>>);
+struct Chunks(Arc<Mutex<Option<ChunkStream<Bytes>>>>);
 
 /// Replaces the placeholder body of a large response with its chunks.
-pub(crate) fn with_chunks(mut response: http::Response<Body>) -> http::Response<Body> {
+pub(crate) fn with_chunked_body(mut response: http::Response<Body>) -> http::Response<Body> {
     let chunks = response.extensions_mut().remove::<Chunks>();
     match chunks.and_then(|chunks| chunks.0.lock().unwrap_or_else(PoisonError::into_inner).take()) {
         Some(delivery) => response.map(|_| Body::new(ChunkedBody::new(delivery))),
@@ -180,7 +183,7 @@ pub(crate) fn with_chunks(mut response: http::Response<Body>) -> http::Response<
     }
 }
 
-pub(crate) trait Rows {
+pub(crate) trait RowBytes {
     /// Returns how much of `bytes` remains after the rows, or `None` as soon as they exceed it.
     fn bytes_left(&self, bytes: usize) -> Option<usize>;
 }
@@ -189,25 +192,25 @@ fn row_bytes(row: &KeyRow) -> usize {
     ROW_BYTES + row.key.len() + row.row.value.len()
 }
 
-impl Rows for [KeyRow] {
+impl RowBytes for [KeyRow] {
     fn bytes_left(&self, bytes: usize) -> Option<usize> {
         self.iter()
             .try_fold(bytes, |left, row| left.checked_sub(row_bytes(row)))
     }
 }
 
-impl Rows for KvRangeResult {
+impl RowBytes for KvRangeResult {
     fn bytes_left(&self, bytes: usize) -> Option<usize> {
         self.rows.bytes_left(bytes)
     }
 }
 
-impl Rows for KvTxnResult {
+impl RowBytes for KvTxnResult {
     fn bytes_left(&self, bytes: usize) -> Option<usize> {
         self.results
             .iter()
             .try_fold(bytes, |left, result| match &result.kind {
-                KvResultKind::Range(ranged) => ranged.bytes_left(left),
+                KvResultKind::Range(range) => range.bytes_left(left),
                 KvResultKind::Put { before } => before.as_slice().bytes_left(left),
                 KvResultKind::Delete { before, .. } => before.bytes_left(left),
                 KvResultKind::Txn(nested) => nested.bytes_left(left),
@@ -215,7 +218,7 @@ impl Rows for KvTxnResult {
     }
 }
 
-impl Rows for KvTxnReply {
+impl RowBytes for KvTxnReply {
     fn bytes_left(&self, bytes: usize) -> Option<usize> {
         self.result.bytes_left(bytes)
     }

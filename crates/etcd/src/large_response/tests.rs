@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tonic::{Code, Request};
 
 use super::*;
-use crate::auth::Guard;
+use crate::auth::AuthGuard;
 use crate::kv::Kv;
 use crate::limits::{RESPONSE_IDLE_MAX, RESPONSE_LAG_MAX, SHORT_READ_KEYS};
 use crate::replica_api::ReplicaApi;
@@ -28,7 +28,7 @@ fn service(keys: usize, value_bytes: usize) -> Kv<TestReplica> {
     replica.apply_all((0..keys).map(|number| put_command(&format!("k{number}"), &value)));
     Kv {
         responder: Responder::chunked(0),
-        ..Kv::new(replica, Guard::new())
+        ..Kv::new(replica, AuthGuard::new())
     }
 }
 
@@ -39,16 +39,16 @@ fn all_keys() -> RangeRequest {
     }
 }
 
-fn delivery<M>(response: &Response<M>) -> Delivery<Bytes> {
+fn delivery<M>(response: &Response<M>) -> ChunkStream<Bytes> {
     let chunks = response.extensions().get::<Chunks>().unwrap();
     chunks.0.lock().unwrap().take().unwrap()
 }
 
-async fn read_all(kv: &Kv<TestReplica>) -> Result<Delivery<Bytes>, Status> {
+async fn read_all(kv: &Kv<TestReplica>) -> Result<ChunkStream<Bytes>, Status> {
     Ok(delivery(&kv.range(Request::new(all_keys())).await?))
 }
 
-async fn receive<M: Message + Default>(mut delivery: Delivery<Bytes>) -> Result<M, Status> {
+async fn receive<M: Message + Default>(mut delivery: ChunkStream<Bytes>) -> Result<M, Status> {
     let mut frame = Vec::new();
     while let Some(chunk) = delivery.next().await {
         frame.extend_from_slice(&chunk?);
@@ -71,7 +71,7 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
     let keys = SHORT_READ_KEYS + 10;
     let (chunked, whole) = (
         service(keys, 100),
-        Kv::new(service(keys, 100).replica, Guard::new()),
+        Kv::new(service(keys, 100).replica, AuthGuard::new()),
     );
     let mut large = put_request("k7", &"w".repeat(300_000));
     (large.prev_kv, large.lease) = (true, -5);
@@ -287,11 +287,11 @@ async fn a_scan_does_not_block_other_tasks() {
             tokio::spawn(async move { sender.send(replica.lease_time(1, deadline).await.is_ok()) });
             assert_eq!(receiver.recv_timeout(Duration::from_secs(30)), Ok(true));
         };
-        let cost = |_: &Image| {
+        let cost = |_: &StateImage| {
             query_lease();
             KvCost::default()
         };
-        let read = |_: &Image| {
+        let read = |_: &StateImage| {
             query_lease();
             Ok(())
         };

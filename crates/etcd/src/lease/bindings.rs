@@ -38,7 +38,7 @@ struct Binding {
     /// The number of the connection's open streams that renewed the lease.
     streams: usize,
     is_bound: bool,
-    renewed: Duration,
+    renewed_at: Duration,
     closed_at: Option<Duration>,
 }
 
@@ -55,7 +55,7 @@ impl Bindings {
 
     /// Records a stream's first renewal of a lease, which stays unbound until [`Self::bind`]. Returns false
     /// if the table is full; that lease then expires only by TTL.
-    pub(super) fn begin(&mut self, connection: u64, lease: i64, now: Duration) -> bool {
+    pub(super) fn add_stream(&mut self, connection: u64, lease: i64, now: Duration) -> bool {
         if !self.by_connection.contains_key(&(connection, lease)) {
             if self.by_connection.len() >= LEASES_BOUND_MAX {
                 return false;
@@ -65,18 +65,18 @@ impl Bindings {
         let binding = self.by_connection.entry((connection, lease)).or_insert(Binding {
             streams: 0,
             is_bound: false,
-            renewed: now,
+            renewed_at: now,
             closed_at: None,
         });
         binding.streams += 1;
-        binding.renewed = now;
+        binding.renewed_at = now;
         binding.closed_at = None;
         true
     }
 
-    pub(super) fn renewed(&mut self, connection: u64, lease: i64, now: Duration) {
+    pub(super) fn record_renewal(&mut self, connection: u64, lease: i64, now: Duration) {
         if let Some(binding) = self.by_connection.get_mut(&(connection, lease)) {
-            binding.renewed = now;
+            binding.renewed_at = now;
         }
     }
 
@@ -110,9 +110,8 @@ impl Bindings {
         }
     }
 
-    /// Removes a connection that has ended. Returns the leases that it orphans, or `None` if none was bound
-    /// to it.
-    pub(super) fn end(&mut self, connection: u64, now: Duration) -> Option<Vec<i64>> {
+    /// Returns the leases that the ended connection orphans, or `None` if no lease was bound to it.
+    pub(super) fn remove_connection(&mut self, connection: u64, now: Duration) -> Option<Vec<i64>> {
         let had_bound_leases = self.bound_connections.contains_key(&connection);
         let leases: Vec<i64> = self
             .by_connection
@@ -139,7 +138,7 @@ impl Bindings {
     /// The connection, lease and last renewal time of each binding.
     pub(super) fn last_renewals(&self) -> impl Iterator<Item = (u64, i64, Duration)> + use<'_> {
         let bindings = self.by_connection.iter();
-        bindings.map(|((connection, lease), binding)| (*connection, *lease, binding.renewed))
+        bindings.map(|((connection, lease), binding)| (*connection, *lease, binding.renewed_at))
     }
 
     /// Removes the bindings whose last stream closed more than the retention period ago.
@@ -203,7 +202,7 @@ mod tests {
         let mut bindings = Bindings::new(RETENTION);
         for step in steps {
             match *step {
-                Begin(connection, lease) => assert!(bindings.begin(connection, lease, secs(1))),
+                Begin(connection, lease) => assert!(bindings.add_stream(connection, lease, secs(1))),
                 Bind(connection, lease) => bindings.bind(connection, lease),
                 ClientCloses(connection, lease, at) => bindings.close_by_client(connection, lease, secs(at)),
                 ServerCloses(connection, lease) => bindings.close_by_server(connection, lease),
@@ -278,7 +277,7 @@ mod tests {
         for (name, steps, at, want) in cases {
             let mut bindings = bindings_after(steps);
             let bound_connections = bindings.bound_connections();
-            let ended = bindings.end(1, secs(*at));
+            let ended = bindings.remove_connection(1, secs(*at));
             assert_eq!(ended.as_deref(), *want, "{name}");
             assert_eq!(
                 bound_connections - bindings.bound_connections(),
@@ -296,7 +295,7 @@ mod tests {
     #[test]
     fn a_closed_binding_is_kept_for_the_retention_period() {
         let mut bindings = bindings_after(&[Begin(1, 7), Bind(1, 7), ClientCloses(1, 7, 2), Begin(1, 8)]);
-        bindings.renewed(1, 8, secs(9));
+        bindings.record_renewal(1, 8, secs(9));
         bindings.sweep(secs(2) + RETENTION);
         assert_eq!(
             bindings.last_renewals().collect::<Vec<_>>(),
@@ -319,12 +318,12 @@ mod tests {
     fn a_full_table_accepts_no_new_bindings() {
         let mut bindings = Bindings::new(RETENTION);
         let max = i64::try_from(LEASES_BOUND_MAX).unwrap();
-        assert!((0..max).all(|lease| bindings.begin(1, lease, secs(1))));
-        assert!(!bindings.begin(1, max, secs(1)));
+        assert!((0..max).all(|lease| bindings.add_stream(1, lease, secs(1))));
+        assert!(!bindings.add_stream(1, max, secs(1)));
         bindings.bind(1, max);
         bindings.close_by_client(1, max, secs(1));
         assert!(
-            bindings.begin(1, 0, secs(1)),
+            bindings.add_stream(1, 0, secs(1)),
             "a full table accepts another stream for an existing binding"
         );
         assert_eq!(bindings.bound_connections(), 0);

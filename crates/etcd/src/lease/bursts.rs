@@ -42,14 +42,13 @@ impl BurstDetector {
         self.broken.push(broken);
     }
 
-    /// When the current window ends.
-    pub(super) fn due(&self) -> Option<Duration> {
+    pub(super) fn window_end(&self) -> Option<Duration> {
         Some(self.broken.first()?.at + BURST_WINDOW)
     }
 
     /// If the window has ended, returns its connections and whether they are a burst.
     pub(super) fn take(&mut self, now: Duration) -> Option<(Vec<BrokenConnection>, bool)> {
-        self.due().filter(|due| *due <= now)?;
+        self.window_end().filter(|end| *end <= now)?;
         let broken = std::mem::take(&mut self.broken);
         let is_burst = broken.len() >= BURST_MIN && broken.len() * 2 > self.connections_before;
         Some((broken, is_burst))
@@ -96,8 +95,8 @@ mod tests {
             };
             for (number, at_ms) in (1..).zip(*times) {
                 // A break exactly at the end of a window belongs to that window.
-                if detector.due().is_some_and(|due| due < ms(*at_ms)) {
-                    let due = detector.due().unwrap();
+                if detector.window_end().is_some_and(|due| due < ms(*at_ms)) {
+                    let due = detector.window_end().unwrap();
                     take(&mut detector, due);
                 }
                 let broken = BrokenConnection {
@@ -111,7 +110,7 @@ mod tests {
             }
             take(&mut detector, ms(1_000));
             assert_eq!(windows, *want, "{name}");
-            assert_eq!(detector.due(), None, "{name}");
+            assert_eq!(detector.window_end(), None, "{name}");
         }
     }
 }

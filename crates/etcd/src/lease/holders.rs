@@ -22,8 +22,7 @@
 //!
 //! Breaks are collected briefly to detect a burst ([`super::bursts`]), and then reported to the leader
 //! ([`super::outbox`]). The leader (`quorate-replica`) revokes the leases after the grace period, unless
-//! their holder returns. A new leader knows no holders, so the bindings and recent breaks are reported to it
-//! again.
+//! their holder returns. A new leader knows no holders, so it is sent the bindings and recent breaks again.
 //!
 //! All tables are bounded, and a lease that does not fit expires by TTL. Two programs that renew one lease
 //! through different replicas are not recognised: if one exits and the other does not renew within the grace
@@ -36,7 +35,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use quorate_host::{Connection, Ended};
+use quorate_host::{Connection, EndReason};
 use quorate_replica::{HolderEvent, HolderEventKind, Leadership};
 use quorate_types::{NodeId, Term};
 use tokio::sync::Notify;
@@ -54,14 +53,14 @@ use crate::replica_api::ReplicaApi;
 const BINDS_AFTER: Duration = Duration::from_secs(1);
 /// A stream that sends no request for this long after it opened is taken for a reconnected client whose next
 /// renewal is not due yet. A client that starts to renew a lease sends its first request at once.
-const QUIET_PERIOD: Duration = Duration::from_millis(50);
+const RECONNECT_IDLE: Duration = Duration::from_millis(50);
 /// The timeout for sending a report to the leader. The report is then sent again.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// A pause this long between two polls means that this process was frozen, for example by `SIGSTOP`.
 const FROZEN_AFTER: Duration = Duration::from_secs(3);
 /// The time that a replica needs after a freeze to notice the connections that closed meanwhile.
-const CATCH_UP: Duration = Duration::from_secs(2);
+const FREEZE_CATCH_UP: Duration = Duration::from_secs(2);
 /// The upper bound on all delays in reporting a break.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(5);
 
@@ -82,10 +81,9 @@ struct Inner<R> {
 
 struct State {
     bindings: Bindings,
-    /// The open connections for which an end callback is registered.
-    observed: BTreeSet<u64>,
-    broken: BurstDetector,
-    silent: BurstDetector,
+    with_end_callback: BTreeSet<u64>,
+    closed: BurstDetector,
+    timed_out: BurstDetector,
     outbox: Outbox,
     last_sweep: Duration,
     last_poll: Duration,
@@ -100,9 +98,9 @@ impl<R: ReplicaApi> HolderTracker<R> {
         let retention = policy.silent_after + grace + REPORT_DELAY_MAX;
         let state = State {
             bindings: Bindings::new(retention),
-            observed: BTreeSet::new(),
-            broken: BurstDetector::default(),
-            silent: BurstDetector::default(),
+            with_end_callback: BTreeSet::new(),
+            closed: BurstDetector::default(),
+            timed_out: BurstDetector::default(),
             outbox: Outbox::new(grace, retention),
             last_sweep: Duration::ZERO,
             last_poll: Duration::ZERO,
@@ -121,15 +119,15 @@ impl<R: ReplicaApi> HolderTracker<R> {
     }
 
     /// Starts tracking a keepalive stream that was opened on `connection`.
-    pub(super) fn opened(&self, connection: Connection) -> TrackedStream<R> {
+    pub(super) fn track_stream(&self, connection: Connection) -> TrackedStream<R> {
         TrackedStream {
             tracker: self.clone(),
             connection,
-            opened: Instant::now(),
+            opened_at: Instant::now(),
             has_request: Arc::default(),
             leases: BTreeSet::new(),
             is_bound: false,
-            is_quiet_checked: false,
+            is_idle_checked: false,
             is_closed_by_server: false,
         }
     }
@@ -142,33 +140,32 @@ impl<R: ReplicaApi> HolderTracker<R> {
         self.inner.started.elapsed()
     }
 
-    /// Registers a callback for the connection's end, unless it has one already.
-    fn observe_end(&self, connection: &Connection) {
-        if self.state().observed.insert(connection.id()) {
-            connection.require_prompt_pongs();
-            let (tracker, id, host) = (self.clone(), connection.id(), connection.host());
+    fn register_end_callback(&self, connection: &Connection) {
+        if self.state().with_end_callback.insert(connection.id()) {
+            connection.use_short_ping_timeout();
+            let (tracker, id, host) = (self.clone(), connection.id(), connection.host_id());
             connection.when_ended(move |ended| tracker.on_end(id, host, ended));
         }
     }
 
-    fn on_end(&self, connection: u64, host: u64, ended: Ended) {
+    fn on_end(&self, connection: u64, host: u64, ended: EndReason) {
         let at = self.now();
         let mut state = self.state();
-        state.observed.remove(&connection);
-        let Some(leases) = state.bindings.end(connection, at) else {
+        state.with_end_callback.remove(&connection);
+        let Some(leases) = state.bindings.remove_connection(connection, at) else {
             return;
         };
         let remaining = state.bindings.bound_connections();
-        let lost = BrokenConnection {
+        let broken = BrokenConnection {
             connection,
             host,
             at,
             leases,
         };
         match ended {
-            Ended::Broken => state.broken.add(lost, remaining),
-            Ended::Silent => state.silent.add(lost, remaining),
-            Ended::Closed => return,
+            EndReason::ClosedByClient => state.closed.add(broken, remaining),
+            EndReason::TimedOut => state.timed_out.add(broken, remaining),
+            EndReason::ClosedByServer => return,
         }
         drop(state);
         self.inner.wake.notify_one();
@@ -178,7 +175,7 @@ impl<R: ReplicaApi> HolderTracker<R> {
     fn check_own_health(&self, state: &mut State, now: Duration) {
         let was_frozen = now > std::mem::replace(&mut state.last_poll, now) + FROZEN_AFTER;
         if was_frozen || *self.inner.replica.leader_lost().borrow() {
-            let until = if was_frozen { now + CATCH_UP } else { now };
+            let until = if was_frozen { now + FREEZE_CATCH_UP } else { now };
             state.unreliable_until = state.unreliable_until.max(until);
             state.outbox.withdraw_breaks();
         }
@@ -189,14 +186,14 @@ impl<R: ReplicaApi> HolderTracker<R> {
     fn evaluate_breaks(&self, state: &mut State, now: Duration) -> usize {
         let mut spared = 0;
         let waits = [Duration::ZERO, self.inner.silent_after];
-        for (detector, wait) in [&mut state.broken, &mut state.silent].into_iter().zip(waits) {
-            let Some((lost, is_burst)) = detector.take(now) else {
+        for (detector, wait) in [&mut state.closed, &mut state.timed_out].into_iter().zip(waits) {
+            let Some((broken, is_burst)) = detector.take(now) else {
                 continue;
             };
             if is_burst {
-                let leases: usize = lost.iter().map(|lost| lost.leases.len()).sum();
+                let leases: usize = broken.iter().map(|broken| broken.leases.len()).sum();
                 tracing::warn!(
-                    connections = lost.len(),
+                    connections = broken.len(),
                     leases,
                     "many keepalive connections broke at once, as when a proxy fails; their leases will \
                      expire by TTL instead of being revoked early"
@@ -204,20 +201,20 @@ impl<R: ReplicaApi> HolderTracker<R> {
                 spared += leases;
                 continue;
             }
-            for lost in lost {
-                if lost.at < state.unreliable_until {
-                    spared += lost.leases.len();
+            for broken in broken {
+                if broken.at < state.unreliable_until {
+                    spared += broken.leases.len();
                     continue;
                 }
                 let report = |lease| Report {
-                    connection: lost.connection,
-                    host: lost.host,
-                    at: lost.at,
+                    connection: broken.connection,
+                    host: broken.host,
+                    at: broken.at,
                     what: HolderEventKind::Disconnected(lease),
                 };
-                for lease in &lost.leases {
+                for lease in &broken.leases {
                     // If the outbox is full, the lease expires by TTL.
-                    state.outbox.put(report(*lease), lost.at + wait);
+                    state.outbox.put(report(*lease), broken.at + wait);
                 }
             }
         }
@@ -237,7 +234,11 @@ impl<R: ReplicaApi> HolderTracker<R> {
         }
         let max = HOLDER_EVENTS_IN_FLIGHT_MAX.saturating_sub(in_flight);
         let due = state.outbox.take(now, max);
-        let due_times = [state.broken.due(), state.silent.due(), state.outbox.next_due()];
+        let due_times = [
+            state.closed.window_end(),
+            state.timed_out.window_end(),
+            state.outbox.next_due(),
+        ];
         drop(state);
         if spared > 0 {
             self.inner.replica.count_spared_leases(spared);
@@ -331,12 +332,12 @@ fn leader_term(leadership: &Leadership) -> Option<(Term, NodeId)> {
 pub(super) struct TrackedStream<R: ReplicaApi> {
     tracker: HolderTracker<R>,
     connection: Connection,
-    opened: Instant,
+    opened_at: Instant,
     has_request: Arc<AtomicBool>,
     /// The leases for which this stream has a binding.
     leases: BTreeSet<i64>,
     is_bound: bool,
-    is_quiet_checked: bool,
+    is_idle_checked: bool,
     is_closed_by_server: bool,
 }
 
@@ -351,17 +352,17 @@ impl<R: ReplicaApi> TrackedStream<R> {
     }
 
     pub(super) fn next_tick(&self) -> Option<Instant> {
-        match (self.is_quiet_checked, self.is_bound) {
-            (false, _) => Some(self.opened + QUIET_PERIOD),
-            (true, false) => Some(self.opened + BINDS_AFTER),
+        match (self.is_idle_checked, self.is_bound) {
+            (false, _) => Some(self.opened_at + RECONNECT_IDLE),
+            (true, false) => Some(self.opened_at + BINDS_AFTER),
             (true, true) => None,
         }
     }
 
     pub(super) fn tick(&mut self) {
-        let open_for = self.opened.elapsed();
-        if !self.is_quiet_checked && open_for >= QUIET_PERIOD {
-            self.is_quiet_checked = true;
+        let open_for = self.opened_at.elapsed();
+        if !self.is_idle_checked && open_for >= RECONNECT_IDLE {
+            self.is_idle_checked = true;
             if !self.has_request.load(Ordering::Relaxed) {
                 self.report_reconnect();
             }
@@ -376,10 +377,10 @@ impl<R: ReplicaApi> TrackedStream<R> {
     }
 
     fn report_reconnect(&self) {
-        let at = self.opened.duration_since(self.tracker.inner.started);
+        let at = self.opened_at.duration_since(self.tracker.inner.started);
         let report = Report {
             connection: self.connection.id(),
-            host: self.connection.host(),
+            host: self.connection.host_id(),
             at,
             what: HolderEventKind::Reconnected,
         };
@@ -389,17 +390,17 @@ impl<R: ReplicaApi> TrackedStream<R> {
     }
 
     /// Records that the leader has renewed a lease for this stream.
-    pub(super) fn renewed(&mut self, lease: i64) {
+    pub(super) fn record_renewal(&mut self, lease: i64) {
         if self.leases.is_empty() {
-            self.tracker.observe_end(&self.connection);
+            self.tracker.register_end_callback(&self.connection);
         }
         let (now, id) = (self.tracker.now(), self.connection.id());
         let mut state = self.tracker.state();
         if self.leases.contains(&lease) {
-            state.bindings.renewed(id, lease, now);
+            state.bindings.record_renewal(id, lease, now);
             return;
         }
-        if state.bindings.begin(id, lease, now) {
+        if state.bindings.add_stream(id, lease, now) {
             self.leases.insert(lease);
             if self.is_bound {
                 state.bindings.bind(id, lease);

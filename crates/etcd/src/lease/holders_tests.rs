@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use quorate_api::etcdserverpb::LeaseKeepAliveRequest;
-use quorate_host::{Ended, ServedConnection};
+use quorate_host::{EndReason, ServedConnection};
 use quorate_replica::HolderEventKind;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::holders::HolderTracker;
 use super::keep_alive::{self, Renewer};
 use super::policy::LeasePolicy;
-use crate::auth::{Credentials, Guard};
+use crate::auth::{AuthGuard, Credentials};
 use crate::testing::TestReplica;
 
 const GRACE: Duration = Duration::from_secs(1);
@@ -64,13 +64,13 @@ impl Fixture {
         served: &ServedConnection,
         requests: impl stream::Stream<Item = Result<LeaseKeepAliveRequest, tonic::Status>> + Send + 'static,
     ) -> JoinHandle<()> {
-        let tracked = Some(self.tracker.opened(served.connection()));
+        let tracked = Some(self.tracker.track_stream(served.connection()));
         let renewer = Renewer {
             replica: self.replica.clone(),
-            guard: Guard::new(),
+            guard: AuthGuard::new(),
             credentials: Credentials::default(),
             requires_leader: true,
-            gate: crate::gate::Gate::default(),
+            gate: crate::gate::CutOffGate::default(),
         };
         let mut responses = keep_alive::responses(renewer, requests, self.shutdown.clone(), tracked);
         tokio::spawn(async move { while responses.next().await.is_some() {} })
@@ -92,12 +92,13 @@ fn disconnect_reports(leases: &[i64]) -> Vec<HolderEventKind> {
 
 #[tokio::test(start_paused = true)]
 async fn the_leases_of_a_broken_connection_are_reported() {
+    use EndReason::{ClosedByClient, ClosedByServer, TimedOut};
     // How the connection ends, how long the stream was open, and the delay until the report.
     let cases = [
-        ("closed by the client", Ended::Broken, 1_001, Some(ms(100))),
-        ("stream open for under a second", Ended::Broken, 900, None),
-        ("pings are unanswered", Ended::Silent, 1_001, Some(ms(10_000))),
-        ("closed by the server", Ended::Closed, 1_001, None),
+        ("closed by the client", ClosedByClient, 1_001, Some(ms(100))),
+        ("stream open for under a second", ClosedByClient, 900, None),
+        ("pings are unanswered", TimedOut, 1_001, Some(ms(10_000))),
+        ("closed by the server", ClosedByServer, 1_001, None),
     ];
     for (name, ended, open_ms, want) in cases {
         let fixture = Fixture::with_leases(&[7, 8, 9]);
@@ -107,7 +108,7 @@ async fn the_leases_of_a_broken_connection_are_reported() {
         assert_eq!(fixture.reported(), [], "{name}");
         let at = Instant::now();
         let id = served.connection().id();
-        served.ended(ended);
+        served.report_end(ended);
         stream.abort();
         let Some(want) = want else {
             sleep(ms(60_000)).await;
@@ -134,7 +135,7 @@ async fn a_one_off_renewal_binds_nothing() {
     let once = stream::iter([Ok(LeaseKeepAliveRequest { id: 7 })]);
     fixture.stream(&served, once).await.unwrap();
     sleep(ms(1_500)).await;
-    served.ended(Ended::Broken);
+    served.report_end(EndReason::ClosedByClient);
     sleep(ms(60_000)).await;
     assert_eq!(fixture.reported(), []);
 }
@@ -148,7 +149,7 @@ async fn a_closed_stream_stays_bound_only_if_its_connection_ends_soon_after() {
         sleep(ms(2_000)).await;
         stream.abort();
         sleep(ms(pause)).await;
-        served.ended(Ended::Broken);
+        served.report_end(EndReason::ClosedByClient);
         sleep(ms(500)).await;
         assert_eq!(fixture.reported(), want, "{pause}");
     }
@@ -170,8 +171,8 @@ async fn a_stream_that_the_server_ends_unbinds_its_leases() {
     fixture.replica.fail_without_leader();
     send_request().await.unwrap();
     stream.await.expect("the stream ends with an error");
-    fixture.replica.recover();
-    served.ended(Ended::Broken);
+    fixture.replica.stop_failing();
+    served.report_end(EndReason::ClosedByClient);
     sleep(ms(500)).await;
     assert_eq!(fixture.reported(), []);
 }
@@ -192,7 +193,7 @@ async fn a_burst_of_broken_connections_is_not_reported() {
         let mut still_open = Vec::new();
         for (number, served) in served.into_iter().enumerate() {
             if number < broken_count {
-                served.ended(Ended::Broken)
+                served.report_end(EndReason::ClosedByClient)
             } else {
                 still_open.push(served)
             }
@@ -225,7 +226,7 @@ async fn a_new_stream_without_requests_is_reported_as_a_reconnect() {
     assert_eq!(fixture.reported(), [HolderEventKind::Reconnected]);
     assert_eq!(
         (reports[0].host, reports[0].at),
-        (served.connection().host(), opened)
+        (served.connection().host_id(), opened)
     );
 }
 
@@ -238,7 +239,7 @@ async fn a_new_leader_is_sent_the_bindings_and_recent_breaks() {
         fixture.keep_alive_on(&second, &[8]),
     );
     sleep(ms(2_000)).await;
-    first.ended(Ended::Broken);
+    first.report_end(EndReason::ClosedByClient);
     stream.abort();
     sleep(ms(500)).await;
     assert_eq!(fixture.reported(), disconnect_reports(&[7]));
@@ -270,7 +271,7 @@ async fn a_disconnect_after_the_replica_lost_the_leader_is_not_reported() {
     fixture.replica.lose_leader();
     stream.await.expect("the stream ends");
     // The client closes the connection as it moves to another replica.
-    served.ended(Ended::Broken);
+    served.report_end(EndReason::ClosedByClient);
     sleep(ms(2_000)).await;
     assert_eq!(fixture.reported(), []);
 }
@@ -285,9 +286,9 @@ async fn breaks_that_a_replica_finds_after_a_freeze_are_not_reported() {
     );
     sleep(ms(2_000)).await;
     tokio::time::advance(ms(15_000)).await; // The replica is frozen for this long.
-    ended_in_freeze.ended(Ended::Broken);
+    ended_in_freeze.report_end(EndReason::ClosedByClient);
     sleep(ms(3_000)).await;
-    crashed.ended(Ended::Broken);
+    crashed.report_end(EndReason::ClosedByClient);
     sleep(ms(500)).await;
     assert_eq!(fixture.reported(), disconnect_reports(&[8]));
 }
@@ -299,7 +300,7 @@ async fn a_replica_that_has_lost_the_leader_does_not_report_unresponsive_clients
     let stream = fixture.keep_alive_on(&served, &[7]);
     sleep(ms(2_000)).await;
     // When its own network fails, a replica may notice unanswered pings before the loss of the leader.
-    served.ended(Ended::Silent);
+    served.report_end(EndReason::TimedOut);
     stream.abort();
     sleep(ms(1_000)).await;
     fixture.replica.lose_leader();

@@ -23,22 +23,22 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::holders::TrackedStream;
-use crate::auth::{Credentials, Guard};
+use crate::auth::{AuthGuard, Credentials};
 use crate::convert::lease as convert;
-use crate::gate::Gate;
+use crate::gate::CutOffGate;
 use crate::limits::KEEPALIVES_IN_FLIGHT_MAX;
 use crate::replica_api::ReplicaApi;
 use crate::{deadline, error, require_leader};
 
-pub(crate) type KeepAlives = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
+pub(crate) type KeepAliveStream = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
 
 pub(super) struct Renewer<R> {
     pub(super) replica: R,
-    pub(super) guard: Guard, // Checks permissions.
+    pub(super) guard: AuthGuard,
     pub(super) credentials: Credentials,
     /// The client sent `hasleader`.
     pub(super) requires_leader: bool,
-    pub(super) gate: Gate,
+    pub(super) gate: CutOffGate,
 }
 
 /// Responds to `requests` until they end, one of them fails, or the server shuts down.
@@ -47,7 +47,7 @@ pub(super) fn responses<R, S>(
     requests: S,
     shutdown: CancellationToken,
     tracked: Option<TrackedStream<R>>,
-) -> KeepAlives
+) -> KeepAliveStream
 where
     R: ReplicaApi,
     S: Stream<Item = Result<LeaseKeepAliveRequest, Status>> + Send + 'static,
@@ -77,7 +77,7 @@ where
                 biased;
                 response = responses.next() => break response?,
                 () = shutdown.cancelled() => break Err(EndedBy::Server(error::stopped())),
-                () = require_leader::lost(&mut leader_lost) => break Err(EndedBy::Server(error::no_leader())),
+                () = require_leader::wait_until_lost(&mut leader_lost) => break Err(EndedBy::Server(error::no_leader())),
                 status = &mut rejection => break Err(EndedBy::Server(status)),
                 () = async { sleep_until(tick.unwrap_or_else(Instant::now)).await }, if tick.is_some() => {
                     if let Some(tracked) = &mut tracked {
@@ -87,7 +87,7 @@ where
             }
         };
         match (&response, &mut tracked) {
-            (Ok(renewed), Some(tracked)) if renewed.ttl > 0 => tracked.renewed(renewed.id),
+            (Ok(renewed), Some(tracked)) if renewed.ttl > 0 => tracked.record_renewal(renewed.id),
             (Err(EndedBy::Server(_)), tracked) => {
                 if let Some(tracked) = tracked.take() {
                     tracked.close_by_server();
@@ -130,15 +130,14 @@ impl<R: ReplicaApi> Renewer<R> {
             ..
         } = self;
         let lease = request.id;
-        // A proxy renews this special lease id to ask the replica to end the stream.
-        if credentials.end_marker == Some(lease) {
+        if credentials.end_stream_lease == Some(lease) {
             return Err(error::stopped());
         }
         let deadline = Instant::now() + deadline::REQUEST_TIMEOUT_MAX;
         let need = KvRequirement::WriteLease(lease);
         let required = guard.require_for_keepalive(replica, credentials, &need, deadline);
         required.await.map_err(error::denied)?;
-        // Read the revision before renewing, as etcd does, so that it predates any revoke after the renewal.
+        // Read the revision before renewing, as etcd does, so that it is from before any later revoke.
         let header = replica.header(replica.local_image()?.kv_revision());
         let time = replica.renew_lease(connection, lease, deadline).await;
         let time = time.map_err(error::unavailable)?;

@@ -27,20 +27,19 @@ use quorate_machine::{Command, Reply};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
 
-use crate::auth::{Credentials, Guard};
+use crate::auth::{AuthGuard, Credentials};
 use crate::convert::lease as convert;
 use crate::error::{self, RpcResult};
-use crate::gate::Gate;
+use crate::gate::CutOffGate;
 use crate::replica_api::ReplicaApi;
 use crate::{deadline, require_leader};
 use holders::HolderTracker;
-use keep_alive::{KeepAlives, Renewer};
+use keep_alive::{KeepAliveStream, Renewer};
 use policy::LeasePolicy;
 
 pub(crate) struct Lease<R> {
     replica: R,
-    /// Authenticates callers and checks their permissions.
-    guard: Guard,
+    guard: AuthGuard,
     /// Ends the keepalive streams, so that their clients move to another replica.
     shutdown: CancellationToken,
     ttl_max_s: Option<u64>,
@@ -49,7 +48,12 @@ pub(crate) struct Lease<R> {
 }
 
 impl<R: ReplicaApi> Lease<R> {
-    pub(crate) fn new(replica: R, guard: Guard, shutdown: CancellationToken, policy: &LeasePolicy) -> Self {
+    pub(crate) fn new(
+        replica: R,
+        guard: AuthGuard,
+        shutdown: CancellationToken,
+        policy: &LeasePolicy,
+    ) -> Self {
         Self {
             tracker: HolderTracker::new(replica.clone(), policy),
             ttl_max_s: policy.ttl_max_s,
@@ -72,7 +76,7 @@ impl<R: ReplicaApi> Lease<R> {
 
 #[tonic::async_trait]
 impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
-    type LeaseKeepAliveStream = KeepAlives;
+    type LeaseKeepAliveStream = KeepAliveStream;
 
     async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> RpcResult<LeaseGrantResponse> {
         let deadline = deadline::of(request.metadata());
@@ -86,7 +90,7 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
                 let header = self.replica.header(revision);
                 Ok(Response::new(convert::granted(header, lease, ttl_s)))
             }
-            _ => Err(error::unexpected()),
+            _ => Err(error::unexpected_reply()),
         }
     }
 
@@ -102,25 +106,25 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
                 let header = Some(self.replica.header(revision));
                 Ok(Response::new(LeaseRevokeResponse { header }))
             }
-            _ => Err(error::unexpected()),
+            _ => Err(error::unexpected_reply()),
         }
     }
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> RpcResult<KeepAlives> {
+    ) -> RpcResult<KeepAliveStream> {
         let renewer = Renewer {
             replica: self.replica.clone(),
             guard: self.guard.clone(),
             credentials: Credentials::of(request.metadata()),
             requires_leader: require_leader::is_required(request.metadata()),
-            gate: Gate::of(&request),
+            gate: CutOffGate::of(&request),
         };
         // An in-process call has no connection that could break.
         let connection = request.extensions().get::<Connection>().cloned();
         let tracked = self.tracker.as_ref().zip(connection);
-        let tracked = tracked.map(|(tracker, connection)| tracker.opened(connection));
+        let tracked = tracked.map(|(tracker, connection)| tracker.track_stream(connection));
         let (requests, shutdown) = (request.into_inner(), self.shutdown.clone());
         Ok(Response::new(keep_alive::responses(
             renewer, requests, shutdown, tracked,

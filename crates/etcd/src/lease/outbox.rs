@@ -115,8 +115,7 @@ impl Outbox {
         };
     }
 
-    /// Marks the reports for resending to a new leader. Drops the `Renewed` reports, which the caller adds
-    /// again.
+    /// Marks the reports for resending to a new leader. Drops `Renewed` reports, which the caller adds again.
     pub(super) fn on_leader_change(&mut self) {
         self.items
             .retain(|_, item| !matches!(item.report.what, HolderEventKind::Renewed(_)));
@@ -212,8 +211,7 @@ mod tests {
 
     #[test]
     fn recent_reports_are_resent_to_a_new_leader() {
-        // The report is delivered at 200 ms. Each case has the time of the leader change, and whether the
-        // report is resent.
+        // The report is delivered at 200 ms. A case has the leader change time, and whether it is resent.
         let cases = [
             ("a recent break", DISCONNECTED, 2_199, true),
             ("a break past its grace period", DISCONNECTED, 2_200, false),

@@ -24,8 +24,7 @@ pub struct LeasePolicy {
     /// Revokes a lease this long after its holder's connection breaks, unless the holder returns. With
     /// `None`, leases expire only by TTL, as in etcd.
     pub orphan_grace: Option<Duration>,
-    /// A client that does not respond to pings for this long counts as disconnected, and its grace period
-    /// begins.
+    /// A client that answers no pings for this long counts as disconnected, and its grace period begins.
     pub silent_after: Duration,
     /// The longest TTL to grant, in seconds. The grant response tells the client the reduced TTL. With
     /// `None`, the requested TTL is not capped.

@@ -15,16 +15,21 @@ fn service() -> Lease<TestReplica> {
 }
 
 fn service_with_policy(policy: &LeasePolicy) -> Lease<TestReplica> {
-    Lease::new(TestReplica::new(), Guard::new(), CancellationToken::new(), policy)
+    Lease::new(
+        TestReplica::new(),
+        AuthGuard::new(),
+        CancellationToken::new(),
+        policy,
+    )
 }
 
 fn renewer(lease: &Lease<TestReplica>) -> Renewer<TestReplica> {
     Renewer {
         replica: lease.replica.clone(),
-        guard: Guard::new(),
+        guard: AuthGuard::new(),
         credentials: Credentials::default(),
         requires_leader: false,
-        gate: crate::gate::Gate::default(),
+        gate: crate::gate::CutOffGate::default(),
     }
 }
 
@@ -52,7 +57,7 @@ async fn put(kv: &Kv<TestReplica>, key: &str, lease: i64) {
 #[tokio::test]
 async fn revoking_a_lease_deletes_its_keys() {
     let lease = service();
-    let kv = Kv::new(lease.replica.clone(), Guard::new());
+    let kv = Kv::new(lease.replica.clone(), AuthGuard::new());
     let granted = grant(&lease, 7).await.unwrap().into_inner();
     assert_eq!((granted.id, granted.ttl), (7, 60));
     put(&kv, "b", 7).await;
@@ -127,7 +132,7 @@ fn keep_alive_requests(
     stream::iter(requests.collect::<Vec<_>>())
 }
 
-fn keep_alives(lease: &Lease<TestReplica>, ids: &[i64]) -> KeepAlives {
+fn keep_alives(lease: &Lease<TestReplica>, ids: &[i64]) -> KeepAliveStream {
     let shutdown = lease.shutdown.clone();
     keep_alive::responses(renewer(lease), keep_alive_requests(ids), shutdown, None)
 }
@@ -220,7 +225,7 @@ async fn a_keepalive_response_has_the_revision_from_before_the_renewal() {
 #[tokio::test]
 async fn lease_requests_need_permission_for_the_attached_keys() {
     let lease = service();
-    let kv = Kv::new(lease.replica.clone(), Guard::new());
+    let kv = Kv::new(lease.replica.clone(), AuthGuard::new());
     // The user "one" may read the keys from "a" up to "m", and write those from "a" up to "c".
     enable_auth(&lease.replica);
     let denied = || failure(Code::PermissionDenied, "etcdserver: permission denied");

@@ -108,8 +108,8 @@ impl AdminApi for TestReplica {
             leader: inner.cluster.leader,
             is_leader: inner.cluster.leader == Some(NodeId(2)),
             is_learner: false,
-            committed: Some(inner.next),
-            applied: inner.next.0.checked_sub(1).map(Index),
+            committed: Some(inner.next_index),
+            applied: inner.next_index.0.checked_sub(1).map(Index),
             fault: None,
         })
     }

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::TestReplica;
-use crate::auth::Guard;
+use crate::auth::AuthGuard;
 use crate::concurrency::WaitQueues;
 use crate::kv::Kv;
 use crate::lease::Lease;
@@ -17,27 +17,27 @@ use crate::replica_api::ReplicaApi;
 use crate::watch::Watch;
 
 /// The queues of lock and election waiters on an in-memory replica, with the task that notifies watchers.
-pub(crate) struct Fixture {
+pub(crate) struct LockFixture {
     pub(crate) replica: TestReplica,
     pub(crate) queues: Arc<WaitQueues<TestReplica>>,
     pub(crate) shutdown: CancellationToken,
     pub(crate) tasks: TaskTracker,
-    hub_task: JoinHandle<()>,
+    dispatcher_task: JoinHandle<()>,
 }
 
-impl Drop for Fixture {
+impl Drop for LockFixture {
     fn drop(&mut self) {
-        self.hub_task.abort();
+        self.dispatcher_task.abort();
     }
 }
 
-impl Fixture {
+impl LockFixture {
     pub(crate) fn with_leases(leases: &[i64]) -> Self {
         let (replica, shutdown, tasks) = (TestReplica::new(), CancellationToken::new(), TaskTracker::new());
         replica.grant_leases(leases);
-        let guard = Guard::new();
+        let guard = AuthGuard::new();
         let watch = Arc::new(Watch::new(replica.clone(), guard.clone(), shutdown.clone()));
-        let hub_task = tokio::spawn(watch.background_task());
+        let dispatcher_task = tokio::spawn(watch.background_task());
         let policy = LeasePolicy::default();
         let lease = Lease::new(replica.clone(), guard.clone(), shutdown.clone(), &policy);
         let kv = Kv::new(replica.clone(), guard);
@@ -47,7 +47,7 @@ impl Fixture {
             replica,
             shutdown,
             tasks,
-            hub_task,
+            dispatcher_task,
         }
     }
 

@@ -3,7 +3,7 @@
 use quorate_replica::Unavailable;
 use tonic::Code;
 
-use super::testing::{from_now, serve};
+use super::testing::{serve, watch_from_now};
 use crate::auth::testing::{as_root, enable_auth};
 use crate::testing::{TestReplica, put_command};
 
@@ -12,7 +12,7 @@ async fn a_lagging_replica_checks_a_new_watch_against_the_current_state() {
     let fixture = serve(TestReplica::new()).await;
     fixture.replica.start_lagging(false); // The replica does not know that it lags.
     enable_auth(&fixture.replica);
-    let reason = fixture.client().create_rejected(from_now("a", "")).await;
+    let reason = fixture.client().create_rejected(watch_from_now("a", "")).await;
     assert!(reason.ends_with("user name is empty"), "{reason}");
 }
 
@@ -21,8 +21,8 @@ async fn a_watch_created_without_a_leader_ends_when_authentication_turns_out_to_
     let fixture = serve(TestReplica::new()).await;
     fixture.replica.fail_with(Unavailable::TimedOut);
     let mut client = fixture.client();
-    client.create(from_now("a", "")).await;
-    fixture.replica.recover();
+    client.create(watch_from_now("a", "")).await;
+    fixture.replica.stop_failing();
     fixture.replica.put(&[("a", "public")]);
     assert_eq!(client.next().await.events.len(), 1);
 

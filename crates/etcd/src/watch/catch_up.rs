@@ -4,14 +4,13 @@
 //! caught up continues with live events, and misses or repeats none. A watch on a compacted revision is
 //! cancelled with the compaction revision.
 //!
-//! No event is missed, because a stream subscribes to a watch's keys before it takes the image (a read-only
-//! view of the state) that the watch reads. So the hub, which distributes live changes, delivers every newer
-//! change. No event is repeated, because each watch skips the revisions below its `next` revision.
+//! No event is missed: a stream subscribes to a watch's keys before it reads the state, so the dispatcher
+//! delivers every newer change. None is repeated: each watch skips the revisions below its `next_revision`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_state::ChangeSet;
 use quorate_types::Revision;
 
@@ -24,47 +23,46 @@ const PAGE_MATCHES: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub(super) struct Page {
-    /// The watches that ended because their next revision is compacted.
+    /// The watches that were ended because their next revision is compacted.
     pub(super) ended: Vec<(WatchId, Watch)>,
     /// The oldest revision at which those watches can be restarted.
-    pub(super) compacted: Revision,
+    pub(super) compact_revision: Revision,
     /// The matching change sets of each remaining watch, in revision order.
-    pub(super) found: BTreeMap<WatchId, Vec<Arc<ChangeSet>>>,
-    /// The last revision that was scanned.
-    pub(super) position: Revision,
+    pub(super) matches: BTreeMap<WatchId, Vec<Arc<ChangeSet>>>,
+    pub(super) scanned_up_to: Revision,
 }
 
 /// Reads the next page for the unsynced watches.
-pub(super) fn read(watches: &mut Watches, image: &Image) -> Page {
+pub(super) fn read(watches: &mut Watches, image: &StateImage) -> Page {
     let oldest_retained = image.kv_history_floor();
     let mut page = Page {
         ended: watches.end_compacted(oldest_retained),
         // `oldest_retained` is the higher one if this replica lacks the changes of the compacted revision.
-        compacted: image.kv_compacted().max(oldest_retained),
+        compact_revision: image.kv_compacted().max(oldest_retained),
         ..Page::default()
     };
     let Some((_, next)) = watches.oldest_unsynced() else {
         return page;
     };
-    page.position = Revision(next.0 - 1);
+    page.scanned_up_to = Revision(next.0 - 1);
     let Ok(history) = image.kv_history(next) else {
         // Not reached: `next` is within the retained history.
         return page;
     };
-    let mut matches = 0;
+    let mut match_count = 0;
     for set in history.take(PAGE_SETS) {
         for id in watches.unsynced_matches(&set) {
-            page.found.entry(id).or_default().push(Arc::clone(&set));
-            matches += 1;
+            page.matches.entry(id).or_default().push(Arc::clone(&set));
+            match_count += 1;
         }
-        page.position = set.revision;
-        if matches >= PAGE_MATCHES {
+        page.scanned_up_to = set.revision;
+        if match_count >= PAGE_MATCHES {
             break;
         }
     }
-    // The position is above the current revision if the watches start in the future.
-    let is_caught_up = page.position >= image.kv_revision();
-    watches.advance_unsynced(page.position, is_caught_up);
+    // `scanned_up_to` is above the current revision if the watches start in the future.
+    let is_caught_up = page.scanned_up_to >= image.kv_revision();
+    watches.advance_unsynced(page.scanned_up_to, is_caught_up);
     page
 }
 

@@ -19,7 +19,7 @@ fn unsynced(list: &[(WatchId, &str, &str, u64)]) -> Watches {
 /// For each watch, the revisions of the change sets that the page has for it.
 fn revisions_by_watch(page: &Page) -> Vec<(WatchId, Vec<u64>)> {
     let revisions = |sets: &Vec<Arc<ChangeSet>>| sets.iter().map(|set| set.revision.0).collect();
-    let found = page.found.iter();
+    let found = page.matches.iter();
     found.map(|(id, sets)| (*id, revisions(sets))).collect()
 }
 
@@ -56,9 +56,9 @@ fn all_unsynced_watches_share_one_page() {
             (4, vec![6, 7])
         ]
     );
-    assert_eq!((page.position, page.ended.len()), (Revision(7), 0));
+    assert_eq!((page.scanned_up_to, page.ended.len()), (Revision(7), 0));
     assert!(!watches.has_unsynced());
-    let next = |id| watches.get(id).map(|watch| watch.next.0);
+    let next = |id| watches.get(id).map(|watch| watch.next_revision.0);
     assert_eq!([1, 5, 6].map(next), [Some(8), Some(8), Some(9)]);
 }
 
@@ -76,7 +76,7 @@ fn a_page_is_bounded_and_the_next_one_continues() {
         let (mut first, mut second, mut count) = (Vec::new(), Vec::new(), 0);
         while watches.has_unsynced() {
             let page = read(&mut watches, &replica.image());
-            let matches: usize = page.found.values().map(Vec::len).sum();
+            let matches: usize = page.matches.values().map(Vec::len).sum();
             assert!(matches < PAGE_MATCHES + watches.len());
             for (id, revisions) in revisions_by_watch(&page) {
                 match id {
@@ -97,12 +97,12 @@ fn a_page_is_bounded_and_the_next_one_continues() {
 fn a_watch_below_the_retained_history_ends() {
     let replica = replica_with_history();
     replica.compact(5);
-    let replica = replica.restored(); // A snapshot restore drops the compacted changes.
+    let replica = replica.via_snapshot(); // A snapshot restore drops the compacted changes.
     let mut watches = unsynced(&[(1, "b", "", 4), (2, "b", "", 6), (3, "x", "", 2)]);
     let page = read(&mut watches, &replica.image());
     let mut ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
     ended.sort_unstable();
-    assert_eq!((ended, page.compacted), (vec![1, 3], Revision(5)));
+    assert_eq!((ended, page.compact_revision), (vec![1, 3], Revision(5)));
     assert_eq!(revisions_by_watch(&page), [(2, vec![6])]);
 }
 
@@ -123,12 +123,12 @@ fn recently_compacted_revisions_can_still_be_read() {
 fn a_watch_at_the_compacted_revision_gets_the_same_changes_after_a_snapshot() {
     for compacted in 2..=7 {
         let replica = replica_with_history();
-        let pages =
-            |replica: &TestReplica| read(&mut unsynced(&[(1, "", "\0", compacted)]), &replica.image()).found;
+        let watches = || unsynced(&[(1, "", "\0", compacted)]);
+        let pages = |replica: &TestReplica| read(&mut watches(), &replica.image()).matches;
         let want = pages(&replica);
         assert_eq!(want[&1][0].revision, Revision(compacted));
         replica.compact(compacted);
-        assert_eq!(pages(&replica.restored().restored()), want, "{compacted}");
+        assert_eq!(pages(&replica.via_snapshot().via_snapshot()), want, "{compacted}");
     }
 }
 
@@ -141,9 +141,9 @@ fn a_watch_at_a_compacted_revision_whose_changes_are_unknown_is_cancelled() {
     replica.apply_all([delete_command("a", "z"), put_command("a", "again")]);
     replica.compact(7);
     let mut watches = unsynced(&[(1, "a", "z", 7), (2, "a", "z", 8)]);
-    let page = read(&mut watches, &replica.restored().image());
+    let page = read(&mut watches, &replica.via_snapshot().image());
     let ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
-    assert_eq!((ended, page.compacted), (vec![1], Revision(8)));
+    assert_eq!((ended, page.compact_revision), (vec![1], Revision(8)));
     assert_eq!(revisions_by_watch(&page), [(2, vec![8])]);
 }
 
@@ -155,6 +155,6 @@ fn after_a_revision_bump_a_watch_at_the_new_revision_waits_and_an_older_watch_en
     let mut watches = unsynced(&[(1, "a", "", 106), (2, "a", "", 107)]);
     let page = read(&mut watches, &restored.image());
     let ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
-    assert_eq!((ended, page.compacted), (vec![1], Revision(107)));
-    assert!(page.found.is_empty() && !watches.has_unsynced());
+    assert_eq!((ended, page.compact_revision), (vec![1], Revision(107)));
+    assert!(page.matches.is_empty() && !watches.has_unsynced());
 }

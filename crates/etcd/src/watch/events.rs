@@ -11,9 +11,9 @@ use quorate_api::mvccpb::{Event, KeyValue};
 use quorate_kv::KeyRow;
 use quorate_state::{Change, ChangeSet, Row};
 
-use super::keys::Keys;
+use super::keys::WatchedKeys;
 use crate::convert::response::key_value;
-use crate::convert::signed;
+use crate::convert::to_i64;
 
 /// Which events a watch receives, and whether they include the previous key-value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl EventFilter {
 
 pub(super) fn events<'a>(
     set: &'a ChangeSet,
-    keys: &'a Keys,
+    keys: &'a WatchedKeys,
     filter: EventFilter,
 ) -> impl Iterator<Item = Event> + use<'a> {
     let is_wanted = move |change: &&Change| filter.accepts(change) && keys.contains(&change.key);
@@ -73,7 +73,7 @@ fn event(set: &ChangeSet, change: &Change, with_prev_kv: bool) -> Event {
         None => {
             let deleted = KeyValue {
                 key: change.key.clone(),
-                mod_revision: signed(set.revision.0),
+                mod_revision: to_i64(set.revision.0),
                 ..KeyValue::default()
             };
             (EventType::Delete, deleted)
@@ -228,7 +228,7 @@ mod tests {
         ];
         let set = set();
         for (case, (key, range_end), filters, with_prev_kv, want) in cases {
-            let keys = Keys::parse(key.as_bytes(), range_end.as_bytes()).unwrap();
+            let keys = WatchedKeys::parse(key.as_bytes(), range_end.as_bytes()).unwrap();
             let got: Vec<_> = events(&set, &keys, EventFilter::new(&filters, with_prev_kv)).collect();
             assert_eq!(got.iter().map(format_event).collect::<Vec<_>>(), want, "{case}");
         }

@@ -1,8 +1,8 @@
-//! The bounded queue of change sets (one per revision) from the dispatcher (hub) to one watch stream.
+//! The bounded queue of change sets (one per revision) from the dispatcher to one watch stream.
 //!
-//! The hub never waits for a slow stream. The queue is bounded in sets and in bytes. When it overflows, the
-//! stream learns the first revision that it missed, and reads the history from there. All streams share the
-//! sets, so a queue holds only pointers.
+//! The dispatcher never waits for a slow stream. The queue is bounded in sets and in bytes. When it
+//! overflows, the stream learns the first revision that it missed, and reads the history from there. All
+//! streams share the sets, so a queue holds only pointers.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use quorate_state::ChangeSet;
 use quorate_types::Revision;
 use tokio::sync::Notify;
 
-use crate::limits::{WATCH_QUEUE_BYTES, WATCH_QUEUE_SETS};
+use crate::limits::{WATCH_QUEUE_BYTES, WATCH_QUEUE_REVISIONS};
 
 #[derive(Default)]
 pub(super) struct Inbox {
@@ -24,16 +24,16 @@ struct Queue {
     sets: VecDeque<(Arc<ChangeSet>, usize)>,
     bytes: usize,
     newest: Revision,
-    /// The first revision that was missed. Nothing more is queued until the stream has received the `Gap`.
-    gap_from: Option<Revision>,
+    /// The first revision that was missed. Nothing more is queued until the stream has been told of it.
+    missed_from: Option<Revision>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Update {
     /// A change set that matches some of the stream's watches.
-    Set(Arc<ChangeSet>),
+    Changes(Arc<ChangeSet>),
     /// The stream may have missed changes from this revision on. Delivery resumes after this message.
-    Gap(Revision),
+    MissedFrom(Revision),
 }
 
 impl Inbox {
@@ -45,13 +45,13 @@ impl Inbox {
                 return;
             }
             queue.newest = set.revision;
-            if queue.gap_from.is_some() {
+            if queue.missed_from.is_some() {
                 return;
             }
-            let is_full = queue.sets.len() >= WATCH_QUEUE_SETS
+            let is_full = queue.sets.len() >= WATCH_QUEUE_REVISIONS
                 || !queue.sets.is_empty() && queue.bytes + bytes > WATCH_QUEUE_BYTES;
             if is_full {
-                queue.gap_from = Some(set.revision);
+                queue.missed_from = Some(set.revision);
             } else {
                 queue.bytes += bytes;
                 queue.sets.push_back((Arc::clone(set), bytes));
@@ -60,11 +60,10 @@ impl Inbox {
         self.has_update.notify_one();
     }
 
-    /// Records that the changes from `from` on could not be delivered.
-    pub(super) fn mark_gap(&self, from: Revision) {
+    pub(super) fn mark_missed(&self, from: Revision) {
         {
             let mut queue = self.queue();
-            queue.gap_from = Some(queue.gap_from.map_or(from, |gap_from| gap_from.min(from)));
+            queue.missed_from = Some(queue.missed_from.map_or(from, |old| old.min(from)));
         }
         self.has_update.notify_one();
     }
@@ -81,16 +80,16 @@ impl Inbox {
 
     pub(super) fn is_empty(&self) -> bool {
         let queue = self.queue();
-        queue.sets.is_empty() && queue.gap_from.is_none()
+        queue.sets.is_empty() && queue.missed_from.is_none()
     }
 
     fn take(&self) -> Option<Update> {
         let mut queue = self.queue();
         if let Some((set, bytes)) = queue.sets.pop_front() {
             queue.bytes -= bytes;
-            return Some(Update::Set(set));
+            return Some(Update::Changes(set));
         }
-        queue.gap_from.take().map(Update::Gap)
+        queue.missed_from.take().map(Update::MissedFrom)
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -117,8 +116,8 @@ mod tests {
         let mut revisions = Vec::new();
         loop {
             match inbox.take() {
-                Some(Update::Set(set)) => revisions.push(set.revision.0),
-                Some(Update::Gap(from)) => return (revisions, Some(from.0)),
+                Some(Update::Changes(set)) => revisions.push(set.revision.0),
+                Some(Update::MissedFrom(from)) => return (revisions, Some(from.0)),
                 None => return (revisions, None),
             }
         }
@@ -131,7 +130,7 @@ mod tests {
         for revision in [2, 2, 5, 5, 7] {
             inbox.deliver(&set(revision), 1);
         }
-        assert_eq!(inbox.recv().now_or_never(), Some(Update::Set(set(2))));
+        assert_eq!(inbox.recv().now_or_never(), Some(Update::Changes(set(2))));
         assert!(!inbox.is_empty());
         assert_eq!(drain(&inbox), (vec![5, 7], None));
         assert!(inbox.is_empty());
@@ -139,7 +138,7 @@ mod tests {
 
     #[test]
     fn an_overflow_reports_the_first_missed_revision() {
-        let count = WATCH_QUEUE_SETS as u64;
+        let count = WATCH_QUEUE_REVISIONS as u64;
         // The delivered `(revision, bytes)`, the revisions that are queued, and the first missed revision.
         let cases: [(&str, Vec<(u64, usize)>, Vec<u64>, Option<u64>); 4] = [
             (
@@ -167,12 +166,12 @@ mod tests {
                 Some(4),
             ),
         ];
-        for (case, sets, queued, gap_from) in cases {
+        for (case, sets, queued, missed_from) in cases {
             let inbox = Inbox::default();
             for (revision, bytes) in sets {
                 inbox.deliver(&set(revision), bytes);
             }
-            assert_eq!(drain(&inbox), (queued, gap_from), "{case}");
+            assert_eq!(drain(&inbox), (queued, missed_from), "{case}");
             // The gap is reported once, and delivery then resumes.
             inbox.deliver(&set(1_000), 1);
             assert_eq!(drain(&inbox), (vec![1_000], None), "{case}");
@@ -183,9 +182,9 @@ mod tests {
     fn the_earliest_gap_is_reported() {
         let inbox = Inbox::default();
         inbox.deliver(&set(2), 1);
-        inbox.mark_gap(Revision(9));
-        inbox.mark_gap(Revision(5));
-        inbox.mark_gap(Revision(7));
+        inbox.mark_missed(Revision(9));
+        inbox.mark_missed(Revision(5));
+        inbox.mark_missed(Revision(7));
         inbox.deliver(&set(10), 1);
         assert_eq!(drain(&inbox), (vec![2], Some(5)));
     }

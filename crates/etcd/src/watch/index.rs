@@ -7,31 +7,31 @@ use std::collections::{BTreeSet, HashMap};
 use bytes::Bytes;
 use quorate_state::Change;
 
-use super::keys::Keys;
-use super::ranges::Ranges;
+use super::interval_tree::IntervalTree;
+use super::keys::WatchedKeys;
 
 /// Maps keys and ranges to subscribers. The subscribers of the same key or range form a group.
-pub(super) struct Index<T> {
+pub(super) struct SubscriberIndex<T> {
     single: HashMap<Bytes, BTreeSet<T>>,
-    ranges: Ranges<BTreeSet<T>>,
+    ranges: IntervalTree<BTreeSet<T>>,
 }
 
-impl<T> Default for Index<T> {
+impl<T> Default for SubscriberIndex<T> {
     fn default() -> Self {
         Self {
             single: HashMap::new(),
-            ranges: Ranges::default(),
+            ranges: IntervalTree::default(),
         }
     }
 }
 
-impl<T: Ord> Index<T> {
-    pub(super) fn insert(&mut self, keys: &Keys, subscriber: T) {
+impl<T: Ord> SubscriberIndex<T> {
+    pub(super) fn insert(&mut self, keys: &WatchedKeys, subscriber: T) {
         match keys {
-            Keys::One(key) => {
+            WatchedKeys::One(key) => {
                 self.single.entry(key.clone()).or_default().insert(subscriber);
             }
-            Keys::Range(range) => match self.ranges.get_mut(range) {
+            WatchedKeys::Range(range) => match self.ranges.get_mut(range) {
                 Some(group) => {
                     group.insert(subscriber);
                 }
@@ -40,9 +40,9 @@ impl<T: Ord> Index<T> {
         }
     }
 
-    pub(super) fn remove(&mut self, keys: &Keys, subscriber: &T) {
+    pub(super) fn remove(&mut self, keys: &WatchedKeys, subscriber: &T) {
         match keys {
-            Keys::One(key) => {
+            WatchedKeys::One(key) => {
                 if let Some(group) = self.single.get_mut(key) {
                     group.remove(subscriber);
                     if group.is_empty() {
@@ -50,7 +50,7 @@ impl<T: Ord> Index<T> {
                     }
                 }
             }
-            Keys::Range(range) => {
+            WatchedKeys::Range(range) => {
                 if let Some(group) = self.ranges.get_mut(range) {
                     group.remove(subscriber);
                     if group.is_empty() {
@@ -89,7 +89,7 @@ mod tests {
         }
     }
 
-    fn found(index: &Index<u32>, keys: &[&'static str]) -> Vec<u32> {
+    fn found(index: &SubscriberIndex<u32>, keys: &[&'static str]) -> Vec<u32> {
         let changes: Vec<_> = keys.iter().map(|key| change(key)).collect();
         let groups = index.interested(&changes);
         let mut found: Vec<u32> = groups.into_iter().flatten().copied().collect();
@@ -108,8 +108,8 @@ mod tests {
             (6, "", "\0"),
             (7, "b", "c"),
         ];
-        let keys = |key: &str, end: &str| Keys::parse(key.as_bytes(), end.as_bytes()).unwrap();
-        let mut index = Index::default();
+        let keys = |key: &str, end: &str| WatchedKeys::parse(key.as_bytes(), end.as_bytes()).unwrap();
+        let mut index = SubscriberIndex::default();
         for (subscriber, key, end) in watches {
             index.insert(&keys(key, end), subscriber);
         }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Keys {
+pub(super) enum WatchedKeys {
     One(Bytes),
     Range(Range),
 }
@@ -41,7 +41,7 @@ impl Range {
     }
 }
 
-impl Keys {
+impl WatchedKeys {
     /// Parses a request's `key` and `range_end`. `None` if the range is empty. An empty key means the
     /// smallest key.
     pub(super) fn parse(key: &[u8], range_end: &[u8]) -> Option<Self> {
@@ -105,7 +105,7 @@ mod tests {
             (b"b", b"a", None),
         ];
         for (key, range_end, want) in cases {
-            let keys = Keys::parse(key, range_end);
+            let keys = WatchedKeys::parse(key, range_end);
             assert_eq!(keys.is_some(), want.is_some(), "{key:?} to {range_end:?}");
             let (Some(keys), Some((inside, outside))) = (keys, want) else {
                 continue;
@@ -118,7 +118,7 @@ mod tests {
             }
             let (key, range_end) = keys.bounds();
             assert_eq!(keys.bytes(), key.len() + range_end.len());
-            assert_eq!(Keys::parse(&key, &range_end), Some(keys));
+            assert_eq!(WatchedKeys::parse(&key, &range_end), Some(keys));
         }
     }
 }

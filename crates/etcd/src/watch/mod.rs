@@ -7,24 +7,23 @@
 //! bounded. A client that does not read costs one bounded queue: watches have no queues of their own, and
 //! catch up from the history instead.
 //!
-//! - `hub` finds the streams for each change in an `index` (`keys`, `ranges`), and queues it in their
-//!   `inbox`.
+//! - `dispatcher` looks up the streams of each change in `index`, and queues the change in their `inbox`.
 //! - `stream` serves one client's stream, and `watches` holds its watches.
 //! - `catch_up` reads the history, and `progress` decides when to send progress notifications.
-//! - `outgoing` builds the responses (`events`, `fragments`).
+//! - `response_queue` builds the responses (`events`, `fragments`).
 //! - `notifier` notifies lock and election waiters of changes.
 
 mod catch_up;
+mod dispatcher;
 mod events;
 mod fragments;
-mod hub;
 mod inbox;
 mod index;
+mod interval_tree;
 mod keys;
 mod notifier;
-mod outgoing;
 mod progress;
-mod ranges;
+mod response_queue;
 mod stream;
 mod watches;
 
@@ -40,30 +39,30 @@ use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::auth::{Credentials, Guard};
-use crate::gate::Gate;
+use crate::auth::{AuthGuard, Credentials};
+use crate::gate::CutOffGate;
 use crate::limits::WATCH_PROGRESS_EVERY;
 use crate::replica_api::ReplicaApi;
 use crate::require_leader;
-use hub::{Hub, LimitReached, Limits};
+use dispatcher::{Dispatcher, LimitReached, Limits};
 use notifier::KeyNotifier;
 use stream::{StreamContext, WatchStream};
 
 pub(crate) struct Watch<R> {
     replica: R,
-    guard: Guard,
-    hub: Arc<Hub>,
+    guard: AuthGuard,
+    dispatcher: Arc<Dispatcher>,
     shutdown: CancellationToken,
     progress_every: Duration,
 }
 
 impl<R: ReplicaApi> Watch<R> {
-    /// `guard` checks the callers' permissions. All streams end when `shutdown` is cancelled.
-    pub(crate) fn new(replica: R, guard: Guard, shutdown: CancellationToken) -> Self {
+    /// All streams end when `shutdown` is cancelled.
+    pub(crate) fn new(replica: R, guard: AuthGuard, shutdown: CancellationToken) -> Self {
         Self {
             replica,
             guard,
-            hub: Hub::new(Limits::default()),
+            dispatcher: Dispatcher::new(Limits::default()),
             shutdown,
             progress_every: WATCH_PROGRESS_EVERY,
         }
@@ -76,12 +75,13 @@ impl<R: ReplicaApi> Watch<R> {
         self
     }
 
-    /// The task that distributes changes to the streams until shutdown.
+    /// The task that dispatches changes to the streams until shutdown.
     pub(crate) fn background_task(&self) -> impl Future<Output = ()> + Send + use<R> {
-        let (replica, hub, shutdown) = (self.replica.clone(), Arc::clone(&self.hub), self.shutdown.clone());
+        let (replica, shutdown) = (self.replica.clone(), self.shutdown.clone());
+        let dispatcher = Arc::clone(&self.dispatcher);
         async move {
             tokio::select! {
-                () = hub.distribute(replica) => {}
+                () = dispatcher.dispatch(replica) => {}
                 () = shutdown.cancelled() => {}
             }
         }
@@ -89,13 +89,13 @@ impl<R: ReplicaApi> Watch<R> {
 
     /// Returns a function that counts the open watches, for metrics.
     pub(crate) fn counter(&self) -> Box<dyn Fn() -> usize + Send + Sync> {
-        let hub = Arc::clone(&self.hub);
-        Box::new(move || hub.watch_count())
+        let dispatcher = Arc::clone(&self.dispatcher);
+        Box::new(move || dispatcher.watch_count())
     }
 
     /// Opens a subscription to key changes for another service.
     pub(crate) fn key_notifier(&self) -> Result<KeyNotifier, LimitReached> {
-        KeyNotifier::open(&self.hub)
+        KeyNotifier::open(&self.dispatcher)
     }
 
     /// Opens a stream with one watch for another service, on behalf of the caller in `metadata`.
@@ -128,7 +128,7 @@ impl<R: ReplicaApi> Watch<R> {
             replica: self.replica.clone(),
             guard: self.guard.clone(),
             credentials,
-            feed: self.hub.open()?,
+            subscription: self.dispatcher.subscribe()?,
             // A child token, so that thousands of streams do not contend for one lock.
             shutdown: self.shutdown.child_token(),
             leader_lost: requires_leader.then(|| self.replica.leader_lost()),
@@ -148,7 +148,7 @@ impl<R: ReplicaApi> watch_server::Watch for Watch<R> {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let requires_leader = require_leader::is_required(request.metadata());
         let credentials = Credentials::of(request.metadata());
-        let gate = Gate::of(&request);
+        let gate = CutOffGate::of(&request);
         let stream = self
             .open(request.into_inner(), credentials, requires_leader)?
             .with_gate(&gate);

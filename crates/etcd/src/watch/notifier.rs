@@ -5,24 +5,24 @@
 
 use std::sync::Arc;
 
-use super::hub::{Feed, Hub, LimitReached};
-use super::keys::Keys;
+use super::dispatcher::{Dispatcher, LimitReached, Subscription};
+use super::keys::WatchedKeys;
 
 /// A subscription to changes of individual keys. It ends when dropped.
-pub(crate) struct KeyNotifier(Feed);
+pub(crate) struct KeyNotifier(Subscription);
 
 impl KeyNotifier {
-    pub(super) fn open(hub: &Arc<Hub>) -> Result<Self, LimitReached> {
-        hub.open().map(Self)
+    pub(super) fn open(dispatcher: &Arc<Dispatcher>) -> Result<Self, LimitReached> {
+        dispatcher.subscribe().map(Self)
     }
 
     pub(crate) fn subscribe(&mut self, key: &[u8]) -> Result<(), LimitReached> {
-        Keys::parse(key, &[]).map_or(Ok(()), |keys| self.0.subscribe(&keys))
+        WatchedKeys::parse(key, &[]).map_or(Ok(()), |keys| self.0.add_keys(&keys))
     }
 
     pub(crate) fn unsubscribe(&mut self, key: &[u8]) {
-        if let Some(keys) = Keys::parse(key, &[]) {
-            self.0.unsubscribe(&keys);
+        if let Some(keys) = WatchedKeys::parse(key, &[]) {
+            self.0.remove_keys(&keys);
         }
     }
 

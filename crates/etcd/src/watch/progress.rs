@@ -11,11 +11,11 @@ use quorate_types::Revision;
 
 use super::watches::{WatchId, Watches};
 
-/// The watch id of a notification for all watches of a stream.
-pub(super) const ALL: WatchId = -1;
+/// The watch id of a progress notification that covers the whole stream.
+pub(super) const ALL_WATCHES: WatchId = -1;
 
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct ProgressNotifier {
     is_requested: bool,
     /// The watches whose periodic notification is due.
     due: BTreeSet<WatchId>,
@@ -23,7 +23,7 @@ pub(super) struct Progress {
     target: Option<Revision>,
 }
 
-impl Progress {
+impl ProgressNotifier {
     /// Records a progress request that arrived while the replica was at `revision`.
     pub(super) fn request(&mut self, revision: Revision) {
         self.is_requested = true;
@@ -32,7 +32,7 @@ impl Progress {
 
     /// Schedules a notification for each `progress_notify` watch without events since the last tick.
     pub(super) fn tick(&mut self, watches: &mut Watches, revision: Revision) {
-        for (id, watch) in watches.live_mut() {
+        for (id, watch) in watches.active_mut() {
             if watch.progress_notify {
                 if watch.is_idle {
                     self.due.insert(id);
@@ -50,22 +50,22 @@ impl Progress {
     }
 
     /// Returns the watch ids to notify, given that synced watches have all events up to `revision`.
-    pub(super) fn report(&mut self, watches: &Watches, revision: Revision) -> Vec<WatchId> {
+    pub(super) fn take_due(&mut self, watches: &Watches, revision: Revision) -> Vec<WatchId> {
         if self.target.is_none_or(|target| revision < target) {
             return Vec::new();
         }
         let due = std::mem::take(&mut self.due);
         let is_ready = |id: &WatchId| {
             let watch = watches.get(*id);
-            watch.is_some_and(|watch| watch.start <= revision) && watches.is_synced(*id)
+            watch.is_some_and(|watch| watch.start_revision <= revision) && watches.is_synced(*id)
         };
         let mut ids: Vec<WatchId> = due.into_iter().filter(is_ready).collect();
         if self.is_requested && !watches.has_unsynced() {
             self.is_requested = false;
-            let mut starts = watches.live().map(|(_, watch)| watch.start).peekable();
+            let mut starts = watches.active().map(|(_, watch)| watch.start_revision).peekable();
             // Notify the whole stream only if no watch starts at a future revision.
             if starts.peek().is_some() && starts.all(|start| start <= revision) {
-                ids.push(ALL);
+                ids.push(ALL_WATCHES);
             }
         }
         if !self.is_requested {
@@ -100,7 +100,7 @@ mod tests {
                 "all watches are synced",
                 watches(&[(1, 0, false, false), (2, 5, false, true)]),
                 9,
-                vec![ALL],
+                vec![ALL_WATCHES],
                 true,
             ),
             (
@@ -114,7 +114,7 @@ mod tests {
                 "a newer revision is already delivered",
                 watches(&[(1, 0, false, false)]),
                 12,
-                vec![ALL],
+                vec![ALL_WATCHES],
                 true,
             ),
             (
@@ -134,9 +134,9 @@ mod tests {
             ("no watch", watches(&[]), 9, vec![], true),
         ];
         for (case, watches, revision, want, is_done) in cases {
-            let mut progress = Progress::default();
+            let mut progress = ProgressNotifier::default();
             progress.request(Revision(9));
-            assert_eq!(progress.report(&watches, Revision(revision)), want, "{case}");
+            assert_eq!(progress.take_due(&watches, Revision(revision)), want, "{case}");
             assert_eq!(progress.target().is_none(), is_done, "{case}");
         }
     }
@@ -150,16 +150,16 @@ mod tests {
             (4, 50, false, true),
             (5, 0, false, true),
         ]);
-        let mut progress = Progress::default();
+        let mut progress = ProgressNotifier::default();
         watches.get_mut(5).unwrap().is_idle = false;
         progress.tick(&mut watches, Revision(9));
         assert_eq!(progress.target(), Some(Revision(9)));
-        assert_eq!(progress.report(&watches, Revision(8)), [0; 0]);
-        assert_eq!(progress.report(&watches, Revision(9)), [1]);
+        assert_eq!(progress.take_due(&watches, Revision(8)), [0; 0]);
+        assert_eq!(progress.take_due(&watches, Revision(9)), [1]);
         assert_eq!(progress.target(), None);
         watches.advance_unsynced(Revision(9), true);
         progress.tick(&mut watches, Revision(9));
         watches.remove(1);
-        assert_eq!(progress.report(&watches, Revision(60)), [3, 4, 5]);
+        assert_eq!(progress.take_due(&watches, Revision(60)), [3, 4, 5]);
     }
 }

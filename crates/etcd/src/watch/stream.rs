@@ -15,7 +15,7 @@ use futures_util::{Stream, StreamExt};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use quorate_kv::KvRequirement;
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_types::Revision;
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -24,18 +24,18 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::catch_up;
+use super::dispatcher::Subscription;
 use super::events::EventFilter;
-use super::hub::Feed;
 use super::inbox::Update;
-use super::keys::Keys;
-use super::outgoing::{Batch, Outgoing};
-use super::progress::Progress;
+use super::keys::WatchedKeys;
+use super::progress::ProgressNotifier;
+use super::response_queue::{Batch, ResponseQueue};
 use super::watches::{Watch, WatchId, Watches};
-use crate::auth::{Credentials, Guard};
-use crate::convert::signed;
+use crate::auth::{AuthGuard, Credentials};
+use crate::convert::to_i64;
 use crate::deadline::REQUEST_TIMEOUT_MAX;
 use crate::error;
-use crate::gate::Gate;
+use crate::gate::CutOffGate;
 use crate::limits::WATCHES_PER_STREAM_MAX;
 use crate::rejection::WatchRejection;
 use crate::replica_api::ReplicaApi;
@@ -43,15 +43,13 @@ use crate::require_leader;
 
 const INVALID_WATCH_ID: WatchId = -1;
 /// The first revision with events. Watches start no earlier, so compacting revision 1 cancels none.
-const FIRST_WRITE: Revision = Revision(2);
+const FIRST_WRITE_REVISION: Revision = Revision(2);
 
 pub(super) struct StreamContext<R> {
     pub(super) replica: R,
-    /// Checks the caller's permissions.
-    pub(super) guard: Guard,
+    pub(super) guard: AuthGuard,
     pub(super) credentials: Credentials,
-    /// The stream's subscription at the hub, which distributes live changes.
-    pub(super) feed: Feed,
+    pub(super) subscription: Subscription,
     pub(super) shutdown: CancellationToken,
     /// Set if the client sent `hasleader`. Becomes true when this replica has lost the leader.
     pub(super) leader_lost: Option<watch::Receiver<bool>>,
@@ -63,8 +61,8 @@ pub(super) struct WatchStream<R, S> {
     /// `None` once the client has half-closed the stream.
     requests: Option<S>,
     watches: Watches,
-    outgoing: Outgoing,
-    progress: Progress,
+    outgoing: ResponseQueue,
+    progress: ProgressNotifier,
     ticks: Interval,
     /// A watch was created while no leader could confirm that authentication is off. Its permissions were
     /// not checked, so the stream must end if authentication turns out to be on.
@@ -79,11 +77,11 @@ pub(super) struct WatchStream<R, S> {
 enum Wakeup {
     Request(Option<Result<WatchRequest, Status>>),
     Update(Update),
-    /// The watches that are behind (unsynced) can read another page of the history.
+    /// The unsynced watches can read another page of the history.
     CatchUp,
     Tick,
-    /// The hub has distributed the revision that a progress notification waits for.
-    Distributed,
+    /// The dispatcher has reached the revision that a progress notification waits for.
+    Dispatched,
     LeaderLost,
     Rejected(Status),
     Shutdown,
@@ -106,18 +104,18 @@ where
             context,
             requests: Some(requests),
             watches: Watches::default(),
-            outgoing: Outgoing::default(),
-            progress: Progress::default(),
+            outgoing: ResponseQueue::default(),
+            progress: ProgressNotifier::default(),
             ticks,
             has_unconfirmed_watch: false,
-            gate_rejection: Gate::default().rejection(),
+            gate_rejection: CutOffGate::default().rejection(),
             last_error: None,
             is_finished: false,
         }
     }
 
     /// Ends the stream when `gate` reports that this replica is cut off from the leader.
-    pub(super) fn with_gate(mut self, gate: &Gate) -> Self {
+    pub(super) fn with_gate(mut self, gate: &CutOffGate) -> Self {
         self.gate_rejection = gate.rejection();
         self
     }
@@ -166,13 +164,13 @@ where
                 // Ignore an unknown request, which may come from a newer client.
                 None => {}
             },
-            Wakeup::Update(Update::Set(set)) => {
+            Wakeup::Update(Update::Changes(set)) => {
                 let ids = self.watches.advance_synced(&set);
                 let batch = Batch::Live(set, ids.into_iter());
                 self.outgoing
                     .push_events(self.context.replica.header_fields(), batch);
             }
-            Wakeup::Update(Update::Gap(from)) => self.watches.mark_unsynced(from),
+            Wakeup::Update(Update::MissedFrom(from)) => self.watches.mark_unsynced(from),
             Wakeup::CatchUp => {
                 self.catch_up()?;
                 // Yield, because a long stretch of the history may match no watch.
@@ -184,7 +182,7 @@ where
                 let revision = self.image()?.kv_revision();
                 self.progress.tick(&mut self.watches, revision);
             }
-            Wakeup::Distributed => {}
+            Wakeup::Dispatched => {}
             Wakeup::LeaderLost => return Err(error::no_leader()),
             Wakeup::Rejected(status) => self.end_for_reconnect(status)?,
             Wakeup::Shutdown => return Err(error::stopped()),
@@ -195,7 +193,7 @@ where
     /// Picks at random among the ready sources, so that none of them starves the others.
     async fn next_wakeup(&mut self) -> Wakeup {
         let StreamContext {
-            feed,
+            subscription,
             shutdown,
             leader_lost,
             ..
@@ -203,14 +201,14 @@ where
         let awaited = self
             .progress
             .target()
-            .filter(|target| feed.distributed() < *target);
+            .filter(|target| subscription.dispatched_revision() < *target);
         tokio::select! {
             request = next_request(&mut self.requests) => Wakeup::Request(request),
-            update = feed.inbox().recv() => Wakeup::Update(update),
+            update = subscription.inbox().recv() => Wakeup::Update(update),
             () = ready(()), if self.watches.has_unsynced() => Wakeup::CatchUp,
             _ = self.ticks.tick() => Wakeup::Tick,
-            () = wait_distributed(feed, awaited) => Wakeup::Distributed,
-            () = require_leader::lost(leader_lost) => Wakeup::LeaderLost,
+            () = wait_dispatched(subscription, awaited) => Wakeup::Dispatched,
+            () = require_leader::wait_until_lost(leader_lost) => Wakeup::LeaderLost,
             status = &mut self.gate_rejection => Wakeup::Rejected(status),
             () = shutdown.cancelled() => Wakeup::Shutdown,
         }
@@ -222,11 +220,12 @@ where
     fn end_for_reconnect(&mut self, status: Status) -> Result<(), Status> {
         let compacted = self.image()?.kv_compacted();
         // Read the revision before checking the inbox, as in `report_progress`.
-        let distributed = self.context.feed.distributed();
-        if compacted > Revision(0) && self.context.feed.inbox().is_empty() {
-            for (watch_id, watch) in self.watches.live() {
-                if watch.start <= compacted && watch.next <= distributed && self.watches.is_synced(watch_id) {
-                    let response = self.response(distributed);
+        let dispatched = self.context.subscription.dispatched_revision();
+        if compacted > Revision(0) && self.context.subscription.inbox().is_empty() {
+            for (watch_id, watch) in self.watches.active() {
+                let can_advance = watch.next_revision <= dispatched && self.watches.is_synced(watch_id);
+                if watch.start_revision <= compacted && can_advance {
+                    let response = self.response(dispatched);
                     self.outgoing.push(WatchResponse { watch_id, ..response });
                 }
             }
@@ -258,7 +257,7 @@ where
         permitted: Result<(), WatchRejection>,
     ) -> Result<(), Status> {
         let subscribed = self.subscribe(request, permitted);
-        // Take the view of the state after subscribing, so that the hub delivers every newer change.
+        // Read the state after subscribing, so that the dispatcher delivers every newer change.
         let image = self.image()?;
         let response = WatchResponse {
             created: true,
@@ -286,16 +285,15 @@ where
     ) -> Result<(WatchId, Watch), WatchRejection> {
         let start = u64::try_from(request.start_revision).map_err(|_| WatchRejection::Compacted)?;
         permitted?;
-        let keys = Keys::parse(&request.key, &request.range_end).ok_or(WatchRejection::EmptyRange)?;
+        let keys = WatchedKeys::parse(&request.key, &request.range_end).ok_or(WatchRejection::EmptyRange)?;
         if self.watches.len() >= WATCHES_PER_STREAM_MAX {
             return Err(WatchRejection::TooManyOnStream);
         }
         if request.watch_id != 0 && self.watches.has(request.watch_id) {
             return Err(WatchRejection::DuplicateId);
         }
-        let feed = &mut self.context.feed;
-        feed.subscribe(&keys)
-            .map_err(|_| WatchRejection::TooManyOnReplica)?;
+        let added = self.context.subscription.add_keys(&keys);
+        added.map_err(|_| WatchRejection::TooManyOnReplica)?;
         let id = self.watches.choose_id(request.watch_id);
         let watch = Watch {
             keys,
@@ -303,24 +301,24 @@ where
             fragment: request.fragment,
             progress_notify: request.progress_notify,
             is_idle: true,
-            start: Revision(start),
-            next: Revision(start).max(FIRST_WRITE),
+            start_revision: Revision(start),
+            next_revision: Revision(start).max(FIRST_WRITE_REVISION),
         };
         Ok((id, watch))
     }
 
     /// Adds a watch as synced or unsynced, or cancels it if its start revision is compacted.
-    fn add_watch(&mut self, id: WatchId, mut watch: Watch, image: &Image) {
+    fn add_watch(&mut self, id: WatchId, mut watch: Watch, image: &StateImage) {
         let (compacted, current) = (image.kv_compacted(), image.kv_revision());
-        if watch.start == Revision(0) {
-            watch.next = current.next();
-        } else if watch.start < compacted {
-            self.context.feed.unsubscribe(&watch.keys);
+        if watch.start_revision == Revision(0) {
+            watch.next_revision = current.next();
+        } else if watch.start_revision < compacted {
+            self.context.subscription.remove_keys(&watch.keys);
             self.watches.add_ended(id);
             self.push_compacted(id, compacted);
             return;
         }
-        let is_behind = watch.next <= current;
+        let is_behind = watch.next_revision <= current;
         self.watches.add(id, watch, is_behind);
     }
 
@@ -329,7 +327,7 @@ where
             return Ok(());
         };
         if let Some(watch) = watch {
-            self.context.feed.unsubscribe(&watch.keys);
+            self.context.subscription.remove_keys(&watch.keys);
         }
         let response = WatchResponse {
             watch_id: id,
@@ -344,12 +342,12 @@ where
         let image = self.image()?;
         let page = catch_up::read(&mut self.watches, &image);
         for (id, watch) in page.ended {
-            self.context.feed.unsubscribe(&watch.keys);
-            self.push_compacted(id, page.compacted);
+            self.context.subscription.remove_keys(&watch.keys);
+            self.push_compacted(id, page.compact_revision);
         }
         let fields = self.context.replica.header_fields();
-        for (id, sets) in page.found {
-            let batch = Batch::History(id, sets.into_iter(), page.position);
+        for (id, sets) in page.matches {
+            let batch = Batch::History(id, sets.into_iter(), page.scanned_up_to);
             self.outgoing.push_events(fields, batch);
         }
         Ok(())
@@ -358,14 +356,14 @@ where
     fn report_progress(&mut self) {
         // Read the revision first: if the inbox is empty afterwards, all changes up to that revision have
         // been handled.
-        let distributed = self.context.feed.distributed();
-        if self.progress.target().is_none() || !self.context.feed.inbox().is_empty() {
+        let dispatched = self.context.subscription.dispatched_revision();
+        if self.progress.target().is_none() || !self.context.subscription.inbox().is_empty() {
             return;
         }
-        for watch_id in self.progress.report(&self.watches, distributed) {
+        for watch_id in self.progress.take_due(&self.watches, dispatched) {
             let response = WatchResponse {
                 watch_id,
-                ..self.response(distributed)
+                ..self.response(dispatched)
             };
             self.outgoing.push(response);
         }
@@ -375,7 +373,7 @@ where
         let response = WatchResponse {
             watch_id: id,
             canceled: true,
-            compact_revision: signed(compacted.0),
+            compact_revision: to_i64(compacted.0),
             // As in etcd, this response's header has no revision.
             ..self.response(Revision(0))
         };
@@ -389,7 +387,7 @@ where
         }
     }
 
-    fn image(&self) -> Result<Image, Status> {
+    fn image(&self) -> Result<StateImage, Status> {
         self.context.replica.local_image()
     }
 }
@@ -397,7 +395,7 @@ where
 /// The client that opened a stream.
 struct Caller<R> {
     replica: R,
-    guard: Guard,
+    guard: AuthGuard,
     credentials: Credentials,
 }
 
@@ -426,10 +424,10 @@ impl<R: ReplicaApi> Caller<R> {
         };
         let deadline = Instant::now() + REQUEST_TIMEOUT_MAX;
         // Get a recent view of the state. Without a leader, it is not confirmed to be current.
-        let recent = guard.recent(&replica, deadline).await;
+        let recent = guard.recent_state(&replica, deadline).await;
         let recent = recent.map_err(error::unavailable)?;
         let admitted = guard
-            .admit(&replica, recent.image, &credentials, &need, deadline)
+            .check_or_recheck(&replica, recent.image, &credentials, &need, deadline)
             .await;
         Ok(AuthCheck {
             permitted: admitted.map(drop).map_err(WatchRejection::Denied),
@@ -449,17 +447,17 @@ where
     }
 }
 
-async fn wait_distributed(feed: &Feed, awaited: Option<Revision>) {
+async fn wait_dispatched(subscription: &Subscription, awaited: Option<Revision>) {
     let Some(awaited) = awaited else {
         return pending().await;
     };
-    let mut distribution = feed.distribution();
-    if distribution
+    let mut dispatched = subscription.dispatched_receiver();
+    if dispatched
         .wait_for(|revision| *revision >= awaited)
         .await
         .is_err()
     {
-        // The hub is dropped only at shutdown, which ends this stream too.
+        // The dispatcher is dropped only at shutdown, which ends this stream too.
         pending::<()>().await;
     }
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tonic::Code;
 
 use super::events::EventFilter;
-use super::keys::Keys;
+use super::keys::WatchedKeys;
 use super::*;
 use crate::auth::testing::request_as;
 use crate::testing::{TestReplica, bytes, error_of};
@@ -20,12 +20,12 @@ pub(super) type Requests = Pin<Box<dyn Stream<Item = Result<WatchRequest, Status
 pub(super) struct Fixture {
     pub(super) replica: TestReplica,
     pub(super) watch: Arc<Watch<TestReplica>>,
-    pub(super) hub_task: JoinHandle<()>,
+    pub(super) dispatcher_task: JoinHandle<()>,
 }
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        self.hub_task.abort();
+        self.dispatcher_task.abort();
     }
 }
 
@@ -35,20 +35,19 @@ pub(super) struct Client {
 }
 
 pub(super) async fn serve(replica: TestReplica) -> Fixture {
-    start(Watch::new(replica, Guard::new(), CancellationToken::new())).await
+    start(Watch::new(replica, AuthGuard::new(), CancellationToken::new())).await
 }
 
-/// Starts the background task, and waits until it distributes changes.
+/// Starts the background task, and waits until it dispatches events.
 pub(super) async fn start(watch: Watch<TestReplica>) -> Fixture {
-    let hub_task = tokio::spawn(watch.background_task());
-    let feed = watch.hub.open().expect("the stream limit is not reached");
-    // `distributed` is the last revision that the task has delivered to streams.
-    while feed.distributed() == Revision(0) {
+    let dispatcher_task = tokio::spawn(watch.background_task());
+    let subscription = watch.dispatcher.subscribe().unwrap();
+    while subscription.dispatched_revision() == Revision(0) {
         tokio::task::yield_now().await;
     }
     Fixture {
         replica: watch.replica.clone(),
-        hub_task,
+        dispatcher_task,
         watch: Arc::new(watch),
     }
 }
@@ -88,17 +87,17 @@ impl Fixture {
 /// A watch without options, from revision `next` on.
 pub(super) fn watch(key: &str, range_end: &str, next: u64) -> watches::Watch {
     watches::Watch {
-        keys: Keys::parse(key.as_bytes(), range_end.as_bytes()).unwrap(),
+        keys: WatchedKeys::parse(key.as_bytes(), range_end.as_bytes()).unwrap(),
         filter: EventFilter::new(&[], false),
         fragment: false,
         progress_notify: false,
         is_idle: true,
-        start: Revision(next),
-        next: Revision(next),
+        start_revision: Revision(next),
+        next_revision: Revision(next),
     }
 }
 
-pub(super) fn from_now(key: &str, range_end: &str) -> WatchCreateRequest {
+pub(super) fn watch_from_now(key: &str, range_end: &str) -> WatchCreateRequest {
     WatchCreateRequest {
         key: bytes(key),
         range_end: bytes(range_end),
@@ -106,10 +105,10 @@ pub(super) fn from_now(key: &str, range_end: &str) -> WatchCreateRequest {
     }
 }
 
-pub(super) fn from_rev(key: &str, range_end: &str, start_revision: i64) -> WatchCreateRequest {
+pub(super) fn watch_from_rev(key: &str, range_end: &str, start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest {
         start_revision,
-        ..from_now(key, range_end)
+        ..watch_from_now(key, range_end)
     }
 }
 

@@ -1,7 +1,5 @@
 //! Tests of watch streams on an in-memory replica. An event is written `+key=value@revision` for a put, and
 //! `-key=@revision` for a deletion. `events(..)` takes a watch id, a header revision and such events.
-//! `from_now` and `from_rev` build a create request from a key, a range end and, for `from_rev`, a start
-//! revision.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +15,7 @@ use tonic::Code;
 use super::testing::*;
 use super::*;
 use crate::auth::testing::enable_auth;
-use crate::limits::{MESSAGE_BYTES_MAX, WATCH_QUEUE_SETS};
+use crate::limits::{MESSAGE_BYTES_MAX, WATCH_QUEUE_REVISIONS};
 use crate::testing::{TestReplica, bytes, delete, delete_command, put, put_command, txn_command};
 
 #[tokio::test]
@@ -25,7 +23,7 @@ async fn a_watch_receives_events_from_creation_until_cancellation() {
     let fixture = serve(TestReplica::new()).await;
     fixture.replica.put(&[("a", "1")]);
     let mut client = fixture.client();
-    client.send_request(RequestUnion::CreateRequest(from_now("a", "")));
+    client.send_request(RequestUnion::CreateRequest(watch_from_now("a", "")));
     let created = client.next().await;
     let want = WatchResponse {
         header: Some(fixture.replica.header(Revision(2))),
@@ -33,7 +31,7 @@ async fn a_watch_receives_events_from_creation_until_cancellation() {
         ..WatchResponse::default()
     };
     assert_eq!(created, want);
-    assert_eq!(client.create(from_now("a", "c")).await, 1);
+    assert_eq!(client.create(watch_from_now("a", "c")).await, 1);
     fixture.replica.put(&[("a", "2"), ("b", "1"), ("c", "1")]);
     let mut got = [client.next().await, client.next().await].map(|response| summarize(&response));
     got.sort();
@@ -53,7 +51,7 @@ async fn all_events_of_a_revision_come_together_and_in_order() {
     let fixture = serve(TestReplica::new()).await;
     fixture.replica.put(&[("b", "1")]);
     let mut client = fixture.client();
-    client.create(from_now("", "\0")).await;
+    client.create(watch_from_now("", "\0")).await;
     fixture
         .replica
         .apply_all([txn_command(vec![put("z"), delete("a", "c"), put("y"), put("c")])]);
@@ -70,12 +68,12 @@ async fn history_is_replayed_and_live_events_follow() {
         .replica
         .put(&[("a", "1"), ("b", "1"), ("a", "2"), ("c", "1")]);
     let mut client = fixture.client();
-    client.create(from_rev("a", "", 2)).await;
+    client.create(watch_from_rev("a", "", 2)).await;
     assert_eq!(
         summarize(&client.next().await),
         events(0, 5, &["+a=1@2", "+a=2@4"])
     );
-    client.create(from_rev("a", "c", 3)).await;
+    client.create(watch_from_rev("a", "c", 3)).await;
     assert_eq!(
         summarize(&client.next().await),
         events(1, 5, &["+b=1@3", "+a=2@4"])
@@ -83,9 +81,9 @@ async fn history_is_replayed_and_live_events_follow() {
     fixture.replica.put(&[("b", "2")]);
     assert_eq!(summarize(&client.next().await), events(1, 6, &["+b=2@6"]));
     // Start at the current revision, and then at the next one.
-    client.create(from_rev("b", "", 6)).await;
+    client.create(watch_from_rev("b", "", 6)).await;
     assert_eq!(summarize(&client.next().await), events(2, 6, &["+b=2@6"]));
-    client.create(from_rev("c", "", 7)).await;
+    client.create(watch_from_rev("c", "", 7)).await;
     fixture.replica.put(&[("c", "2")]);
     assert_eq!(summarize(&client.next().await), events(3, 7, &["+c=2@7"]));
     assert_eq!(client.expect_progress().await, 7);
@@ -95,8 +93,8 @@ async fn history_is_replayed_and_live_events_follow() {
 async fn a_watch_on_a_future_revision_waits_for_it() {
     let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
-    client.create(from_rev("a", "", 4)).await;
-    client.create(from_now("b", "")).await;
+    client.create(watch_from_rev("a", "", 4)).await;
+    client.create(watch_from_now("b", "")).await;
     fixture
         .replica
         .put(&[("a", "2"), ("a", "3"), ("a", "4"), ("b", "5")]);
@@ -110,11 +108,11 @@ async fn filters_and_prev_kv_apply_per_watch() {
     let mut client = fixture.client();
     let filtered = |filter: FilterType| WatchCreateRequest {
         filters: vec![filter as i32],
-        ..from_now("a", "")
+        ..watch_from_now("a", "")
     };
     client.create(filtered(FilterType::Noput)).await;
     client.create(filtered(FilterType::Nodelete)).await;
-    let mut request = from_now("a", "");
+    let mut request = watch_from_now("a", "");
     request.prev_kv = true;
     client.create(request).await;
     fixture.replica.apply_all([
@@ -142,30 +140,31 @@ async fn a_rejected_watch_gets_a_reason_and_the_stream_stays_open() {
     let empty = "mvcc: watcher range is empty";
     let duplicate = "mvcc: duplicate watch ID provided on the WatchStream";
     let with_id = |watch_id, request: WatchCreateRequest| WatchCreateRequest { watch_id, ..request };
-    assert_eq!(client.create_rejected(from_rev("a", "", -1)).await, compacted);
+    let negative_revision = watch_from_rev("a", "", -1);
+    assert_eq!(client.create_rejected(negative_revision).await, compacted);
     assert_eq!(
-        client.create_rejected(from_rev("b", "a", -1)).await,
+        client.create_rejected(watch_from_rev("b", "a", -1)).await,
         compacted,
         "the start revision is checked before the range"
     );
-    assert_eq!(client.create_rejected(from_now("b", "a")).await, empty);
-    assert_eq!(client.create_rejected(from_now("b", "b")).await, empty);
-    assert_eq!(client.create(with_id(5, from_now("a", ""))).await, 5);
+    assert_eq!(client.create_rejected(watch_from_now("b", "a")).await, empty);
+    assert_eq!(client.create_rejected(watch_from_now("b", "b")).await, empty);
+    assert_eq!(client.create(with_id(5, watch_from_now("a", ""))).await, 5);
     assert_eq!(
-        client.create_rejected(with_id(5, from_now("b", ""))).await,
+        client.create_rejected(with_id(5, watch_from_now("b", ""))).await,
         duplicate
     );
     assert_eq!(
-        client.create_rejected(with_id(5, from_now("b", "a"))).await,
+        client.create_rejected(with_id(5, watch_from_now("b", "a"))).await,
         empty,
         "the range is checked before the watch id"
     );
     // Cancelling an unknown watch and an empty request are both ignored.
     client.send_request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 77 }));
     client.send(Ok(WatchRequest { request_union: None }));
-    assert_eq!(client.create(from_now("a", "")).await, 0);
+    assert_eq!(client.create(watch_from_now("a", "")).await, 0);
     client.cancel(5).await;
-    assert_eq!(client.create(with_id(5, from_rev("b", "", 0))).await, 5);
+    assert_eq!(client.create(with_id(5, watch_from_rev("b", "", 0))).await, 5);
     fixture.replica.put(&[("b", "1")]);
     assert_eq!(summarize(&client.next().await), events(5, 2, &["+b=1@2"]));
 }
@@ -176,7 +175,7 @@ async fn a_watch_on_a_compacted_revision_is_cancelled() {
     fixture.replica.put(&[("a", "1"), ("b", "1"), ("a", "2")]);
     fixture.replica.compact(3);
     let mut client = fixture.client();
-    assert_eq!(client.create(from_rev("a", "", 2)).await, 0);
+    assert_eq!(client.create(watch_from_rev("a", "", 2)).await, 0);
     let canceled = client.next().await;
     let want = WatchResponse {
         header: Some(fixture.replica.header(Revision(0))),
@@ -186,7 +185,7 @@ async fn a_watch_on_a_compacted_revision_is_cancelled() {
     };
     assert_eq!(canceled, want);
     // The compaction revision itself can be watched.
-    assert_eq!(client.create(from_rev("", "\0", 3)).await, 1);
+    assert_eq!(client.create(watch_from_rev("", "\0", 3)).await, 1);
     assert_eq!(
         summarize(&client.next().await),
         events(1, 4, &["+b=1@3", "+a=2@4"])
@@ -202,7 +201,7 @@ async fn a_compaction_at_revision_1_cancels_no_watch() {
     fixture.replica.put(&[("a", "1")]);
     fixture.replica.compact(1);
     let mut client = fixture.client();
-    assert_eq!(client.create(from_rev("a", "", 1)).await, 0);
+    assert_eq!(client.create(watch_from_rev("a", "", 1)).await, 0);
     assert_eq!(summarize(&client.next().await), events(0, 2, &["+a=1@2"]));
 }
 
@@ -210,8 +209,8 @@ async fn a_compaction_at_revision_1_cancels_no_watch() {
 async fn a_synced_watch_misses_nothing_when_everything_is_compacted() {
     let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
-    client.create(from_now("a", "")).await;
-    // The writes and the compaction are all applied before the task that distributes changes runs.
+    client.create(watch_from_now("a", "")).await;
+    // The writes and the compaction are all applied before the task that dispatches changes runs.
     fixture.replica.apply_all([
         put_command("a", "1"),
         delete_command("a", ""),
@@ -227,10 +226,10 @@ async fn a_stalled_client_delays_no_other_and_misses_nothing() {
     let mut stalled = fixture.client();
     let mut active = fixture.client();
     for client in [&mut stalled, &mut active] {
-        client.create(from_now("a", "")).await;
-        client.create(from_now("x", "")).await;
+        client.create(watch_from_now("a", "")).await;
+        client.create(watch_from_now("x", "")).await;
     }
-    let count = 20 * WATCH_QUEUE_SETS;
+    let count = 20 * WATCH_QUEUE_REVISIONS;
     for number in 0..count {
         fixture.replica.put(&[("a", &number.to_string())]);
         let (id, revision, _) = summarize(&active.next().await);
@@ -259,8 +258,8 @@ async fn a_stalled_client_delays_no_other_and_misses_nothing() {
 async fn a_client_stalled_past_a_compaction_is_cancelled() {
     let fixture = serve(TestReplica::new()).await;
     let (mut client, mut active) = (fixture.client(), fixture.client());
-    client.create(from_now("a", "")).await;
-    active.create(from_now("a", "")).await;
+    client.create(watch_from_now("a", "")).await;
+    active.create(watch_from_now("a", "")).await;
     // This overflows the stream's queue, and exceeds the recent changes that survive a compaction.
     let count = 6_000;
     for number in 0..count {
@@ -268,7 +267,7 @@ async fn a_client_stalled_past_a_compaction_is_cancelled() {
         assert_eq!(summarize(&active.next().await).1, number + 2);
     }
     fixture.replica.compact(count as u64);
-    let queued = i64::try_from(WATCH_QUEUE_SETS).unwrap();
+    let queued = i64::try_from(WATCH_QUEUE_REVISIONS).unwrap();
     for number in 0..queued {
         assert_eq!(summarize(&client.next().await).1, number + 2);
     }
@@ -278,7 +277,7 @@ async fn a_client_stalled_past_a_compaction_is_cancelled() {
         (true, count, 0)
     );
     client.cancel(0).await;
-    assert_eq!(client.create(from_rev("a", "", count)).await, 1);
+    assert_eq!(client.create(watch_from_rev("a", "", count)).await, 1);
     assert_eq!(summarize(&client.next().await).2.len(), 2);
 }
 
@@ -301,9 +300,9 @@ async fn watches_created_during_writes_receive_every_event_once_and_in_order() {
                 _ => number * 90 + 20,
             };
             let key = if number % 2 == 0 {
-                from_now("a", "")
+                watch_from_now("a", "")
             } else {
-                from_now("", "\0")
+                watch_from_now("", "\0")
             };
             client
                 .create(WatchCreateRequest {
@@ -351,9 +350,9 @@ async fn ten_thousand_watches_on_a_key_all_receive_its_events() {
         let mut client = fixture.client();
         for watch in 0..WATCHES {
             // Each watch on the hot key has an idle one beside it.
-            client.create(from_now("hot", "")).await;
+            client.create(watch_from_now("hot", "")).await;
             client
-                .create(from_now(&format!("idle {stream} {watch}"), ""))
+                .create(watch_from_now(&format!("idle {stream} {watch}"), ""))
                 .await;
         }
         clients.push(client);
@@ -381,7 +380,7 @@ async fn ten_thousand_watches_may_share_a_stream() {
     let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
     for id in 0..10_000 {
-        assert_eq!(client.create(from_now("hot", "")).await, id);
+        assert_eq!(client.create(watch_from_now("hot", "")).await, id);
     }
     fixture.replica.put(&[("hot", "v")]);
     for id in 0..10_000 {
@@ -397,13 +396,13 @@ async fn a_requested_progress_notification_follows_all_earlier_events() {
     let mut client = fixture.client();
     // A progress request gets no response if there are no watches, or if a watch starts in the future.
     client.send_request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-    client.create(from_rev("a", "", 2)).await;
+    client.create(watch_from_rev("a", "", 2)).await;
     client.send_request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     assert_eq!(summarize(&client.next().await), events(0, 3, &["+a=1@2"]));
     assert_eq!(summarize(&client.next().await), events(-1, 3, &[]));
     fixture.replica.put(&[("b", "2")]);
     assert_eq!(client.expect_progress().await, 4);
-    client.create(from_rev("a", "", 6)).await;
+    client.create(watch_from_rev("a", "", 6)).await;
     client.send_request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     fixture.replica.put(&[("a", "5"), ("a", "6")]);
     let mut got = [client.next().await, client.next().await, client.next().await];
@@ -424,10 +423,10 @@ async fn a_requested_progress_notification_follows_all_earlier_events() {
 async fn periodic_progress_goes_to_idle_watches_that_asked_for_it() {
     let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
-    let mut request = from_now("a", "");
+    let mut request = watch_from_now("a", "");
     request.progress_notify = true;
     client.create(request).await;
-    client.create(from_now("a", "")).await;
+    client.create(watch_from_now("a", "")).await;
     let begin = tokio::time::Instant::now();
     fixture.replica.put(&[("x", "1")]);
     assert_eq!(summarize(&client.next().await), events(0, 2, &[]));
@@ -447,11 +446,11 @@ async fn periodic_progress_goes_to_idle_watches_that_asked_for_it() {
 async fn a_large_revision_is_fragmented_only_on_request() {
     let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
-    let mut request = from_now("", "\0");
+    let mut request = watch_from_now("", "\0");
     request.fragment = true;
     client.create(request).await;
     let mut other = fixture.client();
-    other.create(from_now("", "\0")).await;
+    other.create(watch_from_now("", "\0")).await;
     let large = "v".repeat(MESSAGE_BYTES_MAX / 3);
     // This exceeds the request size limit, which only the `KV` service checks.
     let put = |key| {
@@ -482,14 +481,14 @@ async fn a_large_revision_is_fragmented_only_on_request() {
 #[tokio::test]
 async fn a_stream_ends_when_the_server_stops() {
     let shutdown = CancellationToken::new();
-    let fixture = start(Watch::new(TestReplica::new(), Guard::new(), shutdown.clone())).await;
+    let fixture = start(Watch::new(TestReplica::new(), AuthGuard::new(), shutdown.clone())).await;
     let mut client = fixture.client();
-    client.create(from_now("a", "")).await;
+    client.create(watch_from_now("a", "")).await;
     assert!(client.stream.next().now_or_never().is_none());
     shutdown.cancel();
     let stopped = (Code::Unavailable, "etcdserver: server stopped".to_owned());
     assert_eq!(client.expect_error().await, stopped);
-    while !fixture.hub_task.is_finished() {
+    while !fixture.dispatcher_task.is_finished() {
         tokio::task::yield_now().await;
     }
 }
@@ -498,7 +497,7 @@ async fn a_stream_ends_when_the_server_stops() {
 async fn a_half_closed_stream_continues_and_an_unreadable_one_ends() {
     let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
-    client.create(from_now("a", "")).await;
+    client.create(watch_from_now("a", "")).await;
     client.requests = None;
     fixture.replica.put(&[("a", "1")]);
     assert_eq!(summarize(&client.next().await), events(0, 2, &["+a=1@2"]));
@@ -516,8 +515,8 @@ async fn a_stream_that_requires_a_leader_ends_when_the_leader_is_lost() {
     let fixture = serve(TestReplica::new()).await;
     let mut with_hasleader = fixture.try_client(true).unwrap();
     let mut other = fixture.client();
-    with_hasleader.create(from_now("a", "")).await;
-    other.create(from_now("a", "")).await;
+    with_hasleader.create(watch_from_now("a", "")).await;
+    other.create(watch_from_now("a", "")).await;
     fixture.replica.lose_leader();
     let no_leader = (Code::Unavailable, "etcdserver: no leader".to_owned());
     assert_eq!(with_hasleader.expect_error().await, no_leader);
@@ -530,8 +529,8 @@ async fn a_stream_that_requires_a_leader_ends_when_the_leader_is_lost() {
 
 #[tokio::test]
 async fn exceeding_a_limit_gets_a_specific_error() {
-    let mut watch = Watch::new(TestReplica::new(), Guard::new(), CancellationToken::new());
-    watch.hub = Hub::new(Limits {
+    let mut watch = Watch::new(TestReplica::new(), AuthGuard::new(), CancellationToken::new());
+    watch.dispatcher = Dispatcher::new(Limits {
         streams: 1,
         watches: 2,
         key_bytes: 100,
@@ -545,42 +544,37 @@ async fn exceeding_a_limit_gets_a_specific_error() {
     );
     let reason = "etcdserver: too many watches at the member";
     assert_eq!(
-        client.create_rejected(from_now(&"k".repeat(101), "")).await,
+        client.create_rejected(watch_from_now(&"k".repeat(101), "")).await,
         reason
     );
-    client.create(from_now("a", "")).await;
-    client.create(from_now("a", "")).await;
-    assert_eq!(client.create_rejected(from_now("a", "")).await, reason);
+    client.create(watch_from_now("a", "")).await;
+    client.create(watch_from_now("a", "")).await;
+    assert_eq!(client.create_rejected(watch_from_now("a", "")).await, reason);
     client.cancel(0).await;
-    assert_eq!(client.create(from_now("a", "")).await, 2);
+    assert_eq!(client.create(watch_from_now("a", "")).await, 2);
 }
 
 #[tokio::test]
 async fn a_watch_needs_read_permission_for_all_its_keys() {
     let fixture = serve(TestReplica::new()).await;
     let mut before = fixture.client();
-    before.create(from_now("a", "\0")).await;
+    before.create(watch_from_now("a", "\0")).await;
     enable_auth(&fixture.replica);
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     let invalid = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     let no_user = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
     // The user "one" may read the keys from "a" up to "m". The user "none" does not exist.
     let mut limited = fixture.client_as("one");
-    limited.create(from_now("a", "m")).await;
+    limited.create(watch_from_now("a", "m")).await;
     for (key, range_end) in [("a", "n"), ("a", "\0"), ("", ""), ("", "\0"), ("m", "")] {
-        let reason = limited.create_rejected(from_now(key, range_end)).await;
+        let reason = limited.create_rejected(watch_from_now(key, range_end)).await;
         assert_eq!(reason, denied, "{key:?} {range_end:?}");
     }
-    fixture.client_as("root").create(from_now("", "\0")).await;
-    assert_eq!(
-        fixture.client_as("none").create_rejected(from_now("a", "")).await,
-        invalid
-    );
-    assert_eq!(
-        fixture.client_as("").create_rejected(from_now("a", "")).await,
-        no_user
-    );
+    fixture.client_as("root").create(watch_from_now("", "\0")).await;
+    let (mut unknown, mut anonymous) = (fixture.client_as("none"), fixture.client_as(""));
+    assert_eq!(unknown.create_rejected(watch_from_now("a", "")).await, invalid);
+    assert_eq!(anonymous.create_rejected(watch_from_now("a", "")).await, no_user);
     assert_eq!(before.expect_progress().await, 1, "an existing watch continues");
-    let compacted = fixture.client_as("").create_rejected(from_rev("a", "", -1)).await;
+    let compacted = anonymous.create_rejected(watch_from_rev("a", "", -1)).await;
     assert!(compacted.contains("compacted"), "{compacted}");
 }

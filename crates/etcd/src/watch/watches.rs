@@ -1,6 +1,6 @@
 //! The watches of one stream.
 //!
-//! A watch receives the revisions from `Watch::next` on, each once. A *synced* watch receives changes as they
+//! A watch receives `next_revision` and each later revision once. A *synced* watch receives changes as they
 //! happen. An *unsynced* watch is behind, and reads the history ([`super::catch_up`]). An *ended* watch
 //! needed a compacted revision; only its id remains, until the client cancels it.
 
@@ -10,14 +10,14 @@ use quorate_state::ChangeSet;
 use quorate_types::Revision;
 
 use super::events::EventFilter;
-use super::index::Index;
-use super::keys::Keys;
+use super::index::SubscriberIndex;
+use super::keys::WatchedKeys;
 
 pub(super) type WatchId = i64;
 
 #[derive(Debug)]
 pub(super) struct Watch {
-    pub(super) keys: Keys,
+    pub(super) keys: WatchedKeys,
     pub(super) filter: EventFilter,
     /// Whether the client allows large responses to be split.
     pub(super) fragment: bool,
@@ -25,16 +25,16 @@ pub(super) struct Watch {
     /// Whether the watch has had no events since the last progress tick.
     pub(super) is_idle: bool,
     /// The requested start revision, or 0 to start after the current one.
-    pub(super) start: Revision,
+    pub(super) start_revision: Revision,
     /// The lowest revision that the watch may still receive.
-    pub(super) next: Revision,
+    pub(super) next_revision: Revision,
 }
 
 #[derive(Default)]
 pub(super) struct Watches {
     /// `None` marks an ended watch.
     all: BTreeMap<WatchId, Option<Watch>>,
-    index: Index<WatchId>,
+    index: SubscriberIndex<WatchId>,
     unsynced: BTreeSet<WatchId>,
     /// The next id to assign, unless it is in use.
     next_id: WatchId,
@@ -98,13 +98,13 @@ impl Watches {
     }
 
     /// The watches that have not ended, whether synced or unsynced.
-    pub(super) fn live(&self) -> impl Iterator<Item = (WatchId, &Watch)> {
+    pub(super) fn active(&self) -> impl Iterator<Item = (WatchId, &Watch)> {
         self.all
             .iter()
             .filter_map(|(id, watch)| Some((*id, watch.as_ref()?)))
     }
 
-    pub(super) fn live_mut(&mut self) -> impl Iterator<Item = (WatchId, &mut Watch)> {
+    pub(super) fn active_mut(&mut self) -> impl Iterator<Item = (WatchId, &mut Watch)> {
         self.all
             .iter_mut()
             .filter_map(|(id, watch)| Some((*id, watch.as_mut()?)))
@@ -120,13 +120,14 @@ impl Watches {
 
     /// The unsynced watch that is furthest behind, and its next revision.
     pub(super) fn oldest_unsynced(&self) -> Option<(WatchId, Revision)> {
-        let next = |id: &WatchId| Some((*id, self.get(*id)?.next));
+        let next = |id: &WatchId| Some((*id, self.get(*id)?.next_revision));
         let nexts = self.unsynced.iter().filter_map(next);
         nexts.min_by_key(|(_, next)| *next)
     }
 
     pub(super) fn end_compacted(&mut self, oldest_retained: Revision) -> Vec<(WatchId, Watch)> {
-        let is_below = |id: &WatchId| self.get(*id).is_some_and(|watch| watch.next < oldest_retained);
+        let is_compacted = |watch: &Watch| watch.next_revision < oldest_retained;
+        let is_below = |id: &WatchId| self.get(*id).is_some_and(is_compacted);
         let below: Vec<WatchId> = self.unsynced.iter().copied().filter(is_below).collect();
         let ended = below.into_iter().map(|id| Some((id, self.end(id)?)));
         ended.flatten().collect()
@@ -140,9 +141,9 @@ impl Watches {
                 continue;
             }
             if let Some(Some(watch)) = self.all.get_mut(id)
-                && watch.next <= set.revision
+                && watch.next_revision <= set.revision
             {
-                watch.next = set.revision.next();
+                watch.next_revision = set.revision.next();
                 ids.push(*id);
             }
         }
@@ -155,7 +156,7 @@ impl Watches {
         let revision = set.revision;
         groups
             .flat_map(|group| group.intersection(&self.unsynced).copied())
-            .filter(move |id| self.get(*id).is_some_and(|watch| watch.next <= revision))
+            .filter(move |id| self.get(*id).is_some_and(|watch| watch.next_revision <= revision))
     }
 
     /// Marks all synced watches as unsynced, because the stream missed the changes from `from` on.
@@ -164,7 +165,7 @@ impl Watches {
             if let Some(watch) = watch
                 && self.unsynced.insert(*id)
             {
-                watch.next = watch.next.max(from);
+                watch.next_revision = watch.next_revision.max(from);
             }
         }
     }
@@ -173,7 +174,7 @@ impl Watches {
     pub(super) fn advance_unsynced(&mut self, position: Revision, is_caught_up: bool) {
         for id in &self.unsynced {
             if let Some(Some(watch)) = self.all.get_mut(id) {
-                watch.next = watch.next.max(position.next());
+                watch.next_revision = watch.next_revision.max(position.next());
             }
         }
         if is_caught_up {

@@ -120,7 +120,7 @@ fn after_missed_changes_synced_watches_resume_from_the_first_missed_revision() {
     watches.add(3, watch("a", "", 3), true);
     assert_eq!(synced_ids(&mut watches, 7, &["a"]), [1]);
     watches.mark_unsynced(Revision(10));
-    let next = |watches: &Watches, id| watches.get(id).map(|watch| watch.next.0);
+    let next = |watches: &Watches, id| watches.get(id).map(|watch| watch.next_revision.0);
     assert_eq!(
         [1, 2, 3].map(|id| next(&watches, id)),
         [Some(10), Some(20), Some(3)],

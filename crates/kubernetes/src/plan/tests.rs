@@ -35,17 +35,17 @@ fn set(replicas: usize, letters: &str) -> StatefulSet {
 }
 
 /// Formats the planned step. A membership change is `+[promoted] -[removed]`. No members means no leader.
-fn next_step(set: &StatefulSet, members: &[Member]) -> String {
+fn step_text(set: &StatefulSet, members: &[Member]) -> String {
     let names =
         |members: &[Member]| Vec::from_iter(members.iter().map(|member| member.name.clone())).join(" ");
     let members = Some(members).filter(|members| !members.is_empty());
-    match next(set, members.ok_or_else(|| "no leader".to_owned())) {
+    match next_step(set, members.ok_or_else(|| "no leader".to_owned())) {
         Step::Done => "done".to_owned(),
         Step::Wait(_) => "wait".to_owned(),
         Step::Delete(pod) => format!("delete {}", pod.name),
         Step::Evict(pod) => format!("evict {}", pod.name),
-        Step::Approve(names) => format!("approve {}", names.join(" ")),
-        Step::Change { promote, remove } => format!("+[{}] -[{}]", names(&promote), names(&remove)),
+        Step::AllowJoin(names) => format!("allow {}", names.join(" ")),
+        Step::ChangeMembers { promote, remove } => format!("+[{}] -[{}]", names(&promote), names(&remove)),
     }
 }
 
@@ -75,7 +75,7 @@ fn an_update_replaces_a_pod_only_if_the_quorum_does_not_depend_on_it() {
         ("a bad update is rolled back", "RRs", "LVD", "delete q-2"),
     ];
     for (case, pods, voters, want) in cases {
-        assert_eq!(next_step(&set(3, pods), &members(voters)), want, "{case}");
+        assert_eq!(step_text(&set(3, pods), &members(voters)), want, "{case}");
     }
 }
 
@@ -83,13 +83,13 @@ fn an_update_replaces_a_pod_only_if_the_quorum_does_not_depend_on_it() {
 fn an_update_waits_for_min_ready_seconds() {
     let mut set = set(3, "rrR");
     set.available = 2;
-    assert_eq!(next_step(&set, &members("LVV")), "wait");
+    assert_eq!(step_text(&set, &members("LVV")), "wait");
 }
 
 #[test]
 fn members_are_added_and_removed_only_to_match_the_replica_count() {
     let cases = [
-        ("scale-up", 5, "RRRUU", "LVV", "approve q-3 q-4"),
+        ("scale-up", 5, "RRRUU", "LVV", "allow q-3 q-4"),
         ("a new member has not started", 5, "RRRUU", "LVVCU", "wait"),
         ("a learner is behind", 5, "RRRUU", "LVVCB", "wait"),
         ("both learners caught up", 5, "RRRUU", "LVVCC", "+[q-3 q-4] -[]"),
@@ -109,7 +109,7 @@ fn members_are_added_and_removed_only_to_match_the_replica_count() {
         ("removed pods are not updated", 3, "rrrrs", "LVV", "wait"),
     ];
     for (case, replicas, pods, voters, want) in cases {
-        assert_eq!(next_step(&set(replicas, pods), &members(voters)), want, "{case}");
+        assert_eq!(step_text(&set(replicas, pods), &members(voters)), want, "{case}");
     }
 }
 
@@ -118,7 +118,7 @@ fn a_learner_is_not_promoted_if_its_name_is_foreign_or_duplicates_a_voter() {
     let step_with_learner = |name: &str| {
         let mut members = members("LVVC");
         members[3].name = name.to_owned();
-        next_step(&set(3, "RRR"), &members)
+        step_text(&set(3, "RRR"), &members)
     };
     assert_eq!(step_with_learner("other-3"), "done");
     assert_eq!(step_with_learner("q-2"), "wait");

@@ -51,7 +51,7 @@ fn changed(node: NodeId, existed: bool) -> KvReply {
 #[cfg(test)]
 mod tests {
     use quorate_state::Metadata;
-    use quorate_types::limits::GROUP_SIZES;
+    use quorate_types::limits::CLUSTER_SIZES;
 
     use super::*;
     use crate::command::KvCommand;
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn each_pending_member_gets_an_id_that_is_never_used_again() {
-        assert!(GROUP_SIZES.iter().all(|size| *size as u64 <= FOUNDER_ID_MAX));
+        assert!(CLUSTER_SIZES.iter().all(|size| *size as u64 <= FOUNDER_ID_MAX));
         let (mut store, mut metadata) = (KvStore::default(), Metadata::default());
         let mut apply =
             |command: &KvCommand| store.apply(&mut metadata, None, command).map(|(reply, _)| reply);

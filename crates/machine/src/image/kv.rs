@@ -1,4 +1,4 @@
-//! Reads of the etcd store from an [`Image`], a read-only view of the state. A row is a key-value pair.
+//! Reads of the etcd store from an [`StateImage`], a read-only view of the state. A row is a key-value pair.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use quorate_kv::{
 use quorate_state::{ChangeSet, Compacted};
 use quorate_types::Revision;
 
-use super::Image;
+use super::StateImage;
 use crate::command::Command;
 use crate::rejection::Rejection;
 use crate::reply::{Outcome, Reply};
 
-impl Image {
+impl StateImage {
     /// Reads a range. Rejects a revision that is compacted or in the future.
     pub fn kv_range(&self, range: &KvRange) -> Result<KvRangeResult, Rejection> {
         Ok(self.state.kv.range(range)?)
@@ -47,7 +47,7 @@ impl Image {
         self.state.kv.txn_cost(txn, 0)
     }
 
-    /// Estimates the size of the rows that [`Self::complete`] restores for a transaction applied at
+    /// Estimates the size of the rows that [`Self::fill_rows`] restores for a transaction applied at
     /// `revision`, as the larger of its costs before and after that revision.
     pub fn kv_applied_txn_cost(&self, txn: &KvTxn, revision: Revision) -> KvCost {
         let at = |revision| self.state.kv.txn_cost(txn, revision);
@@ -56,9 +56,9 @@ impl Image {
 
     /// Fills in rows that were [too large to cache](KvTxnReply::rows_omitted) in the outcome of `command`.
     /// Returns `None` if this state has not applied the command, or has compacted its revision.
-    pub fn complete(&self, command: &Command, outcome: Outcome) -> Option<Outcome> {
+    pub fn fill_rows(&self, command: &Command, outcome: Outcome) -> Option<Outcome> {
         match (command, outcome) {
-            (Command::AsUser(_, command), outcome) => self.complete(command, outcome),
+            (Command::AsUser(_, command), outcome) => self.fill_rows(command, outcome),
             (Command::Kv(KvCommand::Txn(txn)), Ok(Reply::Kv(KvReply::Txn(reply)))) if reply.rows_omitted => {
                 Some(Ok(Reply::Kv(KvReply::Txn(quorate_kv::rebuild_rows(
                     &self.state.kv,

@@ -1,4 +1,4 @@
-//! Defines [`Image`], an immutable, read-only view of the replicated state.
+//! Defines [`StateImage`], an immutable, read-only view of the replicated state.
 //!
 //! Any number of threads can read an image without locks. A lookup costs O(log n), and a page of a listing
 //! costs in proportion to its rows. The code that hands out an image must ensure that it is recent enough for
@@ -25,12 +25,12 @@ use crate::{audit, digest};
 
 /// An immutable copy of the state, which dereferences to the coordinator's part. Cloning is O(1).
 #[derive(Debug, Clone)]
-pub struct Image {
+pub struct StateImage {
     /// An `Arc` keeps images small: every read clones one, and many futures hold one.
     pub(crate) state: Arc<State>,
 }
 
-impl Deref for Image {
+impl Deref for StateImage {
     type Target = CoordinatorState;
 
     fn deref(&self) -> &CoordinatorState {
@@ -66,8 +66,8 @@ pub struct Counts {
     pub history_bytes: u64,
 }
 
-/// Position, counters and digests.
-impl Image {
+/// The applied index, counters and digests.
+impl StateImage {
     pub(crate) fn new(state: State) -> Self {
         Self {
             state: Arc::new(state),
@@ -75,11 +75,11 @@ impl Image {
     }
 
     /// Index of the last entry that the image includes; `None` before the first.
-    pub fn position(&self) -> Option<Index> {
-        self.state.position
+    pub fn applied_index(&self) -> Option<Index> {
+        self.state.applied_index
     }
 
-    /// The digest of everything that replicas must agree on at this position. O(1).
+    /// The digest of everything that replicas must agree on at this index. O(1).
     pub fn digest(&self) -> u128 {
         digest::state(&self.state)
     }
@@ -112,7 +112,7 @@ impl Image {
             aliases: counts.aliases,
             sessions: counts.sessions,
             clients: clients.len() as u64,
-            answers: clients.results() as u64,
+            answers: clients.result_count() as u64,
             rows: (meta.row_count() + kv.rows().row_count()) as u64,
             row_bytes: meta.bytes() + kv.rows().bytes(),
             history_changes: (meta.history().changes() + kv.rows().history().changes()) as u64,
@@ -122,7 +122,7 @@ impl Image {
 }
 
 /// Request ids, feature levels and snapshots.
-impl Image {
+impl StateImage {
     /// Whether a client is registered.
     pub fn is_registered(&self, client: ClientId) -> bool {
         self.state.clients.get(client).is_some()
@@ -166,7 +166,7 @@ impl Image {
     /// envelope with one protobuf message, of bounded size unless a single row is larger. The caller frames
     /// the records to store or send them. The iterator does not borrow the image.
     pub fn snapshot_records(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
-        quorate_types::sabotage!(SnapshotForgets => {
+        quorate_types::planted_bug!(SnapshotOmitsResults => {
             // A deliberate bug, which the simulation must detect: the snapshot omits the clients.
             let clients = Default::default();
             return write(&State { clients, ..State::clone(&self.state) });

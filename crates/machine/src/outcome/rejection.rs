@@ -2,7 +2,7 @@
 //! fields that all codes share: the strings `name`, `scope`, `other`, and the integers `number`, `bound`,
 //! `rule`.
 
-use quorate_coordinator::{CoordinatorRejection, NameKind, NameRule};
+use quorate_coordinator::{CoordinatorRejection, NameKind, NameViolation};
 use quorate_format::v1::{self, RefusalCode as Code};
 use quorate_kv::KvRejection;
 use quorate_state::stored::Stored;
@@ -50,7 +50,7 @@ macro_rules! rejections {
                 Code::InvalidName => Rejection::Coordinator(CoordinatorRejection::InvalidName {
                     kind: NameKind::from_number(stored.rule / KIND_FACTOR)?,
                     name: stored.name,
-                    rule: NameRule::from_number(stored.rule % KIND_FACTOR)?,
+                    rule: NameViolation::from_number(stored.rule % KIND_FACTOR)?,
                 }),
                 Code::InvalidParameter => invalid_parameter_from_stored(stored)?,
                 $($(rejections!(@code $($code)? $variant) => {
@@ -123,8 +123,8 @@ rejections! {
         SegmentNotFound { collection: bound, segment: number }
         ChannelNotFound { collection: number, shard: bound }
         ChannelNotAssigned { collection: number, shard: bound } = ChannelNotHeld
-        SegmentState { segment: number, is: rule, wanted: bound }
-        SegmentHasAllocations { segment: number, until: bound } = SegmentAssigned
+        SegmentState { segment: number, current: rule, wanted: bound }
+        SegmentHasAllocations { segment: number, valid_until: bound } = SegmentAssigned
         SegmentCheckpointStale { segment: number, checkpoint: bound } = SegmentBehind
         SegmentChanged { segment: number }
         SegmentExists { segment: number }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use quorate_coordinator::{
     AliasConflict, CollectionId, CoordinatorRejection, DatabaseId, IndexConflict, IndexId, IndexReply,
-    IndexRule, LeaseId, NameKind, NameRule, PartitionId, PartitionProtection, QueryReplicaId, QueryReply,
-    RoleStatus, SchemaRule, SegmentId, SegmentState, Shard, WorkerId,
+    IndexViolation, LeaseId, NameKind, NameViolation, PartitionId, PartitionProtection, QueryReplicaId,
+    QueryReply, RoleStatus, SchemaViolation, SegmentId, SegmentState, Shard, WorkerId,
 };
 use quorate_format::v1::RefusalCode as Code;
 use quorate_kv::{
@@ -158,8 +158,8 @@ fn rejections() -> Vec<Rejection> {
         CoordinatorRejection::SegmentNotFound { collection: CollectionId(1), segment: SegmentId(2) };
         CoordinatorRejection::ChannelNotFound { collection: CollectionId(1), shard: 2 };
         CoordinatorRejection::ChannelNotAssigned { collection: CollectionId(1), shard: 2 };
-        CoordinatorRejection::SegmentState { segment: SegmentId(1), is: SegmentState::Growing, wanted: SegmentState::Flushed };
-        CoordinatorRejection::SegmentHasAllocations { segment: SegmentId(1), until: LogTime(2) };
+        CoordinatorRejection::SegmentState { segment: SegmentId(1), current: SegmentState::Growing, wanted: SegmentState::Flushed };
+        CoordinatorRejection::SegmentHasAllocations { segment: SegmentId(1), valid_until: LogTime(2) };
         CoordinatorRejection::SegmentCheckpointStale { segment: SegmentId(1), checkpoint: u64::MAX };
         CoordinatorRejection::SegmentChanged { segment: SegmentId(1) };
         CoordinatorRejection::SegmentExists { segment: SegmentId(1) };
@@ -179,7 +179,7 @@ fn rejections() -> Vec<Rejection> {
         KvRejection::Alarm { kind: KvAlarmKind::Corrupt };
     };
     for &kind in NameKind::ALL {
-        all.extend(reject_each(NameRule::ALL, |rule| {
+        all.extend(reject_each(NameViolation::ALL, |rule| {
             CoordinatorRejection::InvalidName {
                 kind,
                 name: name(),
@@ -187,10 +187,10 @@ fn rejections() -> Vec<Rejection> {
             }
         }));
     }
-    all.extend(reject_each(SchemaRule::ALL, |rule| {
+    all.extend(reject_each(SchemaViolation::ALL, |rule| {
         CoordinatorRejection::InvalidSchema { field: name(), rule }
     }));
-    all.extend(reject_each(IndexRule::ALL, |rule| {
+    all.extend(reject_each(IndexViolation::ALL, |rule| {
         CoordinatorRejection::InvalidIndex { name: name(), rule }
     }));
     all.extend(reject_each(IndexConflict::ALL, |why| {

@@ -20,14 +20,14 @@ pub(crate) fn split(record: Bytes) -> impl Iterator<Item = Bytes> {
         let is_last = record.is_empty();
         rest = (!is_last).then_some(record);
         let record = Some(Record::Part(v1::SnapshotPart { data, is_last }));
-        Some(envelope::seal(&v1::SnapshotRecord { record }))
+        Some(envelope::encode(&v1::SnapshotRecord { record }))
     })
 }
 
 #[derive(Default)]
-pub(crate) struct Parts(Option<Vec<u8>>);
+pub(crate) struct PartJoiner(Option<Vec<u8>>);
 
-impl Parts {
+impl PartJoiner {
     /// Buffers a part. Returns the reassembled record once its last part has been added.
     pub(crate) fn add(&mut self, part: &v1::SnapshotPart) -> Option<Bytes> {
         self.0.get_or_insert_default().extend_from_slice(&part.data);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_coordinator::{CoordinatorState, ObjectCounts};
-use quorate_format::envelope::{self, OpenError};
+use quorate_format::envelope::{self, DecodeError};
 use quorate_format::v1;
 use quorate_format::v1::snapshot_record::Record;
 use quorate_kv::KvStore;
@@ -16,7 +16,7 @@ use quorate_state::{
 };
 use quorate_types::{ClientId, Index, LogTime, Revision};
 
-use super::parts::Parts;
+use super::parts::PartJoiner;
 use super::record::{StreamChecksum, change_from_stored, row_from_stored};
 use crate::audit;
 use crate::clients::Clients;
@@ -37,7 +37,7 @@ pub enum RestoreError<E> {
         record: u64,
         /// The decoding error.
         #[source]
-        source: OpenError,
+        source: DecodeError,
     },
     /// A record has content that is invalid or unknown to this build.
     #[error("record {record} of the snapshot has {what}")]
@@ -94,21 +94,21 @@ pub(crate) fn read<E>(
     records: impl Iterator<Item = Result<Bytes, E>>,
     trust: Trust,
 ) -> Result<State, RestoreError<E>> {
-    let mut read = Records::default();
+    let mut decoder = RecordDecoder::default();
     for record in records {
-        read.push::<E>(record.map_err(RestoreError::Source)?)?;
+        decoder.push::<E>(record.map_err(RestoreError::Source)?)?;
     }
-    read.finish(trust)
+    decoder.finish(trust)
 }
 
 /// Consumes the records of a snapshot one at a time, and joins split records.
 #[derive(Default)]
-pub(crate) struct Records {
+pub(crate) struct RecordDecoder {
     reader: Reader,
-    parts: Parts,
+    parts: PartJoiner,
 }
 
-impl Records {
+impl RecordDecoder {
     pub(crate) fn push<E>(&mut self, mut bytes: Bytes) -> Result<(), RestoreError<E>> {
         let Self { reader, parts } = self;
         let index = reader.checksum.records;
@@ -116,23 +116,23 @@ impl Records {
         if reader.trailer.is_some() {
             return Err(malformed("data after the trailer"));
         }
-        let open = |bytes: &Bytes| {
+        let decode = |bytes: &Bytes| {
             let unreadable = |source| RestoreError::Unreadable {
                 record: index,
                 source,
             };
-            let opened: v1::SnapshotRecord = envelope::open(bytes).map_err(unreadable)?;
-            opened
+            let decoded: v1::SnapshotRecord = envelope::decode(bytes).map_err(unreadable)?;
+            decoded
                 .record
                 .ok_or(malformed("a kind that this build does not know"))
         };
-        let mut record = open(&bytes)?;
+        let mut record = decode(&bytes)?;
         if let Record::Part(part) = &record {
             let Some(whole) = parts.add(part) else {
                 return Ok(());
             };
             bytes = whole;
-            record = open(&bytes)?;
+            record = decode(&bytes)?;
         } else if parts.is_incomplete() {
             return Err(malformed("a split record that lacks its last part"));
         }
@@ -208,9 +208,9 @@ impl Reader {
                 .answers
                 .into_iter()
                 .try_for_each(|result| self.add_result(result)),
-            Record::Retired(retired) => {
-                for id in retired.clients {
-                    self.clients.retire(client_id(&id)?);
+            Record::Retired(evicted) => {
+                for id in evicted.clients {
+                    self.clients.record_eviction(client_id(&id)?);
                 }
                 Ok(())
             }
@@ -286,7 +286,6 @@ impl Reader {
         }
         self.last_client = Some(id);
         self.clients
-            // `floor` is the lowest sequence number that the client may still resend.
             .insert(id, stored.floor, LogTime(stored.last_used_ms));
         self.checksum.clients += 1;
         Ok(())
@@ -383,7 +382,7 @@ impl Reader {
             },
             kv,
             clients: self.clients,
-            position: header.applied_index.map(Index),
+            applied_index: header.applied_index.map(Index),
         };
         let restored = digest::state(&state);
         if restored != written {

@@ -27,19 +27,19 @@ const COMPACTED_REVISION_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<> {
     let (mut rows, mut changes, mut keyspaces) = (VecDeque::new(), VecDeque::new(), Vec::new());
-    for space in keyspace_parts(state) {
+    for space in keyspace_contents(state) {
         rows.push_back((space.tag, space.rows.peekable()));
         let sets = Changes {
             sets: space.changes,
             history_start: (state.metadata().counters.feature_level >= feature::ROWS_ONCE)
-                .then_some(space.floor),
+                .then_some(space.history_floor),
             current: None,
         };
         changes.push_back((space.tag, sets.peekable()));
         keyspaces.push(v1::SnapshotKeyspace {
             keyspace: space.tag.number(),
             revision: space.revision.0,
-            history_floor: space.floor.0,
+            history_floor: space.history_floor.0,
         });
     }
     Writer {
@@ -49,9 +49,9 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
         clients: state.clients.clone(),
         last_client: None,
         last_result: None,
-        retired: 0,
+        evicted: 0,
         stage: Stage::Header,
-        sum: StreamChecksum::default(),
+        checksum: StreamChecksum::default(),
         digest: digest::state(state),
     }
     .flat_map(parts::split) // Splits each oversized record into several.
@@ -59,7 +59,7 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
 
 fn header(state: &State, keyspaces: Vec<v1::SnapshotKeyspace>) -> Record {
     Record::Header(v1::SnapshotHeader {
-        applied_index: state.position.map(|index| index.0),
+        applied_index: state.applied_index.map(|index| index.0),
         log_time_ms: state.metadata().log_time.0,
         feature_level: state.metadata().counters.feature_level,
         last_id: state.metadata().counters.last_id,
@@ -85,20 +85,20 @@ fn compacted_revision(state: &State) -> Option<v1::CompactedRevision> {
 
 type StoredRows = Box<dyn Iterator<Item = (Bytes, Arc<Row>)> + Send>;
 
-struct KeyspaceParts {
+struct KeyspaceContents {
     tag: KeyspaceTag,
     revision: Revision,
-    floor: Revision, // The oldest revision in the history.
+    history_floor: Revision,
     rows: StoredRows,
     changes: HistoryIter,
 }
 
-impl KeyspaceParts {
+impl KeyspaceContents {
     fn new<S: RowStorage + Send + 'static>(space: &Keyspace<S>) -> Self {
         Self {
             tag: space.tag(),
             revision: space.revision(),
-            floor: space.history().floor(),
+            history_floor: space.history().floor(),
             rows: Box::new(space.drain()),
             changes: space.history().all(),
         }
@@ -106,12 +106,12 @@ impl KeyspaceParts {
 }
 
 /// The keyspaces that exist at the state's feature level, in tag order.
-fn keyspace_parts(state: &State) -> impl Iterator<Item = KeyspaceParts> {
+fn keyspace_contents(state: &State) -> impl Iterator<Item = KeyspaceContents> {
     let has = |level| state.metadata().counters.feature_level >= level;
-    let keys = has(feature::KV).then(|| KeyspaceParts::new(state.kv.rows()));
-    let leases = has(feature::KV_LEASES).then(|| KeyspaceParts::new(state.kv.leases()));
-    let auth = has(feature::KV_AUTH).then(|| KeyspaceParts::new(state.kv.auth_rows()));
-    let meta = KeyspaceParts::new(&state.metadata().rows);
+    let keys = has(feature::KV).then(|| KeyspaceContents::new(state.kv.rows()));
+    let leases = has(feature::KV_LEASES).then(|| KeyspaceContents::new(state.kv.leases()));
+    let auth = has(feature::KV_AUTH).then(|| KeyspaceContents::new(state.kv.auth_rows()));
+    let meta = KeyspaceContents::new(&state.metadata().rows);
     std::iter::once(meta).chain(keys).chain(leases).chain(auth)
 }
 
@@ -122,7 +122,7 @@ enum Stage {
     Changes,
     Clients,
     Results,
-    Retired,
+    Evicted,
     Trailer,
     Done,
 }
@@ -134,8 +134,8 @@ impl Stage {
             Self::Rows => Self::Changes,
             Self::Changes => Self::Clients,
             Self::Clients => Self::Results,
-            Self::Results => Self::Retired,
-            Self::Retired => Self::Trailer,
+            Self::Results => Self::Evicted,
+            Self::Evicted => Self::Trailer,
             Self::Trailer | Self::Done => Self::Done,
         }
     }
@@ -148,7 +148,7 @@ impl Stage {
 
 struct Writer {
     stage: Stage,
-    sum: StreamChecksum,
+    checksum: StreamChecksum,
     digest: u128,
     header: Option<Record>,
     /// The rows that remain to be written, by keyspace.
@@ -160,7 +160,7 @@ struct Writer {
     last_client: Option<ClientId>,
     last_result: Option<(ClientId, u64)>,
     /// The number of evicted clients that were written.
-    retired: usize,
+    evicted: usize,
 }
 
 impl Iterator for Writer {
@@ -174,7 +174,7 @@ impl Iterator for Writer {
                 Stage::Changes => self.next_changes_record(),
                 Stage::Clients => self.next_clients_record(),
                 Stage::Results => self.next_results_record(),
-                Stage::Retired => self.next_retired_record(),
+                Stage::Evicted => self.next_evicted_record(),
                 Stage::Trailer => Some(self.trailer()),
                 Stage::Done => return None,
             };
@@ -182,8 +182,8 @@ impl Iterator for Writer {
                 self.stage = self.stage.next();
             }
             if let Some(record) = record {
-                let record = envelope::seal(&v1::SnapshotRecord { record: Some(record) });
-                self.sum.add(&record);
+                let record = envelope::encode(&v1::SnapshotRecord { record: Some(record) });
+                self.checksum.add(&record);
                 return Some(record);
             }
         }
@@ -197,7 +197,7 @@ impl Writer {
             while let Some((key, row)) =
                 rows.next_if(|(key, row)| batch.try_reserve(key.len() + row.value.len()))
             {
-                self.sum.rows += 1;
+                self.checksum.rows += 1;
                 let row = Some(v1::Row::from(&*row));
                 batch.items.push(v1::StoredRow { key, row });
             }
@@ -214,7 +214,7 @@ impl Writer {
         while let Some((tag, changes)) = self.changes.front_mut() {
             let mut batch = Batch::default();
             while let Some(change) = changes.next_if(|change| batch.try_reserve(change.encoded_len())) {
-                self.sum.changes += 1;
+                self.checksum.changes += 1;
                 batch.items.push(change);
             }
             if let Some(changes) = batch.finish() {
@@ -238,7 +238,7 @@ impl Writer {
                 last_used_ms: client.last_used.0,
             });
             self.last_client = Some(id);
-            self.sum.clients += 1;
+            self.checksum.clients += 1;
         }
         let clients = batch.finish()?;
         Some(Record::Clients(v1::SnapshotClients { clients }))
@@ -256,7 +256,7 @@ impl Writer {
                 answer: result,
             });
             self.last_result = Some((id, sequence));
-            self.sum.results += 1;
+            self.checksum.results += 1;
         }
         let results = batch.finish()?;
         Some(Record::Answers(v1::SnapshotAnswers { answers: results }))
@@ -283,21 +283,21 @@ impl Writer {
         None
     }
 
-    fn next_retired_record(&mut self) -> Option<Record> {
+    fn next_evicted_record(&mut self) -> Option<Record> {
         let mut batch = Batch::default();
-        for id in self.clients.retired().skip(self.retired) {
+        for id in self.clients.evicted().skip(self.evicted) {
             if !batch.try_reserve(32) {
                 break;
             }
             batch.items.push(id.to_stored());
         }
-        self.retired += batch.items.len();
+        self.evicted += batch.items.len();
         let clients = batch.finish()?;
         Some(Record::Retired(v1::SnapshotRetired { clients }))
     }
 
     fn trailer(&mut self) -> Record {
-        Record::Trailer(self.sum.trailer(self.digest))
+        Record::Trailer(self.checksum.trailer(self.digest))
     }
 }
 

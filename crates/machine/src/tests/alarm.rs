@@ -10,7 +10,7 @@ use crate::fixture::{TestMachine, create};
 use crate::rejection::Rejection;
 use crate::reply::Reply;
 
-fn new_node() -> TestMachine {
+fn new_machine() -> TestMachine {
     let mut node = TestMachine::new();
     let level = feature::ETCD_OPERATIONS;
     assert!(node.apply(&Command::RaiseFeatureLevel { level }).is_ok());
@@ -58,7 +58,7 @@ fn blocked(node: &mut TestMachine) -> Vec<&'static str> {
 
 #[test]
 fn alarms_block_writes_until_the_last_one_is_cleared() {
-    let mut node = new_node();
+    let mut node = new_machine();
     let growing_writes = &["put", "grant"][..];
     let writes = &["put", "grant", "delete", "revoke", "compact"][..];
     // Columns: the command, whether its alarm was active before, and the commands that are blocked after it.
@@ -90,7 +90,7 @@ fn alarms_are_bounded_and_need_their_feature_level() {
     assert_eq!(old.machine.image().supports(&command), Err(too_low.clone()));
     assert_eq!(old.apply(&command), Err(too_low));
 
-    let mut node = new_node();
+    let mut node = new_machine();
     for member in 0..KV_ALARMS_MAX as u64 {
         assert!(node.apply(&set(NoSpace, member, true)).is_ok());
     }

@@ -10,13 +10,9 @@ use quorate_types::limits::{KV_AUTH_NAME_BYTES_MAX, KV_PERMISSION_BYTES_PER_ROLE
 
 use crate::command::Command;
 use crate::fixture::{TestMachine, create};
-use crate::image::Image;
+use crate::image::StateImage;
 use crate::rejection::Rejection;
 use crate::reply::Outcome;
-
-fn named(name: &str) -> String {
-    name.to_owned()
-}
 
 fn password(text: &str) -> Option<KvPassword> {
     Some(KvPassword {
@@ -34,45 +30,45 @@ fn enable_auth(secret: u8) -> KvAuthChange {
 
 fn new_user(name: &str) -> KvAuthChange {
     KvAuthChange::AddUser {
-        name: named(name),
+        name: name.to_owned(),
         no_password: false,
         password: password("p"),
     }
 }
 
 fn remove_user(name: &str) -> KvAuthChange {
-    KvAuthChange::DeleteUser { name: named(name) }
+    KvAuthChange::DeleteUser { name: name.into() }
 }
 
-fn passwd(name: &str, to: &str) -> KvAuthChange {
+fn change_password(name: &str, to: &str) -> KvAuthChange {
     KvAuthChange::ChangePassword {
-        name: named(name),
+        name: name.to_owned(),
         password: password(to),
     }
 }
 
 fn add_to_role(user: &str, role: &str) -> KvAuthChange {
-    let (user, role) = (named(user), named(role));
+    let (user, role) = (user.to_owned(), role.to_owned());
     KvAuthChange::GrantRole { user, role }
 }
 
 fn remove_from_role(user: &str, role: &str) -> KvAuthChange {
-    let (user, role) = (named(user), named(role));
+    let (user, role) = (user.to_owned(), role.to_owned());
     KvAuthChange::RevokeRole { user, role }
 }
 
 fn new_role(name: &str) -> KvAuthChange {
-    KvAuthChange::AddRole { name: named(name) }
+    KvAuthChange::AddRole { name: name.into() }
 }
 
 fn remove_role(name: &str) -> KvAuthChange {
-    KvAuthChange::DeleteRole { name: named(name) }
+    KvAuthChange::DeleteRole { name: name.into() }
 }
 
 fn allow(role: &str, access: KvAccess, key: &str, range_end: &str) -> KvAuthChange {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     KvAuthChange::GrantPermission {
-        role: named(role),
+        role: role.to_owned(),
         permission: Some(KvPermission {
             access,
             key: bytes(key),
@@ -84,7 +80,7 @@ fn allow(role: &str, access: KvAccess, key: &str, range_end: &str) -> KvAuthChan
 fn disallow(role: &str, key: &str, range_end: &str) -> KvAuthChange {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     KvAuthChange::RevokePermission {
-        role: named(role),
+        role: role.to_owned(),
         key: bytes(key),
         range_end: bytes(range_end),
     }
@@ -102,11 +98,11 @@ fn put(key: &'static str) -> Command {
 }
 
 fn as_user(user: &str, revision: u64, command: Command) -> Command {
-    let user = named(user);
+    let user = user.to_owned();
     Command::AsUser(KvCaller { user, revision }, Box::new(command))
 }
 
-fn new_node() -> TestMachine {
+fn new_machine() -> TestMachine {
     let mut node = TestMachine::new();
     assert!(node.apply(&Command::RaiseFeatureLevel { level: 4 }).is_ok());
     node
@@ -118,7 +114,7 @@ fn apply_change(node: &mut TestMachine, change: KvAuthChange) -> (Outcome, u64) 
     (outcome, node.machine.image().kv_auth().revision())
 }
 
-fn image(node: &TestMachine) -> Image {
+fn image(node: &TestMachine) -> StateImage {
     node.machine.image()
 }
 
@@ -154,12 +150,12 @@ fn changes_are_validated_and_increment_the_auth_revision() {
         (add_to_role("ann", "r"), Ok(12)),
         (remove_from_role("ann", "root"), Err(KvAuthRule::RoleNotGranted)),
         (remove_from_role("unknown", "r"), Err(KvAuthRule::UserNotFound)),
-        (passwd("unknown", "x"), Err(KvAuthRule::UserNotFound)),
-        (passwd("ann", "x"), Ok(13)),
+        (change_password("unknown", "x"), Err(KvAuthRule::UserNotFound)),
+        (change_password("ann", "x"), Ok(13)),
         (remove_user("unknown"), Err(KvAuthRule::UserNotFound)),
         (KvAuthChange::Disable, Ok(13)),
     ];
-    let mut node = new_node();
+    let mut node = new_machine();
     for (change, want) in steps {
         let case = format!("{change:?}");
         let before = image(&node).kv_auth().revision();
@@ -189,10 +185,10 @@ fn changes_are_validated_and_increment_the_auth_revision() {
     );
     // `since` is the auth revision of the last password change.
     let entry = image.kv_auth().user("ann").expect("ann was added");
-    assert_eq!((&entry.roles[..], entry.since), (&[named("r")][..], 13));
+    assert_eq!((&entry.roles[..], entry.since), (&["r".to_owned()][..], 13));
     assert_eq!(entry.password, password("x"));
     let without_permission = KvAuthChange::GrantPermission {
-        role: named("unknown"),
+        role: "unknown".to_owned(),
         permission: None,
     };
     assert_eq!(
@@ -203,8 +199,8 @@ fn changes_are_validated_and_increment_the_auth_revision() {
 
 /// A state machine with authentication enabled at auth revision 7, and a user `ann` that may write the key
 /// `k`.
-fn auth_enabled_node() -> TestMachine {
-    let mut node = new_node();
+fn machine_with_auth() -> TestMachine {
+    let mut node = new_machine();
     for change in [
         new_user("root"),
         add_to_role("root", "root"),
@@ -223,7 +219,7 @@ fn auth_enabled_node() -> TestMachine {
 #[test]
 fn commands_need_permission_while_auth_is_enabled() {
     let denied = |rule: KvAuthRule| Err(rule.into());
-    let mut node = auth_enabled_node();
+    let mut node = machine_with_auth();
     assert_eq!(node.apply(&put("k")), denied(KvAuthRule::UserEmpty));
     assert_eq!(
         node.apply(&as_user("ann", 6, put("k"))),
@@ -258,7 +254,7 @@ fn commands_need_permission_while_auth_is_enabled() {
 
 #[test]
 fn internal_commands_need_no_permission() {
-    let mut node = auth_enabled_node();
+    let mut node = machine_with_auth();
     let grant = Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 });
     assert!(node.apply(&as_user("root", 7, grant)).is_ok());
     let mut leased = put("l");
@@ -289,7 +285,7 @@ fn internal_commands_need_no_permission() {
 
 #[test]
 fn root_is_protected_while_auth_is_enabled() {
-    let mut node = auth_enabled_node();
+    let mut node = machine_with_auth();
     let root = |change| as_user("root", 7, Command::from(change));
     for change in [
         remove_user("root"),
@@ -325,14 +321,14 @@ fn root_is_protected_while_auth_is_enabled() {
 fn permissions_are_checked_when_a_command_is_applied() {
     let revocations: [(KvAuthChange, KvAuthRule); 5] = [
         (remove_user("ann"), KvAuthRule::OldRevision),
-        (passwd("ann", "new"), KvAuthRule::OldRevision),
+        (change_password("ann", "new"), KvAuthRule::OldRevision),
         (remove_from_role("ann", "writes"), KvAuthRule::PermissionDenied),
         (disallow("writes", "k", ""), KvAuthRule::PermissionDenied),
         (remove_role("writes"), KvAuthRule::PermissionDenied),
     ];
     for (change, rule) in revocations {
         let case = format!("{change:?}");
-        let mut node = auth_enabled_node();
+        let mut node = machine_with_auth();
         assert!(node.apply(&as_user("ann", 7, put("k"))).is_ok());
         assert!(
             node.apply(&as_user("root", 7, Command::from(change))).is_ok(),
@@ -358,7 +354,7 @@ fn auth_commands_are_rejected_below_their_feature_level() {
 
 #[test]
 fn names_and_permissions_have_size_limits_and_a_passwordless_user_stays_so() {
-    let mut node = new_node();
+    let mut node = new_machine();
     let long = "n".repeat(KV_AUTH_NAME_BYTES_MAX + 1);
     assert_eq!(
         apply_change(&mut node, new_user(&long)).0,
@@ -379,12 +375,12 @@ fn names_and_permissions_have_size_limits_and_a_passwordless_user_stays_so() {
     let one_more = allow("r", KvAccess::Read, "k", "");
     assert_eq!(apply_change(&mut node, one_more).0, Err(KvAuthRule::Limit.into()));
     let no_password = KvAuthChange::AddUser {
-        name: named("p"),
+        name: "p".to_owned(),
         no_password: true,
         password: password("x"),
     };
     assert!(apply_change(&mut node, no_password).0.is_ok());
-    assert!(apply_change(&mut node, passwd("p", "x")).0.is_ok());
+    assert!(apply_change(&mut node, change_password("p", "x")).0.is_ok());
     assert_eq!(
         image(&node)
             .kv_auth()

@@ -11,7 +11,7 @@ use crate::fixture::TestMachine;
 use crate::rejection::Rejection;
 use crate::reply::Reply;
 
-fn new_node() -> TestMachine {
+fn new_machine() -> TestMachine {
     let mut node = TestMachine::new();
     assert!(node.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
     node
@@ -19,6 +19,10 @@ fn new_node() -> TestMachine {
 
 fn grant(lease: i64) -> Command {
     Command::Kv(KvCommand::GrantLease { lease, ttl_s: 5 })
+}
+
+fn revoke(lease: i64) -> Command {
+    Command::Kv(KvCommand::RevokeLease { lease })
 }
 
 fn txn(ops: Vec<KvOp>) -> Command {
@@ -50,7 +54,7 @@ fn revision(node: &TestMachine) -> u64 {
 
 #[test]
 fn revoking_a_lease_deletes_its_keys_in_one_revision() {
-    let mut node = new_node();
+    let mut node = new_machine();
     assert_eq!(
         node.apply(&grant(7)),
         Ok(Reply::Kv(KvReply::LeaseGranted {
@@ -63,7 +67,7 @@ fn revoking_a_lease_deletes_its_keys_in_one_revision() {
     assert!(node.apply(&put("d", 0)).is_ok());
     assert_eq!(keys(&node, 7), ["a", "b", "c"]);
     assert_eq!(
-        node.apply(&Command::Kv(KvCommand::RevokeLease { lease: 7 })),
+        node.apply(&revoke(7)),
         Ok(Reply::Kv(KvReply::LeaseRevoked {
             revision: Revision(6)
         }))
@@ -75,12 +79,12 @@ fn revoking_a_lease_deletes_its_keys_in_one_revision() {
         "the lease was revoked"
     );
     assert_eq!(
-        node.apply(&Command::Kv(KvCommand::RevokeLease { lease: 7 })),
+        node.apply(&revoke(7)),
         Err(Rejection::Kv(KvRejection::LeaseNotFound { lease: 7 }))
     );
     assert!(node.apply(&grant(8)).is_ok());
     assert_eq!(
-        node.apply(&Command::Kv(KvCommand::RevokeLease { lease: 8 })),
+        node.apply(&revoke(8)),
         Ok(Reply::Kv(KvReply::LeaseRevoked {
             revision: Revision(6)
         })),
@@ -90,7 +94,7 @@ fn revoking_a_lease_deletes_its_keys_in_one_revision() {
 
 #[test]
 fn a_key_has_the_lease_of_its_last_write() {
-    let mut node = new_node();
+    let mut node = new_machine();
     assert!(node.apply(&grant(1)).is_ok());
     assert!(node.apply(&grant(2)).is_ok());
     assert!(node.apply(&put("a", 1)).is_ok());
@@ -120,7 +124,7 @@ fn a_key_has_the_lease_of_its_last_write() {
 
 #[test]
 fn expiry_skips_a_lease_that_was_revoked_and_granted_again() {
-    let mut node = new_node();
+    let mut node = new_machine();
     let granted = |node: &TestMachine, lease| node.machine.image().kv_lease(lease).map(|lease| lease.grant);
     for lease in [1, 2, 3] {
         assert!(node.apply(&grant(lease)).is_ok());
@@ -131,10 +135,7 @@ fn expiry_skips_a_lease_that_was_revoked_and_granted_again() {
         .into_iter()
         .filter_map(|id| granted(&node, id))
         .collect();
-    assert!(
-        node.apply(&Command::Kv(KvCommand::RevokeLease { lease: 2 }))
-            .is_ok()
-    );
+    assert!(node.apply(&revoke(2)).is_ok());
     assert!(node.apply(&grant(2)).is_ok());
     assert!(node.apply(&put("b", 2)).is_ok());
     assert_eq!(revision(&node), 5);
@@ -148,7 +149,7 @@ fn expiry_skips_a_lease_that_was_revoked_and_granted_again() {
 
 #[test]
 fn each_expired_lease_creates_its_own_revision() {
-    let mut node = new_node();
+    let mut node = new_machine();
     for (lease, key) in [(1, "a"), (2, "b")] {
         assert!(node.apply(&grant(lease)).is_ok());
         assert!(node.apply(&put(key, lease)).is_ok());
@@ -164,7 +165,7 @@ fn each_expired_lease_creates_its_own_revision() {
 
 #[test]
 fn invalid_grants_are_rejected_and_change_nothing() {
-    let mut node = new_node();
+    let mut node = new_machine();
     assert!(node.apply(&grant(7)).is_ok());
     let range = || {
         let (min, max) = (1, KV_LEASE_TTL_S_MAX);

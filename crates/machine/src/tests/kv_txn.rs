@@ -57,7 +57,7 @@ fn txn_of(ops: Vec<KvOp>) -> KvTxn {
     }
 }
 
-fn new_node() -> TestMachine {
+fn new_machine() -> TestMachine {
     let mut node = TestMachine::new();
     assert!(node.apply(&Command::RaiseFeatureLevel { level: 2 }).is_ok());
     node
@@ -103,7 +103,7 @@ fn apply_and_format(node: &mut TestMachine, txn: KvTxn) -> String {
 
 #[test]
 fn transactions_behave_as_in_etcd() {
-    let mut node = new_node();
+    let mut node = new_machine();
     let version = |key, n| condition(key, KvRelation::Equal, KvOperand::Version(n));
     let steps: Vec<(&str, KvTxn, &str)> = vec![
         (
@@ -179,7 +179,7 @@ fn transactions_behave_as_in_etcd() {
 
 #[test]
 fn rejected_transaction_writes_nothing() {
-    let mut node = new_node();
+    let mut node = new_machine();
     assert_eq!(
         apply_and_format(&mut node, txn_of(vec![put("a", "1")])),
         "2: yes 2 put over "

@@ -62,7 +62,7 @@ fn old_logs_replay_to_their_digests() {
     for level in 1..=FEATURE_LEVEL_MAX {
         let image = replay(level).image();
         assert!(image.audit().is_ok());
-        assert!(image.position() > Some(Index(300)));
+        assert!(image.applied_index() > Some(Index(300)));
         assert_eq!(image.feature_level(), level);
     }
 }

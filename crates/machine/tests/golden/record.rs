@@ -19,7 +19,7 @@ use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClientId, Index, NodeId};
 
 use super::{hex, path};
-use crate::laws::generate::{Step, entries, log};
+use crate::properties::generate::{LogStep, encode_log, random_log};
 
 /// Writes the missing files, if `RECORD_GOLDEN` is set.
 pub(crate) fn record_if_requested() {
@@ -36,7 +36,7 @@ fn record(level: u32) {
     let mut text =
         format!("# Digest after the entry, and the entry. Recorded at feature level {level}; see mod.rs.\n");
     let mut machine = Machine::genesis();
-    for (index, entry) in entries(&steps()).iter().enumerate() {
+    for (index, entry) in encode_log(&steps()).iter().enumerate() {
         machine.apply(Index(index as u64), entry).unwrap();
         writeln!(text, "{:032x} {}", machine.image().digest(), hex(entry)).unwrap();
     }
@@ -50,15 +50,15 @@ fn record(level: u32) {
 }
 
 /// A collection with every type of field, followed by random logs.
-fn steps() -> Vec<Step> {
-    let mut steps = vec![Step {
-        stamp_ms: 1_700_000_000_000,
+fn steps() -> Vec<LogStep> {
+    let mut steps = vec![LogStep {
+        timestamp_ms: 1_700_000_000_000,
         request: None,
         command: create_with_every_type(),
     }];
     let mut runner = TestRunner::deterministic();
     while steps.len() < 400 {
-        steps.extend(log().new_tree(&mut runner).unwrap().current());
+        steps.extend(random_log().new_tree(&mut runner).unwrap().current());
     }
     // Insert the scripted steps first, before random commands can enable authentication.
     steps.splice(
@@ -72,7 +72,7 @@ fn steps() -> Vec<Step> {
 }
 
 /// Range results just within and just above 64 KiB, the largest result that is cached in full for retries.
-fn results_around_the_size_limit() -> Vec<Step> {
+fn results_around_the_size_limit() -> Vec<LogStep> {
     let (client, key) = (ClientId(9), Bytes::from("bound"));
     let txn = |success| {
         Command::from(KvTxn {
@@ -108,8 +108,8 @@ fn results_around_the_size_limit() -> Vec<Step> {
         (Some(2), ranges(65)),
         (Some(3), txn(Vec::new())),
     ];
-    let step = |(sequence, command): (Option<u64>, Command)| Step {
-        stamp_ms: 1,
+    let step = |(sequence, command): (Option<u64>, Command)| LogStep {
+        timestamp_ms: 1,
         request: sequence.map(|sequence| RequestId {
             client,
             sequence,
@@ -122,7 +122,7 @@ fn results_around_the_size_limit() -> Vec<Step> {
 }
 
 /// Writes under each alarm, changes to pending members, a bcrypt hash and the initial secret for auth tokens.
-fn etcd_operations() -> Vec<Step> {
+fn etcd_operations() -> Vec<LogStep> {
     let alarm = |kind, active| {
         Command::Kv(KvCommand::SetAlarm {
             alarm: KvAlarm { kind, member: 1 },
@@ -164,8 +164,8 @@ fn etcd_operations() -> Vec<Step> {
             secret: KvSecret(vec![9; 32].into()),
         }),
     ];
-    let step = |(command, sequence)| Step {
-        stamp_ms: 1,
+    let step = |(command, sequence)| LogStep {
+        timestamp_ms: 1,
         request: Some(RequestId {
             client: ClientId(9),
             sequence,
@@ -176,10 +176,9 @@ fn etcd_operations() -> Vec<Step> {
     commands.into_iter().zip(4..).map(step).collect()
 }
 
-/// An election among external candidates for a role (a service with one active holder): grants, reservations,
-/// a preemption, a transfer, a revocation, an expiry, and a heartbeat with another cluster id. Each command
-/// is paired with its time in ms after the start.
-fn role_election() -> Vec<Step> {
+/// Commands on the elected role of an active/standby service: grants, reservations, a preemption, a transfer,
+/// a revocation, an expiry, and a heartbeat with another cluster id. Each has its time in ms after the start.
+fn role_election() -> Vec<LogStep> {
     const START_MS: u64 = 1_700_000_000_000;
     let id = |name: &str| Bytes::from(name.repeat(16));
     let beat = |name: &str, sequence, change: fn(&mut RoleHeartbeat)| {
@@ -237,8 +236,8 @@ fn role_election() -> Vec<Step> {
         (600, beat("c", 1, |_| ())),
         (600, beat("c", 2, |beat| beat.resign = true)),
     ];
-    let step = |(after_ms, command): (u64, Command)| Step {
-        stamp_ms: START_MS + after_ms,
+    let step = |(after_ms, command): (u64, Command)| LogStep {
+        timestamp_ms: START_MS + after_ms,
         request: None,
         command,
     };

@@ -18,10 +18,10 @@ mod show;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use parse::Call;
+use parse::ScriptLine;
 use run::Runner;
 
-fn scripts(dir: &Path, found: &mut Vec<PathBuf>) {
+fn find_scripts(dir: &Path, found: &mut Vec<PathBuf>) {
     let mut entries: Vec<_> = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -29,7 +29,7 @@ fn scripts(dir: &Path, found: &mut Vec<PathBuf>) {
     entries.sort();
     for path in entries {
         if path.is_dir() {
-            scripts(&path, found);
+            find_scripts(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "script") {
             found.push(path);
         }
@@ -37,14 +37,14 @@ fn scripts(dir: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Returns the script with the machine's current output.
-fn play(script: &str) -> String {
+fn run_script(script: &str) -> String {
     let mut runner = Runner::new();
     let mut out = String::new();
     for line in script.lines() {
         if let Some(command) = line.strip_prefix("> ") {
             out.push_str(line);
             out.push('\n');
-            for output in runner.run(&Call::parse(command)) {
+            for output in runner.run(&ScriptLine::parse(command)) {
                 out.push_str(output.trim_end());
                 out.push('\n');
             }
@@ -60,23 +60,23 @@ fn play(script: &str) -> String {
 fn scripts_match_their_recorded_output() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
     let mut found = Vec::new();
-    scripts(&root, &mut found);
+    find_scripts(&root, &mut found);
     assert!(found.len() >= 8, "{} scripts in {}", found.len(), root.display());
     let rewrite = std::env::var_os("REWRITE_SCRIPTS").is_some();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for path in found {
         let script = fs::read_to_string(&path).unwrap();
-        let played = play(&script);
+        let actual_script = run_script(&script);
         if rewrite {
-            fs::write(&path, played).unwrap();
-        } else if played != script {
+            fs::write(&path, actual_script).unwrap();
+        } else if actual_script != script {
             let differs = |(actual, expected): &(&str, &str)| actual != expected;
-            let first = played.lines().zip(script.lines()).find(differs);
-            wrong.push(format!(
+            let first = actual_script.lines().zip(script.lines()).find(differs);
+            mismatches.push(format!(
                 "{}: the first difference, as (actual, expected), is {first:?}",
                 path.display()
             ));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }

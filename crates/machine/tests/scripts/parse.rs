@@ -1,4 +1,4 @@
-//! Parses a command line of a state machine test script into a `Call`: a name and its arguments.
+//! Parses a command line of a state machine test script into a `ScriptLine`: a name and its arguments.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +7,21 @@ use quorate_machine::RequestId;
 use quorate_types::ClientId;
 
 #[derive(Debug, Default)]
-pub(crate) struct Call {
-    pub(crate) at_ms: Option<u64>,
+pub(crate) struct ScriptLine {
+    pub(crate) clock_ms: Option<u64>,
     pub(crate) request: Option<RequestId>,
     pub(crate) name: String,
     pub(crate) positional: Vec<String>,
     pub(crate) named: BTreeMap<String, String>,
 }
 
-impl Call {
+impl ScriptLine {
     pub(crate) fn parse(line: &str) -> Self {
         let mut call = Self::default();
         let mut words = line.split_whitespace();
         while let Some(word) = words.next() {
             match word {
-                "at" if call.name.is_empty() => call.at_ms = Some(words.next().unwrap().parse().unwrap()),
+                "at" if call.name.is_empty() => call.clock_ms = Some(words.next().unwrap().parse().unwrap()),
                 "as" if call.name.is_empty() => call.request = Some(request(words.next().unwrap())),
                 word if call.name.is_empty() => call.name = word.to_owned(),
                 word => match word.split_once('=') {
@@ -42,13 +42,13 @@ impl Call {
         self.arg(index).parse().unwrap()
     }
 
-    /// A named argument; empty when it is missing.
-    pub(crate) fn text(&self, key: &str) -> String {
+    /// Empty if the argument is missing.
+    pub(crate) fn named_arg(&self, key: &str) -> String {
         self.named.get(key).cloned().unwrap_or_default()
     }
 
-    /// A named number; 0 when it is missing.
-    pub(crate) fn count<N: std::str::FromStr + Default>(&self, key: &str) -> N {
+    /// Zero if the argument is missing.
+    pub(crate) fn named_number<N: std::str::FromStr + Default>(&self, key: &str) -> N {
         self.named
             .get(key)
             .map_or_else(N::default, |text| text.parse().ok().unwrap())
@@ -60,17 +60,17 @@ impl Call {
             let (key, value) = pair.split_once(':').unwrap();
             (key.to_owned(), value.to_owned())
         };
-        list(&self.text(key)).map(pair).collect()
+        list(&self.named_arg(key)).map(pair).collect()
     }
 
     /// Parses a named argument such as `a,b`.
     pub(crate) fn names(&self, key: &str) -> Vec<String> {
-        list(&self.text(key)).map(str::to_owned).collect()
+        list(&self.named_arg(key)).map(str::to_owned).collect()
     }
 
     /// Parses `schema=id:int64:primary,vector:float_vector[8]`, which is also the default.
     pub(crate) fn schema(&self) -> Schema {
-        let text = match self.text("schema").as_str() {
+        let text = match self.named_arg("schema").as_str() {
             "" => "id:int64:primary,vector:float_vector[8]".to_owned(),
             text => text.to_owned(),
         };

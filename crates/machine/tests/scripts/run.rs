@@ -10,12 +10,12 @@ use quorate_machine::{Command, Machine};
 use quorate_state::{Page, PageRequest};
 use quorate_types::{Epoch, Index, Revision};
 
-use super::parse::{Call, client_id};
+use super::parse::{ScriptLine, client_id};
 use super::show;
 
 pub(crate) struct Runner {
     machine: Machine,
-    next: u64,
+    next_index: u64,
     /// The proposer's clock, which advances with every entry.
     clock_ms: u64,
     /// The continuation token of the last listing, which a script passes as `token=$last`.
@@ -26,24 +26,24 @@ impl Runner {
     pub(crate) fn new() -> Self {
         Self {
             machine: Machine::genesis(),
-            next: 0,
+            next_index: 0,
             clock_ms: 1000,
             token: String::new(),
         }
     }
 
-    pub(crate) fn run(&mut self, call: &Call) -> Vec<String> {
+    pub(crate) fn run(&mut self, call: &ScriptLine) -> Vec<String> {
         match self.command(call) {
             Some(command) => self.write(call, &command),
             None => self.read(call),
         }
     }
 
-    fn write(&mut self, call: &Call, command: &Command) -> Vec<String> {
-        self.clock_ms = call.at_ms.unwrap_or(self.clock_ms + 1);
+    fn write(&mut self, call: &ScriptLine, command: &Command) -> Vec<String> {
+        self.clock_ms = call.clock_ms.unwrap_or(self.clock_ms + 1);
         let entry = command.encode(self.clock_ms, call.request);
-        let applied = self.machine.apply(Index(self.next), &entry).unwrap();
-        self.next += 1;
+        let applied = self.machine.apply(Index(self.next_index), &entry).unwrap();
+        self.next_index += 1;
         self.machine.image().audit().unwrap();
         let mut lines = vec![show::outcome(&applied)];
         if let Some(set) = &applied.change_set {
@@ -52,8 +52,8 @@ impl Runner {
         lines
     }
 
-    fn command(&self, call: &Call) -> Option<Command> {
-        let database = || call.text("db");
+    fn command(&self, call: &ScriptLine) -> Option<Command> {
+        let database = || call.named_arg("db");
         Some(match call.name.as_str() {
             "create-database" => Command::from(CreateDatabase {
                 name: call.arg(0),
@@ -67,9 +67,9 @@ impl Runner {
             }),
             "create-collection" => Command::from(CreateCollection {
                 database: database(),
-                description: call.text("description"),
-                shards: call.count("shards"),
-                partitions: call.count("partitions"),
+                description: call.named_arg("description"),
+                shards: call.named_number("shards"),
+                partitions: call.named_number("partitions"),
                 properties: call.properties("properties"),
                 ..CreateCollection::new(call.arg(0), call.schema())
             }),
@@ -88,7 +88,7 @@ impl Runner {
                 database: database(),
                 name: call.arg(0),
                 new_name: call.arg(1),
-                new_database: call.text("to"),
+                new_database: call.named_arg("to"),
             }),
             "create-partition" => Command::from(CreatePartition {
                 database: database(),
@@ -145,9 +145,9 @@ impl Runner {
         })
     }
 
-    fn read(&mut self, call: &Call) -> Vec<String> {
+    fn read(&mut self, call: &ScriptLine) -> Vec<String> {
         let image = self.machine.image();
-        let database = call.text("db");
+        let database = call.named_arg("db");
         match call.name.as_str() {
             "describe-collection" => result_line(
                 image
@@ -204,13 +204,13 @@ impl Runner {
         }
     }
 
-    fn page_request(&self, call: &Call) -> PageRequest {
-        let token = match call.text("token").as_str() {
+    fn page_request(&self, call: &ScriptLine) -> PageRequest {
+        let token = match call.named_arg("token").as_str() {
             "$last" => self.token.clone(),
             other => other.to_owned(),
         };
         PageRequest {
-            rows: call.count("rows"),
+            rows: call.named_number("rows"),
             token,
         }
     }
@@ -243,8 +243,8 @@ fn result_line(read: Result<String, CoordinatorRejection>) -> Vec<String> {
     }]
 }
 
-fn worker(call: &Call) -> Worker {
-    let kind = match call.text("kind").as_str() {
+fn worker(call: &ScriptLine) -> Worker {
+    let kind = match call.named_arg("kind").as_str() {
         "proxy" => WorkerKind::Proxy,
         _ => WorkerKind::QueryNode,
     };
@@ -252,7 +252,7 @@ fn worker(call: &Call) -> Worker {
         kind,
         name: call.arg(0),
         address: "10.0.0.1:19530".to_owned(),
-        zone: call.text("zone"),
+        zone: call.named_arg("zone"),
         resource_group: String::new(),
         capacity: [("slots".to_owned(), 8)].into(),
     }

@@ -3,26 +3,26 @@
 
 use quorate_coordinator::{
     CollectionId, IndexId, IndexOutcome, QueryReplicaId, Segment, SegmentId, SegmentLocation, SegmentState,
-    Work,
+    WorkItemId,
 };
 
-use super::phrases::name;
+use super::phrases::worker_name;
 use crate::context::Context;
 
-pub(super) fn absent(context: &Context<'_>, work: Work) -> Vec<String> {
+pub(super) fn why_absent(context: &Context<'_>, work: WorkItemId) -> Vec<String> {
     let why = match work {
-        Work::QuerySegment {
+        WorkItemId::QuerySegment {
             collection,
             replica,
             segment,
         } => return why_not_loaded(context, collection, replica, segment),
-        Work::IndexTask {
+        WorkItemId::IndexTask {
             collection,
             segment,
             index,
         } => return vec![why_not_built(context, collection, segment, index)],
-        Work::DataChannel { .. } => "the collection has no such shard",
-        Work::QueryChannel { .. } => "the collection has no such replica or shard, or is not loaded",
+        WorkItemId::DataChannel { .. } => "the collection has no such shard",
+        WorkItemId::QueryChannel { .. } => "the collection has no such replica or shard, or is not loaded",
     };
     vec![format!("There is no such assignment: {why}.")]
 }
@@ -66,10 +66,12 @@ fn why_not_loaded(
 /// Names the data node that must flush a sealed or flushing segment.
 fn flushing_node(context: &Context<'_>, segment: &Segment) -> String {
     let (collection, shard) = (segment.collection, segment.shard);
-    let work_state = context.image.work_state(Work::DataChannel { collection, shard });
+    let work_state = context
+        .image
+        .work_state(WorkItemId::DataChannel { collection, shard });
     let holder = work_state.and_then(|work_state| work_state.holder);
-    match holder.filter(|holder| context.pool.find(*holder).is_some()) {
-        Some(holder) => name(context, holder),
+    match holder.filter(|holder| context.pool.index_of(*holder).is_some()) {
+        Some(holder) => worker_name(context, holder),
         None => format!("the next data node assigned to shard {shard}"),
     }
 }
@@ -88,12 +90,12 @@ fn who_serves(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId)
     if !load.partitions.has(segment.partition) {
         return unserved("partition", "load --partition");
     }
-    if !segment.state.is_open() {
+    if !segment.state.is_unflushed() {
         let sentence =
             "Its collection or partition was just loaded, and the segment has not been scheduled yet.";
         return vec![sentence.to_owned()];
     }
-    let shard = Work::QueryChannel {
+    let shard = WorkItemId::QueryChannel {
         collection,
         replica,
         shard,
@@ -105,7 +107,7 @@ fn who_serves(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId)
 }
 
 /// Names the shard leader, which serves a segment's rows because it received them through the channel.
-fn shard_leader_sentence(context: &Context<'_>, shard: Work) -> String {
+fn shard_leader_sentence(context: &Context<'_>, shard: WorkItemId) -> String {
     let (collection, replica, shard_index) = shard.parts();
     let load = context.image.load(collection);
     let leaders = load.map_or_else(Vec::new, |load| context.image.shard_leaders(&load));
@@ -123,8 +125,8 @@ fn shard_leader_sentence(context: &Context<'_>, shard: Work) -> String {
 
 /// Explains how a segment's rows are served until a query node has loaded it, or why a compacted segment is
 /// still served. Returns `None` if there is nothing to add, and for other kinds of assignment.
-pub(super) fn meanwhile(context: &Context<'_>, work: Work) -> Option<String> {
-    let Work::QuerySegment {
+pub(super) fn interim_serving_note(context: &Context<'_>, work: WorkItemId) -> Option<String> {
+    let WorkItemId::QuerySegment {
         collection, segment, ..
     } = work
     else {
@@ -139,7 +141,7 @@ pub(super) fn meanwhile(context: &Context<'_>, work: Work) -> Option<String> {
     }
     let routed = context.image.shard_segment(shard, segment);
     match routed.map(|routed| routed.location) {
-        Some(SegmentLocation::Leader) => Some(shard_leader_sentence(context, shard)),
+        Some(SegmentLocation::ShardLeader) => Some(shard_leader_sentence(context, shard)),
         Some(SegmentLocation::Unavailable) => Some("Meanwhile searches miss its rows.".to_owned()),
         Some(SegmentLocation::Growing | SegmentLocation::Node(_)) => None,
         None => Some("Meanwhile the segments that it was compacted from are served.".to_owned()),

@@ -8,15 +8,15 @@ mod phrases;
 #[cfg(test)]
 mod tests;
 
-use quorate_coordinator::{Assignment, CoordinatorState, Work, WorkKind, WorkState, WorkerId};
+use quorate_coordinator::{Assignment, CoordinatorState, WorkItemId, WorkKind, WorkState, WorkerId};
 use quorate_types::{Epoch, LogTime};
 
 use crate::balance::is_worth_moving;
 use crate::context::Context;
 use crate::limits::Limits;
-use crate::selection::Obstacle;
+use crate::selection::Ineligible;
 use crate::state::PlannerState;
-use phrases::{name, no_eligible_worker, seconds};
+use phrases::{no_eligible_worker, seconds, worker_name};
 
 /// The state of an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,9 +27,9 @@ pub enum AssignmentState {
     Unassigned,
     /// It failed, and is waiting for its retry delay to pass.
     AwaitingRetry,
-    /// It is assigned to a worker that has not yet confirmed that it is serving (holds) it.
+    /// It is assigned to a worker that has not yet confirmed that it serves it.
     Assigned,
-    /// A worker holds it.
+    /// A worker has confirmed that it serves it.
     Held,
     /// It is moving from one worker to another.
     Moving,
@@ -40,8 +40,8 @@ pub enum AssignmentState {
 /// The state of one assignment, and the reasons for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
-    /// The assignment.
-    pub work: Work,
+    /// The work item that is explained.
+    pub work: WorkItemId,
     /// The state of the assignment.
     pub state: AssignmentState,
     /// The worker that it is assigned to.
@@ -54,7 +54,7 @@ pub struct Explanation {
 
 /// Explains each assignment independently. `now` is the time on the planner's clock.
 #[must_use]
-pub fn explain(image: &CoordinatorState, now: LogTime, works: &[Work]) -> Vec<Explanation> {
+pub fn explain(image: &CoordinatorState, now: LogTime, works: &[WorkItemId]) -> Vec<Explanation> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
     let mut context = Context::new(image, now, &mut state, &limits);
     works
@@ -69,15 +69,15 @@ pub fn explain(image: &CoordinatorState, now: LogTime, works: &[Work]) -> Vec<Ex
 pub fn explain_rejected_move(
     image: &CoordinatorState,
     now: LogTime,
-    work: Work,
+    work: WorkItemId,
     to: WorkerId,
 ) -> Option<String> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
     let context = Context::new(image, now, &mut state, &limits);
-    let Some(index) = context.pool.find(to) else {
+    let Some(index) = context.pool.index_of(to) else {
         return Some(format!("Worker {to} is gone."));
     };
-    let kind = work.kind().worker();
+    let kind = work.kind().worker_kind();
     let worker = &context.pool.live[index];
     if worker.kind != kind {
         return Some(format!(
@@ -87,37 +87,42 @@ pub fn explain_rejected_move(
             phrases::with_article(worker.kind)
         ));
     }
-    let obstacle = match work {
-        Work::QueryChannel {
+    let reason = match work {
+        WorkItemId::QueryChannel {
             replica, collection, ..
         }
-        | Work::QuerySegment {
+        | WorkItemId::QuerySegment {
             replica, collection, ..
         } => {
             // A query node may serve only one replica of a collection.
-            let served = image.replica_at(to, collection);
-            served.filter(|served| *served != replica).map(Obstacle::Serves)
+            let served = image.replica_served_by(to, collection);
+            served
+                .filter(|served| *served != replica)
+                .map(Ineligible::ServesReplica)
         }
-        Work::DataChannel { .. } | Work::IndexTask { .. } => None,
+        WorkItemId::DataChannel { .. } | WorkItemId::IndexTask { .. } => None,
     };
-    let obstacle = obstacle.or_else(|| worker.draining.then_some(Obstacle::Draining))?;
-    Some(phrases::because_of(obstacle, &worker.profile.name))
+    let reason = reason.or_else(|| worker.draining.then_some(Ineligible::Draining))?;
+    Some(phrases::reason_sentence(reason, &worker.profile.name))
 }
 
-fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
+fn explain_one(context: &mut Context<'_>, work: WorkItemId) -> Explanation {
     let Some(work_state) = context.image.work_state(work) else {
         return Explanation {
             work,
             state: AssignmentState::Absent,
             holder: None,
             next: None,
-            sentences: absent::absent(context, work),
+            sentences: absent::why_absent(context, work),
         };
     };
     let (state, mut sentences) = match work_state.holder {
         _ if work_state.retired => (AssignmentState::Retiring, explain_retiring(context, &work_state)),
         None => explain_unassigned(context, work, &work_state),
-        Some(holder) => match work_state.next.filter(|_| context.pool.find(holder).is_some()) {
+        Some(holder) => match work_state
+            .next_holder
+            .filter(|_| context.pool.index_of(holder).is_some())
+        {
             Some(next) => (
                 AssignmentState::Moving,
                 explain_moving(context, work, &work_state, (holder, next)),
@@ -126,19 +131,18 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
         },
     };
     if !work_state.retired
-        && let Some(interim_note) = absent::meanwhile(context, work)
+        && let Some(interim_note) = absent::interim_serving_note(context, work)
     {
-        // The note says how a segment's rows are served until it is loaded, or after its compaction.
         sentences.insert(1, interim_note);
     }
     if work_state.failures > 0 {
-        sentences.push(phrases::failed(&work_state));
+        sentences.push(phrases::failure_sentence(&work_state));
     }
     Explanation {
         work,
         state,
         holder: work_state.holder,
-        next: work_state.next,
+        next: work_state.next_holder,
         sentences: sentences
             .iter()
             .map(|sentence| phrases::capitalize(sentence))
@@ -147,22 +151,26 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
 }
 
 fn explain_retiring(context: &Context<'_>, work_state: &WorkState) -> Vec<String> {
-    let workers = [work_state.holder, work_state.next, work_state.former];
+    let workers = [
+        work_state.holder,
+        work_state.next_holder,
+        work_state.former_holder,
+    ];
     let names: Vec<_> = workers
         .into_iter()
         .flatten()
-        .map(|id| name(context, id))
+        .map(|id| worker_name(context, id))
         .collect();
     let has = if names.len() == 1 { "has" } else { "have" };
     vec![format!(
         "The assignment is no longer needed; {} {has} not released it yet.",
-        phrases::list(&names)
+        phrases::join_names(&names)
     )]
 }
 
 fn explain_unassigned(
     context: &mut Context<'_>,
-    work: Work,
+    work: WorkItemId,
     work_state: &WorkState,
 ) -> (AssignmentState, Vec<String>) {
     // A segment's rows may still be served, by its shard leader.
@@ -172,43 +180,48 @@ fn explain_unassigned(
             "No worker holds this assignment"
         }
     };
-    // After a failure, the assignment may not be placed again before `free_at`.
-    if work_state.free_at > context.now {
-        let left_ms = work_state.free_at.0 - context.now.0;
+    if work_state.assignable_at > context.now {
+        let left_ms = work_state.assignable_at.0 - context.now.0;
         let sentence = format!("{no_holder}; it will be retried in {}.", seconds(left_ms));
         return (AssignmentState::AwaitingRetry, vec![sentence]);
     }
-    let next = match context.choose(work, work_state.failures) {
+    let next = match context.choose_worker(work, work_state.failures) {
         Some(index) => format!(
             "It is queued for placement; {} would get it now.",
-            name(context, context.pool.live[index].id)
+            worker_name(context, context.pool.live[index].id)
         ),
-        None => no_eligible_worker(&obstacles(context, work, None), work.kind().worker()),
+        None => no_eligible_worker(
+            &ineligible_workers(context, work, None),
+            work.kind().worker_kind(),
+        ),
     };
     (AssignmentState::Unassigned, vec![format!("{no_holder}."), next])
 }
 
-/// Explains why each worker of the right kind, other than `except`, cannot take an assignment.
-fn obstacles(context: &mut Context<'_>, work: Work, except: Option<WorkerId>) -> Vec<(Obstacle, String)> {
-    // How the query nodes are divided among the collection's replicas.
-    let split = context.split_for(work);
-    let kind = work.kind().worker();
+/// The name of each worker of the right kind, other than `except`, that cannot take `work`, and why not.
+fn ineligible_workers(
+    context: &mut Context<'_>,
+    work: WorkItemId,
+    except: Option<WorkerId>,
+) -> Vec<(Ineligible, String)> {
+    let split = context.replica_split_for(work);
+    let kind = work.kind().worker_kind();
     let live = context.pool.live.iter().enumerate();
     let others = live.filter(|(_, worker)| worker.kind == kind && Some(worker.id) != except);
     let ineligible = others.filter_map(|(index, worker)| {
-        let obstacle = context.obstacle(index, work, &split)?;
-        Some((obstacle, worker.profile.name.clone()))
+        let reason = context.why_ineligible(index, work, &split)?;
+        Some((reason, worker.profile.name.clone()))
     });
     ineligible.collect()
 }
 
 fn explain_moving(
     context: &Context<'_>,
-    work: Work,
+    work: WorkItemId,
     work_state: &WorkState,
     (holder, next): (WorkerId, WorkerId),
 ) -> Vec<String> {
-    let (from, to) = (name(context, holder), name(context, next));
+    let (from, to) = (worker_name(context, holder), worker_name(context, next));
     let how = if work.kind().is_exclusive() {
         format!("{to} gets it once {from} has released it.")
     } else {
@@ -216,11 +229,11 @@ fn explain_moving(
     };
     let is_draining = context
         .pool
-        .find(holder)
+        .index_of(holder)
         .is_some_and(|index| context.pool.live[index].draining);
     let why = if is_draining {
         format!("It is moving because {from} is draining.")
-    } else if work_state.stays_until > context.now {
+    } else if work_state.pinned_until > context.now {
         "It was moved manually.".to_owned()
     } else {
         "It is moving to balance the load or to free a node for another replica.".to_owned()
@@ -230,12 +243,12 @@ fn explain_moving(
 
 fn explain_assigned(
     context: &mut Context<'_>,
-    work: Work,
+    work: WorkItemId,
     work_state: &WorkState,
     holder: WorkerId,
 ) -> (AssignmentState, Vec<String>) {
-    let worker = name(context, holder);
-    let Some(index) = context.pool.find(holder) else {
+    let worker = worker_name(context, holder);
+    let Some(index) = context.pool.index_of(holder) else {
         let gone = format!("It was assigned to {worker}; it will be reassigned.");
         return (AssignmentState::Assigned, vec![gone]);
     };
@@ -249,8 +262,8 @@ fn explain_assigned(
         None => format!("It is assigned to {worker}."),
     };
     let mut sentences = vec![how];
-    if let Some(former) = work_state.former {
-        let former = name(context, former);
+    if let Some(former) = work_state.former_holder {
+        let former = worker_name(context, former);
         sentences.push(format!("{former} held it before and has not released it yet."));
     }
     sentences.push(why_it_stays(context, work, work_state, index));
@@ -265,43 +278,44 @@ fn explain_assigned(
 fn confirmation_sentence(worker: &str, assignment: Assignment, epoch: Epoch) -> String {
     if assignment.is_held(epoch) {
         format!("{worker} holds it.")
-    } else if assignment.held_epoch == Epoch(0) {
+    } else if assignment.confirmed_epoch == Epoch(0) {
         format!("It is assigned to {worker}, which has not confirmed it yet.")
-    } else if assignment.held_epoch != epoch {
+    } else if assignment.confirmed_epoch != epoch {
         format!("{worker} held it before restarting and has not confirmed it again yet.")
     } else {
         format!("{worker} holds an older generation of it and has not confirmed the new one yet.")
     }
 }
 
-fn why_it_stays(context: &mut Context<'_>, work: Work, work_state: &WorkState, index: usize) -> String {
+fn why_it_stays(context: &mut Context<'_>, work: WorkItemId, work_state: &WorkState, index: usize) -> String {
     let kind = work.kind();
     let worker = &context.pool.live[index];
-    let (id, worker, draining) = (worker.id, name(context, worker.id), worker.draining);
+    let (id, worker, draining) = (worker.id, worker_name(context, worker.id), worker.draining);
     if kind == WorkKind::IndexTask {
         return "It stays there until the index is built.".to_owned();
     }
-    let to = context.choose(work, 0).filter(|to| *to != index);
+    let to = context.choose_worker(work, /* failures */ 0);
+    let to = to.filter(|to| *to != index);
     match to {
         Some(to) if draining => {
-            let to = name(context, context.pool.live[to].id);
+            let to = worker_name(context, context.pool.live[to].id);
             format!(
                 "{worker} is draining; the assignment will move to {to} when fewer moves are in progress."
             )
         }
         None if draining => {
-            let obstacles = obstacles(context, work, Some(id));
+            let ineligible = ineligible_workers(context, work, Some(id));
             format!(
                 "{worker} is draining, but keeps the assignment for now. {}",
-                no_eligible_worker(&obstacles, kind.worker())
+                no_eligible_worker(&ineligible, kind.worker_kind())
             )
         }
-        _ if work_state.stays_until > context.now => {
-            phrases::pinned_by_manual_move(work_state.stays_until.0 - context.now.0)
+        _ if work_state.pinned_until > context.now => {
+            phrases::pinned_by_manual_move(work_state.pinned_until.0 - context.now.0)
         }
         Some(_) if context.image.balance().paused => "It stays there because balancing is paused.".to_owned(),
         Some(to) if is_worth_moving(context, work, index, to, work_state.weight) => {
-            let to = name(context, context.pool.live[to].id);
+            let to = worker_name(context, context.pool.live[to].id);
             format!(
                 "{to} has over 10% less load, so this or another assignment of {worker} will move there, \
                  a few at a time."

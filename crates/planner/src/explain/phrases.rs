@@ -3,13 +3,13 @@
 use quorate_coordinator::{WorkState, WorkerId, WorkerKind};
 
 use crate::context::Context;
-use crate::selection::Obstacle;
+use crate::selection::Ineligible;
 
 const NAMES_LISTED_MAX: usize = 3;
 
 /// A worker's kind and name, or its id if it is gone.
-pub(super) fn name(context: &Context<'_>, id: WorkerId) -> String {
-    match context.pool.find(id) {
+pub(super) fn worker_name(context: &Context<'_>, id: WorkerId) -> String {
+    match context.pool.index_of(id) {
         Some(index) => {
             let worker = &context.pool.live[index];
             format!("{} {}", worker.kind, worker.profile.name)
@@ -31,7 +31,7 @@ pub(super) fn capitalize(sentence: &str) -> String {
 }
 
 /// Joins names as `a`, `a and b` or `a, b and 7 others`.
-pub(super) fn list(names: &[String]) -> String {
+pub(super) fn join_names(names: &[String]) -> String {
     match names {
         [] => "no worker".to_owned(),
         [one] => one.clone(),
@@ -53,7 +53,7 @@ pub(super) fn pinned_by_manual_move(ms: u64) -> String {
     format!("It stays there for another {minutes} min because it was moved there manually.")
 }
 
-pub(super) fn failed(work_state: &WorkState) -> String {
+pub(super) fn failure_sentence(work_state: &WorkState) -> String {
     let times = match work_state.failures {
         1 => "once".to_owned(),
         failures => format!("{failures} times in a row"),
@@ -61,51 +61,51 @@ pub(super) fn failed(work_state: &WorkState) -> String {
     format!("It failed {times}; last error: {:?}.", work_state.failure)
 }
 
-/// Explains why no worker can take an assignment. `obstacles` lists the workers of the required kind, each
-/// with its obstacle.
-pub(super) fn no_eligible_worker(obstacles: &[(Obstacle, String)], kind: WorkerKind) -> String {
+/// Explains why no worker can take an assignment. `ineligible` lists the workers of the required kind, each
+/// with the reason why it cannot.
+pub(super) fn no_eligible_worker(ineligible: &[(Ineligible, String)], kind: WorkerKind) -> String {
     let kind = with_article(kind);
-    if obstacles.is_empty() {
+    if ineligible.is_empty() {
         return format!("It is waiting for {kind}, and none is available.");
     }
-    let mut kinds: Vec<_> = obstacles.iter().map(|(obstacle, _)| *obstacle).collect();
-    kinds.sort_unstable();
-    kinds.dedup();
-    let reason = |obstacle: &Obstacle| {
-        let affected = obstacles.iter().filter(|(other, _)| other == obstacle);
+    let mut reasons: Vec<_> = ineligible.iter().map(|(reason, _)| *reason).collect();
+    reasons.sort_unstable();
+    reasons.dedup();
+    let clause = |reason: &Ineligible| {
+        let affected = ineligible.iter().filter(|(other, _)| other == reason);
         let names: Vec<_> = affected.map(|(_, name)| name.clone()).collect();
-        obstacle_clause(*obstacle, &list(&names), names.len() == 1)
+        reason_clause(*reason, &join_names(&names), names.len() == 1)
     };
-    let reasons: Vec<_> = kinds.iter().map(reason).collect();
+    let clauses: Vec<_> = reasons.iter().map(clause).collect();
     format!(
         "It is waiting for {kind} that can take it: {}.",
-        reasons.join("; ")
+        clauses.join("; ")
     )
 }
 
-pub(super) fn because_of(obstacle: Obstacle, name: &str) -> String {
-    format!("{}.", obstacle_clause(obstacle, name, true))
+pub(super) fn reason_sentence(reason: Ineligible, name: &str) -> String {
+    format!("{}.", reason_clause(reason, name, true))
 }
 
-fn obstacle_clause(obstacle: Obstacle, names: &str, is_singular: bool) -> String {
+fn reason_clause(reason: Ineligible, names: &str, is_singular: bool) -> String {
     let (is, has, serves) = if is_singular {
         ("is", "has", "serves")
     } else {
         ("are", "have", "serve")
     };
-    match obstacle {
-        Obstacle::Draining => format!("{names} {is} draining"),
-        Obstacle::NoFreeSlot => format!("{names} {has} no free slot"),
-        Obstacle::Serves(replica) => {
+    match reason {
+        Ineligible::Draining => format!("{names} {is} draining"),
+        Ineligible::NoFreeSlot => format!("{names} {has} no free slot"),
+        Ineligible::ServesReplica(replica) => {
             format!(
                 "{names} {serves} replica {replica} of the collection, and a worker can serve only one \
                  replica"
             )
         }
-        Obstacle::ReservedFor(replica) => {
+        Ineligible::ReservedFor(replica) => {
             format!("{names} {is} reserved for replica {replica} of the collection")
         }
-        Obstacle::OtherGroup => format!("{names} {is} in another resource group"),
-        Obstacle::Deferred => format!("{names} {has} not been considered yet"),
+        Ineligible::InOtherGroup => format!("{names} {is} in another resource group"),
+        Ineligible::NotYetConsidered => format!("{names} {has} not been considered yet"),
     }
 }

@@ -152,7 +152,7 @@ fn listed_rpcs() -> Vec<(String, Access)> {
 }
 
 /// The request for `path`. It is empty, unless the server validates it before it checks permissions.
-fn message(path: &str) -> Bytes {
+fn request_for(path: &str) -> Bytes {
     let key = Bytes::from_static(b"k");
     let encoded = match path {
         // All these requests have the key as field 1, so a `RangeRequest` encodes any of them.
@@ -198,7 +198,7 @@ fn message(path: &str) -> Bytes {
 async fn call(channel: Channel, path: &str, access: Access) -> Result<(), Status> {
     let mut client = Grpc::new(channel);
     client.ready().await.unwrap();
-    let request = Request::new(stream::iter([message(path)]));
+    let request = Request::new(stream::iter([request_for(path)]));
     let method = PathAndQuery::try_from(path).unwrap();
     let mut responses = client
         .streaming(request, method, BytesCodec::<Bytes>(Ok))
@@ -217,7 +217,7 @@ async fn call(channel: Channel, path: &str, access: Access) -> Result<(), Status
     Ok(())
 }
 
-async fn check_all(cluster: &Cluster, is_open: impl Fn(Access) -> bool) {
+async fn check_every_rpc(cluster: &Cluster, is_open: impl Fn(Access) -> bool) {
     let channel = cluster.channel(0);
     for (path, access) in listed_rpcs() {
         let result = with_timeout(call(channel.clone(), &path, access)).await;
@@ -273,7 +273,7 @@ fn the_table_lists_every_rpc_once() {
 async fn without_credentials_only_public_and_coordinator_rpcs_are_served() {
     let cluster = Cluster::start(1).await;
     enable_auth(&cluster).await;
-    check_all(&cluster, |access| {
+    check_every_rpc(&cluster, |access| {
         matches!(access, Access::Anyone | Access::Coordinator)
     })
     .await;
@@ -284,6 +284,6 @@ async fn without_credentials_only_public_and_coordinator_rpcs_are_served() {
 async fn with_require_login_only_public_rpcs_are_served_without_credentials() {
     let cluster = Cluster::configured(1, |_, builder| builder.require_login(true)).await;
     enable_auth(&cluster).await;
-    check_all(&cluster, |access| access == Access::Anyone).await;
+    check_every_rpc(&cluster, |access| access == Access::Anyone).await;
     cluster.stop().await;
 }

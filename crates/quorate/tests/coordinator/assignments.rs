@@ -13,7 +13,7 @@ use quorate_api::v1::work_report::Said as ReportedState;
 use quorate_client::{Client, Worker, WorkerBuilder, WorkerState};
 use quorate_coordinator::{WorkKind, WorkerKind};
 
-use crate::cluster::{Cluster, collection, malformed_field, until, until_true};
+use crate::cluster::{Cluster, collection, malformed_field, wait_for, wait_until};
 use crate::sessions::{SessionStream, new_session, resume};
 
 /// The channels that workers hold, each with its worker's name, and the number of assignments so far.
@@ -79,7 +79,7 @@ async fn create_collections(client: &Client, count: usize) {
 }
 
 async fn wait_until_holds(held: &HeldChannels, worker: &str, channels: usize) {
-    until_true(&format!("{worker} has {channels} channels"), || {
+    wait_until(&format!("{worker} has {channels} channels"), || {
         held.count(worker) == channels
     })
     .await;
@@ -88,7 +88,7 @@ async fn wait_until_holds(held: &HeldChannels, worker: &str, channels: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     let cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     let held = HeldChannels::default();
     let d1 = data_node(&client, "d1", &held).start().await.unwrap();
@@ -98,7 +98,7 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     wait_until_holds(&held, "d2", 4).await;
 
     // A leader change moves and reloads nothing, and the new leader assigns the new channels.
-    cluster.transfer().await;
+    cluster.transfer_leadership().await;
     create_collections(&client, 5).await;
     wait_until_holds(&held, "d1", 5).await;
     wait_until_holds(&held, "d2", 5).await;
@@ -121,7 +121,7 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     assert_eq!(drained.await.unwrap().unwrap(), 0);
     assert_eq!(held.count("d2"), 0);
     // The last moves may still be in flight.
-    until_true("d1 holds 10 channels", || d1.held().len() == 10).await;
+    wait_until("d1 holds 10 channels", || d1.held().len() == 10).await;
     assert_eq!(held.count("d1"), 10);
     d1.close().await.unwrap();
     client.close().await;
@@ -131,7 +131,7 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
     let cluster = Cluster::start(1).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     let tries = Arc::new(Mutex::new(0));
     let counted = Arc::clone(&tries);
@@ -150,7 +150,7 @@ async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
         });
     let worker = worker.start().await.unwrap();
     client.root().create_collection(collection("c")).await.unwrap();
-    let replica = cluster.at(0).replica();
+    let replica = cluster.replica(0);
     let failure = || async {
         let image = replica.read_stale().unwrap().image;
         let (_, work) = image.unassigned_work(WorkKind::DataChannel).next()?;
@@ -159,11 +159,11 @@ async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
             .map(|state| state.failure)
             .filter(|failure| !failure.is_empty())
     };
-    assert_eq!(until("the assignment has failed", failure).await, "out of memory");
-    until_true("the channel is held", || worker.held().len() == 1).await;
+    assert_eq!(wait_for("a failure is recorded", failure).await, "out of memory");
+    wait_until("the channel is held", || worker.held().len() == 1).await;
     assert_eq!(*tries.lock().unwrap(), 3);
     assert!(worker.lost(worker.held()[0].work.as_ref().unwrap(), "the disk is gone"));
-    until_true("the channel is held again", || {
+    wait_until("the channel is held again", || {
         *tries.lock().unwrap() == 4 && worker.held().len() == 1
     })
     .await;
@@ -221,10 +221,10 @@ impl SessionStream {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
     let cluster = Cluster::start(1).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     let mut stream = SessionStream::open(&cluster, 0, data_node_session()).await;
-    let opened = stream.opened().await;
+    let opened = stream.expect_opened().await;
     let first = stream.next_update().await;
     assert!(
         first.anew && first.revision > 0 && first.assignments.is_empty(),
@@ -245,7 +245,7 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
     // The worker's own report causes no update, so the next message is the response to the keepalive.
     stream.report(1, &work, ReportedState::Held(0)).await;
     assert_eq!(stream.stale_items(1).await, [0; 0]);
-    stream.kept_alive().await;
+    stream.keep_alive().await;
 
     // A worker that resumes at the latest revision gets an empty update.
     let mut resumed = resume(&opened);
@@ -253,7 +253,7 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
         revision: update.revision,
     });
     let mut stream = SessionStream::open(&cluster, 0, resumed).await;
-    assert!(stream.opened().await.resumed);
+    assert!(stream.expect_opened().await.resumed);
     let empty_update = stream.next_update().await;
     assert_eq!((empty_update.anew, empty_update.assignments.len()), (false, 0));
     assert!(empty_update.revision >= update.revision);
@@ -284,15 +284,15 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reports_of_a_replaced_worker_are_rejected() {
     let cluster = Cluster::start(1).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     client.root().create_collection(collection("c0")).await.unwrap();
     let mut old = SessionStream::open(&cluster, 0, data_node_session()).await;
-    old.opened().await;
+    old.expect_opened().await;
     let work = old.next_nonempty_update().await.assignments[0].work.unwrap();
 
     let mut new = SessionStream::open(&cluster, 0, data_node_session()).await;
-    new.opened().await;
+    new.expect_opened().await;
     // To the cluster it is the same worker: its assignment stays, and must be confirmed again.
     assert_eq!(new.next_update().await.assignments[0].work, Some(work));
     // The old stream may end before the report arrives.
@@ -305,8 +305,8 @@ async fn reports_of_a_replaced_worker_are_rejected() {
         kind: Some(RequestKind::Report(report)),
     };
     let _ = old.requests.send(request).await;
-    assert_eq!(old.closed().await.why(), Why::Fenced);
-    let image = cluster.at(0).replica().read_stale().unwrap().image;
+    assert_eq!(old.expect_closed().await.why(), Why::Fenced);
+    let image = cluster.replica(0).read_stale().unwrap().image;
     let worker = image.workers().next().unwrap();
     let session = image.session(worker.session.unwrap()).unwrap();
     assert_eq!(session.worker.kind, WorkerKind::DataNode);
@@ -322,10 +322,10 @@ async fn reports_of_a_replaced_worker_are_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proxy_gets_no_assignments_and_a_session_without_takes_work_cannot_report() {
     let cluster = Cluster::start(1).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let mut proxy =
         SessionStream::open(&cluster, 0, session_with_assignments("p1", v1::WorkerKind::Proxy)).await;
-    proxy.opened().await;
+    proxy.expect_opened().await;
     assert!(proxy.next_update().await.anew);
     proxy
         .send(RequestKind::Drain(v1::DrainWorker { draining: true }))
@@ -341,12 +341,12 @@ async fn a_proxy_gets_no_assignments_and_a_session_without_takes_work_cannot_rep
     ];
     for (request, field) in cases {
         let mut stream = SessionStream::open(&cluster, 0, new_session("q1")).await;
-        stream.opened().await;
+        stream.expect_opened().await;
         stream.send(request).await;
         assert_eq!(malformed_field(&stream.next().await.expect_err(field)), field);
     }
     let mut stream = SessionStream::open(&cluster, 0, data_node_session()).await;
-    stream.opened().await;
+    stream.expect_opened().await;
     stream.next_update().await;
     stream
         .report(1, &v1::Work::default(), ReportedState::Held(0))
@@ -359,7 +359,7 @@ async fn a_proxy_gets_no_assignments_and_a_session_without_takes_work_cannot_rep
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_is_listed_as_suspect_until_it_reconnects_to_the_new_leader() {
     let cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     let suspect = async || {
         let workers = client.workers();
@@ -377,12 +377,12 @@ async fn a_worker_is_listed_as_suspect_until_it_reconnects_to_the_new_leader() {
     };
     let leader = cluster.leader().await;
     let mut old = SessionStream::open(&cluster, leader, data_node_session()).await;
-    let opened = old.opened().await;
+    let opened = old.expect_opened().await;
     assert!(!suspect().await);
-    let leader = cluster.transfer().await;
+    let leader = cluster.transfer_leadership().await;
     assert!(suspect().await);
     let mut resumed = SessionStream::open(&cluster, leader, resume(&opened)).await;
-    resumed.opened().await;
+    resumed.expect_opened().await;
     assert!(!suspect().await);
     client.close().await;
     cluster.stop().await;

@@ -8,13 +8,13 @@ use quorate_client::{Client, Error};
 
 use crate::cluster::{Cluster, collection, database, schema};
 
-/// Short for `to_owned`.
-fn n(text: &str) -> String {
+/// Makes a `String`.
+fn s(text: &str) -> String {
     text.to_owned()
 }
 
 fn pair(key: &str, value: &str) -> BTreeMap<String, String> {
-    [(n(key), n(value))].into()
+    [(s(key), s(value))].into()
 }
 
 fn reason<T: std::fmt::Debug>(result: Result<T, Error>) -> v1::Reason {
@@ -58,14 +58,14 @@ async fn check_every_call(client: Client) {
 
     let root = client.root();
     let drop = |name: &str| v1::DropCollectionRequest {
-        name: n(name),
-        database: n("db"),
+        name: s(name),
+        database: s("db"),
         request: None,
     };
     assert!(root.drop_collection(drop("novels")).await.unwrap().existed);
     assert!(!root.drop_collection(drop("novels")).await.unwrap().existed);
     let drop = v1::DropDatabaseRequest {
-        name: n("db"),
+        name: s("db"),
         request: None,
     };
     assert!(root.drop_database(drop.clone()).await.unwrap().existed);
@@ -81,14 +81,14 @@ async fn databases(client: &Client) {
         v1::Reason::DatabaseExists
     );
     let alter = v1::AlterDatabaseRequest {
-        name: n("db"),
+        name: s("db"),
         set: pair("owner", "me"),
-        remove: vec![n("nothing")],
+        remove: vec![s("nothing")],
         request: None,
     };
     root.alter_database(alter).await.unwrap();
     let described = root
-        .describe_database(v1::DescribeDatabaseRequest { name: n("db") })
+        .describe_database(v1::DescribeDatabaseRequest { name: s("db") })
         .await
         .unwrap();
     let position = described.position.unwrap();
@@ -112,7 +112,7 @@ async fn databases(client: &Client) {
         .await
         .unwrap();
     assert_eq!((first.databases.len(), first.next_token.is_empty()), (1, false));
-    let unknown = v1::DescribeDatabaseRequest { name: n("none") };
+    let unknown = v1::DescribeDatabaseRequest { name: s("none") };
     assert_eq!(
         reason(root.describe_database(unknown).await),
         v1::Reason::DatabaseNotFound
@@ -122,8 +122,8 @@ async fn databases(client: &Client) {
 async fn collections(client: &Client) -> u64 {
     let root = client.root();
     let request = v1::CreateCollectionRequest {
-        database: n("db"),
-        description: n("all of them"),
+        database: s("db"),
+        description: s("all of them"),
         shards: 2,
         consistency_level: v1::ConsistencyLevel::Strong.into(),
         properties: pair("k", "v"),
@@ -149,7 +149,7 @@ async fn collections(client: &Client) -> u64 {
     assert_eq!(
         reason(
             root.drop_database(v1::DropDatabaseRequest {
-                name: n("db"),
+                name: s("db"),
                 request: None
             })
             .await
@@ -159,8 +159,8 @@ async fn collections(client: &Client) -> u64 {
 
     let describe = |database: &str, name: &str, collection_id| {
         root.describe_collection(v1::DescribeCollectionRequest {
-            database: n(database),
-            name: n(name),
+            database: s(database),
+            name: s(name),
             collection_id,
         })
     };
@@ -179,18 +179,18 @@ async fn collections(client: &Client) -> u64 {
     assert_eq!(fields, declared.collect::<Vec<_>>());
 
     let alter = v1::AlterCollectionRequest {
-        database: n("db"),
-        name: n("books"),
+        database: s("db"),
+        name: s("books"),
         set: pair("collection.ttl.seconds", "60"),
-        remove: vec![n("k")],
-        description: Some(n("some of them")),
+        remove: vec![s("k")],
+        description: Some(s("some of them")),
         request: None,
     };
     root.alter_collection(alter).await.unwrap();
     let rename = v1::RenameCollectionRequest {
-        database: n("db"),
-        name: n("books"),
-        new_name: n("novels"),
+        database: s("db"),
+        name: s("books"),
+        new_name: s("novels"),
         ..Default::default()
     };
     root.rename_collection(rename).await.unwrap();
@@ -215,8 +215,8 @@ async fn collections(client: &Client) -> u64 {
 
     let has = |name: &str| {
         root.has_collection(v1::HasCollectionRequest {
-            database: n("db"),
-            name: n(name),
+            database: s("db"),
+            name: s(name),
         })
     };
     assert!(has("novels").await.unwrap().exists);
@@ -229,7 +229,7 @@ async fn collections(client: &Client) -> u64 {
 async fn partitions(client: &Client) {
     let root = client.root();
     let create = |name: &str| {
-        let (database, collection, name) = (n("db"), n("novels"), n(name));
+        let (database, collection, name) = (s("db"), s("novels"), s(name));
         root.create_partition(v1::CreatePartitionRequest {
             database,
             collection,
@@ -238,7 +238,7 @@ async fn partitions(client: &Client) {
         })
     };
     let drop = |name: &str| {
-        let (database, collection, name) = (n("db"), n("novels"), n(name));
+        let (database, collection, name) = (s("db"), s("novels"), s(name));
         root.drop_partition(v1::DropPartitionRequest {
             database,
             collection,
@@ -247,7 +247,7 @@ async fn partitions(client: &Client) {
         })
     };
     let has = |name: &str| {
-        let (database, collection, name) = (n("db"), n("novels"), n(name));
+        let (database, collection, name) = (s("db"), s("novels"), s(name));
         root.has_partition(v1::HasPartitionRequest {
             database,
             collection,
@@ -274,25 +274,25 @@ async fn partitions(client: &Client) {
 async fn aliases(client: &Client, novels: u64) {
     let root = client.root();
     let other = root.create_collection(v1::CreateCollectionRequest {
-        database: n("db"),
+        database: s("db"),
         ..collection("plays")
     });
     let plays = other.await.unwrap().collection_id;
     let create = v1::CreateAliasRequest {
-        database: n("db"),
-        collection: n("novels"),
-        alias: n("read"),
+        database: s("db"),
+        collection: s("novels"),
+        alias: s("read"),
         request: None,
     };
     root.create_alias(create.clone()).await.unwrap();
     let taken = v1::CreateAliasRequest {
-        collection: n("plays"),
+        collection: s("plays"),
         ..create
     };
     assert_eq!(reason(root.create_alias(taken).await), v1::Reason::AliasExists);
     let describe = v1::DescribeAliasRequest {
-        database: n("db"),
-        alias: n("read"),
+        database: s("db"),
+        alias: s("read"),
     };
     let described = root
         .describe_alias(describe.clone())
@@ -305,9 +305,9 @@ async fn aliases(client: &Client, novels: u64) {
         (novels, "novels")
     );
     let alter = v1::AlterAliasRequest {
-        database: n("db"),
-        collection: n("plays"),
-        alias: n("read"),
+        database: s("db"),
+        collection: s("plays"),
+        alias: s("read"),
         request: None,
     };
     root.alter_alias(alter).await.unwrap();
@@ -319,8 +319,8 @@ async fn aliases(client: &Client, novels: u64) {
         .unwrap();
     assert_eq!(described.collection_id, plays);
     let by_alias = v1::DescribeCollectionRequest {
-        database: n("db"),
-        name: n("read"),
+        database: s("db"),
+        name: s("read"),
         collection_id: 0,
     };
     assert_eq!(
@@ -338,8 +338,8 @@ async fn aliases(client: &Client, novels: u64) {
         assert_eq!(listed.len(), want, "aliases of {target:?}");
     }
     let drop = v1::DropAliasRequest {
-        database: n("db"),
-        alias: n("read"),
+        database: s("db"),
+        alias: s("read"),
         request: None,
     };
     assert!(root.drop_alias(drop.clone()).await.unwrap().existed);
@@ -349,8 +349,8 @@ async fn aliases(client: &Client, novels: u64) {
         v1::Reason::AliasNotFound
     );
     let drop = v1::DropCollectionRequest {
-        database: n("db"),
-        name: n("plays"),
+        database: s("db"),
+        name: s("plays"),
         request: None,
     };
     assert!(root.drop_collection(drop).await.unwrap().existed);
@@ -388,10 +388,10 @@ async fn a_long_listing_is_paged_and_a_page_of_huge_collections_ends_early() {
 
     let list = |rows, token: &str| {
         let (database, page) = (
-            n(""),
+            s(""),
             Some(v1::Page {
                 rows,
-                token: n(token),
+                token: s(token),
             }),
         );
         root.list_collections(v1::ListCollectionsRequest { database, page })

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_api::v1;
 use quorate_client::{Catalog, CatalogCollection, Client, Worker};
 
-use crate::cluster::{Cluster, collection, until, with_timeout};
+use crate::cluster::{Cluster, collection, wait_for, with_timeout};
 
 async fn query_node(client: &Client, name: &str) -> Worker {
     let worker = Worker::builder(client, v1::WorkerKind::QueryNode, name, format!("{name}:21123"));
@@ -106,7 +106,7 @@ async fn create_loaded_collection(client: &Client) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cache_stays_current_when_the_raft_leader_and_a_query_node_stop() {
     let mut cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     let catalog = client.catalog();
     create_loaded_collection(&client).await;
@@ -115,7 +115,7 @@ async fn the_cache_stays_current_when_the_raft_leader_and_a_query_node_stop() {
     assert!(cached.is_some_and(|cached| !cached.is_searchable() && cached.is_loaded(7)));
 
     let (q1, q2) = (query_node(&client, "q1").await, query_node(&client, "q2").await);
-    let cached = until("both query nodes lead shards", || async {
+    let cached = wait_for("both query nodes lead shards", || async {
         let cached = cached_if_current(&client, &catalog, "books").await?;
         (shard_leaders(&cached, "q1") == (4, true)).then_some(cached)
     })
@@ -124,15 +124,15 @@ async fn the_cache_stays_current_when_the_raft_leader_and_a_query_node_stop() {
 
     // Stop the leader, which may also serve the cache's watch, and then a query node.
     let leader = cluster.leader().await;
-    cluster.stop_one(leader).await;
+    cluster.stop_replica(leader).await;
     drop(q1);
-    until("q1 leads no shards any more", || async {
+    wait_for("q1 leads no shards any more", || async {
         let cached = cached_if_current(&client, &catalog, "books").await?;
         (shard_leaders(&cached, "q1") == (2, false)).then_some(())
     })
     .await;
-    cluster.start_one(leader).await;
-    with_timeout(cluster.at(leader).ready()).await.unwrap();
+    cluster.start_replica(leader).await;
+    with_timeout(cluster.coordinator(leader).ready()).await.unwrap();
 
     let release = v1::ReleaseCollectionRequest {
         collection: "books".to_owned(),
@@ -150,7 +150,7 @@ async fn the_cache_stays_current_when_the_raft_leader_and_a_query_node_stop() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refresh_sees_the_latest_write_without_waiting_for_a_progress_message() {
     let cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let (client, other) = (cluster.client(), cluster.client());
     let catalog = client.catalog();
     with_timeout(async {
@@ -173,7 +173,7 @@ async fn a_refresh_sees_the_latest_write_without_waiting_for_a_progress_message(
             let revision = catalog.refresh().await.unwrap();
             assert!(catalog.status().revision >= revision);
             if round == 10 {
-                cluster.transfer().await;
+                cluster.transfer_leadership().await;
             }
         }
     })

@@ -29,9 +29,9 @@ struct TlsCluster {
 impl TlsCluster {
     async fn start(has_client_ca: bool, configure: fn(usize, Builder) -> Builder) -> Self {
         let (replica_ca, client_ca) = (TestCa::new("replicas"), TestCa::new("clients"));
-        let ca_files = has_client_ca.then(|| client_ca.paths("any"));
+        let ca_files = has_client_ca.then(|| client_ca.issue("any"));
         let cluster = Cluster::launch(1, Some(replica_ca.replica(ca_files.as_ref())), configure).await;
-        cluster.settled().await;
+        cluster.wait_until_idle().await;
         let secured = Self {
             cluster,
             replica_ca,
@@ -51,7 +51,7 @@ impl TlsCluster {
     }
 
     fn files(&self, name: &str) -> TlsFiles {
-        self.replica_ca.client(Some(&self.client_ca.paths(name)))
+        self.replica_ca.client(Some(&self.client_ca.issue(name)))
     }
 
     fn network(&self, name: &str) -> Arc<dyn Network> {

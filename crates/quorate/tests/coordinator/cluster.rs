@@ -78,10 +78,10 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) async fn start(size: usize) -> Self {
-        Self::start_with(size, None).await
+        Self::start_with_tls(size, None).await
     }
 
-    pub(crate) async fn start_with(size: usize, tls: Option<TlsFiles>) -> Self {
+    pub(crate) async fn start_with_tls(size: usize, tls: Option<TlsFiles>) -> Self {
         Self::launch(size, tls, |_, builder| builder).await
     }
 
@@ -109,7 +109,7 @@ impl Cluster {
             running: (0..size).map(|_| None).collect(),
         };
         for number in 0..size {
-            cluster.start_one(number).await;
+            cluster.start_replica(number).await;
         }
         for coordinator in cluster.running() {
             with_timeout(coordinator.ready()).await.unwrap();
@@ -135,8 +135,8 @@ impl Cluster {
         }
     }
 
-    /// Starts one more replica, which joins as a learner. Returns its number.
-    pub(crate) async fn join(&mut self) -> usize {
+    /// Starts one more replica, and returns its number.
+    pub(crate) async fn start_learner(&mut self) -> usize {
         let number = self.reserve_member().await;
         self.start_joining(number).await;
         number
@@ -157,22 +157,21 @@ impl Cluster {
         self.running[number] = Some(coordinator);
     }
 
-    pub(crate) async fn start_one(&mut self, number: usize) {
+    pub(crate) async fn start_replica(&mut self, number: usize) {
         let coordinator = self.builder(number).start().await.unwrap();
         self.running[number] = Some(coordinator);
     }
 
-    /// Adds a coordinator that was started elsewhere, as replica `number`.
-    pub(crate) fn put(&mut self, number: usize, coordinator: Coordinator) {
+    pub(crate) fn insert_replica(&mut self, number: usize, coordinator: Coordinator) {
         self.running[number] = Some(coordinator);
     }
 
     /// Removes a coordinator without stopping it.
-    pub(crate) fn take(&mut self, number: usize) -> Coordinator {
+    pub(crate) fn detach_replica(&mut self, number: usize) -> Coordinator {
         self.running[number].take().unwrap()
     }
 
-    pub(crate) async fn stop_one(&mut self, number: usize) {
+    pub(crate) async fn stop_replica(&mut self, number: usize) {
         with_timeout(self.running[number].take().unwrap().shutdown()).await;
     }
 
@@ -180,20 +179,28 @@ impl Cluster {
         self.running.iter().flatten()
     }
 
-    pub(crate) fn at(&self, number: usize) -> &Coordinator {
+    pub(crate) fn coordinator(&self, number: usize) -> &Coordinator {
         self.running[number].as_ref().unwrap()
     }
 
+    pub(crate) fn replica(&self, number: usize) -> &quorate::Replica {
+        self.coordinator(number).replica()
+    }
+
+    pub(crate) fn http_address(&self, number: usize) -> &str {
+        self.coordinator(number).http_address().unwrap()
+    }
+
     /// Waits until the leader makes no more background writes: every replica is at the highest feature level,
-    /// and the jobs that the upgrade started are finished.
-    pub(crate) async fn settled(&self) {
+    /// and the background jobs that raising the level started are finished.
+    pub(crate) async fn wait_until_idle(&self) {
         let is_upgraded = |coordinator: &Coordinator| {
             let stale = coordinator.replica().read_stale();
             stale.is_ok_and(|stale| {
                 stale.image.feature_level() == FEATURE_LEVEL_MAX && stale.image.jobs().next().is_none()
             })
         };
-        until_true("the feature level is raised", || self.running().all(is_upgraded)).await;
+        wait_until("the feature level is raised", || self.running().all(is_upgraded)).await;
     }
 
     /// Waits until all running replicas know the serving leader, and returns its number.
@@ -212,7 +219,7 @@ impl Cluster {
             };
             self.running().all(knows).then_some(leader)
         };
-        until("every replica knows the leader", || async { agreed_leader() }).await
+        wait_for("every replica knows the leader", || async { agreed_leader() }).await
     }
 
     pub(crate) async fn follower(&self) -> usize {
@@ -222,8 +229,8 @@ impl Cluster {
             .unwrap()
     }
 
-    pub(crate) fn node(&self, number: usize) -> u64 {
-        self.at(number).replica().status().node.unwrap().0
+    pub(crate) fn node_id(&self, number: usize) -> u64 {
+        self.replica(number).status().node.unwrap().0
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -240,20 +247,20 @@ impl Cluster {
     }
 
     pub(crate) async fn wait_until_leaderless(&self, number: usize) {
-        let leadership = self.at(number).replica().leadership();
-        until_true("there is no leader", || leadership.borrow().leader.is_none()).await;
+        let leadership = self.replica(number).leadership();
+        wait_until("there is no leader", || leadership.borrow().leader.is_none()).await;
     }
 
-    /// Transfers leadership to another replica, and returns its number.
-    pub(crate) async fn transfer(&self) -> usize {
-        self.transfer_to(self.follower().await).await
+    /// Returns the new leader's number.
+    pub(crate) async fn transfer_leadership(&self) -> usize {
+        self.transfer_leadership_to(self.follower().await).await
     }
 
     /// Tries to transfer leadership to this replica, and returns the new leader's number.
-    pub(crate) async fn transfer_to(&self, to: usize) -> usize {
-        let leader = self.at(self.leader().await).replica();
+    pub(crate) async fn transfer_leadership_to(&self, to: usize) -> usize {
+        let leader = self.replica(self.leader().await);
         let (node, deadline) = (
-            quorate_types::NodeId(self.node(to)),
+            quorate_types::NodeId(self.node_id(to)),
             Instant::now() + LONG_TIMEOUT,
         );
         leader.transfer_leadership(Some(node), deadline).await.unwrap();
@@ -263,7 +270,7 @@ impl Cluster {
     pub(crate) async fn stop(mut self) {
         for number in 0..self.running.len() {
             if self.running[number].is_some() {
-                self.stop_one(number).await;
+                self.stop_replica(number).await;
             }
         }
     }
@@ -275,11 +282,11 @@ pub(crate) fn channel(address: &str) -> Channel {
         .connect_lazy()
 }
 
-/// Polls `check` until it returns a value.
-pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut check: impl FnMut() -> F) -> T {
+/// Calls `poll` until it returns a value.
+pub(crate) async fn wait_for<T, F: Future<Output = Option<T>>>(what: &str, mut poll: impl FnMut() -> F) -> T {
     let polling = async {
         loop {
-            if let Some(value) = check().await {
+            if let Some(value) = poll().await {
                 return value;
             }
             sleep(Duration::from_millis(5)).await;
@@ -290,8 +297,8 @@ pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut chec
         .unwrap_or_else(|_| panic!("timed out waiting until {what}"))
 }
 
-pub(crate) async fn until_true(what: &str, condition: impl Fn() -> bool) {
-    until(what, || async { condition().then_some(()) }).await;
+pub(crate) async fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    wait_for(what, || async { condition().then_some(()) }).await;
 }
 
 pub(crate) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {

@@ -51,7 +51,7 @@ async fn a_put_at_one_replica_is_read_at_all_replicas() {
         revision += 1;
         assert_eq!(
             (written.revision, written.member_id),
-            (revision, cluster.node(writer))
+            (revision, cluster.node_id(writer))
         );
         assert!(written.cluster_id != 0 && written.raft_term != 0);
         for reader in &mut clients {
@@ -74,7 +74,7 @@ async fn a_put_at_one_replica_is_read_at_all_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_taken_once_whichever_replicas_get_the_requests() {
+async fn only_one_client_gets_a_lock_across_replicas() {
     let cluster = Cluster::start(3).await;
     let clients = clients(&cluster, 3);
     let take = |owner: usize| {
@@ -137,7 +137,7 @@ async fn errors_have_etcds_codes_and_messages() {
     let text = "etcdserver: mvcc: required revision is a future revision";
     assert_eq!(code_and_message(status), (Code::OutOfRange, text.to_owned()));
 
-    // A message above the size limit, and one that is nested too deeply, are rejected without harm.
+    // An oversized message and a too deeply nested one are rejected, and the server keeps working.
     let status = client.put(put("k", vec![0; 3_000_000])).await.unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     let mut deep = TxnRequest::default();
@@ -205,15 +205,15 @@ async fn large_responses_arrive_whole_at_every_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_keepalive_is_not_blocked_by_a_range_stream_or_a_snapshot() {
     let cluster = Cluster::start(1).await;
-    let mut keys = KvClient::new(cluster.channel(0));
+    let mut kv = KvClient::new(cluster.channel(0));
     for number in 0..12 {
-        rpc(keys.put(put(&format!("k{number}"), vec![0; 1_000_000]))).await;
+        rpc(kv.put(put(&format!("k{number}"), vec![0; 1_000_000]))).await;
     }
     let all = RangeRequest {
         range_end: "l".into(),
         ..get("k")
     };
-    let list = rpc(keys.range_stream(all)).await;
+    let list = rpc(kv.range_stream(all)).await;
     let mut maintenance = MaintenanceClient::new(cluster.channel(0));
     let snapshot = rpc(maintenance.snapshot(SnapshotRequest {})).await;
 

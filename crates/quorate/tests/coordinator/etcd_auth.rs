@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, rpc, until, with_timeout};
+use crate::cluster::{Cluster, rpc, wait_for, with_timeout};
 use crate::etcd;
 use crate::login::with_token;
 
@@ -84,7 +84,7 @@ impl Clients {
 
 /// Enables authentication with the users `root` and `alice`; `alice` may read and write the key `k`.
 async fn enable_auth(cluster: &Cluster, size: usize) -> Clients {
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let mut clients = Clients::connect(cluster, size);
     let role = AuthRoleAddRequest { name: "r".to_owned() };
     rpc(clients.auth[0].role_add(role)).await;
@@ -161,7 +161,7 @@ async fn a_token_outlives_the_replica_that_issued_it() {
     let mut clients = enable_auth(&cluster, 3).await;
     let leader = cluster.leader().await;
     let alice = clients.log_in(leader, "alice", "alice's").await.unwrap();
-    cluster.stop_one(leader).await;
+    cluster.stop_replica(leader).await;
     let others: Vec<usize> = (0..3).filter(|replica| *replica != leader).collect();
     for &replica in &others {
         assert_eq!(clients.put(replica, &alice).await, Ok(()));
@@ -173,9 +173,9 @@ async fn a_token_outlives_the_replica_that_issued_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joining_replica_serves_nothing_without_a_login() {
     let mut cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let number = cluster.reserve_member().await;
-    crate::joining::add(&cluster, "", number, true).await;
+    crate::joining::add_member(&cluster, "", number, true).await;
     enable_auth(&cluster, 3).await;
     cluster.start_joining(number).await;
     let channel = cluster.channel(number);
@@ -183,7 +183,7 @@ async fn a_joining_replica_serves_nothing_without_a_login() {
         serializable: true,
         ..etcd::get("k")
     };
-    until("the replica knows that authentication is on", || async {
+    wait_for("the replica knows that authentication is on", || async {
         let (mut kv, mut maintenance) = (
             KvClient::new(channel.clone()),
             MaintenanceClient::new(channel.clone()),
@@ -201,10 +201,10 @@ async fn a_joining_replica_serves_nothing_without_a_login() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_authentication_probes_and_serializable_reads_need_no_leader() {
     let mut cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    cluster.stop_one(3 - leader - follower).await; // The other follower.
-    cluster.stop_one(follower).await;
+    cluster.stop_replica(3 - leader - follower).await; // The other follower.
+    cluster.stop_replica(follower).await;
     let channel = cluster.channel(leader);
     rpc(MaintenanceClient::new(channel.clone()).status(StatusRequest {})).await;
     let read = RangeRequest {

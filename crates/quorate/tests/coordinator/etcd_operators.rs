@@ -14,7 +14,7 @@ use quorate_api::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, rpc, until, with_timeout};
+use crate::cluster::{Cluster, rpc, wait_for, with_timeout};
 use crate::etcd;
 
 struct AdminClients {
@@ -31,13 +31,13 @@ impl AdminClients {
         }
     }
 
-    async fn list(&mut self, at: usize) -> Vec<Member> {
+    async fn list(&mut self, replica: usize) -> Vec<Member> {
         let request = MemberListRequest { linearizable: true };
-        rpc(self.members[at].member_list(request)).await.members
+        rpc(self.members[replica].member_list(request)).await.members
     }
 }
 
-async fn write(cluster: &Cluster, keys: usize) {
+async fn put_keys(cluster: &Cluster, keys: usize) {
     let mut client = KvClient::new(cluster.channel(0));
     for number in 0..keys {
         let request = etcd::put(&format!("k{number}"), vec![7; 20_000]);
@@ -52,34 +52,34 @@ fn code_and_message(status: &Status) -> (Code, &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_status_and_hashes_agree_at_every_replica() {
     let cluster = Cluster::start(3).await;
-    cluster.settled().await;
-    write(&cluster, 5).await;
+    cluster.wait_until_idle().await;
+    put_keys(&cluster, 5).await;
     let leader = cluster.leader().await;
     let mut clients = AdminClients::connect(&cluster, 3);
     let mut hashes = BTreeSet::new();
-    for at in 0..3 {
-        let mut members = clients.list(at).await;
+    for replica in 0..3 {
+        let mut members = clients.list(replica).await;
         members.sort_by(|one, other| one.name.cmp(&other.name));
         for (number, member) in members.iter().enumerate() {
-            let listed = &cluster.members[number];
+            let config = &cluster.members[number];
             let want = Member {
-                id: cluster.node(number),
-                name: listed.name.to_string(),
-                peer_ur_ls: vec![format!("http://{}", listed.peer_address)],
-                client_ur_ls: vec![format!("http://{}", listed.client_address)],
+                id: cluster.node_id(number),
+                name: config.name.to_string(),
+                peer_ur_ls: vec![format!("http://{}", config.peer_address)],
+                client_ur_ls: vec![format!("http://{}", config.client_address)],
                 is_learner: false,
             };
-            assert_eq!(*member, want, "at {at}");
+            assert_eq!(*member, want, "at {replica}");
         }
         assert_eq!(members.len(), 3);
 
-        let maintenance = &mut clients.maintenance[at];
+        let maintenance = &mut clients.maintenance[replica];
         let alarms = rpc(maintenance.alarm(AlarmRequest::default())).await;
         let header = alarms.header.unwrap();
-        assert_eq!((header.revision, header.member_id), (6, cluster.node(at)));
+        assert_eq!((header.revision, header.member_id), (6, cluster.node_id(replica)));
         let status = rpc(maintenance.status(StatusRequest {})).await;
-        assert_eq!(status.leader, cluster.node(leader));
-        assert_eq!(status.header.unwrap().member_id, cluster.node(at));
+        assert_eq!(status.leader, cluster.node_id(leader));
+        assert_eq!(status.header.unwrap().member_id, cluster.node_id(replica));
         assert!(
             status.db_size > 100_000 && status.raft_applied_index > 0,
             "{status:?}"
@@ -95,8 +95,8 @@ async fn members_status_and_hashes_agree_at_every_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_from_a_follower_can_be_restored_as_a_backup() {
     let cluster = Cluster::start(3).await;
-    cluster.settled().await;
-    write(&cluster, 40).await;
+    cluster.wait_until_idle().await;
+    put_keys(&cluster, 40).await;
     let follower = cluster.follower().await;
     let mut clients = AdminClients::connect(&cluster, 3);
     let mut stream = rpc(clients.maintenance[follower].snapshot(SnapshotRequest {})).await;
@@ -115,7 +115,7 @@ async fn a_snapshot_from_a_follower_can_be_restored_as_a_backup() {
     let path = directory.path().join("from-etcdctl.db");
     std::fs::write(&path, &bytes).unwrap();
     let contents = inspect(&path).unwrap();
-    let image = cluster.at(follower).replica().read_stale().unwrap().image;
+    let image = cluster.replica(follower).read_stale().unwrap().image;
     assert_eq!(contents.content_digest, image.content_digest());
     assert_eq!(contents.members.len(), 3);
     let name = MemberName::new("r0").unwrap();
@@ -131,7 +131,7 @@ async fn only_the_leader_accepts_move_leader() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let mut clients = AdminClients::connect(&cluster, 3);
     let request = MoveLeaderRequest {
-        target_id: cluster.node(follower),
+        target_id: cluster.node_id(follower),
     };
     let rejected = with_timeout(clients.maintenance[follower].move_leader(request)).await;
     let not_leader = (Code::FailedPrecondition, "etcdserver: not leader");
@@ -141,7 +141,7 @@ async fn only_the_leader_accepts_move_leader() {
     let bad = (Code::FailedPrecondition, "etcdserver: bad leader transferee");
     assert_eq!(code_and_message(&rejected.unwrap_err()), bad);
     rpc(clients.maintenance[leader].move_leader(request)).await;
-    until("the former follower leads", || async {
+    wait_for("the former follower leads", || async {
         (cluster.leader().await == follower).then_some(())
     })
     .await;
@@ -152,20 +152,20 @@ async fn only_the_leader_accepts_move_leader() {
 async fn a_learner_is_added_and_promoted_through_a_follower() {
     let mut cluster = Cluster::start(3).await;
     let members = ClusterClient::new(cluster.channel(cluster.follower().await));
-    let number = cluster.join().await;
+    let number = cluster.start_learner().await;
     let add = MemberAddRequest {
         peer_ur_ls: vec![format!("http://{}", cluster.members[number].peer_address)],
         is_learner: true,
     };
-    until("the learner has joined", || async {
-        cluster.at(number).replica().identity()
+    wait_for("the learner has joined", || async {
+        cluster.replica(number).identity()
     })
     .await;
     let added = with_timeout(members.clone().member_add(add)).await;
     let learner = added.unwrap().into_inner().member.unwrap();
     assert_eq!((learner.name.as_str(), learner.is_learner), ("r3", true));
     let promote = MemberPromoteRequest { id: learner.id };
-    let promoted = until("the learner has caught up", || async {
+    let promoted = wait_for("the learner has caught up", || async {
         members.clone().member_promote(promote).await.ok()
     })
     .await;
@@ -177,8 +177,8 @@ async fn a_learner_is_added_and_promoted_through_a_follower() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_is_removed_through_a_follower() {
     let mut cluster = Cluster::start(3).await;
-    cluster.settled().await;
-    until("all replicas are connected", || async {
+    cluster.wait_until_idle().await;
+    wait_for("all replicas are connected", || async {
         let mut peers = cluster
             .running()
             .flat_map(|member| member.replica().status().peers);
@@ -187,7 +187,7 @@ async fn a_leader_is_removed_through_a_follower() {
     .await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let mut clients = AdminClients::connect(&cluster, 3);
-    let id = cluster.node(leader);
+    let id = cluster.node_id(leader);
     let voter = with_timeout(clients.members[follower].member_promote(MemberPromoteRequest { id })).await;
     let not_learner = (
         Code::FailedPrecondition,
@@ -199,7 +199,7 @@ async fn a_leader_is_removed_through_a_follower() {
     let remaining = removed.unwrap().into_inner().members;
     let ids: BTreeSet<u64> = remaining.iter().map(|member| member.id).collect();
     let others: BTreeSet<u64> = (0..3)
-        .map(|number| cluster.node(number))
+        .map(|number| cluster.node_id(number))
         .filter(|node| *node != id)
         .collect();
     assert_eq!(ids, others);
@@ -208,8 +208,8 @@ async fn a_leader_is_removed_through_a_follower() {
         code_and_message(&again.unwrap_err()),
         (Code::NotFound, "etcdserver: member not found")
     );
-    with_timeout(cluster.at(leader).fault()).await;
-    cluster.stop_one(leader).await;
+    with_timeout(cluster.coordinator(leader).fault()).await;
+    cluster.stop_replica(leader).await;
     assert_eq!(clients.list(follower).await.len(), 2);
     cluster.stop().await;
 }

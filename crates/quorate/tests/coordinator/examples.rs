@@ -71,7 +71,6 @@ impl Example {
     }
 }
 
-/// Parses the number that follows "fencing token" in `line`.
 fn fencing_token(line: &str) -> u64 {
     let number = line.split("fencing token ").nth(1).unwrap();
     number.split(',').next().unwrap().parse().unwrap()

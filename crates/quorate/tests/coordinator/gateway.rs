@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, until, with_timeout};
+use crate::cluster::{Cluster, wait_for, with_timeout};
 use crate::etcd;
 use crate::http::{get, send_request};
 
 /// Sends a POST with extra headers. Uses HTTP/1.0, so that the response is not chunked.
-async fn post_with(address: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
+async fn post_raw(address: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
     let length = body.len();
     let request = format!("POST /v3/{path} HTTP/1.0\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
     let reply = send_request(address, &request).await;
@@ -21,7 +21,7 @@ async fn post_with(address: &str, path: &str, headers: &str, body: &str) -> (u16
 }
 
 async fn post(address: &str, path: &str, body: Value) -> Value {
-    let (code, response) = post_with(address, path, "", &body.to_string()).await;
+    let (code, response) = post_raw(address, path, "", &body.to_string()).await;
     assert_eq!(code, 200, "{path}: {response}");
     response
 }
@@ -124,7 +124,7 @@ async fn bad_requests_get_an_error_and_write_nothing() {
         ("kv/nothing", "", "", 404, "Not Found"),
     ];
     for (path, headers, body, want, text) in cases {
-        let (code, error) = post_with(address, path, headers, body).await;
+        let (code, error) = post_raw(address, path, headers, body).await;
         assert_eq!((code, &error["error"]), (want, &error["message"]), "{error}");
         assert!(error["message"].as_str().unwrap().contains(text), "{error}");
     }
@@ -181,7 +181,7 @@ async fn a_closed_keepalive_connection_does_not_revoke_its_lease_early() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_probes_fail_on_an_alarm_or_loss_of_quorum() {
     let mut cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let leader = cluster.leader().await;
     let address = cluster.members[leader].client_address.clone();
     let codes = async |paths: &[&str]| {
@@ -200,7 +200,7 @@ async fn health_probes_fail_on_an_alarm_or_loss_of_quorum() {
     ];
     assert_eq!(codes(&all).await, [200; 5]);
 
-    let alarm = |action| json!({"action": action, "memberID": cluster.node(leader), "alarm": "CORRUPT"});
+    let alarm = |action| json!({"action": action, "memberID": cluster.node_id(leader), "alarm": "CORRUPT"});
     post(&address, "maintenance/alarm", alarm("ACTIVATE")).await;
     assert_eq!(codes(&all).await, [200, 503, 200, 503, 200]);
     assert!(get(&address, "/health").await.body.contains("ALARM CORRUPT"));
@@ -209,7 +209,7 @@ async fn health_probes_fail_on_an_alarm_or_loss_of_quorum() {
     post(&address, "maintenance/alarm", alarm("DEACTIVATE")).await;
 
     for number in (0..3).filter(|number| *number != leader) {
-        cluster.stop_one(number).await;
+        cluster.stop_replica(number).await;
     }
     let probes = ["/health", "/readyz", "/health?serializable=true", "/livez"];
     assert_eq!(codes(&probes).await, [503, 503, 200, 200]);
@@ -233,7 +233,7 @@ async fn a_follower_exports_grpc_and_etcd_metrics() {
     let kv = |method| format!(r#"grpc_method="{method}",grpc_service="etcdserverpb.KV",grpc_type="unary""#);
     let handled = |code, labels: &str| format!(r#"grpc_server_handled_total{{grpc_code="{code}",{labels}}}"#);
     let watch = r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
-    let page = until("the watch ends with its connection", || async {
+    let page = wait_for("the watch ends with its connection", || async {
         let page = get(address, "/metrics").await.body;
         (metric_value(&page, &handled("Aborted", watch)) > 0.0).then_some(page)
     })

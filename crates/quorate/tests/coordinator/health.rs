@@ -38,8 +38,8 @@ async fn health_is_serving_only_while_the_replica_is_ready() {
     // Without a majority there is no leader, so no replica is ready.
     let mut watched = rpc(health.watch(request_for(""))).await;
     assert_eq!(receive(&mut watched).await.status(), ServingStatus::Serving);
-    cluster.stop_one(1).await;
-    cluster.stop_one(2).await;
+    cluster.stop_replica(1).await;
+    cluster.stop_replica(2).await;
     assert_eq!(receive(&mut watched).await.status(), ServingStatus::NotServing);
     let response = rpc(health.check(request_for(""))).await;
     assert_eq!(response.status(), ServingStatus::NotServing);

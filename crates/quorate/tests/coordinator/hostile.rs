@@ -15,7 +15,7 @@ use tonic::codegen::http::{Method, Request, uri::PathAndQuery};
 use tonic::{Code, Status};
 
 use crate::cluster::{
-    Cluster, channel, collection, database, malformed_field, receive, rpc, schema, trailer, until_true,
+    Cluster, channel, collection, database, malformed_field, receive, rpc, schema, trailer, wait_until,
     with_timeout,
 };
 use crate::http;
@@ -38,7 +38,7 @@ async fn send(address: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_on_every_port_harms_nothing() {
+async fn garbage_on_every_port_causes_no_outage() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice();
@@ -61,7 +61,7 @@ async fn garbage_on_every_port_harms_nothing() {
         &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3],
     ];
     let listed = &cluster.members[leader];
-    let http = cluster.at(leader).http_address().unwrap();
+    let http = cluster.http_address(leader);
     for address in [
         &listed.client_address,
         &listed.peer_address,
@@ -79,7 +79,7 @@ async fn garbage_on_every_port_harms_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_and_missing_request_headers_close_the_connection() {
     let cluster = Cluster::start(1).await;
-    let http = cluster.at(0).http_address().unwrap().to_owned();
+    let http = cluster.http_address(0).to_owned();
     let long = format!("GET / HTTP/1.1\r\nHost: x\r\nX: {}\r\n\r\n", "y".repeat(100_000));
     let response = send(&http, long.as_bytes()).await;
     assert!(
@@ -109,7 +109,7 @@ async fn oversized_and_missing_request_headers_close_the_connection() {
     cluster.stop().await;
 }
 
-async fn call_with(cluster: &Cluster, path: &str, frame: Vec<u8>) -> Status {
+async fn call_with_raw_frame(cluster: &Cluster, path: &str, frame: Vec<u8>) -> Status {
     let mut channel = cluster.channel(0);
     let body = tonic::body::Body::new(SingleFrame(Some(Bytes::from(frame))));
     let request = Request::builder()
@@ -160,12 +160,12 @@ async fn undecodable_bodies_are_malformed_and_not_executed() {
         ("endless nesting", framed(&[0x0a; 5_000])),
     ];
     for (case, body) in cases {
-        let status = call_with(&cluster, create, body).await;
+        let status = call_with_raw_frame(&cluster, create, body).await;
         assert_eq!(malformed_field(&status), "request", "{case}");
     }
-    let status = call_with(&cluster, "/quorate.v1.Root/Nothing", framed(&[])).await;
+    let status = call_with_raw_frame(&cluster, "/quorate.v1.Root/Nothing", framed(&[])).await;
     assert_eq!(status.code(), Code::Unimplemented);
-    let status = call_with(&cluster, "/quorate.v9.Root/CreateDatabase", framed(&[])).await;
+    let status = call_with_raw_frame(&cluster, "/quorate.v9.Root/CreateDatabase", framed(&[])).await;
     assert_eq!(status.code(), Code::Unimplemented);
 
     let mut root = RootClient::new(cluster.channel(0));
@@ -312,11 +312,11 @@ async fn a_client_that_opens_thousands_of_streams_and_disconnects_affects_no_oth
         let mut watch = WatchClient::new(connection.clone());
         streams.push((stream, rpc(watch.watch(v1::WatchRequest::default())).await));
     }
-    let watchers = || cluster.at(0).replica().status().watchers;
+    let watchers = || cluster.replica(0).status().watchers;
     assert!(watchers() >= 1_000);
     assert_still_serving(&cluster, "beside_many_streams").await;
     drop(streams);
     drop(connection);
-    until_true("the watchers are removed", || watchers() < 10).await;
+    wait_until("the watchers are removed", || watchers() < 10).await;
     cluster.stop().await;
 }

@@ -7,15 +7,15 @@ use quorate_api::v1::watch_client::WatchClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, receive, rpc, until, with_timeout};
+use crate::cluster::{Cluster, receive, rpc, wait_for, with_timeout};
 
-pub(crate) struct Page {
+pub(crate) struct HttpResponse {
     pub(crate) code: u16,
     pub(crate) head: String,
     pub(crate) body: String,
 }
 
-pub(crate) async fn send_request(address: &str, request: &str) -> Page {
+pub(crate) async fn send_request(address: &str, request: &str) -> HttpResponse {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut text = String::new();
@@ -26,14 +26,14 @@ pub(crate) async fn send_request(address: &str, request: &str) -> Page {
         .nth(1)
         .and_then(|code| code.parse().ok())
         .unwrap_or(0);
-    Page {
+    HttpResponse {
         code,
         head: head.to_ascii_lowercase(),
         body: body.to_owned(),
     }
 }
 
-pub(crate) async fn get(address: &str, path: &str) -> Page {
+pub(crate) async fn get(address: &str, path: &str) -> HttpResponse {
     send_request(
         address,
         &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"),
@@ -44,7 +44,7 @@ pub(crate) async fn get(address: &str, path: &str) -> Page {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_path_responds_as_documented() {
     let cluster = Cluster::start(3).await;
-    let address = cluster.at(0).http_address().unwrap();
+    let address = cluster.http_address(0);
     for path in ["/livez", "/healthz", "/readyz"] {
         let page = get(address, path).await;
         assert_eq!((page.code, page.body.as_str()), (200, "ok\n"), "{path}");
@@ -100,11 +100,11 @@ async fn every_path_responds_as_documented() {
 async fn a_replica_without_a_quorum_is_live_but_not_ready_and_reports_why() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let address = cluster.at(leader).http_address().unwrap().to_owned();
+    let address = cluster.http_address(leader).to_owned();
     for number in (0..3).filter(|number| *number != leader) {
-        cluster.stop_one(number).await;
+        cluster.stop_replica(number).await;
     }
-    let page = until("the replica is not ready", || async {
+    let page = wait_for("the replica is not ready", || async {
         Some(get(&address, "/readyz").await).filter(|page| page.code == 503)
     })
     .await;
@@ -127,7 +127,7 @@ async fn a_replica_without_a_quorum_is_live_but_not_ready_and_reports_why() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fault_fails_the_liveness_probe_and_ends_every_stream() {
     let cluster = Cluster::start(1).await;
-    let address = cluster.at(0).http_address().unwrap().to_owned();
+    let address = cluster.http_address(0).to_owned();
     let mut cluster_client = ClusterClient::new(cluster.channel(0));
     let mut topology = cluster.watch_topology(0).await;
     let mut watch = WatchClient::new(cluster.channel(0));
@@ -137,7 +137,7 @@ async fn a_fault_fails_the_liveness_probe_and_ends_every_stream() {
     let written = root.create_database(crate::cluster::database("lost")).await;
     written.expect_err("the disk has failed");
 
-    let fault = with_timeout(cluster.at(0).fault()).await;
+    let fault = with_timeout(cluster.coordinator(0).fault()).await;
     assert!(!fault.to_string().is_empty());
     let page = get(&address, "/livez").await;
     assert_eq!(page.code, 503);

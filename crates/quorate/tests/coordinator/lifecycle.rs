@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tonic::Request;
 
 use crate::cluster::{
-    Cluster, LONG_TIMEOUT, ReservedPorts, database, receive, rpc, trailer, until, with_timeout,
+    Cluster, LONG_TIMEOUT, ReservedPorts, database, receive, rpc, trailer, wait_for, with_timeout,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,7 +75,7 @@ async fn startup_errors_are_one_line_and_leave_no_port_open() {
     // `ReservedPorts` still holds the ports and this builder does not use it, so binding fails.
     let taken = line(builder().start().await);
     let want = format!(
-        "the address {} (for liveness links) is in use; stop",
+        "the address {} (for crash detection) is in use; stop",
         member.liveness_address
     );
     assert!(taken.starts_with(&want) && !taken.contains('\n'), "{taken}");
@@ -134,9 +134,9 @@ async fn a_rolling_restart_fails_no_call() {
         })
         .collect();
     for number in 0..3 {
-        cluster.stop_one(number).await;
-        cluster.start_one(number).await;
-        with_timeout(cluster.at(number).ready()).await.unwrap();
+        cluster.stop_replica(number).await;
+        cluster.start_replica(number).await;
+        with_timeout(cluster.coordinator(number).ready()).await.unwrap();
     }
     is_done.store(true, Ordering::Relaxed);
     for caller in callers {
@@ -150,10 +150,10 @@ async fn a_rolling_restart_fails_no_call() {
 async fn the_leadership_stream_reports_the_successor() {
     let cluster = Cluster::start(3).await;
     let old = cluster.leader().await;
-    let mut seen = cluster.at(old).leadership();
+    let mut seen = cluster.coordinator(old).leadership();
     let first = with_timeout(seen.next()).await.unwrap();
     assert!(first.is_me && first.serving);
-    let new = cluster.transfer().await;
+    let new = cluster.transfer_leadership().await;
     let address = cluster.members[new].client_address.clone();
     loop {
         let leadership = with_timeout(seen.next()).await.unwrap();
@@ -172,7 +172,7 @@ async fn the_leadership_stream_reports_the_successor() {
 async fn a_call_waiting_for_a_leader_does_not_keep_a_replica_from_stopping() {
     let mut cluster = Cluster::start(3).await;
     for number in [0, 1] {
-        cluster.stop_one(number).await;
+        cluster.stop_replica(number).await;
     }
     cluster.wait_until_leaderless(2).await;
     let mut root = RootClient::new(cluster.channel(2));
@@ -182,7 +182,7 @@ async fn a_call_waiting_for_a_leader_does_not_keep_a_replica_from_stopping() {
     let mut topology = cluster.watch_topology(2).await;
     receive(&mut topology).await;
     let began = Instant::now();
-    cluster.stop_one(2).await;
+    cluster.stop_replica(2).await;
     assert!(began.elapsed() < LONG_TIMEOUT / 2, "stopping must not wait");
     let status = with_timeout(waiting)
         .await
@@ -208,10 +208,7 @@ async fn several_clusters_run_in_one_process() {
     };
     assert!(other_client.root().describe_database(mine.clone()).await.is_err());
     assert!(client.root().describe_database(mine).await.is_ok());
-    assert_ne!(
-        one.at(0).replica().status().cluster,
-        other.at(0).replica().status().cluster
-    );
+    assert_ne!(one.replica(0).status().cluster, other.replica(0).status().cluster);
     client.close().await;
     other_client.close().await;
     one.stop().await;
@@ -238,8 +235,8 @@ async fn a_coordinator_reports_which_members_it_is_waiting_for() {
         .start()
         .await
         .unwrap();
-    assert_eq!(alone.listed().name, MemberName::new("a").unwrap());
-    let page = until("/readyz names the member that it is waiting for", || async {
+    assert_eq!(alone.member_config().name, MemberName::new("a").unwrap());
+    let page = wait_for("/readyz names the member that it is waiting for", || async {
         let page = crate::http::get(alone.http_address().unwrap(), "/readyz").await;
         Some(page).filter(|page| page.body.contains("waiting for b"))
     })

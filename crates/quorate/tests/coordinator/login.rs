@@ -16,13 +16,13 @@ use tokio::time::sleep;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, until, with_timeout};
+use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, wait_for, with_timeout};
 
 pub(crate) const PASSWORD: &str = "secret";
 
 /// Adds the users `root` (with the root role) and `worker` (without a role), and enables authentication.
 pub(crate) async fn enable_auth(cluster: &Cluster) {
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     enable_auth_at(cluster.channel(0)).await;
 }
 
@@ -84,9 +84,9 @@ async fn backups_and_changes_of_members_or_leader_need_the_root_role() {
         .await
         .map(drop)
         .expect("credentials do no harm without authentication");
-    let learner = cluster.join().await;
-    let node = until("the learner has joined", || async {
-        cluster.at(learner).replica().identity()
+    let learner = cluster.start_learner().await;
+    let node = wait_for("the learner has joined", || async {
+        cluster.replica(learner).identity()
     })
     .await
     .1;
@@ -164,7 +164,7 @@ async fn with_require_login_the_client_logs_in_automatically_for_calls_and_strea
     );
     assert_denied(anonymous.timestamps().one().await, "needs a login");
     anonymous.close().await;
-    let warnings = cluster.at(0).replica().auth_warnings().join("\n");
+    let warnings = cluster.replica(0).auth_warnings().join("\n");
     assert!(
         warnings.contains("TLS") && !warnings.contains("require_login"),
         "{warnings}"
@@ -217,7 +217,7 @@ async fn a_fresh_token_works_everywhere_when_one_clock_is_ahead() {
     enable_auth(&cluster).await;
     for leader in 0..3 {
         if cluster.leader().await != leader {
-            cluster.transfer_to(leader).await;
+            cluster.transfer_leadership_to(leader).await;
         }
         for issuer in 0..3 {
             let token = log_in(&cluster, issuer, "root").await;
@@ -240,7 +240,7 @@ async fn an_unused_token_expires_after_the_configured_lifetime_on_an_idle_cluste
     let cluster = Cluster::configured(3, |_, builder| builder.auth_token_ttl(TTL)).await;
     enable_auth(&cluster).await;
     let token = log_in(&cluster, 0, "root").await;
-    until("the token has expired", || async {
+    wait_for("the token has expired", || async {
         // Each use extends the token's lifetime, so wait longer than that between uses.
         sleep(2 * TTL).await;
         (use_token(&cluster, 1, &token).await == Err(Code::Unauthenticated)).then_some(())

@@ -15,6 +15,8 @@ use tonic::{Code, Request, Status};
 
 use crate::cluster::{Cluster, LONG_TIMEOUT, collection, database, receive, rpc, trailer, with_timeout};
 
+const ANY_VOTER: u64 = 0;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_names_the_leader_for_every_kind_of_call() {
     let cluster = Cluster::start(3).await;
@@ -80,7 +82,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
         (
             "a transfer",
             cluster_client
-                .transfer_leadership(v1::TransferLeadershipRequest { to: 0 })
+                .transfer_leadership(v1::TransferLeadershipRequest { to: ANY_VOTER })
                 .await
                 .map(drop),
         ),
@@ -94,7 +96,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
         ),
     ];
     let address = cluster.members[leader].client_address.as_str();
-    let node = cluster.node(leader).to_string();
+    let node = cluster.node_id(leader).to_string();
     for (call, response) in responses {
         let status = response.expect_err(call);
         assert_eq!(status.code(), Code::FailedPrecondition, "{call}: {status:?}");
@@ -146,7 +148,7 @@ async fn a_change_of_leader_is_pushed(streams_per_replica: usize) {
     for number in (0..3).flat_map(|number| std::iter::repeat_n(number, streams_per_replica)) {
         let mut stream = cluster.watch_topology(number).await;
         let first = receive(&mut stream).await;
-        assert_eq!(first.node_id, cluster.node(number));
+        assert_eq!(first.node_id, cluster.node_id(number));
         assert_eq!((first.cluster_id.len(), first.members.len()), (16, 3));
         assert!(first.members.iter().all(|member| member.voter));
         streams.push((first.term, stream));
@@ -154,12 +156,12 @@ async fn a_change_of_leader_is_pushed(streams_per_replica: usize) {
     let old = cluster.leader().await;
     let to = cluster.follower().await;
     let mut cluster_client = ClusterClient::new(cluster.channel(old));
-    let request = v1::TransferLeadershipRequest { to: cluster.node(to) };
+    let target = cluster.node_id(to);
+    let request = v1::TransferLeadershipRequest { to: target };
     let response = rpc(cluster_client.transfer_leadership(request)).await;
     let leader = response.leader.unwrap();
-    assert_eq!(leader.node_id, cluster.node(to));
-    // A client that lost the response retries at the new leader, where the request succeeds and changes
-    // nothing.
+    assert_eq!(leader.node_id, cluster.node_id(to));
+    // A client that lost the response retries at the new leader, which succeeds and changes nothing.
     let mut new_leader = ClusterClient::new(cluster.channel(to));
     let again = rpc(new_leader.transfer_leadership(request)).await;
     assert_eq!(again.leader.as_ref(), Some(&leader));
@@ -198,7 +200,7 @@ async fn a_single_replica_cannot_transfer_leadership() {
     let cluster = Cluster::start(1).await;
     let mut cluster_client = ClusterClient::new(cluster.channel(0));
     let response = cluster_client
-        .transfer_leadership(v1::TransferLeadershipRequest { to: 0 })
+        .transfer_leadership(v1::TransferLeadershipRequest { to: ANY_VOTER })
         .await;
     let status = response.expect_err("there is no other voter");
     assert_eq!(status.code(), Code::FailedPrecondition);
@@ -211,10 +213,10 @@ async fn calls_wait_while_there_is_no_leader_and_fail_at_their_deadline() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
-    let (alone, other) = (others[0], others[1]);
+    let (survivor, other) = (others[0], others[1]);
     // Wait for background writes to end, so that this test's write is the first to hit the failing disk.
-    cluster.settled().await;
-    cluster.stop_one(other).await;
+    cluster.wait_until_idle().await;
+    cluster.stop_replica(other).await;
     // Remove the leader by failing its disk. A graceful stop would transfer leadership, and a leader
     // without a majority would respond at once instead of making calls wait.
     cluster.disks[leader].fail_writes(true);
@@ -227,9 +229,9 @@ async fn calls_wait_while_there_is_no_leader_and_fail_at_their_deadline() {
         (status.code(), trailer(&status, "quorate-outcome")),
         (Code::Unavailable, Some("unknown"))
     );
-    cluster.stop_one(leader).await;
-    cluster.wait_until_leaderless(alone).await;
-    let mut root = RootClient::new(cluster.channel(alone));
+    cluster.stop_replica(leader).await;
+    cluster.wait_until_leaderless(survivor).await;
+    let mut root = RootClient::new(cluster.channel(survivor));
 
     // The replica reports the outcome before the caller's timeout expires.
     let call_timeout = Duration::from_millis(400);
@@ -263,7 +265,7 @@ async fn calls_wait_while_there_is_no_leader_and_fail_at_their_deadline() {
     let mut request = Request::new(collection("waiting"));
     request.set_timeout(LONG_TIMEOUT);
     let waiting = tokio::spawn(async move { waiting.create_collection(request).await });
-    cluster.start_one(other).await;
+    cluster.start_replica(other).await;
     match with_timeout(waiting).await.unwrap() {
         Ok(created) => assert!(created.into_inner().collection_id > 0),
         Err(status) => {

@@ -67,7 +67,7 @@ async fn a_retry_gets_the_cached_result_even_from_the_next_leader() {
     .await
     .unwrap();
 
-    let leader = cluster.transfer().await;
+    let leader = cluster.transfer_leadership().await;
     let mut root = RootClient::new(cluster.channel(leader));
     let again = rpc(root.create_database(with_id("a", 1, 1))).await;
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Tests leader election for external services. Candidates compete for a named role; the active one has a
+//! Tests leader election for external services. Candidates compete for an elected role; the winner has a
 //! grant, with a fencing token and a deadline that its heartbeats extend. "Leader" means the Raft leader.
 
 use std::time::{Duration, Instant};
@@ -8,15 +8,15 @@ use quorate_api::v1;
 use quorate_client::{Candidate, Client, Credentials, Error, Grant, RoleState};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, until, with_timeout};
+use crate::cluster::{Cluster, LONG_TIMEOUT, wait_for, with_timeout};
 use crate::http::get;
 use crate::login::{PASSWORD, enable_auth};
 
 const ROLE: &str = "db";
 
-async fn join(client: &Client, name: &str, priority: u32) -> Candidate {
-    let campaign = client.roles().campaign(ROLE, name).priority(priority);
-    campaign.start().await.unwrap()
+async fn campaign(client: &Client, name: &str, priority: u32) -> Candidate {
+    let builder = client.roles().campaign(ROLE, name).priority(priority);
+    builder.start().await.unwrap()
 }
 
 async fn wait_for_state(candidate: &Candidate, is_wanted: impl Fn(&RoleState) -> bool) -> RoleState {
@@ -55,13 +55,13 @@ fn state(candidate: &Candidate) -> RoleState {
 async fn the_role_moves_by_priority_transfer_and_preemption_with_increasing_tokens() {
     let cluster = Cluster::start(1).await;
     let (client, roles) = (cluster.client(), cluster.client().roles());
-    let a = join(&client, "a", 1).await;
+    let a = campaign(&client, "a", 1).await;
     let first = wait_active(&a).await;
-    let (b, c) = (join(&client, "b", 2).await, join(&client, "c", 3).await);
+    let (b, c) = (campaign(&client, "b", 2).await, campaign(&client, "c", 3).await);
     let d = roles.campaign(ROLE, "d").priority(4).eligible(false);
     let d = d.preempt_after(Duration::from_millis(100)).start().await.unwrap();
 
-    let metrics = get(cluster.at(0).http_address().unwrap(), "/metrics").await.body;
+    let metrics = get(cluster.http_address(0), "/metrics").await.body;
     for line in [
         "quorate_roles_vacant 0",
         "quorate_role_standbys{role=\"db\"} 2",
@@ -90,8 +90,8 @@ async fn the_role_moves_by_priority_transfer_and_preemption_with_increasing_toke
         candidate.resign().await.unwrap();
     }
     let is_removed = || async { roles.list().await.unwrap().is_empty().then_some(()) };
-    until("the role is removed", is_removed).await;
-    let fifth = wait_active(&join(&client, "a", 1).await).await;
+    wait_for("the role is removed", is_removed).await;
+    let fifth = wait_active(&campaign(&client, "a", 1).await).await;
     let tokens = [first, second, third, fourth, fifth].map(|grant| grant.token);
     assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
     cluster.stop().await;
@@ -103,27 +103,27 @@ async fn a_leader_change_does_not_move_the_role_and_a_lost_quorum_ends_the_grant
     let client = cluster.client();
     // The TTL is long, so that a slow machine does not lose the role.
     let ttl = Duration::from_secs(8);
-    let campaign = client.roles().campaign(ROLE, "a").priority(1).ttl(ttl);
-    let a = campaign.start().await.unwrap();
+    let builder = client.roles().campaign(ROLE, "a").priority(1).ttl(ttl);
+    let a = builder.start().await.unwrap();
     let token = wait_active(&a).await.token;
-    let b = join(&client, "b", 2).await;
+    let b = campaign(&client, "b", 2).await;
 
-    cluster.transfer().await;
+    cluster.transfer_leadership().await;
     assert!(matches!(next_renewal(&a, ttl).await, RoleState::Active(grant) if grant.token == token));
-    let crashed = cluster.take(cluster.leader().await);
+    let crashed = cluster.detach_replica(cluster.leader().await);
     crashed.replica().stop().await;
     drop(crashed);
     assert!(matches!(next_renewal(&a, ttl).await, RoleState::Active(grant) if grant.token == token));
 
     let follower = cluster.follower().await;
-    cluster.stop_one(follower).await;
+    cluster.stop_replica(follower).await;
     let quorum_lost = Instant::now();
     let lost = wait_for_state(&a, |state| matches!(state, RoleState::Lost(_))).await;
     let deadline = lost.grant().unwrap().deadline;
     assert!(deadline <= quorum_lost + ttl);
     assert_eq!(state(&b), RoleState::Standby);
 
-    cluster.start_one(follower).await;
+    cluster.start_replica(follower).await;
     assert!(wait_active(&b).await.token > token);
     assert_eq!(state(&a), lost);
     cluster.stop().await;
@@ -133,7 +133,7 @@ async fn a_leader_change_does_not_move_the_role_and_a_lost_quorum_ends_the_grant
 async fn a_successor_waits_for_the_deadline_of_a_dead_holder_while_leaders_keep_changing() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
-    let dead = join(&client, "a", 1).await;
+    let dead = campaign(&client, "a", 1).await;
     wait_active(&dead).await;
     let mut last = dead.state();
     drop(dead);
@@ -144,7 +144,7 @@ async fn a_successor_waits_for_the_deadline_of_a_dead_holder_while_leaders_keep_
         .grant()
         .unwrap();
 
-    let restarted = join(&client, "a", 1).await;
+    let restarted = campaign(&client, "a", 1).await;
     let granted = async { (wait_active(&restarted).await, Instant::now()) };
     let change_leaders = async {
         loop {
@@ -164,9 +164,9 @@ async fn a_successor_waits_for_the_deadline_of_a_dead_holder_while_leaders_keep_
 async fn after_a_revoke_the_successor_waits_for_the_deadline_of_a_holder_that_does_not_stop() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
-    let a = join(&client, "a", 2).await;
+    let a = campaign(&client, "a", 2).await;
     wait_active(&a).await;
-    let b = join(&client, "b", 1).await;
+    let b = campaign(&client, "b", 1).await;
     let revoked = client.roles().revoke(ROLE, None).await.unwrap();
     assert!(revoked.holder.unwrap().revoked);
     wait_stopping(&a).await;
@@ -181,11 +181,10 @@ async fn after_a_revoke_the_successor_waits_for_the_deadline_of_a_holder_that_do
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wait_returns_when_the_holder_changes() {
     let cluster = Cluster::start(1).await;
-    let a = join(&cluster.client(), "a", 1).await;
+    let a = campaign(&cluster.client(), "a", 1).await;
     let token = wait_active(&a).await.token;
-    // Call the replica directly, without the server's time limit, so that only a notification can end the
-    // wait.
-    let roles = cluster.at(0).replica().roles().unwrap();
+    // Call the replica directly, without the server's timeout, so that only a notification ends the wait.
+    let roles = cluster.replica(0).roles().unwrap();
     let mut changed = Box::pin(roles.changed(ROLE, token, false));
     tokio::select! {
         biased;
@@ -200,15 +199,14 @@ async fn wait_returns_when_the_holder_changes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_waits_for_the_expiry_of_a_grant_made_after_the_backup() {
     let cluster = Cluster::start(1).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let directory = tempfile::tempdir().unwrap();
     let (path, data) = (directory.path().join("backup"), directory.path().join("data"));
     let backup = cluster
-        .at(0)
-        .replica()
+        .replica(0)
         .backup(tokio::time::Instant::now() + LONG_TIMEOUT);
     std::fs::write(&path, backup.await.unwrap().flatten().collect::<Vec<u8>>()).unwrap();
-    let a = join(&cluster.client(), "a", 1).await;
+    let a = campaign(&cluster.client(), "a", 1).await;
     wait_active(&a).await;
     cluster.stop().await;
 
@@ -222,7 +220,7 @@ async fn a_restored_cluster_waits_for_the_expiry_of_a_grant_made_after_the_backu
     let builder = Coordinator::builder().name("r0").replicas(listed).data_dir(data);
     let builder = builder.bind("127.0.0.1").http("127.0.0.1:0").network(network);
     let restored = Box::pin(builder.start()).await.unwrap();
-    let next = wait_active(&join(&client, "b", 1).await).await;
+    let next = wait_active(&campaign(&client, "b", 1).await).await;
     let grant = state(&a).grant().unwrap();
     assert!(next.token > grant.token && Instant::now() > grant.deadline);
     Box::pin(restored.shutdown()).await;
@@ -246,7 +244,7 @@ async fn any_user_may_campaign_and_only_root_may_transfer() {
     let worker = client_of("worker");
     let invalid = worker.roles().campaign(ROLE, "a b").start().await;
     assert_eq!(invalid.unwrap_err().reason(), Some(v1::Reason::InvalidParameter));
-    let a = join(&worker, "a", 1).await;
+    let a = campaign(&worker, "a", 1).await;
     wait_active(&a).await;
     let denied = worker.roles().revoke(ROLE, None).await;
     assert!(matches!(denied, Err(Error::Denied { .. })), "{denied:?}");

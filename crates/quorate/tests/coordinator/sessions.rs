@@ -11,7 +11,7 @@ use quorate_client::{Client, SessionState};
 use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
 
-use crate::cluster::{Cluster, malformed_field, request_stream, rpc, trailer, until, with_timeout};
+use crate::cluster::{Cluster, malformed_field, request_stream, rpc, trailer, wait_for, with_timeout};
 
 fn worker(name: &str) -> v1::Worker {
     v1::Worker {
@@ -58,14 +58,14 @@ impl SessionStream {
             .map(|response| response.kind.unwrap()))
     }
 
-    pub(crate) async fn opened(&mut self) -> v1::SessionOpened {
+    pub(crate) async fn expect_opened(&mut self) -> v1::SessionOpened {
         match self.next().await.unwrap() {
             Some(ResponseKind::Opened(opened)) => opened,
             other => panic!("not opened: {other:?}"),
         }
     }
 
-    pub(crate) async fn closed(&mut self) -> v1::SessionClosed {
+    pub(crate) async fn expect_closed(&mut self) -> v1::SessionClosed {
         match self.next().await.unwrap() {
             Some(ResponseKind::Closed(closed)) => {
                 assert_eq!(self.next().await.unwrap(), None, "no message follows the close");
@@ -75,7 +75,7 @@ impl SessionStream {
         }
     }
 
-    pub(crate) async fn kept_alive(&mut self) {
+    pub(crate) async fn keep_alive(&mut self) {
         self.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
         match self.next().await.unwrap() {
             Some(ResponseKind::KeptAlive(kept)) => assert_eq!(kept.ttl_ms, LONG_TTL_MS),
@@ -112,7 +112,7 @@ async fn live_sessions(client: &Client) -> Vec<v1::Session> {
 }
 
 async fn wait_until_ended(client: &Client, session: u64) {
-    until("the session has ended", || async {
+    wait_for("the session has ended", || async {
         live_sessions(client)
             .await
             .iter()
@@ -144,9 +144,9 @@ async fn a_session_survives_a_leader_change_and_can_be_closed() {
         (Some(worker("q1")), 2_000)
     );
 
-    cluster.transfer().await;
+    cluster.transfer_leadership().await;
     let before = session.confirmed_until();
-    until("a keep-alive is confirmed by the new leader", || async {
+    wait_for("a keep-alive is confirmed by the new leader", || async {
         let ready = *session.state().borrow() == SessionState::Ready;
         (ready && session.confirmed_until() > before + Duration::from_secs(1)).then_some(())
     })
@@ -170,22 +170,22 @@ async fn a_second_session_of_a_worker_fences_the_first_at_once() {
     let client = cluster.client();
     let mut first = SessionStream::connect(&cluster, 0).await;
     first.send(RequestKind::Open(new_session("q1"))).await;
-    let old = first.opened().await;
+    let old = first.expect_opened().await;
     assert!(!old.resumed && old.session_id > 0 && old.ttl_ms == LONG_TTL_MS);
-    first.kept_alive().await;
-    first.kept_alive().await;
+    first.keep_alive().await;
+    first.keep_alive().await;
 
     let mut second = SessionStream::open(&cluster, 0, new_session("q1")).await;
-    let new = second.opened().await;
+    let new = second.expect_opened().await;
     assert!(new.epoch > old.epoch && new.session_id != old.session_id);
     // The first stream learns that it is fenced without sending a keepalive.
-    assert_eq!(first.closed().await.why(), Why::Fenced);
+    assert_eq!(first.expect_closed().await.why(), Why::Fenced);
     let mut again = SessionStream::open(&cluster, 0, resume(&old)).await;
-    assert_eq!(again.closed().await.why(), Why::Fenced, "resume is fenced");
+    assert_eq!(again.expect_closed().await.why(), Why::Fenced, "resume is fenced");
     assert_eq!(live_sessions(&client).await.len(), 1);
 
     second.send(RequestKind::Close(v1::CloseSession {})).await;
-    assert_eq!(second.closed().await.why(), Why::Closed);
+    assert_eq!(second.expect_closed().await.why(), Why::Closed);
     assert!(live_sessions(&client).await.is_empty());
     client.close().await;
     cluster.stop().await;
@@ -196,16 +196,16 @@ async fn a_broken_stream_ends_its_session_after_the_grace_period_unless_it_is_re
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let mut first = SessionStream::open(&cluster, 0, new_session("resumed")).await;
-    let resumed = first.opened().await;
+    let resumed = first.expect_opened().await;
     let mut old = SessionStream::open(&cluster, 0, new_session("moved")).await;
-    let moved = old.opened().await;
+    let moved = old.expect_opened().await;
     // The worker reconnects before its old connection is known to be dead.
     let mut moved_to = SessionStream::open(&cluster, 0, resume(&moved)).await;
-    assert!(moved_to.opened().await.resumed);
+    assert!(moved_to.expect_opened().await.resumed);
 
     drop(first);
     let mut again = SessionStream::open(&cluster, 0, resume(&resumed)).await;
-    let response = again.opened().await;
+    let response = again.expect_opened().await;
     assert!(response.resumed);
     assert_eq!(
         (response.session_id, response.epoch),
@@ -215,7 +215,7 @@ async fn a_broken_stream_ends_its_session_after_the_grace_period_unless_it_is_re
 
     // Both earlier streams broke before this one, so their grace periods end before this session expires.
     let mut lost = SessionStream::open(&cluster, 0, new_session("lost")).await;
-    let lost_session = lost.opened().await.session_id;
+    let lost_session = lost.expect_opened().await.session_id;
     drop(lost);
     wait_until_ended(&client, lost_session).await;
     let mut names: Vec<String> = live_sessions(&client)
@@ -225,8 +225,8 @@ async fn a_broken_stream_ends_its_session_after_the_grace_period_unless_it_is_re
         .collect();
     names.sort();
     assert_eq!(names, ["moved", "resumed"]);
-    again.kept_alive().await;
-    moved_to.kept_alive().await;
+    again.keep_alive().await;
+    moved_to.keep_alive().await;
 
     // A worker that half-closes its stream without closing the session is treated as crashed.
     let SessionStream {
@@ -248,8 +248,8 @@ async fn a_session_without_keepalives_expires_and_its_stream_is_notified() {
         ..new_session("q1")
     };
     let mut silent = SessionStream::open(&cluster, 0, open).await;
-    silent.opened().await;
-    assert_eq!(silent.closed().await.why(), Why::Fenced);
+    silent.expect_opened().await;
+    assert_eq!(silent.expect_closed().await.why(), Why::Fenced);
     cluster.stop().await;
 }
 
@@ -265,20 +265,20 @@ async fn a_leader_change_redirects_every_stream_to_the_new_leader() {
             new_session(&format!("q{number}")),
         )
         .await;
-        streams.push((stream.opened().await, stream));
+        streams.push((stream.expect_opened().await, stream));
     }
     let before = live_sessions(&client).await;
-    let leader = cluster.transfer().await;
+    let leader = cluster.transfer_leadership().await;
     for (opened, mut stream) in streams {
-        let closed = stream.closed().await;
+        let closed = stream.expect_closed().await;
         assert_eq!(closed.why(), Why::LeaderChanged);
         let hint = closed.leader.expect("the new leader is named");
         assert_eq!(
             (hint.node_id, &hint.address),
-            (cluster.node(leader), &cluster.members[leader].client_address)
+            (cluster.node_id(leader), &cluster.members[leader].client_address)
         );
         let mut stream = SessionStream::open(&cluster, leader, resume(&opened)).await;
-        let resumed = stream.opened().await;
+        let resumed = stream.expect_opened().await;
         assert!(resumed.resumed);
         assert_eq!(
             (resumed.session_id, resumed.epoch),
@@ -304,17 +304,17 @@ async fn a_leader_change_redirects_every_stream_to_the_new_leader() {
 async fn sessions_survive_a_graceful_restart_of_the_replica() {
     let mut cluster = Cluster::start(1).await;
     let mut stream = SessionStream::open(&cluster, 0, new_session("q1")).await;
-    let opened = stream.opened().await;
+    let opened = stream.expect_opened().await;
     let stopping = async {
-        cluster.stop_one(0).await;
+        cluster.stop_replica(0).await;
     };
-    let (closed, ()) = tokio::join!(stream.closed(), stopping);
+    let (closed, ()) = tokio::join!(stream.expect_closed(), stopping);
     assert_eq!((closed.why(), closed.leader), (Why::LeaderChanged, None));
-    cluster.start_one(0).await;
-    with_timeout(cluster.at(0).ready()).await.unwrap();
+    cluster.start_replica(0).await;
+    with_timeout(cluster.coordinator(0).ready()).await.unwrap();
     let mut stream = SessionStream::open(&cluster, 0, resume(&opened)).await;
-    assert!(stream.opened().await.resumed);
-    stream.kept_alive().await;
+    assert!(stream.expect_opened().await.resumed);
+    stream.keep_alive().await;
     cluster.stop().await;
 }
 
@@ -374,10 +374,10 @@ async fn invalid_streams_end_with_an_error_that_names_the_problem() {
         ..Default::default()
     };
     let mut stream = SessionStream::open(&cluster, 0, resume(&unknown)).await;
-    assert_eq!(stream.closed().await.why(), Why::Fenced);
+    assert_eq!(stream.expect_closed().await.why(), Why::Fenced);
 
     let mut stream = SessionStream::open(&cluster, 0, new_session("q1")).await;
-    stream.opened().await;
+    stream.expect_opened().await;
     stream.send(RequestKind::Open(new_session("q2"))).await;
     assert_eq!(
         malformed_field(&stream.next().await.expect_err("opened twice")),

@@ -1,4 +1,4 @@
-//! Tests shard views: the location of each segment of a shard, as sent to the shard's leading query node.
+//! Tests segment maps (`view` in the API): where a shard's segments are, as sent to the shard's leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,13 +19,13 @@ use crate::sessions::{SessionStream, new_session};
 struct QueryNode {
     stream: SessionStream,
     /// The location of each segment, with the name of the node that has it.
-    view: BTreeMap<u64, (Place, String)>,
+    segment_map: BTreeMap<u64, (Place, String)>,
     nodes: BTreeMap<u64, String>,
     /// Assignments that this node has not yet reported as loaded (`Held`).
     unconfirmed: Vec<v1::Assignment>,
-    released: Vec<v1::Work>,
-    /// The number of the latest view, which this node must confirm.
-    view_number: u64,
+    told_to_unload: Vec<v1::Work>,
+    /// The number of the latest segment map, which this node must confirm.
+    map_number: u64,
     reports: u64,
 }
 
@@ -35,14 +35,14 @@ impl QueryNode {
         open.worker.as_mut().unwrap().kind = v1::WorkerKind::QueryNode.into();
         open.takes_work = Some(v1::TakeWork { revision: 0 });
         let mut stream = SessionStream::open(cluster, 0, open).await;
-        stream.opened().await;
+        stream.expect_opened().await;
         Self {
             stream,
-            view: BTreeMap::new(),
+            segment_map: BTreeMap::new(),
             nodes: BTreeMap::new(),
             unconfirmed: Vec::new(),
-            released: Vec::new(),
-            view_number: 0,
+            told_to_unload: Vec::new(),
+            map_number: 0,
             reports: 0,
         }
     }
@@ -57,32 +57,33 @@ impl QueryNode {
         };
         for assignment in update.assignments {
             if assignment.release {
-                self.released.extend(assignment.work);
+                self.told_to_unload.extend(assignment.work);
             } else {
                 self.unconfirmed.push(assignment);
             }
         }
         for shard in update.shards {
             if shard.anew {
-                // This is a full view, which replaces the previous view.
-                self.view.clear();
+                // This is a full segment map, which replaces the previous one.
+                self.segment_map.clear();
             }
             let names = shard.nodes.into_iter().map(|node| (node.worker_id, node.name));
             self.nodes.extend(names);
             for id in shard.gone_segment_ids {
-                self.view.remove(&id);
+                self.segment_map.remove(&id);
             }
             for segment in shard.segments {
-                let at = self.nodes.get(&segment.worker_id).cloned().unwrap_or_default();
-                self.view.insert(segment.segment_id, (segment.place(), at));
+                let node = self.nodes.get(&segment.worker_id).cloned().unwrap_or_default();
+                self.segment_map
+                    .insert(segment.segment_id, (segment.place(), node));
             }
         }
-        self.view_number = self.view_number.max(update.view);
+        self.map_number = self.map_number.max(update.view);
         false
     }
 
     async fn wait_for_location(&mut self, segment: u64, place: Place, node: &str) {
-        while self.view.get(&segment) != Some(&(place, node.to_owned())) {
+        while self.segment_map.get(&segment) != Some(&(place, node.to_owned())) {
             self.receive().await;
         }
     }
@@ -108,8 +109,8 @@ impl QueryNode {
             .await;
     }
 
-    async fn confirm_view(&mut self) {
-        let view = self.view_number;
+    async fn confirm_segment_map(&mut self) {
+        let view = self.map_number;
         self.stream.send(RequestKind::Seen(v1::ViewSeen { view })).await;
     }
 }
@@ -169,7 +170,7 @@ async fn flushed_segment(client: &Client, collection_id: u64, fence: Fence, lead
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_keeps_a_segment_until_the_shard_leader_confirms_its_new_location() {
     let cluster = Cluster::start(1).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     let created = client.root().create_collection(collection("c")).await.unwrap();
     let collection_id = created.collection_id;
@@ -194,7 +195,7 @@ async fn a_node_keeps_a_segment_until_the_shard_leader_confirms_its_new_location
     q1.wait_for_location(segment, Place::Leader, "").await;
     q1.confirm_held(v1::WorkKind::QuerySegment).await;
     q1.wait_for_location(segment, Place::Node, "q1").await;
-    q1.confirm_view().await;
+    q1.confirm_segment_map().await;
 
     let mut q2 = QueryNode::open(&cluster, "q2").await;
     let to = v1::WhichWorker {
@@ -218,14 +219,14 @@ async fn a_node_keeps_a_segment_until_the_shard_leader_confirms_its_new_location
     q1.stream.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
     while !q1.receive().await {}
     assert!(
-        q1.released.is_empty(),
-        "q1 must keep the segment until the new view is confirmed"
+        q1.told_to_unload.is_empty(),
+        "q1 must keep the segment until the new segment map is confirmed"
     );
-    q1.confirm_view().await;
-    while q1.released.is_empty() {
+    q1.confirm_segment_map().await;
+    while q1.told_to_unload.is_empty() {
         q1.receive().await;
     }
-    assert_eq!(q1.released[0].segment_id, segment);
+    assert_eq!(q1.told_to_unload[0].segment_id, segment);
     client.close().await;
     cluster.stop().await;
 }

@@ -40,8 +40,7 @@ struct SlowLink {
 }
 
 impl SlowLink {
-    /// The client sends no pings, and its window is so large that it sends no window update while it receives
-    /// a value.
+    /// The client sends no pings, and its window is so large that receiving a value needs no window update.
     fn channel(&self, cluster: &Cluster) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{}", cluster.members[0].client_address));
         connect_lazy(&endpoint.unwrap(), Arc::new(self.clone()))
@@ -172,13 +171,13 @@ async fn the_rust_client_downloads_a_backup_whose_chunks_take_longer_than_its_de
 
 #[tokio::test]
 async fn a_pause_disconnects_only_a_lease_holder_under_a_lease_policy() {
-    let (plain, strict) = tokio::join!(Cluster::start(1), with_lease_policy());
+    let (lenient, strict) = tokio::join!(Cluster::start(1), with_lease_policy());
     let link = SlowLink::default();
-    let (plain_holder, strict_holder) = (link.channel(&plain), link.channel(&strict));
-    let _plain_lease = keep_alive(plain_holder.clone()).await;
+    let (lenient_holder, strict_holder) = (link.channel(&lenient), link.channel(&strict));
+    let _lenient_lease = keep_alive(lenient_holder.clone()).await;
     let mut strict_lease = keep_alive(strict_holder).await;
     let mut watches = [
-        watch_key(plain_holder).await,
+        watch_key(lenient_holder).await,
         watch_key(link.channel(&strict)).await,
     ];
 
@@ -189,7 +188,7 @@ async fn a_pause_disconnects_only_a_lease_holder_under_a_lease_policy() {
     with_timeout(strict_lease.message())
         .await
         .expect_err("the silent lease holder must be disconnected");
-    for (cluster, events) in [plain, strict].into_iter().zip(&mut watches) {
+    for (cluster, events) in [lenient, strict].into_iter().zip(&mut watches) {
         put(&cluster, 1).await;
         assert_eq!(next_value_bytes(events).await, 1);
         cluster.stop().await;

@@ -9,9 +9,9 @@ use quorate_api::v1::snapshots_client::SnapshotsClient;
 use tokio::time::Instant;
 use tonic::{Code, Streaming};
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, database, trailer, until, with_timeout};
+use crate::cluster::{Cluster, LONG_TIMEOUT, database, trailer, wait_for, with_timeout};
 
-async fn save(
+async fn download(
     cluster: &Cluster,
     number: usize,
 ) -> Result<Streaming<v1::SaveSnapshotResponse>, tonic::Status> {
@@ -21,7 +21,7 @@ async fn save(
 }
 
 /// Writes a few megabytes, so that a backup does not fit into a connection's buffers.
-async fn fill(cluster: &Cluster) {
+async fn write_megabytes(cluster: &Cluster) {
     let client = cluster.client();
     for number in 0..40 {
         let properties: BTreeMap<String, String> = (0..60)
@@ -40,15 +40,15 @@ async fn fill(cluster: &Cluster) {
 async fn the_leader_serves_a_backup_that_starts_with_its_summary() {
     let cluster = Cluster::start(3).await;
     // Two backups of one state are compared: the leader must make no background write between them.
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let status = save(&cluster, follower)
+    let status = download(&cluster, follower)
         .await
         .expect_err("a follower serves no backup");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
     assert!(trailer(&status, "quorate-leader-address").is_some(), "{status:?}");
 
-    let mut messages = save(&cluster, leader).await.unwrap();
+    let mut messages = download(&cluster, leader).await.unwrap();
     let first = with_timeout(messages.message())
         .await
         .unwrap()
@@ -81,7 +81,7 @@ async fn the_leader_serves_a_backup_that_starts_with_its_summary() {
     assert_eq!(names.len(), 3, "{names:?}");
 
     // The same backup through the library.
-    let backup = cluster.at(leader).replica().backup(Instant::now() + LONG_TIMEOUT);
+    let backup = cluster.replica(leader).backup(Instant::now() + LONG_TIMEOUT);
     let backup = backup.await.unwrap();
     assert_eq!(backup.cluster, contents.cluster);
     std::fs::write(&path, backup.flatten().collect::<Vec<u8>>()).unwrap();
@@ -92,9 +92,10 @@ async fn the_leader_serves_a_backup_that_starts_with_its_summary() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_downloads_block_only_other_downloads() {
     let cluster = Cluster::start(1).await;
-    fill(&cluster).await;
-    let (first, _second) = (save(&cluster, 0).await.unwrap(), save(&cluster, 0).await.unwrap());
-    let status = save(&cluster, 0).await.expect_err("two downloads are in flight");
+    write_megabytes(&cluster).await;
+    let first = download(&cluster, 0).await.unwrap();
+    let _second = download(&cluster, 0).await.unwrap();
+    let status = download(&cluster, 0).await.expect_err("two are in flight");
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
     let client = cluster.client();
@@ -105,8 +106,8 @@ async fn stalled_downloads_block_only_other_downloads() {
         .unwrap();
     client.close().await;
     drop(first);
-    let third = until("a download slot is free", || async {
-        save(&cluster, 0).await.ok()
+    let third = wait_for("a download slot is free", || async {
+        download(&cluster, 0).await.ok()
     })
     .await;
     drop(third);

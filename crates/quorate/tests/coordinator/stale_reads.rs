@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_api::v1;
 use quorate_types::NodeId;
 
-use crate::cluster::{Cluster, collection, database, until};
+use crate::cluster::{Cluster, collection, database, wait_for};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_replica_serves_stale_reads_and_reports_their_age() {
@@ -28,13 +28,13 @@ async fn every_replica_serves_stale_reads_and_reports_their_age() {
         .unwrap();
     let leader = cluster.leader().await;
     for number in 0..3 {
-        let stale = client.stale_root().at(NodeId(cluster.node(number)));
+        let stale = client.stale_root().pinned_to(NodeId(cluster.node_id(number)));
         let name = || "books".to_owned();
         let has = v1::HasCollectionRequest {
             name: name(),
             ..Default::default()
         };
-        let caught_up = until("the replica has caught up", || async {
+        let caught_up = wait_for("the replica has caught up", || async {
             let response = stale.has_collection(has.clone()).await.unwrap();
             (response.answer.position.unwrap().revision >= latest.revision).then_some(response)
         })

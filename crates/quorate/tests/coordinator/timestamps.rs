@@ -30,7 +30,7 @@ async fn open_stream(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_responds_in_order_and_an_invalid_count_ends_it() {
     let cluster = Cluster::start(1).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let (requests, mut responses) = open_stream(&cluster, 0).await;
     for count in 1..=5_000 {
         requests.send(v1::AllocTimestampRequest { count }).await.unwrap();
@@ -75,7 +75,7 @@ async fn a_stream_responds_in_order_and_an_invalid_count_ends_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_redirects_and_a_stream_ends_when_leadership_moves() {
     let cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let request = v1::AllocTimestampRequest { count: 1 };
     let mut unary = TimestampsClient::new(cluster.channel(follower));
@@ -86,7 +86,7 @@ async fn a_follower_redirects_and_a_stream_ends_when_leadership_moves() {
     let (requests, mut responses) = open_stream(&cluster, leader).await;
     requests.send(request).await.unwrap();
     assert!(with_timeout(responses.message()).await.unwrap().is_some());
-    let next = cluster.transfer().await;
+    let next = cluster.transfer_leadership().await;
     let redirect = with_timeout(responses.message()).await.unwrap_err();
     let address = cluster.members[next].client_address.as_str();
     assert_eq!(trailer(&redirect, "quorate-leader-address"), Some(address));
@@ -96,19 +96,19 @@ async fn a_follower_redirects_and_a_stream_ends_when_leadership_moves() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_increase_for_all_clients_across_planned_leader_changes() {
     let mut cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let clients: Vec<Client> = (0..3).map(|_| cluster.client()).collect();
     // 80 tasks request one timestamp at a time, and 10 tasks request 10,000.
     let load = TimestampLoad::start(&clients, (0..90).map(|task| if task < 80 { 1 } else { 10_000 }));
     for round in 0..4 {
         load.progress(5_000, LONG_TIMEOUT).await.unwrap();
         if round % 2 == 0 {
-            cluster.transfer().await;
+            cluster.transfer_leadership().await;
         } else {
             let leader = cluster.leader().await;
-            cluster.stop_one(leader).await;
-            cluster.start_one(leader).await;
-            with_timeout(cluster.at(leader).ready()).await.unwrap();
+            cluster.stop_replica(leader).await;
+            cluster.start_replica(leader).await;
+            with_timeout(cluster.coordinator(leader).ready()).await.unwrap();
         }
     }
     load.progress(5_000, LONG_TIMEOUT).await.unwrap();
@@ -138,7 +138,7 @@ async fn concurrent_callers_get_distinct_ids_from_few_log_entries() {
         all.extend(taken);
     }
     assert_eq!(all.len(), 500_500);
-    let position = cluster.at(0).replica().read_stale().unwrap().image.position();
+    let position = cluster.replica(0).read_stale().unwrap().image.applied_index();
     assert!(position.unwrap().0 < 100, "too many log entries: {position:?}");
     assert!(matches!(ids.take(0).await, Err(Error::Invalid { .. })));
     client.close().await;

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, ReservedPorts, database, rpc, until, with_timeout};
+use crate::cluster::{Cluster, ReservedPorts, database, rpc, wait_for, with_timeout};
 use crate::etcd;
 
 pub(crate) struct TestCa {
@@ -31,7 +31,7 @@ impl TestCa {
     }
 
     /// Issues a certificate with the common name `name`, and returns the paths of its files.
-    pub(crate) fn paths(&self, name: &str) -> Paths {
+    pub(crate) fn issue(&self, name: &str) -> Paths {
         let options = CertificateOptions {
             name,
             ..CertificateOptions::LOOPBACK
@@ -40,7 +40,7 @@ impl TestCa {
     }
 
     pub(crate) fn replica(&self, client_ca: Option<&Paths>) -> TlsFiles {
-        let Paths { cert, key, ca } = self.paths("replica");
+        let Paths { cert, key, ca } = self.issue("replica");
         let client_ca = client_ca.map(|paths| paths.ca.clone());
         TlsFiles {
             cert,
@@ -52,7 +52,7 @@ impl TestCa {
 
     pub(crate) fn client(&self, own: Option<&Paths>) -> quorate_client::TlsFiles {
         quorate_client::TlsFiles {
-            ca: self.paths("client").ca,
+            ca: self.issue("client").ca,
             identity: own.map(|own| (own.cert.clone(), own.key.clone())),
         }
     }
@@ -78,7 +78,7 @@ fn etcd_client(cluster: &Cluster, files: &quorate_client::TlsFiles) -> KvClient<
     KvClient::new(quorate_host::connect_lazy(&endpoint, network))
 }
 
-async fn value(client: &mut KvClient<Channel>, key: &str) -> Result<Vec<u8>, Status> {
+async fn get_value(client: &mut KvClient<Channel>, key: &str) -> Result<Vec<u8>, Status> {
     let request = etcd::get(key);
     let found = with_timeout(client.range(request)).await?.into_inner();
     Ok(found.kvs[0].value.to_vec())
@@ -101,11 +101,11 @@ async fn connection_error(cluster: &Cluster, files: Option<quorate_client::TlsFi
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_with_tls_serves_only_trusted_clients() {
     let (authority, workers) = (TestCa::new("cluster"), TestCa::new("workers"));
-    let worker = workers.paths("worker");
-    let cluster = Cluster::start_with(3, Some(authority.replica(Some(&worker)))).await;
+    let worker = workers.issue("worker");
+    let cluster = Cluster::start_with_tls(3, Some(authority.replica(Some(&worker)))).await;
     let trusted = client(&cluster, Some(authority.client(Some(&worker))));
     trusted.root().create_database(database("first")).await.unwrap();
-    let leader = cluster.transfer().await;
+    let leader = cluster.transfer_leadership().await;
     trusted.root().create_database(database("second")).await.unwrap();
 
     let cases = [
@@ -121,7 +121,7 @@ async fn a_cluster_with_tls_serves_only_trusted_clients() {
         ),
         (
             "certificate from another CA",
-            Some(authority.client(Some(&authority.paths("replica")))),
+            Some(authority.client(Some(&authority.issue("replica")))),
             "does not trust the CA of this side's",
         ),
         (
@@ -135,7 +135,7 @@ async fn a_cluster_with_tls_serves_only_trusted_clients() {
         assert!(line.contains(want), "{case}: {line}");
     }
     // The HTTP endpoints need no certificate.
-    let page = crate::http::get(cluster.at(leader).http_address().unwrap(), "/readyz").await;
+    let page = crate::http::get(cluster.http_address(leader), "/readyz").await;
     assert_eq!(page.code, 200);
     trusted.root().create_database(database("third")).await.unwrap();
     trusted.close().await;
@@ -166,19 +166,19 @@ async fn is_disconnected(network: &dyn Network, address: &str, greeting: &[u8]) 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
     let (authority, other) = (TestCa::new("cluster"), TestCa::new("another cluster"));
-    let cluster = Cluster::start_with(3, Some(authority.replica(None))).await;
+    let cluster = Cluster::start_with_tls(3, Some(authority.replica(None))).await;
     let leader = cluster.leader().await;
-    let term = cluster.at(leader).replica().status().leadership.term;
+    let term = cluster.replica(leader).status().leadership.term;
     let tls_network = |own: Option<&Paths>| {
         let files = quorate_tls::ClientFiles {
-            ca: authority.paths("ca").ca,
+            ca: authority.issue("ca").ca,
             identity: own.map(|own| (own.cert.clone(), own.key.clone())),
         };
         quorate_tls::ClientTls::load(&files)
             .unwrap()
             .network(Arc::new(Tcp))
     };
-    let foreign_cert = other.paths("replica");
+    let foreign_cert = other.issue("replica");
     let untrusted: [(&str, Arc<dyn Network>); 3] = [
         ("without TLS", Arc::new(Tcp)),
         ("without a certificate", tls_network(None)),
@@ -208,7 +208,7 @@ async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
         leader,
         "the connections caused no failover"
     );
-    assert_eq!(cluster.at(leader).replica().status().leadership.term, term);
+    assert_eq!(cluster.replica(leader).status().leadership.term, term);
     let client = client(&cluster, Some(authority.client(None)));
     client.root().create_database(database("after")).await.unwrap();
     client.close().await;
@@ -227,42 +227,42 @@ fn killable_runtime() -> Runtime {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crashed_leader_is_replaced_without_an_election_timeout_and_rejoins() {
     let authority = TestCa::new("cluster");
-    let mut cluster = Cluster::start_with(3, Some(authority.replica(None))).await;
+    let mut cluster = Cluster::start_with_tls(3, Some(authority.replica(None))).await;
     let client = client(&cluster, Some(authority.client(None)));
     client.root().create_database(database("before")).await.unwrap();
 
     // Move the leader to its own runtime, and then shut that runtime down to simulate a crash.
     let leader = cluster.leader().await;
     let runtime = killable_runtime();
-    cluster.stop_one(leader).await;
+    cluster.stop_replica(leader).await;
     let moved = runtime
         .spawn(cluster.builder(leader).start())
         .await
         .unwrap()
         .unwrap();
     with_timeout(moved.ready()).await.unwrap();
-    cluster.put(leader, moved);
+    cluster.insert_replica(leader, moved);
     while cluster.leader().await != leader {
-        cluster.transfer_to(leader).await;
+        cluster.transfer_leadership_to(leader).await;
     }
     client
         .root()
         .create_database(database("meanwhile"))
         .await
         .unwrap();
-    let dead = cluster.take(leader);
+    let dead = cluster.detach_replica(leader);
     runtime.shutdown_background();
     drop(dead);
     client.root().create_database(database("after")).await.unwrap();
     let successor = cluster.leader().await;
-    let change = until("the successor reports the leader change", || async {
-        cluster.at(successor).replica().status().last_change
+    let change = wait_for("the successor reports the leader change", || async {
+        cluster.replica(successor).status().last_change
     })
     .await;
     assert_eq!(change.reason.name(), "crash", "{change:?}");
 
-    cluster.start_one(leader).await;
-    with_timeout(cluster.at(leader).ready()).await.unwrap();
+    cluster.start_replica(leader).await;
+    with_timeout(cluster.coordinator(leader).ready()).await.unwrap();
     client.close().await;
     cluster.stop().await;
 }
@@ -271,10 +271,10 @@ async fn a_crashed_leader_is_replaced_without_an_election_timeout_and_rejoins() 
 async fn certificates_are_replaced_while_the_cluster_runs() {
     let (authority, next) = (TestCa::new("cluster"), TestCa::new("next"));
     let files = authority.replica(None);
-    let cluster = Cluster::start_with(1, Some(files.clone())).await;
+    let cluster = Cluster::start_with_tls(1, Some(files.clone())).await;
     let before = client(&cluster, Some(authority.client(None)));
     before.root().create_database(database("before")).await.unwrap();
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let mut etcd_before = etcd_client(&cluster, &authority.client(None));
     let put = etcd::put("k", "v");
     rpc(etcd_before.put(put)).await;
@@ -291,14 +291,14 @@ async fn certificates_are_replaced_while_the_cluster_runs() {
 
     // The etcd API is on the same port, and uses the same files.
     let mut etcd_after = etcd_client(&cluster, &next.client(None));
-    assert_eq!(value(&mut etcd_after, "k").await.unwrap(), b"v");
+    assert_eq!(get_value(&mut etcd_after, "k").await.unwrap(), b"v");
     assert_eq!(
-        value(&mut etcd_before, "k").await.unwrap(),
+        get_value(&mut etcd_before, "k").await.unwrap(),
         b"v",
         "the old connection stays open"
     );
     let mut outdated = etcd_client(&cluster, &authority.client(None));
-    let rejected = value(&mut outdated, "k").await.unwrap_err();
+    let rejected = get_value(&mut outdated, "k").await.unwrap_err();
     assert_eq!(rejected.code(), Code::Unavailable, "{rejected}");
 
     for client in [before, after] {

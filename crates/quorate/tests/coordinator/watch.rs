@@ -81,7 +81,7 @@ async fn a_watch_delivers_the_state_and_then_each_change_once_across_a_leader_ch
             .await
             .unwrap();
         if number == 10 {
-            cluster.transfer().await;
+            cluster.transfer_leadership().await;
         }
     }
     while received.len() < 21 {
@@ -116,7 +116,7 @@ async fn watch_at(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_resumes_at_any_replica_from_any_revision() {
     let cluster = Cluster::start(3).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     let root = client.root();
     let mut stream = watch_at(&cluster, cluster.leader().await, from_revision(0)).await;
@@ -186,7 +186,7 @@ async fn a_watch_resumes_at_any_replica_from_any_revision() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_carry_old_and_new_values_and_a_filtered_watch_reports_progress() {
     let cluster = Cluster::start(1).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     let root = client.root();
     let mut all = watch_at(&cluster, 0, from_revision(0)).await;
@@ -223,14 +223,14 @@ async fn events_carry_old_and_new_values_and_a_filtered_watch_reports_progress()
             );
         }
     }
-    let r = first.revision;
+    let base = first.revision;
     let (collection, partition) = (v1::ResourceKind::Collection, v1::ResourceKind::Partition);
     let want: BTreeMap<_, _> = [
-        ((r + 1, collection), (false, true)),
-        ((r + 1, partition), (false, true)),
-        ((r + 2, collection), (true, true)),
-        ((r + 3, collection), (true, false)),
-        ((r + 3, partition), (true, false)),
+        ((base + 1, collection), (false, true)),
+        ((base + 1, partition), (false, true)),
+        ((base + 2, collection), (true, true)),
+        ((base + 3, collection), (true, false)),
+        ((base + 3, partition), (true, false)),
     ]
     .into();
     assert_eq!(seen, want);
@@ -238,7 +238,7 @@ async fn events_carry_old_and_new_values_and_a_filtered_watch_reports_progress()
     let progress = receive(&mut sessions_only).await;
     assert_eq!(
         (progress.revision, progress.events.len(), progress.synced),
-        (r + 3, 0, false)
+        (base + 3, 0, false)
     );
     client.close().await;
     cluster.stop().await;
@@ -262,7 +262,7 @@ fn many_partitions(name: &str) -> v1::CreateCollectionRequest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revision() {
     let cluster = Cluster::start(1).await;
-    cluster.settled().await;
+    cluster.wait_until_idle().await;
     let client = cluster.client();
     let root = client.root();
     // This watch is not read meanwhile, and must not block the writes.
@@ -301,8 +301,7 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
         "the cancellation is the last message"
     );
 
-    // From the oldest retained revision on, all changes are available, and no revision is split across
-    // messages.
+    // All changes since the oldest retained revision are available, and no revision spans two messages.
     let mut stream = watch_at(&cluster, 0, from_revision(oldest)).await;
     let mut next = oldest;
     while next <= latest.revision {

@@ -39,7 +39,7 @@ async fn ten_thousand_writes_of_the_client_are_each_executed_once() {
         };
         responses.push(tokio::spawn(writes.send(request).await.unwrap()));
         if number == 5_000 {
-            cluster.transfer().await;
+            cluster.transfer_leadership().await;
         }
     }
     let mut ids = Vec::new();
@@ -165,7 +165,7 @@ async fn a_stream_ends_with_a_redirect_when_its_replica_loses_leadership() {
         .await
         .unwrap();
     assert_eq!(receive(&mut responses).await.tag, 1);
-    let leader = cluster.transfer().await;
+    let leader = cluster.transfer_leadership().await;
     let status = loop {
         match with_timeout(responses.message()).await {
             Ok(Some(_)) => {}

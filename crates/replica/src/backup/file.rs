@@ -5,20 +5,20 @@ use std::path::Path;
 
 use bytes::Bytes;
 use quorate_format::envelope;
-use quorate_format::raft::{Membership, Small}; // `Small` provides the decoder `Membership::open`.
+use quorate_format::raft::{Membership, RaftMetadata};
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::{BackupHeader, SnapshotRecord};
-use quorate_machine::{Counts, Image, Machine};
+use quorate_machine::{Counts, Machine, StateImage};
 use quorate_store::SnapshotFile;
 use quorate_types::{ClusterId, LogTime, Member, Position, Revision};
 
 use super::error::BackupError;
 
-/// The release name in a backup is truncated to this many characters.
-const RELEASE_MAX: usize = 64;
+/// The version string in a backup is truncated to this many characters.
+const VERSION_CHARS_MAX: usize = 64;
 /// The highest index and term that are accepted. No real cluster gets this far, and the limit leaves a
 /// restored cluster room to increment both without overflow.
-const COUNTER_MAX: u64 = u64::MAX / 2;
+const INDEX_AND_TERM_MAX: u64 = u64::MAX / 2;
 
 /// A summary of a backup's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct BackupContents {
     pub format: u16,
     /// The cluster that the backup was taken from.
     pub cluster: ClusterId,
-    /// The release of the replica that wrote it.
+    /// The Quorate version of the replica that wrote it.
     pub release: String,
     /// The members of that cluster, if the backup records them.
     pub members: Vec<Member>,
@@ -57,43 +57,43 @@ pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
     read(path).map(|(contents, _)| contents)
 }
 
-pub(super) fn read(path: &Path) -> Result<(BackupContents, Image), BackupError> {
+pub(super) fn read(path: &Path) -> Result<(BackupContents, StateImage), BackupError> {
     let (header, mut file) = open(path)?;
     let invalid_records = |cause| BackupError::Records {
         path: path.to_owned(),
         cause,
     };
     let image = Machine::restore(file.by_ref()).map_err(invalid_records)?.image();
-    let no_backup = |what| BackupError::NoBackup {
+    let not_a_backup = |what| BackupError::NoBackup {
         path: path.to_owned(),
         what,
     };
-    let (Some(end), Some(last)) = (file.end(), file.meta().last) else {
-        return Err(no_backup(
+    let (Some(end), Some(last)) = (file.summary(), file.meta().last) else {
+        return Err(not_a_backup(
             "it does not record the log position at which it was taken",
         ));
     };
-    if image.position() != Some(last.index) {
-        return Err(no_backup(
+    if image.applied_index() != Some(last.index) {
+        return Err(not_a_backup(
             "the log position of its state differs from the one in its header",
         ));
     }
-    if last.index.0 > COUNTER_MAX || last.term.0 > COUNTER_MAX {
-        return Err(no_backup("its log index or term is implausibly large"));
+    if last.index.0 > INDEX_AND_TERM_MAX || last.term.0 > INDEX_AND_TERM_MAX {
+        return Err(not_a_backup("its log index or term is implausibly large"));
     }
     let membership = &file.meta().membership;
     let members = if membership.is_empty() {
         Vec::new()
     } else {
-        let read = Membership::open(membership);
-        read.map_err(|_| no_backup("its member list cannot be read"))?
+        let read = Membership::decode(membership);
+        read.map_err(|_| not_a_backup("its member list cannot be read"))?
             .members
     };
     let contents = BackupContents {
         format: file.format(),
         cluster: ClusterId::from_bytes(&header.cluster_id)
-            .ok_or_else(|| no_backup("it has no cluster id"))?,
-        release: header.release.chars().take(RELEASE_MAX).collect(),
+            .ok_or_else(|| not_a_backup("it has no cluster id"))?,
+        release: header.release.chars().take(VERSION_CHARS_MAX).collect(),
         members,
         last,
         revision: image.revision(),
@@ -109,12 +109,12 @@ pub(super) fn read(path: &Path) -> Result<(BackupContents, Image), BackupError> 
 }
 
 fn open(path: &Path) -> Result<(BackupHeader, SnapshotFile), BackupError> {
-    let no_backup = |what| BackupError::NoBackup {
+    let not_a_backup = |what| BackupError::NoBackup {
         path: path.to_owned(),
         what,
     };
     if fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() == 0) {
-        return Err(no_backup("it is empty"));
+        return Err(not_a_backup("it is empty"));
     }
     let failed = |cause| BackupError::File {
         path: path.to_owned(),
@@ -122,12 +122,12 @@ fn open(path: &Path) -> Result<(BackupHeader, SnapshotFile), BackupError> {
     };
     let mut file = SnapshotFile::open(path).map_err(failed)?;
     let first = file.next().transpose().map_err(failed)?;
-    let read = |first: Bytes| envelope::open::<SnapshotRecord>(&first).ok()?.record;
+    let read = |first: Bytes| envelope::decode::<SnapshotRecord>(&first).ok()?.record;
     match first.and_then(read) {
         Some(Record::Backup(header)) => Ok((header, file)),
-        Some(Record::Header(_)) => Err(no_backup(
+        Some(Record::Header(_)) => Err(not_a_backup(
             "it is a snapshot from a replica's data directory; use `quorate snapshot save` to make a backup",
         )),
-        _ => Err(no_backup("it does not start with a backup header")),
+        _ => Err(not_a_backup("it does not start with a backup header")),
     }
 }

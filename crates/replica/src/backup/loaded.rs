@@ -1,8 +1,8 @@
-//! Holds a backup or an etcd import in memory, as an [`Image`] (a read-only state), until it is restored.
+//! Holds a backup or an etcd import in memory, as an [`StateImage`] (a read-only state), until it is restored.
 
 use std::path::Path;
 
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_types::{ClusterId, Index, NodeId, Position, Term};
 
 use super::error::BackupError;
@@ -12,7 +12,7 @@ use super::file::{self, BackupContents};
 #[derive(Debug, Clone)]
 pub struct LoadedBackup {
     contents: BackupContents,
-    image: Image,
+    image: StateImage,
 }
 
 impl LoadedBackup {
@@ -25,7 +25,7 @@ impl LoadedBackup {
     /// Wraps a state that was imported from the file with this SHA-256. Different files give different
     /// cluster ids.
     #[must_use]
-    pub fn imported(image: Image, sha256: &[u8; 32]) -> Self {
+    pub fn imported(image: StateImage, sha256: &[u8; 32]) -> Self {
         let contents = BackupContents {
             format: 0,
             cluster: ClusterId(u128::from_be_bytes(std::array::from_fn(|at| sha256[at]))),
@@ -34,7 +34,7 @@ impl LoadedBackup {
             last: Position {
                 term: Term(1),
                 leader: NodeId(1),
-                index: image.position().unwrap_or(Index(0)),
+                index: image.applied_index().unwrap_or(Index(0)),
             },
             revision: image.revision(),
             log_time: image.log_time(),
@@ -73,7 +73,7 @@ impl LoadedBackup {
 
     /// The state.
     #[must_use]
-    pub fn image(&self) -> &Image {
+    pub fn image(&self) -> &StateImage {
         &self.image
     }
 }

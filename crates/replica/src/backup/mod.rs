@@ -23,4 +23,4 @@ pub use restore::{Restored, restore};
 pub use save::Backup;
 pub use sealed::SealedBackup;
 
-pub(crate) use restore::durable;
+pub(crate) use restore::write_durably;

@@ -13,14 +13,14 @@ use super::file::BackupContents;
 use crate::base::config::MemberConfig;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Plan {
+pub(super) struct NewCluster {
     pub(super) cluster: ClusterId,
     pub(super) members: BTreeMap<NodeId, Member>,
 }
 
 /// Plans a cluster of `replicas`, which must be sorted by name.
-pub(super) fn plan(backup: &BackupContents, replicas: &[MemberConfig], token: &str) -> Plan {
-    let mut hash = Hash::new("a restored cluster");
+pub(super) fn plan(backup: &BackupContents, replicas: &[MemberConfig], token: &str) -> NewCluster {
+    let mut hash = FieldHasher::new("a restored cluster");
     hash.field(&backup.cluster.to_bytes())
         .field(&backup.digest.to_be_bytes())
         .field(&backup.crc.to_be_bytes())
@@ -33,7 +33,7 @@ pub(super) fn plan(backup: &BackupContents, replicas: &[MemberConfig], token: &s
     }
     let cluster = ClusterId(hash.0.digest128());
     let member = |(node, config): (u64, &MemberConfig)| {
-        let mut hash = Hash::new("a restored directory");
+        let mut hash = FieldHasher::new("a restored directory");
         hash.field(&cluster.to_bytes()).field(&node.to_be_bytes());
         let member = Member {
             node: NodeId(node),
@@ -45,16 +45,16 @@ pub(super) fn plan(backup: &BackupContents, replicas: &[MemberConfig], token: &s
         };
         (NodeId(node), member)
     };
-    Plan {
+    NewCluster {
         cluster,
         members: (1..).zip(replicas).map(member).collect(),
     }
 }
 
 /// Prefixes each field with its length, so that different lists of fields give different input.
-struct Hash(Xxh3);
+struct FieldHasher(Xxh3);
 
-impl Hash {
+impl FieldHasher {
     fn new(domain: &str) -> Self {
         let mut hash = Self(Xxh3::new());
         hash.field(domain.as_bytes());

@@ -10,8 +10,8 @@
 
 use std::path::Path;
 
-use quorate_format::raft::{Membership, Small};
-use quorate_machine::Image;
+use quorate_format::raft::{Membership, RaftMetadata};
+use quorate_machine::StateImage;
 use quorate_store::{
     DiskStore, Identity, NewDirectory, RECORDS_PER_WRITE, SnapshotMeta, Store, StoreError, Vote,
 };
@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use super::error::BackupError;
 use super::file::BackupContents;
 use super::loaded::LoadedBackup;
-use super::plan::{Plan, plan};
+use super::plan::{NewCluster, plan};
 use crate::base::config::{MemberConfig, ReplicaConfig};
 
 /// The result of a restore.
@@ -71,7 +71,7 @@ impl LoadedBackup {
         };
         let new = NewDirectory::begin(data_dir, &identity)?;
         let store = new.open().await?;
-        let written = populate(&store, self.image(), self.contents().last, &plan).await;
+        let written = write_store(&store, self.image(), self.contents().last, &plan).await;
         store.close().await;
         written?;
         new.finish()?;
@@ -89,12 +89,17 @@ fn sorted_members(name: &MemberName, listed: &[MemberConfig]) -> Result<Vec<Memb
     Ok(config.checked()?.listed)
 }
 
-async fn populate(store: &DiskStore, image: &Image, last: Position, plan: &Plan) -> Result<(), BackupError> {
-    let membership = Membership::of_voters(plan.members.values().cloned());
+async fn write_store(
+    store: &DiskStore,
+    image: &StateImage,
+    last: Position,
+    cluster: &NewCluster,
+) -> Result<(), BackupError> {
+    let membership = Membership::of_voters(cluster.members.values().cloned());
     let meta = SnapshotMeta {
         last: Some(last),
         membership_position: Some(last),
-        membership: membership.seal(),
+        membership: membership.encode(),
     };
     let mut writer = store.create_snapshot(meta).await?;
     let mut records = image.snapshot_records().peekable();
@@ -109,13 +114,15 @@ async fn populate(store: &DiskStore, image: &Image, last: Position, plan: &Plan)
         node: last.leader,
         committed: false,
     };
-    durable(|done| store.save_vote(vote, done)).await?;
-    durable(|done| store.purge_upto(last, done)).await?;
+    write_durably(|done| store.save_vote(vote, done)).await?;
+    write_durably(|done| store.purge_upto(last, done)).await?;
     Ok(())
 }
 
 /// Starts a store write that takes a completion callback, and waits until the write is durable.
-pub(crate) async fn durable(write: impl FnOnce(quorate_store::Done)) -> Result<(), StoreError> {
+pub(crate) async fn write_durably(
+    write: impl FnOnce(quorate_store::WriteCallback),
+) -> Result<(), StoreError> {
     let (sender, receiver) = oneshot::channel();
     // The send fails only if the caller was cancelled.
     write(Box::new(move |result| _ = sender.send(result)));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_format::envelope;
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::{BackupHeader, SnapshotRecord};
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_store::{SnapshotEncoder, SnapshotMeta, Store};
 use quorate_types::{ClusterId, Index, Position};
 
@@ -22,7 +22,7 @@ pub struct Backup {
     /// The cluster that the backup is taken from.
     pub cluster: ClusterId,
     /// A read-only view of the state that the backup contains.
-    pub image: Image,
+    pub image: StateImage,
     header_record: Bytes,
     meta: SnapshotMeta,
     records: Box<dyn Iterator<Item = Bytes> + Send>,
@@ -46,7 +46,7 @@ async fn find_position(store: &dyn Store, index: Index) -> Result<Option<Positio
 
 /// The file's metadata, with the membership as of `last` if this replica still has it.
 fn meta(store: &dyn Store, last: Position) -> SnapshotMeta {
-    let memberships = store.facts().memberships; // `facts` is the store's metadata.
+    let memberships = store.metadata().memberships;
     let effective = memberships
         .into_iter()
         .rfind(|record| record.position.index <= last.index);
@@ -66,28 +66,28 @@ impl Backup {
     /// Starts a backup of `image`. `None` if a snapshot has replaced the image's log entry meanwhile: take a
     /// newer image.
     pub(crate) async fn from_image(
-        image: Image,
+        image: StateImage,
         cluster: ClusterId,
         release: &str,
         store: &dyn Store,
     ) -> Result<Option<Self>, Unavailable> {
-        let index = image.position().ok_or(Unavailable::Stopped)?;
+        let index = image.applied_index().ok_or(Unavailable::Stopped)?;
         let last = find_position(store, index).await?;
         Ok(last.map(|last| Self::new(cluster, release, meta(store, last), image)))
     }
 
-    pub(super) fn new(cluster: ClusterId, release: &str, meta: SnapshotMeta, image: Image) -> Self {
+    pub(super) fn new(cluster: ClusterId, release: &str, meta: SnapshotMeta, image: StateImage) -> Self {
         let header = BackupHeader {
             cluster_id: Bytes::copy_from_slice(&cluster.to_bytes()),
             release: release.to_owned(),
         };
-        let header_record = envelope::seal(&SnapshotRecord {
+        let header_record = envelope::encode(&SnapshotRecord {
             record: Some(Record::Backup(header)),
         });
         Self::begin(cluster, header_record, meta, image)
     }
 
-    fn begin(cluster: ClusterId, header_record: Bytes, meta: SnapshotMeta, image: Image) -> Self {
+    fn begin(cluster: ClusterId, header_record: Bytes, meta: SnapshotMeta, image: StateImage) -> Self {
         let mut encoded = Vec::new();
         let encoder = SnapshotEncoder::new(meta.clone(), &mut encoded);
         Self {
@@ -101,7 +101,7 @@ impl Backup {
         }
     }
 
-    pub(super) fn restarted(&self) -> Self {
+    pub(super) fn rewound(&self) -> Self {
         let (header_record, meta) = (self.header_record.clone(), self.meta.clone());
         Self::begin(self.cluster, header_record, meta, self.image.clone())
     }

@@ -1,10 +1,10 @@
 //! Frames a backup as etcd's clients expect it: the size first, and a SHA-256 of the content last.
 //!
-//! The content is an ordinary [`Backup`], not etcd's file format. `quorate_store::Trailer` describes the
+//! The content is an ordinary [`Backup`], not etcd's file format. `quorate_store::EtcdTrailer` describes the
 //! bytes after it.
 
 use bytes::Bytes;
-use quorate_store::Trailer;
+use quorate_store::EtcdTrailer;
 
 use super::save::Backup;
 
@@ -13,7 +13,7 @@ pub struct SealedBackup {
     bytes: u64,
     backup: Backup,
     /// `None` once the trailer has been returned.
-    trailer: Option<Trailer>,
+    trailer: Option<EtcdTrailer>,
 }
 
 impl Backup {
@@ -21,14 +21,14 @@ impl Backup {
     /// Encodes the backup once in advance to compute its size, yielding between chunks.
     pub async fn sealed(self) -> SealedBackup {
         let mut bytes = 0;
-        for chunk in self.restarted() {
+        for chunk in self.rewound() {
             bytes += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
             tokio::task::yield_now().await;
         }
         SealedBackup {
-            bytes: bytes + Trailer::length(bytes),
-            backup: self.restarted(),
-            trailer: Some(Trailer::new()),
+            bytes: bytes + EtcdTrailer::length(bytes),
+            backup: self.rewound(),
+            trailer: Some(EtcdTrailer::new()),
         }
     }
 }
@@ -46,7 +46,7 @@ impl Iterator for SealedBackup {
 
     fn next(&mut self) -> Option<Bytes> {
         let Some(chunk) = self.backup.next() else {
-            return self.trailer.take().map(Trailer::finish);
+            return self.trailer.take().map(EtcdTrailer::finish);
         };
         if let Some(trailer) = &mut self.trailer {
             trailer.update(&chunk);

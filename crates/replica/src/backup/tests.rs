@@ -10,15 +10,15 @@ use quorate_coordinator::CreateDatabase;
 use quorate_format::envelope;
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::{BackupHeader, SnapshotRecord};
-use quorate_machine::{Command, Image, Machine};
+use quorate_machine::{Command, Machine, StateImage};
 use quorate_store::{DiskOptions, DiskStore, SnapshotEncoder, SnapshotMeta, Store};
-use quorate_types::{ClusterId, Index, MemberName, NodeId, Position, Term, chain};
+use quorate_types::{ClusterId, Index, MemberName, NodeId, Position, Term, format_error_chain};
 use tempfile::TempDir;
 
 use super::save::CHUNK_BYTES;
 use super::*;
 use crate::base::config::MemberConfig;
-use crate::consensus::snapshot_meta as meta;
+use crate::consensus::to_raft_meta;
 
 fn at(index: u64) -> Position {
     Position {
@@ -28,7 +28,7 @@ fn at(index: u64) -> Position {
     }
 }
 
-fn image(last: u64) -> Image {
+fn image(last: u64) -> StateImage {
     let mut machine = Machine::genesis();
     for index in 0..=last {
         machine.skip(Index(index)).unwrap();
@@ -63,16 +63,16 @@ fn id_record(cluster_id: &[u8]) -> Bytes {
         cluster_id: Bytes::copy_from_slice(cluster_id),
         release: String::new(),
     };
-    envelope::seal(&SnapshotRecord {
+    envelope::encode(&SnapshotRecord {
         record: Some(Record::Backup(header)),
     })
 }
 
-fn inspected(bytes: &[u8]) -> Result<BackupContents, String> {
+fn inspect_bytes(bytes: &[u8]) -> Result<BackupContents, String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     fs::write(&path, bytes).unwrap();
-    inspect(&path).map_err(|error| chain(&error))
+    inspect(&path).map_err(|error| format_error_chain(&error))
 }
 
 fn listed(names: &[&str]) -> Vec<MemberConfig> {
@@ -88,7 +88,7 @@ fn listed(names: &[&str]) -> Vec<MemberConfig> {
 #[test]
 fn inspect_reports_the_contents_of_a_backup() {
     let (bytes, image) = (backup(), image(9));
-    let contents = inspected(&bytes).unwrap();
+    let contents = inspect_bytes(&bytes).unwrap();
     assert_eq!(
         (contents.cluster, contents.release.as_str()),
         (ClusterId(7), "1.2.3")
@@ -117,11 +117,11 @@ fn every_flipped_bit_and_truncation_is_detected() {
     for at in 0..bytes.len() {
         let mut flipped = bytes.clone();
         flipped[at] ^= 1 << (at % 8);
-        assert!(inspected(&flipped).is_err(), "flipped bit in byte {at}");
-        let line = inspected(&bytes[..at]).unwrap_err();
+        assert!(inspect_bytes(&flipped).is_err(), "flipped bit in byte {at}");
+        let line = inspect_bytes(&bytes[..at]).unwrap_err();
         assert!(!line.contains('\n') && line.len() < 400, "{at} bytes: {line}");
     }
-    assert!(inspected(&[&bytes[..], b"x"].concat()).is_err());
+    assert!(inspect_bytes(&[&bytes[..], b"x"].concat()).is_err());
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn an_invalid_backup_gives_a_one_line_error() {
             "it does not start with a backup header",
         ),
         (
-            "a record of a later release",
+            "a record of a later version",
             file_of(good(), [id_record(&[7; 16]), Bytes::from_static(b"\x02later")]),
             "format 2",
         ),
@@ -211,7 +211,7 @@ fn an_invalid_backup_gives_a_one_line_error() {
         ),
     ];
     for (case, bytes, want) in cases {
-        let line = inspected(&bytes).unwrap_err();
+        let line = inspect_bytes(&bytes).unwrap_err();
         assert!(line.contains(want) && !line.contains('\n'), "{case}: {line}");
     }
 }
@@ -241,7 +241,7 @@ fn a_large_state_comes_in_bounded_chunks() {
     let (last, full) = chunks.split_last().unwrap();
     assert!(full.len() > 8 && full.iter().all(|chunk| chunk.len() == CHUNK_BYTES));
     assert!(!last.is_empty() && last.len() <= CHUNK_BYTES);
-    let contents = inspected(&chunks.concat()).unwrap();
+    let contents = inspect_bytes(&chunks.concat()).unwrap();
     assert_eq!(
         (contents.digest, contents.counts),
         (image.digest(), image.counts())
@@ -249,7 +249,7 @@ fn a_large_state_comes_in_bounded_chunks() {
 }
 
 #[tokio::test]
-async fn a_sealed_backup_is_the_backup_followed_by_a_checksum() {
+async fn a_backup_for_etcd_clients_is_the_backup_followed_by_a_checksum() {
     let plain = backup();
     let new_backup = || Backup::new(ClusterId(7), "1.2.3", meta_at(Some(at(9))), image(9));
     let mut partly_read = new_backup();
@@ -262,10 +262,10 @@ async fn a_sealed_backup_is_the_backup_followed_by_a_checksum() {
         assert_eq!((whole.len() as u64, whole.len() % 512), (bytes, 32)); // Padding, then a SHA-256.
         assert_eq!(whole[..plain.len()], plain);
         assert_eq!(chunks.len(), 2, "the checksum is a separate chunk");
-        assert_eq!(inspected(&whole).unwrap(), inspected(&plain).unwrap());
+        assert_eq!(inspect_bytes(&whole).unwrap(), inspect_bytes(&plain).unwrap());
         let mut flipped = whole.clone();
         *flipped.last_mut().unwrap() ^= 1;
-        assert!(inspected(&flipped).unwrap_err().contains("trailing bytes"));
+        assert!(inspect_bytes(&flipped).unwrap_err().contains("trailing bytes"));
     }
     let fixture = Fixture::new();
     let restored = fixture.restore("plain", "a", "").await.unwrap();
@@ -311,7 +311,7 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
         assert_ne!(restored.cluster, ClusterId(7), "the cluster id is new");
         let path = fixture.directory.path().join(name);
         let store = DiskStore::open(&path, DiskOptions::default()).await.unwrap();
-        let identity = store.facts().identity.unwrap();
+        let identity = store.metadata().identity.unwrap();
         assert_eq!(
             (identity.cluster, identity.node),
             (restored.cluster, restored.node)
@@ -320,7 +320,7 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
         assert_eq!((state.last, state.purged), (Some(at(9)), Some(at(9))));
         assert!(state.vote.is_some_and(|vote| vote.term == Term(3)));
         let mut reader = store.open_snapshot().await.unwrap().unwrap();
-        let meta = meta(&reader.snapshot().meta).unwrap();
+        let meta = to_raft_meta(&reader.snapshot().meta).unwrap();
         let members = meta.last_membership.membership().clone();
         assert_eq!(
             members.get_node(&restored.node).unwrap().incarnation,
@@ -358,12 +358,12 @@ async fn a_failed_restore_leaves_nothing_behind() {
         ("a path below a file", "file/below", "a", "is not a directory"),
         ("an unlisted name", "new", "x", "is not in the list"),
     ] {
-        let line = chain(&fixture.restore(subdirectory, name, "").await.unwrap_err());
+        let line = format_error_chain(&fixture.restore(subdirectory, name, "").await.unwrap_err());
         assert!(line.contains(want), "{case}: {line}");
         assert_eq!(names(), before, "{case}");
     }
     fs::write(&fixture.file, &backup()[..300]).unwrap();
-    let line = chain(&fixture.restore("new", "a", "").await.unwrap_err());
+    let line = format_error_chain(&fixture.restore("new", "a", "").await.unwrap_err());
     assert!(line.contains("ends too early"), "{line}");
     assert_eq!(names(), before);
 }

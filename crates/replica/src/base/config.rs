@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::{Clock, Listener, Network};
-use quorate_types::limits::GROUP_SIZES;
+use quorate_types::limits::CLUSTER_SIZES;
 use quorate_types::{AddressError, MemberName, check_address};
 
 use super::profile::Profile;
@@ -20,8 +20,8 @@ pub struct ReplicaConfig {
     pub listed: Vec<MemberConfig>,
     /// Never form a cluster, only join one. The list may then have any length.
     pub joins: bool,
-    /// Follow etcd's rules for members: join only after being added, publish a changed name or client
-    /// address, and allow two or four initial members. With `joins`, it may list only itself to restart.
+    /// Follow etcd's rules for members: join only after `member add`, publish a changed name or client
+    /// address, and allow two or four initial members. A restart with `joins` may list only this replica.
     pub etcd_membership: bool,
     /// The domain of the headless Service, if the replicas are the pods of a StatefulSet: `NAME-N` is at
     /// `NAME-N.DOMAIN`.
@@ -120,7 +120,7 @@ pub struct NetworkAndClock {
 pub enum ConfigError {
     /// The list does not have one, three or five replicas.
     #[error(
-        "{0} replicas are listed; list 1, 3 or 5 (an even number tolerates no more failures than the odd one below)"
+        "{0} replicas are listed; list 1, 3 or 5 (an even number adds a replica, but no fault tolerance)"
     )]
     GroupSize(usize),
     /// A joining replica lists no other replica.
@@ -145,7 +145,7 @@ pub enum ConfigError {
         cause: AddressError,
     },
     /// An address is listed twice.
-    #[error("the address {0} is listed twice; every listener needs its own")]
+    #[error("the address {0} is listed twice; every listener needs its own address")]
     AddressTwice(String),
 }
 
@@ -183,7 +183,7 @@ impl ReplicaConfig {
             return Err(ConfigError::NobodyToJoin);
         }
         let is_allowed_even = self.etcd_membership && [2, 4].contains(&self.listed.len());
-        if !self.joins && !is_allowed_even && !GROUP_SIZES.contains(&self.listed.len()) {
+        if !self.joins && !is_allowed_even && !CLUSTER_SIZES.contains(&self.listed.len()) {
             return Err(ConfigError::GroupSize(self.listed.len()));
         }
         self.listed.sort_unstable();
@@ -231,14 +231,14 @@ mod tests {
         }
     }
 
-    fn config(me: &str, group: &[&str]) -> ReplicaConfig {
-        ReplicaConfig::new(name(me), group.iter().map(|replica| listed(replica)).collect())
+    fn config(me: &str, names: &[&str]) -> ReplicaConfig {
+        ReplicaConfig::new(name(me), names.iter().map(|replica| listed(replica)).collect())
     }
 
     #[test]
     fn valid_lists_are_accepted_and_sorted() {
-        for group in [&["a"][..], &["c", "a", "b"], &["a", "b", "c", "d", "e"]] {
-            let checked = config("a", group).checked().expect("a good list");
+        for names in [&["a"][..], &["c", "a", "b"], &["a", "b", "c", "d", "e"]] {
+            let checked = config("a", names).checked().expect("a good list");
             assert!(checked.listed.is_sorted());
         }
         let joins = ReplicaConfig {

@@ -1,4 +1,4 @@
-//! The public types that describe the leader, a replica's role, and leader changes.
+//! The public types that describe the leader, a replica's Raft role, and leader changes.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub struct Leader {
 
 /// The state of a replica's connection to the leader, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Contact {
+pub enum ContactState {
     /// The replica leads, or receives a leader's heartbeats.
     Good,
     /// Several heartbeats are missing, as they are during a failover.
@@ -40,7 +40,7 @@ pub enum Contact {
     Lost,
 }
 
-impl Contact {
+impl ContactState {
     /// Whether clients are better served by another replica.
     #[must_use]
     pub fn is_cut_off(self) -> bool {
@@ -89,10 +89,10 @@ pub struct LeaderChange {
     pub took: Duration,
     /// The failover steps that this replica took part in, each with its time on the machine's monotonic
     /// clock, in nanoseconds.
-    pub steps: Vec<(Step, u64)>,
+    pub steps: Vec<(FailoverStep, u64)>,
 }
 
-/// A replica's role in its cluster.
+/// A replica's Raft role, or the reason why it has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// The Raft leader.
@@ -126,11 +126,11 @@ impl Role {
 
 /// A step of a failover. The variants are in their usual order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Step {
+pub enum FailoverStep {
     /// This replica has itself detected that the leader failed.
     Detected,
     /// A majority of voters has reported the leader's failure.
-    Witnessed,
+    MajorityConfirmed,
     /// This replica has started an election.
     Candidate,
     /// A majority has voted for this replica.
@@ -139,13 +139,13 @@ pub enum Step {
     FirstCommit,
 }
 
-impl Step {
+impl FailoverStep {
     /// The name in status output and in benchmark results.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Detected => "detected",
-            Self::Witnessed => "witnessed",
+            Self::MajorityConfirmed => "witnessed",
             Self::Candidate => "candidate",
             Self::Elected => "elected",
             Self::FirstCommit => "first_commit",

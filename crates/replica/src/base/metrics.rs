@@ -37,11 +37,11 @@ pub(crate) struct ApplyCounters {
 }
 
 impl ApplyCounters {
-    pub(crate) fn keys_put(&self, count: usize) {
+    pub(crate) fn record_puts(&self, count: usize) {
         self.puts.inc_by(count as u64);
     }
 
-    pub(crate) fn entry_applied(&self, took: Duration) {
+    pub(crate) fn record_apply(&self, took: Duration) {
         if took > SLOW_APPLY {
             self.slow.inc();
         }
@@ -56,7 +56,7 @@ pub(crate) struct PlanningMetrics {
 }
 
 impl PlanningMetrics {
-    pub(crate) fn planned(&self, took: Duration, moves: usize) {
+    pub(crate) fn record_run(&self, took: Duration, moves: usize) {
         self.seconds.observe(took.as_secs_f64());
         self.moves.inc_by(moves as u64);
     }
@@ -72,17 +72,17 @@ pub(crate) struct OrphanCounters {
 
 impl OrphanCounters {
     /// Counts leases that this leader revoked early.
-    pub(crate) fn revoked(&self, leases: usize) {
+    pub(crate) fn count_revoked(&self, leases: usize) {
         self.revoked.inc_by(leases as u64);
     }
 
     /// Counts leases whose holder reconnected within the grace period.
-    pub(crate) fn renewed(&self, leases: usize) {
+    pub(crate) fn count_renewed(&self, leases: usize) {
         self.renewed.inc_by(leases as u64);
     }
 
     /// Counts leases whose early expiry was skipped because many connections broke at once.
-    pub(crate) fn spared(&self, leases: usize) {
+    pub(crate) fn count_spared(&self, leases: usize) {
         self.spared.inc_by(leases as u64);
     }
 }
@@ -102,8 +102,8 @@ struct OutcomeLabel {
     outcome: &'static str,
 }
 
-/// The values of the `result` label that [`Metrics::proposed`] uses.
-const RESULTS: [&str; 6] = [
+/// The values of the `result` label that [`Metrics::record_proposal`] uses.
+const PROPOSAL_RESULTS: [&str; 6] = [
     "accepted",
     "refused",
     "not_leader",
@@ -138,7 +138,7 @@ impl Metrics {
             "Commands submitted to this replica for proposal, by result",
             proposals.clone(),
         );
-        for result in RESULTS {
+        for result in PROPOSAL_RESULTS {
             let _ = proposals.get_or_create(&ResultLabel { result });
         }
         // 100 microseconds to about 6.5 seconds.
@@ -214,7 +214,7 @@ impl Metrics {
         self.orphans.clone()
     }
 
-    pub(crate) fn leader_changed(&self, reason: ChangeReason) {
+    pub(crate) fn record_leader_change(&self, reason: ChangeReason) {
         self.leader_changes
             .get_or_create(&ReasonLabel {
                 reason: reason.name(),
@@ -222,7 +222,7 @@ impl Metrics {
             .inc();
     }
 
-    pub(crate) fn proposed(&self, took: Duration, outcome: &Result<ProposalResult, Unavailable>) {
+    pub(crate) fn record_proposal(&self, took: Duration, outcome: &Result<ProposalResult, Unavailable>) {
         let result = match outcome {
             Ok(ProposalResult { outcome: Ok(_), .. }) => "accepted",
             Ok(ProposalResult { outcome: Err(_), .. }) => "refused",
@@ -238,7 +238,7 @@ impl Metrics {
     }
 
     /// Renders `gauges` and then the counters in the Prometheus text format.
-    pub(crate) fn text(&self, gauges: &[Gauge]) -> String {
+    pub(crate) fn render(&self, gauges: &[Gauge]) -> String {
         let mut text = String::new();
         for gauge in gauges {
             let _ = gauge.write(&mut text);
@@ -286,13 +286,13 @@ mod tests {
     #[test]
     fn the_text_has_the_documented_names() {
         let metrics = Metrics::new();
-        metrics.leader_changed(ChangeReason::Crash);
-        metrics.proposed(Duration::from_millis(1), &Err(Unavailable::OutcomeUnknown));
-        metrics.orphans().revoked(2);
-        metrics.applies().keys_put(3);
-        metrics.applies().entry_applied(SLOW_APPLY);
-        metrics.applies().entry_applied(2 * SLOW_APPLY);
-        metrics.planning().planned(Duration::from_millis(1), 3);
+        metrics.record_leader_change(ChangeReason::Crash);
+        metrics.record_proposal(Duration::from_millis(1), &Err(Unavailable::OutcomeUnknown));
+        metrics.orphans().count_revoked(2);
+        metrics.applies().record_puts(3);
+        metrics.applies().record_apply(SLOW_APPLY);
+        metrics.applies().record_apply(2 * SLOW_APPLY);
+        metrics.planning().record_run(Duration::from_millis(1), 3);
         let gauges = [
             Gauge::single("term", "The highest term seen", 7.0),
             Gauge {
@@ -301,7 +301,7 @@ mod tests {
                 values: vec![("peer=\"b\"".to_owned(), 1.0)],
             },
         ];
-        let text = metrics.text(&gauges);
+        let text = metrics.render(&gauges);
         for line in [
             "quorate_leader_changes_total{reason=\"crash\"} 1",
             "quorate_leader_changes_total{reason=\"transfer\"} 0",

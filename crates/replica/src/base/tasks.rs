@@ -24,13 +24,13 @@ impl TaskGroup {
         self.stop.clone()
     }
 
-    /// The tracker, for tasks that are spawned elsewhere. [`Self::end`] waits for those too.
-    pub(crate) fn tasks(&self) -> TaskTracker {
+    /// For tasks that are spawned elsewhere. [`Self::cancel_and_join`] waits for those too.
+    pub(crate) fn tracker(&self) -> TaskTracker {
         self.tasks.clone()
     }
 
     /// Cancels the tasks and waits for them, for at most [`JOIN_TIMEOUT`].
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn cancel_and_join(&self) {
         self.stop.cancel();
         self.tasks.close();
         if timeout(JOIN_TIMEOUT, self.tasks.wait()).await.is_err() {

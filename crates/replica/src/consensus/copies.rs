@@ -1,6 +1,5 @@
 //! Rejects calls from replicas that run on a copy of a data directory ([`super::membership::copy_check`]). A
-//! member's *stored index* is the last committed entry that it is known to have synced. A *boot* is the id
-//! of one process run.
+//! member's *stored index* is the last committed entry that it is known to have synced.
 
 use quorate_types::{Index, NodeId};
 use tonic::Status;
@@ -16,7 +15,7 @@ impl Consensus {
         record_stored_indexes(&self.raft, &self.peer_table);
         let record = |node| MemberRecord {
             node,
-            stored_index: self.peer_table.stored_indexes.of(node),
+            stored_index: self.peer_table.stored_indexes.get(node),
             live_boot: self.peer_table.live_boot(node),
         };
         nodes.map(record).collect()
@@ -46,7 +45,7 @@ impl Consensus {
         request: &wire::VoteRequest,
     ) -> Result<(), Status> {
         let log_end = Index(request.last.map_or(0, |last| last.index));
-        if log_end < self.peer_table.stored_indexes.of(candidate) {
+        if log_end < self.peer_table.stored_indexes.get(candidate) {
             return Err(Status::permission_denied(format!(
                 "node {candidate} lacks entries that it has acknowledged"
             )));

@@ -83,7 +83,7 @@ pub(crate) async fn compare(
 
 async fn fetch_digest(peers: &Peers, member: &Member, index: Index) -> Option<Digest> {
     let peer = peers.get(member).ok()?;
-    let mut client = peer.urgent(); // The connection for small, latency-sensitive calls.
+    let mut client = peer.priority_client();
     let call = client.digest(peer.request(wire::DigestRequest { index: index.0 }));
     let response = timeout(RESPONSE_TIMEOUT, call).await.ok()?.ok()?;
     Some(Digest::from_be_bytes(

@@ -12,20 +12,20 @@ use quorate_store::Store;
 use quorate_types::{Index, Member, NodeId, Position, Term};
 use tokio::sync::{mpsc, watch};
 
-use super::failover::crash::DownReport;
-use super::failover::observations::Observations;
-use super::failover::transfer::Transfers;
+use super::failover::crash::LeaderDownReport;
+use super::failover::observations::LeaderObservations;
+use super::failover::transfer::LeadershipTransfers;
 use super::liveness::peer_table::PeerTable;
 use super::membership::MemberError;
-use super::membership::copy_check::CopyCheck;
-use super::membership::plan::View;
-use super::raft::instance::{Raft, committed_members, effective};
+use super::membership::copy_check::DataDirCopyCheck;
+use super::membership::plan::ClusterView;
+use super::raft::instance::{Raft, committed_members, effective_membership};
 use super::raft::membership::is_majority;
 use super::raft::types::{LogId, TypeConfig, Vote, leader_term_of, position};
-use super::raft::workarounds::disk_waits::DiskWaits;
-use super::raft::workarounds::snapshot_install::Installs;
-use super::raft::workarounds::submit::{Submitted, submit};
-use super::term::{LeaderTerm, Succession};
+use super::raft::workarounds::disk_waits::DiskWaitTracker;
+use super::raft::workarounds::snapshot_install::SnapshotInstallLock;
+use super::raft::workarounds::submit::{SubmitOutcome, submit};
+use super::term::{LeaderTerm, LeaderTermChange};
 use super::transport::peers::Peers;
 use crate::base::fault::{Fault, Faults};
 use crate::base::leadership::Role;
@@ -40,22 +40,22 @@ pub(crate) struct Consensus {
     pub(crate) me: NodeId,
     pub(crate) peers: Arc<Peers>,
     pub(crate) peer_table: Arc<PeerTable>,
-    pub(crate) observed: Arc<Observations>, // What this replica has seen of the current leader.
-    pub(crate) transfers: Transfers,        // Leadership transfers.
+    pub(crate) observations: Arc<LeaderObservations>,
+    pub(crate) transfers: LeadershipTransfers,
     pub(crate) digests: Arc<Digests>,
     /// True while this replica leads and no majority responds.
     pub(crate) isolated: watch::Receiver<bool>,
     /// The newest leader change in the applied log.
-    pub(crate) succession: watch::Receiver<Option<Succession>>,
+    pub(crate) last_term_change: watch::Receiver<Option<LeaderTermChange>>,
     pub(super) raft: Raft,
     pub(super) store: Arc<dyn Store>,
     pub(super) applied_state: AppliedState,
-    pub(super) disk_waits: DiskWaits, // Records when openraft's task waits for the disk.
-    pub(super) installs: Installs,    // Orders snapshot installations and appends.
+    pub(super) disk_waits: DiskWaitTracker,
+    pub(super) install_lock: SnapshotInstallLock,
     /// The newest leader term (a term and its leader) whose first entry is applied here.
     pub(super) applied_term: watch::Receiver<Option<LeaderTerm>>,
-    pub(super) crash_reports: mpsc::Sender<DownReport>,
-    pub(super) copy_check: CopyCheck, // Detects that the data directory is a copy or was rolled back.
+    pub(super) crash_reports: mpsc::Sender<LeaderDownReport>,
+    pub(super) copy_check: DataDirCopyCheck,
     pub(super) faults: Faults,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Consensus {
 pub(crate) struct QuorumAck(Option<SerdeInstantOf<TypeConfig>>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unconfirmed {
+pub(crate) enum ReadIndexError {
     NotLeader,
     NoQuorum,
     Stopped,
@@ -88,8 +88,8 @@ pub(crate) struct LatestMembers {
 
 impl Consensus {
     /// Waits until Raft has appended or rejected `entries`, but not for the commit.
-    pub(crate) async fn submit(&self, entries: Vec<Bytes>) -> Submitted {
-        self.store.room().await; // Backpressure: waits until the store's write queue has capacity.
+    pub(crate) async fn submit(&self, entries: Vec<Bytes>) -> SubmitOutcome {
+        self.store.wait_for_capacity().await;
         submit(&self.raft, entries).await
     }
 
@@ -110,27 +110,27 @@ impl Consensus {
 
     /// Confirms the leadership with a round of heartbeats, and waits until the commit index is applied.
     /// Returns the term and that index.
-    pub(crate) async fn read_index(&self) -> Result<(Term, Index), Unconfirmed> {
+    pub(crate) async fn read_index(&self) -> Result<(Term, Index), ReadIndexError> {
         loop {
             let applied_before = *self.applied_term.borrow();
             let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
             let read = read.map_err(|error| match error {
-                RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => Unconfirmed::NotLeader,
-                RaftError::APIError(_) => Unconfirmed::NoQuorum,
-                RaftError::Fatal(_) => Unconfirmed::Stopped,
+                RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => ReadIndexError::NotLeader,
+                RaftError::APIError(_) => ReadIndexError::NoQuorum,
+                RaftError::Fatal(_) => ReadIndexError::Stopped,
             })?;
             // Until the leader's first entry is applied, `workarounds::voter_log` answers some appends
             // locally on the voters' behalf, to shorten the search for their logs' ends. A round that began
             // that early may have counted those responses, and does not prove leadership. Repeat it.
-            let leader = LeaderTerm::of(read.committed_leader_id());
+            let leader = LeaderTerm::from_id(read.committed_leader_id());
             if applied_before == Some(leader) {
                 return Ok((leader.term, Index(read.index())));
             }
         }
     }
 
-    /// The voters with each of which this replica forms a majority. Empty if it needs none. This may be out of
-    /// date: [`Self::committed_with`] decides.
+    /// Each voter that forms a majority together with this replica. Empty if this replica alone is one. The
+    /// result may be outdated: [`Self::commit_if_majority_with`] decides.
     pub(crate) fn majority_partners(&self) -> Vec<NodeId> {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
@@ -148,7 +148,7 @@ impl Consensus {
 
     /// The last committed entry, if this replica leads, has committed an entry of its own term, and forms a
     /// majority with `follower`.
-    pub(crate) async fn committed_with(&self, follower: NodeId) -> Option<Position> {
+    pub(crate) async fn commit_if_majority_with(&self, follower: NodeId) -> Option<Position> {
         let me = self.me;
         let committed = self.raft.with_raft_state(move |state| {
             let is_leader = state.server_state == ServerState::Leader;
@@ -190,10 +190,10 @@ impl Consensus {
     }
 
     pub(crate) fn is_changing_voters(&self) -> bool {
-        effective(&self.raft).get_joint_config().len() > 1
+        effective_membership(&self.raft).get_joint_config().len() > 1
     }
 
-    pub(crate) fn membership_view(&self) -> View {
+    pub(crate) fn membership_view(&self) -> ClusterView {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let members: BTreeMap<NodeId, Member> = membership
@@ -202,15 +202,15 @@ impl Consensus {
             .collect();
         let matched = metrics.replication.unwrap_or_default();
         let others = || members.keys().copied().filter(|node| *node != self.me);
-        View {
+        ClusterView {
             me: self.me,
             voters: membership.get_joint_config().last().cloned().unwrap_or_default(),
-            last: metrics.last_log_index.unwrap_or(0),
+            last_log_index: metrics.last_log_index.unwrap_or(0),
             matched: others()
                 .filter_map(|node| Some((node, matched.get(&node)?.as_ref()?.index())))
                 .collect(),
-            linked: others() // The peers whose liveness link (a TCP connection that detects crashes) is up.
-                .filter(|node| self.peer_table.peer(*node).linked.is_some())
+            connected: others()
+                .filter(|node| self.peer_table.peer(*node).connected_boot.is_some())
                 .collect(),
             members,
         }
@@ -233,7 +233,7 @@ impl Consensus {
 }
 
 impl Consensus {
-    pub(crate) fn role(&self) -> Role {
+    pub(crate) fn raft_role(&self) -> Role {
         let state = self.raft.metrics().borrow_watched().state;
         match state {
             ServerState::Leader => Role::Leader,
@@ -265,7 +265,7 @@ impl Consensus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let index = |log_id: &Option<LogId>| log_id.as_ref().map_or(0, LogId::index);
-        let committed = index(&metrics.cluster_committed).max(self.observed.committed());
+        let committed = index(&metrics.cluster_committed).max(self.observations.leader_commit());
         committed.saturating_sub(index(&metrics.last_applied))
     }
 
@@ -273,16 +273,15 @@ impl Consensus {
     /// is not known to have crashed.
     pub(crate) fn leader_peer_address(&self) -> Option<String> {
         let term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote)?;
-        // The leader's boot id (the id of its process) is known only once it has sent an append.
-        let is_leader = self.observed.boot_of(term).is_some() && !self.observed.leader_is_dead(term);
-        if !is_leader || term.leader == self.me {
+        let has_sent_append = self.observations.leader_boot_id(term).is_some();
+        if !has_sent_append || self.observations.leader_is_dead(term) || term.leader == self.me {
             return None;
         }
         Some(self.member(term.leader)?.peer_address)
     }
 
     /// Waits until the first entry of `term`, or of a later one, is applied here, or until Raft stops.
-    pub(crate) async fn term_applied(&self, term: Term) {
+    pub(crate) async fn wait_for_term_applied(&self, term: Term) {
         let reached = |applied: &Option<LeaderTerm>| applied.is_some_and(|applied| applied.term >= term);
         let _ = self.applied_term.clone().wait_for(reached).await;
     }
@@ -305,7 +304,7 @@ impl Consensus {
 /// The leader term of `me`, once it has committed an entry of its own. Only then does it know what earlier
 /// leaders committed.
 fn established_term(me: NodeId, vote: &Vote, committed: Option<LogId>) -> Option<LeaderTerm> {
-    let last = LeaderTerm::of(committed?.committed_leader_id());
+    let last = LeaderTerm::from_id(committed?.committed_leader_id());
     leader_term_of(vote).filter(|leader_term| leader_term.leader == me && *leader_term == last)
 }
 

@@ -1,7 +1,6 @@
 //! Handles Raft's messages and crash reports from peers. The peer server has checked the caller already.
 //!
-//! "The lease" is the leader lease: a voter that has recently heard from the leader rejects candidates. A
-//! boot id identifies one run of a peer's process.
+//! "The lease" is the leader lease: a voter that has recently heard from the leader rejects candidates.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +13,12 @@ use quorate_types::{BootId, NodeId};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Status, Streaming};
 
-use super::failover::crash::DownReport;
-use super::failover::observations::Observations;
+use super::failover::crash::LeaderDownReport;
+use super::failover::observations::LeaderObservations;
 use super::failover::vote_gate::{self, VoteDecision};
 use super::handle::Consensus;
 use super::liveness::peer_table::OpenConnection;
-use super::raft::instance::{current_vote, name_of};
+use super::raft::instance::{current_vote, member_name};
 use super::raft::types::{TypeConfig, leader_term_of};
 use super::raft::workarounds::heartbeats;
 use super::transport::caller::Caller;
@@ -35,24 +34,23 @@ impl Consensus {
         caller: Caller,
         requests: Streaming<wire::AppendRequest>,
     ) -> BoxStream<'static, Result<wire::AppendResponse, Status>> {
-        let connection = self.peer_table.open(caller.boot);
-        let requests = appends(requests, Arc::clone(&self.observed), caller.boot, connection);
-        let (raft, store, installs) = (self.raft.clone(), Arc::clone(&self.store), self.installs.clone());
-        let applied_state = self.applied_state.clone();
+        let connection = self.peer_table.track_connection(caller.boot);
+        let requests = decode_appends(requests, Arc::clone(&self.observations), caller.boot, connection);
+        let (raft, store) = (self.raft.clone(), Arc::clone(&self.store));
+        let (install_lock, applied_state) = (self.install_lock.clone(), self.applied_state.clone());
         // The first request shows whether the stream carries heartbeats or entries.
         let responses = Box::pin(requests.fuse()).into_future().map(move |(first, rest)| {
             let is_heartbeat = first.as_ref().is_some_and(|first| first.is_heartbeat);
             let requests = stream::iter(first).chain(rest).map(|append| append.request);
             if is_heartbeat {
-                return heartbeats::respond(raft, store, installs, requests)
+                return heartbeats::respond(raft, store, install_lock, requests)
                     .map_ok(|result| convert::to_append_result(result, false))
                     .boxed();
             }
             let requests = requests.then(move |request| {
-                let installs = installs.clone();
+                let install_lock = install_lock.clone();
                 async move {
-                    // Hold back entries while a snapshot is being installed.
-                    installs.finished().await;
+                    install_lock.wait_until_free().await;
                     request
                 }
             });
@@ -87,7 +85,7 @@ impl Consensus {
         &self,
         request: wire::VoteRequest,
     ) -> Result<wire::VoteResponse, Status> {
-        let response = self.disk_waits.unless_waiting(self.pre_vote(request)).await;
+        let response = self.disk_waits.run_unless_waiting(self.pre_vote(request)).await;
         response.unwrap_or_else(|| Err(Status::unavailable("this replica is waiting for its disk")))
     }
 
@@ -116,7 +114,7 @@ impl Consensus {
         if let Some(term) = leader_term_of(request.from_leader())
             && term.leader == caller.from
         {
-            self.observed.transfer_seen(term, *request.to_node_id());
+            self.observations.record_transfer(term, *request.to_node_id());
         }
         let handled = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         let refused = handled.err().map(|error| error.to_string()).unwrap_or_default();
@@ -132,7 +130,7 @@ impl Consensus {
             .ok_or_else(|| Status::invalid_argument("the vote in a crash report must be committed"))?;
         let boot = BootId::from_bytes(&report.boot)
             .ok_or_else(|| Status::invalid_argument("boot must be 16 bytes"))?;
-        let report = DownReport {
+        let report = LeaderDownReport {
             from: caller.from,
             leader_term,
             boot,
@@ -141,8 +139,8 @@ impl Consensus {
         };
         if self.crash_reports.try_send(report).is_err() {
             tracing::warn!(
-                peer = %name_of(&self.raft, caller.from),
-                leader = %name_of(&self.raft, leader_term.leader),
+                peer = %member_name(&self.raft, caller.from),
+                leader = %member_name(&self.raft, leader_term.leader),
                 term = leader_term.term.0,
                 "too many crash reports at once; dropped one, so failover may wait for the election timeout"
             );
@@ -155,21 +153,20 @@ impl Consensus {
         caller: Caller,
         chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<wire::InstallSnapshotResponse, Status> {
-        let _connection = self.peer_table.open(caller.boot);
-        let vote = snapshot::receive(&self.raft, &self.store, &self.installs, chunks).await?;
+        let _connection = self.peer_table.track_connection(caller.boot);
+        let vote = snapshot::receive(&self.raft, &self.store, &self.install_lock, chunks).await?;
         Ok(wire::InstallSnapshotResponse {
             vote: Some(convert::to_vote(&vote)),
         })
     }
 
-    /// Decides whether the candidate may bypass the lease, after a short wait for evidence of a crash or
-    /// transfer.
+    /// Waits briefly for evidence of a crash or transfer, then decides if the candidate may bypass the lease.
     async fn check_candidate(&self, candidate: NodeId, asks_bypass: bool) -> Result<VoteDecision, Status> {
         let deadline = Instant::now() + EVIDENCE_TIMEOUT;
-        let mut changes = self.observed.subscribe();
+        let mut changes = self.observations.subscribe();
         loop {
             let followed_leader = leader_term_of(&current_vote(&self.raft).await.map_err(stopped)?);
-            let voter = self.observed.voter_state(followed_leader);
+            let voter = self.observations.voter_state(followed_leader);
             let can_decide =
                 !asks_bypass || followed_leader.is_none() || vote_gate::may_bypass_lease(&voter, candidate);
             if can_decide || timeout_at(deadline, changes.changed()).await.is_err() {
@@ -199,16 +196,16 @@ struct Append {
 
 /// Converts the requests of an append stream for openraft. A malformed one ends the stream, and the sender
 /// opens another.
-fn appends(
+fn decode_appends(
     requests: Streaming<wire::AppendRequest>,
-    observed: Arc<Observations>,
+    observations: Arc<LeaderObservations>,
     boot: BootId,
     connection: OpenConnection,
 ) -> impl Stream<Item = Append> + Send + 'static {
     // `connection` lives as long as the stream, so that the sender does not count as crashed meanwhile.
     stream::unfold(
-        (requests, observed, connection),
-        move |(mut requests, observed, connection)| async move {
+        (requests, observations, connection),
+        move |(mut requests, observations, connection)| async move {
             let request = match requests.message().await {
                 Ok(Some(request)) => request,
                 Ok(None) => return None,
@@ -221,20 +218,19 @@ fn appends(
             match convert::from_append(request) {
                 Ok(request) => {
                     if let Some(leader_term) = leader_term_of(&request.vote) {
-                        observed.leader_committed(request.leader_commit.map_or(0, |last| last.index()));
-                        observed.record_append(leader_term, boot);
+                        observations
+                            .record_leader_commit(request.leader_commit.map_or(0, |last| last.index()));
+                        observations.record_append(leader_term, boot);
                         // If this replica reported the leader as silent, delay its appends for the election.
-                        if let Some(until) = observed.ignored_until(leader_term) {
+                        if let Some(until) = observations.ignored_until(leader_term) {
                             tokio::time::sleep_until(until).await;
                         }
                     }
-                    Some((
-                        Append {
-                            request,
-                            is_heartbeat,
-                        },
-                        (requests, observed, connection),
-                    ))
+                    let append = Append {
+                        request,
+                        is_heartbeat,
+                    };
+                    Some((append, (requests, observations, connection)))
                 }
                 Err(status) => {
                     tracing::warn!(%status, "a peer sent an append request that cannot be decoded");

@@ -16,21 +16,21 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::failover::observations::Observations;
-use super::failover::timeline::Timeline;
-use super::raft::instance::{Raft, name_of};
+use super::failover::observations::LeaderObservations;
+use super::failover::timeline::FailoverTimeline;
+use super::raft::instance::{Raft, member_name};
 use super::raft::types::{Membership, Vote, leader_term_of};
 use super::term::LeaderTerm;
-use crate::base::leadership::{ChangeReason, Leader, LeaderChange, Leadership, Step};
+use crate::base::leadership::{ChangeReason, FailoverStep, Leader, LeaderChange, Leadership};
 use crate::base::metrics::Metrics;
 
 pub(crate) struct LeadershipTask {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft,
-    pub(crate) observed: Arc<Observations>,
+    pub(crate) observations: Arc<LeaderObservations>,
     /// True while this replica leads but cannot reach a majority.
     pub(crate) isolated: watch::Receiver<bool>,
-    pub(crate) timeline: Arc<Timeline>,
+    pub(crate) timeline: Arc<FailoverTimeline>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Arc<Metrics>,
     /// The newest leader term whose first entry this replica has applied.
@@ -45,7 +45,7 @@ pub(crate) struct LeadershipTask {
 impl LeadershipTask {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut raft = self.raft.server_metrics();
-        let mut observed = self.observed.subscribe();
+        let mut observations = self.observations.subscribe();
         let mut leaderless_since = Some(Instant::now());
         let mut known: Option<LeaderTerm> = None;
         let mut voters = Vec::new();
@@ -54,11 +54,11 @@ impl LeadershipTask {
             let (now, members, new_voters) = {
                 let server = raft.borrow_and_update();
                 let alive = leader_term_of(&server.vote).filter(|leader_term| {
-                    let has_appended =
-                        leader_term.leader == self.me || self.observed.boot_of(*leader_term).is_some();
+                    let has_appended = leader_term.leader == self.me
+                        || self.observations.leader_boot_id(*leader_term).is_some();
                     server.current_leader == Some(leader_term.leader)
                         && has_appended
-                        && !self.observed.leader_is_dead(*leader_term)
+                        && !self.observations.leader_is_dead(*leader_term)
                 });
                 let membership = server.membership_config.membership();
                 // A new member replays memberships from before it joined. It must not dial their addresses,
@@ -69,14 +69,14 @@ impl LeadershipTask {
                 let leads = server.state == ServerState::Leader && !*self.isolated.borrow_and_update();
                 let is_me = leads && alive.is_some_and(|leader_term| leader_term.leader == self.me);
                 let presumed = || {
-                    let (transferred, died) = (self.observed.transfer_by(self.me), self.observed.failed());
-                    // Require an open liveness connection to the candidate, because the vote remains even if
-                    // the candidate has crashed.
+                    let transferred = self.observations.last_transfer_by(self.me);
+                    let died = self.observations.last_failed_leader();
+                    // The candidate must be connected, because the vote remains even if it has crashed.
                     presumed_leader(self.me, &server.vote, membership, transferred, died)
-                        .filter(|candidate| self.observed.is_linked(candidate.leader))
+                        .filter(|candidate| self.observations.is_connected(candidate.leader))
                 };
                 (
-                    self.view(
+                    self.describe(
                         Term(server.vote.leader_id.term),
                         alive.or_else(presumed),
                         is_me,
@@ -87,17 +87,16 @@ impl LeadershipTask {
                 )
             };
             if now.is_me {
-                self.timeline.mark(Step::Elected);
+                self.timeline.mark(FailoverStep::Elected);
             }
             if now.serving {
-                self.timeline.mark(Step::FirstCommit);
+                self.timeline.mark(FailoverStep::FirstCommit);
             }
             // Also notify subscribers when only the voters change, because they may display the voters.
             let voters_changed = std::mem::replace(&mut voters, new_voters.clone()) != new_voters;
             self.members
                 .send_if_modified(|old| std::mem::replace(old, members.clone()) != members || voters_changed);
-            // This replica counts as the leader once it serves, and another replica counts as soon as it is
-            // known to lead.
+            // This replica counts as the leader once it serves, and another as soon as it is known to lead.
             let established = now.leader.as_ref().filter(|_| !now.is_me || now.serving);
             let established = established.map(|leader| LeaderTerm {
                 term: now.term,
@@ -124,7 +123,7 @@ impl LeadershipTask {
                 changed = raft.changed() => changed.is_err(),
                 changed = self.applied_term.changed() => changed.is_err(),
                 changed = self.isolated.changed() => changed.is_err(),
-                () = observed.changed() => false,
+                () = observations.changed() => false,
                 () = stop.cancelled() => true,
             };
             if should_stop {
@@ -133,7 +132,7 @@ impl LeadershipTask {
         }
     }
 
-    fn view(&self, term: Term, alive: Option<LeaderTerm>, is_me: bool, members: &[Member]) -> Leadership {
+    fn describe(&self, term: Term, alive: Option<LeaderTerm>, is_me: bool, members: &[Member]) -> Leadership {
         let leader = alive
             .filter(|leader_term| leader_term.leader != self.me || is_me)
             .and_then(|leader_term| {
@@ -174,10 +173,10 @@ impl LeadershipTask {
     }
 
     fn log_change(&self, change: &LeaderChange) {
-        self.metrics.leader_changed(change.reason);
+        self.metrics.record_leader_change(change.reason);
         tracing::info!(
             term = change.term.0,
-            leader = %name_of(&self.raft, change.node),
+            leader = %member_name(&self.raft, change.node),
             leader_node = change.node.0,
             reason = change.reason.name(),
             took_ms = change.took.as_secs_f64() * 1e3,
@@ -193,8 +192,8 @@ impl LeadershipTask {
         Some(reason(
             old,
             new,
-            self.observed.transfer_of(old),
-            self.observed.last_crashed(),
+            self.observations.transfer_target(old),
+            self.observations.last_crashed(),
         ))
     }
 }
@@ -212,7 +211,7 @@ fn presumed_leader(
     transferred: Option<(LeaderTerm, NodeId)>,
     died: Option<LeaderTerm>,
 ) -> Option<LeaderTerm> {
-    let candidate = LeaderTerm::of(&vote.leader_id);
+    let candidate = LeaderTerm::from_id(&vote.leader_id);
     let is_transfer_target =
         transferred.is_some_and(|(from, to)| candidate.leader == to && candidate.term > from.term);
     let follows_a_crash =

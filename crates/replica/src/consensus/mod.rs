@@ -1,7 +1,7 @@
 //! The consensus layer: a replicated log with a leader. Only this layer uses openraft.
 //!
-//! [`Setup`] starts it, and the higher layers call it through [`Consensus`]. They also send their own calls
-//! over [`transport`], and use the rules of [`membership`].
+//! [`ConsensusSetup`] starts it, and the higher layers call it through [`Consensus`]. They also send their
+//! own calls over [`transport`], and use the rules of [`membership`].
 
 mod copies;
 mod divergence;
@@ -16,9 +16,9 @@ mod start;
 pub(crate) mod term;
 pub(crate) mod transport;
 
-pub(crate) use handle::{Consensus, MembershipEdit, QuorumAck, Unconfirmed};
+pub(crate) use handle::{Consensus, MembershipEdit, QuorumAck, ReadIndexError};
 #[cfg(test)]
-pub(crate) use raft::state_machine::meta as snapshot_meta;
+pub(crate) use raft::state_machine::to_raft_meta;
 pub(crate) use raft::types::EntryResult;
-pub(crate) use raft::workarounds::submit::{Results, Submitted};
-pub(crate) use start::Setup;
+pub(crate) use raft::workarounds::submit::{EntryResults, SubmitOutcome};
+pub(crate) use start::ConsensusSetup;

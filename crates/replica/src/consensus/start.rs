@@ -11,27 +11,27 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::divergence;
-use super::failover::crash::{CrashElection, DownReport};
+use super::failover::crash::{CrashElection, LeaderDownReport};
 use super::failover::detector::FailureDetector;
 use super::failover::disk_check::DiskCheck;
-use super::failover::observations::Observations;
+use super::failover::observations::LeaderObservations;
 use super::failover::quorum_check::QuorumCheck;
-use super::failover::timeline::Timeline;
+use super::failover::timeline::FailoverTimeline;
 use super::failover::transfer::TransferTask;
 use super::handle::Consensus;
 use super::leader_tracker::LeadershipTask;
-use super::liveness::Identity;
-use super::liveness::links::Links;
-use super::liveness::locator::Locator;
+use super::liveness::ProcessIdentity;
+use super::liveness::ip_finder::PeerIpFinder;
+use super::liveness::links::LivenessLinks;
 use super::liveness::peer_table::PeerTable;
-use super::membership::copy_check::{CopyCheck, CopyCheckTask};
+use super::membership::copy_check::{CopyCheckTask, DataDirCopyCheck};
 use super::membership::removed::RemovalCheck;
 use super::raft::config::config;
 use super::raft::instance::Raft;
 use super::raft::log::RaftLog;
 use super::raft::state_machine::StateMachine;
-use super::raft::workarounds::disk_waits::DiskWaits;
-use super::raft::workarounds::snapshot_install::Installs;
+use super::raft::workarounds::disk_waits::DiskWaitTracker;
+use super::raft::workarounds::snapshot_install::SnapshotInstallLock;
 use super::raft::workarounds::{log_size, ticks};
 use super::transport::caller::Caller;
 use super::transport::client::PeerNetwork;
@@ -48,12 +48,12 @@ use crate::state::digests::Digests;
 /// The most crash reports queued for the election task. More are dropped, and the election timeout applies.
 const CRASH_REPORTS_MAX: usize = 64;
 
-pub(crate) struct Setup<'a> {
-    pub(crate) identity: Identity,
+pub(crate) struct ConsensusSetup<'a> {
+    pub(crate) identity: ProcessIdentity,
     pub(crate) incarnation: Incarnation,
     /// This replica is forming the cluster, so the first leader that it sees is the cluster's first.
     pub(crate) forming: bool,
-    pub(crate) copy_check: CopyCheck, // Detects that the data directory is a copy or was rolled back.
+    pub(crate) copy_check: DataDirCopyCheck,
     pub(crate) timing: Timing,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) peers_dns: Option<String>,
@@ -72,7 +72,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) last_change: &'a watch::Sender<Option<LeaderChange>>,
 }
 
-impl Setup<'_> {
+impl ConsensusSetup<'_> {
     pub(crate) async fn start(self) -> Result<Consensus, Fault> {
         let me = self.identity.node;
         let caller = Caller {
@@ -90,13 +90,12 @@ impl Setup<'_> {
             stored_indexes,
             applied_term.clone(),
         );
-        // Only a replica that has voted before may have promised a leader not to vote during that leader's
-        // lease.
+        // Only a replica that has voted before may have promised not to vote during a leader's lease.
         let no_votes_for = match self.store.log_state().vote {
             Some(_) if !self.forming => self.timing.election_max,
             _ => Duration::ZERO,
         };
-        let observed = Observations::new(Arc::clone(self.peer_table), no_votes_for);
+        let observations = LeaderObservations::new(Arc::clone(self.peer_table), no_votes_for);
         let digests = Arc::new(Digests::default());
         let state = StateMachine::new(
             Arc::clone(self.store),
@@ -105,12 +104,11 @@ impl Setup<'_> {
             applied_term_sender,
             self.faults.clone(),
         );
-        // These channels report the index that ends each fixed-size chunk of log, and each leader change.
-        let (chunk_ends, succession) = (state.chunk_ends(), state.succession());
+        let (chunk_ends, last_term_change) = (state.chunk_ends(), state.last_term_change());
         let raft_fault = |why: String| Fault::Raft { why };
         let config = config(self.identity.cluster, self.timing, self.snapshot);
         let config = Arc::new(config.map_err(|error| raft_fault(error.to_string()))?);
-        let disk_waits = DiskWaits::new(self.timing.election_max);
+        let disk_waits = DiskWaitTracker::new(self.timing.election_max);
         let replication_paused = watch::Sender::new(false);
         let log = RaftLog::new(me, Arc::clone(self.store), disk_waits.clone());
         let network = PeerNetwork {
@@ -118,7 +116,7 @@ impl Setup<'_> {
             members: self.members.subscribe(),
             disk_waits: disk_waits.clone(),
             replication_paused: replication_paused.subscribe(),
-            log_end: log.end(),
+            log_end: log.watch_last_index(),
         };
         let raft = Raft::new(me, config, network, log, state).await;
         let raft = raft.map_err(|fatal| raft_fault(fatal.to_string()))?;
@@ -130,7 +128,7 @@ impl Setup<'_> {
         ));
         let keep = self.snapshot.keep;
         tasks.spawn(log_size::purge_by_entries(raft.clone(), keep, tasks.stop_token()));
-        let (heard, stop) = (Arc::clone(&observed), tasks.stop_token());
+        let (heard, stop) = (Arc::clone(&observations), tasks.stop_token());
         let ticking = ticks::run(raft.clone(), self.timing, move |leader| heard.silence_of(leader));
         tasks.spawn(async move { _ = stop.run_until_cancelled(ticking).await });
         tasks.spawn(watch_raft(raft.clone(), self.faults.clone(), tasks.stop_token()));
@@ -138,7 +136,7 @@ impl Setup<'_> {
         let (transfers, transfer_task) = TransferTask::new(
             me,
             raft.clone(),
-            Arc::clone(&observed),
+            Arc::clone(&observations),
             Arc::clone(self.peer_table),
             self.leadership.subscribe(),
             self.stopping.clone(),
@@ -150,16 +148,16 @@ impl Setup<'_> {
             me,
             peers,
             peer_table: Arc::clone(self.peer_table),
-            observed,
+            observations,
             transfers,
             digests,
             isolated: isolated.subscribe(),
-            succession,
+            last_term_change,
             raft,
             store: Arc::clone(self.store),
             applied_state: self.applied_state.clone(),
             disk_waits,
-            installs: Installs::default(),
+            install_lock: SnapshotInstallLock::default(),
             applied_term,
             crash_reports,
             copy_check: self.copy_check.clone(),
@@ -175,16 +173,14 @@ impl Setup<'_> {
         consensus: &Consensus,
         isolated: watch::Sender<bool>,
         replication_paused: watch::Sender<bool>,
-        reported: mpsc::Receiver<DownReport>,
+        reported: mpsc::Receiver<LeaderDownReport>,
     ) {
-        let Consensus {
-            me, raft, observed, ..
-        } = consensus;
-        let timeline = Timeline::new(Arc::clone(self.clock));
+        let (me, raft, observations) = (&consensus.me, &consensus.raft, &consensus.observations);
+        let timeline = FailoverTimeline::new(Arc::clone(self.clock));
         let tracker = LeadershipTask {
             me: *me,
             raft: raft.clone(),
-            observed: Arc::clone(observed),
+            observations: Arc::clone(observations),
             isolated: isolated.subscribe(),
             timeline: Arc::clone(&timeline),
             clock: Arc::clone(self.clock),
@@ -198,7 +194,7 @@ impl Setup<'_> {
         self.tasks.spawn(tracker.run(self.tasks.stop_token()));
         let quorum_check = QuorumCheck {
             raft: raft.clone(),
-            observed: Arc::clone(observed),
+            observations: Arc::clone(observations),
             timing: self.timing,
             replication_paused,
             isolated,
@@ -216,7 +212,7 @@ impl Setup<'_> {
             me: *me,
             raft: raft.clone(),
             peer_table: Arc::clone(self.peer_table),
-            observed: Arc::clone(observed),
+            observations: Arc::clone(observations),
             timing: self.timing,
         };
         self.tasks.spawn(detector.run(self.tasks.stop_token()));
@@ -225,7 +221,7 @@ impl Setup<'_> {
             raft: raft.clone(),
             store: Arc::clone(self.store),
             peers: Arc::clone(&consensus.peers),
-            observed: Arc::clone(observed),
+            observations: Arc::clone(observations),
             timeline,
             timing: self.timing,
         };
@@ -234,8 +230,7 @@ impl Setup<'_> {
 
     fn start_peer_checks(&self, consensus: &Consensus) {
         let Consensus { me, raft, peers, .. } = consensus;
-        let links = Links {
-            // Keeps a TCP connection to each peer, to detect crashes.
+        let links = LivenessLinks {
             me: self.identity,
             raft: raft.clone(),
             network: Arc::clone(self.network),
@@ -244,21 +239,19 @@ impl Setup<'_> {
             members: self.members.subscribe(),
         };
         self.tasks.spawn(links.run(self.tasks.stop_token()));
-        let locator = Locator {
-            // Finds the peers' current IP addresses.
+        let ip_finder = PeerIpFinder {
             me: *me,
             peers_dns: self.peers_dns.clone(),
             peer_table: Arc::clone(self.peer_table),
             peers: Arc::clone(peers),
             members: self.members.subscribe(),
         };
-        self.tasks.spawn(locator.run(self.tasks.stop_token()));
+        self.tasks.spawn(ip_finder.run(self.tasks.stop_token()));
         let removal_check = RemovalCheck {
-            // Asks the peers whether this replica was removed.
             me: *me,
             cluster: self.identity.cluster,
             raft: raft.clone(),
-            observed: Arc::clone(&consensus.observed),
+            observations: Arc::clone(&consensus.observations),
             network: Arc::clone(self.network),
             leadership: self.leadership.subscribe(),
             faults: self.faults.clone(),

@@ -20,7 +20,7 @@ impl fmt::Display for LeaderTerm {
 
 /// A leader change in the log: the first entry of `next` directly follows the last entry of `previous`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Succession {
+pub(crate) struct LeaderTermChange {
     pub(crate) previous: LeaderTerm,
     pub(crate) next: LeaderTerm,
 }

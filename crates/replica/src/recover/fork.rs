@@ -11,7 +11,7 @@ use quorate_kv::NewMember;
 use quorate_machine::Command;
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_store::Store;
-use quorate_types::limits::GROUP_SIZES;
+use quorate_types::limits::CLUSTER_SIZES;
 use quorate_types::{ClusterId, Member, MemberName};
 
 use super::{RecoverError, Recovery};
@@ -59,9 +59,9 @@ impl Recovery {
     /// calling thread. Fails with [`ForkError`] if the arguments do not fit the directory, or the directory
     /// cannot be written.
     pub async fn fork(self, listed: &[MemberConfig], source: &MemberName) -> Result<Forked, ForkError> {
-        let own = check(&self.identity.name, listed, source, &self.members)?;
+        let own = check_arguments(&self.identity.name, listed, source, &self.members)?;
         if own.name != *source {
-            return Ok(self.set_aside().await?);
+            return Ok(self.move_data_away().await?);
         }
         // Adding members that have not started needs a recent feature level (cluster version). Raising the
         // level is safe, because this replica is the only member.
@@ -83,8 +83,8 @@ impl Recovery {
         })
     }
 
-    async fn set_aside(self) -> Result<Forked, RecoverError> {
-        let empty = self.directory.clear()?;
+    async fn move_data_away(self) -> Result<Forked, RecoverError> {
+        let empty = self.directory.stage_empty()?;
         // `empty` is a staged replacement. Open it once to create all of its files, so that no old file
         // remains when `finish` swaps it in. `RecoverError::Place` means that the swap failed.
         empty.open().await?.close().await;
@@ -94,13 +94,13 @@ impl Recovery {
 }
 
 /// Checks the arguments against the copied cluster's `members`, and returns the list's entry for `name`.
-fn check<'a>(
+fn check_arguments<'a>(
     name: &MemberName,
     listed: &'a [MemberConfig],
     source: &MemberName,
     members: &[Member],
 ) -> Result<&'a MemberConfig, ForkError> {
-    if !GROUP_SIZES.contains(&listed.len()) {
+    if !CLUSTER_SIZES.contains(&listed.len()) {
         return Err(ConfigError::GroupSize(listed.len()).into());
     }
     for (index, entry) in listed.iter().enumerate() {

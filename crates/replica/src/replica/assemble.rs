@@ -8,29 +8,29 @@ use quorate_types::BootId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::group::Group;
-use super::shared::Shared;
+use super::components::Components;
+use super::inner::ReplicaInner;
 use crate::consensus::Consensus;
 use crate::consensus::transport::call_stream::CallStream;
 use crate::requests::forward::{self, Forwarder};
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
-use crate::requests::read_index::contact::ContactTask;
+use crate::requests::read_index::contact::ContactMonitorTask;
 use crate::requests::read_index::two_node::TwoNodeReadIndex;
 use crate::services::context::JobContext;
-use crate::services::ids::Ids;
-use crate::services::leases::forward::ForwardedLeases;
+use crate::services::ids::IdAllocator;
+use crate::services::leases::forward::LeaseForwarder;
 use crate::services::leases::kv::KvLeaseService;
 use crate::services::leases::lessor::Lessor;
 use crate::services::leases::sessions::Sessions;
-use crate::services::members::forward::MemberChanges;
+use crate::services::members::forward::MemberChangeForwarder;
 use crate::services::members::manager::MemberManagerTask;
-use crate::services::members::publisher::Publisher;
-use crate::services::roles::Roles;
-use crate::services::timestamps::{TimestampOracle, Timestamps};
+use crate::services::members::publisher::MemberPublisher;
+use crate::services::roles::RoleElections;
+use crate::services::timestamps::{TimestampOracle, TimestampService};
 use crate::services::{LeaderServices, compaction};
 use crate::state::applied::AppliedState;
-use crate::state::watch::WatchHub;
+use crate::state::watch::WatchRegistry;
 
 /// Every task that this starts ends with `shared.background_tasks`.
 pub(super) fn assemble(
@@ -38,9 +38,9 @@ pub(super) fn assemble(
     boot: BootId,
     consensus: Consensus,
     applied_state: AppliedState,
-    shared: &Shared,
+    shared: &ReplicaInner,
     clock: &Arc<dyn Clock>,
-) -> Group {
+) -> Components {
     let (me, peers, tasks) = (consensus.me, &consensus.peers, &shared.background_tasks);
     let (leadership, members) = (shared.leadership.subscribe(), shared.members.subscribe());
     let stop = || tasks.stop_token();
@@ -48,7 +48,7 @@ pub(super) fn assemble(
     let (proposer, proposer_task) = Proposer::new(
         consensus.clone(),
         leadership.clone(),
-        applied_state.settled(), // True once a new cluster has agreed on its version.
+        applied_state.feature_level_agreed(), // True once a new cluster has agreed on its version.
         Arc::clone(clock),
         Arc::clone(&shared.metrics),
     );
@@ -62,7 +62,7 @@ pub(super) fn assemble(
         leadership.clone(),
     );
     tasks.spawn(read_index_task.run(stop()));
-    let (forwarder, forward_tasks) = Forwarder::new(forward::Parts {
+    let (forwarder, forward_tasks) = Forwarder::new(forward::Dependencies {
         me,
         applied_state: applied_state.clone(),
         proposer: proposer.clone(),
@@ -75,12 +75,12 @@ pub(super) fn assemble(
         stop: stop(),
     });
     tasks.spawn(forward_tasks.run());
-    let contact = ContactTask {
+    let contact = ContactMonitorTask {
         contact: shared.contact.clone(),
         interval: shared.timing.election_max / 2,
         peers: Arc::clone(peers),
         store: Arc::clone(&shared.store),
-        observed: Arc::clone(&consensus.observed),
+        observations: Arc::clone(&consensus.observations),
         members: members.clone(),
         leadership: leadership.clone(),
         requests: CallStream::default(),
@@ -98,19 +98,19 @@ pub(super) fn assemble(
     let (member_manager, manager_task) = manager_setup.start(stop());
     tasks.spawn(manager_task);
     // Updates this replica's member record if its configuration has changed.
-    let publisher = Publisher {
-        configured: shared.formation.own().clone(),
+    let publisher = MemberPublisher {
+        configured: shared.bootstrap.own_config().clone(),
         etcd_membership: shared.config.etcd_membership,
         boot,
-        local: member_manager.clone(),
+        manager: member_manager.clone(),
         consensus: consensus.clone(),
         members: members.clone(),
         leadership: leadership.clone(),
     };
     tasks.spawn(publisher.run(stop()));
-    let member_changes = MemberChanges {
+    let member_changes = MemberChangeForwarder {
         forwarder: forwarder.clone(),
-        local: member_manager.clone(),
+        manager: member_manager.clone(),
         consensus: consensus.clone(),
         members: members.clone(),
         leadership: leadership.clone(),
@@ -119,9 +119,9 @@ pub(super) fn assemble(
     let kv_leases = KvLeaseService {
         barrier: read_index.clone(),
         applied_state: applied_state.clone(),
-        leases: Arc::clone(&lessor),
+        lessor: Arc::clone(&lessor),
     };
-    let (leases, leases_task) = ForwardedLeases::new(
+    let (lease_forwarder, leases_task) = LeaseForwarder::new(
         me,
         kv_leases.clone(),
         Arc::clone(peers),
@@ -134,17 +134,17 @@ pub(super) fn assemble(
         proposer: proposer.clone(),
         barrier: read_index.clone(),
         applied_state: applied_state.clone(),
-        leases: Arc::clone(&lessor),
+        lessor: Arc::clone(&lessor),
         grace: shared.config.session_grace,
     };
-    let timestamps = Timestamps {
+    let timestamps = TimestampService {
         barrier: read_index.clone(),
         oracle: Arc::new(TimestampOracle::new(Arc::clone(clock))),
         leadership: leadership.clone(),
     };
-    let (ids, id_task) = Ids::new(proposer.clone());
+    let (ids, id_task) = IdAllocator::new(proposer.clone());
     tasks.spawn(id_task.run(stop()));
-    let roles = Roles {
+    let roles = RoleElections {
         cluster: identity.cluster,
         started: Instant::now(),
         proposer: proposer.clone(),
@@ -153,22 +153,22 @@ pub(super) fn assemble(
         holder_changes: watch::Sender::default(),
     };
     tasks.spawn(roles.clone().run(leadership.clone(), stop()));
-    let hub = WatchHub::new(applied_state.clone());
+    let watches = WatchRegistry::new(applied_state.clone());
     let context = JobContext {
         me,
         proposer: proposer.clone(),
         applied_state: applied_state.clone(),
-        watch_hub: hub.clone(),
+        watches: watches.clone(),
         peer_table: Arc::clone(&shared.peer_table),
         members,
-        barrier: read_index.clone(),
+        read_barrier: read_index.clone(),
         peers: Arc::clone(peers),
-        succession: consensus.succession.clone(),
+        last_term_change: consensus.last_term_change.clone(),
         planning_metrics: shared.metrics.planning(),
     };
     let services = LeaderServices {
         context,
-        leases: lessor,
+        lessor,
         timestamps: Arc::clone(&timestamps.oracle),
     };
     tasks.spawn(services.run(leadership.clone(), stop()));
@@ -181,24 +181,24 @@ pub(super) fn assemble(
         tasks.spawn(compaction::run(setting, history, stop()));
     }
 
-    Group {
+    Components {
         identity,
         store: Arc::clone(&shared.store),
         leadership,
         applied_state,
-        hub,
+        watches,
         consensus,
         proposer,
-        barrier: read_index,
+        read_barrier: read_index,
         two_node,
         forwarder,
         sessions,
         kv_leases,
-        leases,
+        lease_forwarder,
         timestamps,
         ids,
         roles,
-        members: member_manager,
+        member_manager,
         member_changes,
     }
 }

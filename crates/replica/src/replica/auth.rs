@@ -22,15 +22,19 @@ impl Replica {
     /// it has not applied the entry that made it a member, or an entry that a leader reported as committed.
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        let Ok(group) = self.group() else {
+        let Ok(components) = self.components() else {
             return true;
         };
-        let applied = group.applied_state.image().position().map(|index| index.0);
-        let (consensus, latest) = (&group.consensus, group.consensus.latest_members());
+        let applied = components
+            .applied_state
+            .image()
+            .applied_index()
+            .map(|index| index.0);
+        let (consensus, latest) = (&components.consensus, components.consensus.latest_members());
         let is_member = latest
             .members
             .iter()
             .any(|(member, _)| member.node == consensus.me);
-        !is_member || applied < Some(latest.index.max(consensus.observed.committed()))
+        !is_member || applied < Some(latest.index.max(consensus.observations.leader_commit()))
     }
 }

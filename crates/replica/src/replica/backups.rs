@@ -24,10 +24,10 @@ impl Replica {
                 true => self.read_anywhere(deadline).await?,
                 false => self.read(deadline).await?,
             };
-            let group = inner.formation.group().ok_or(Unavailable::Stopped)?;
+            let components = inner.bootstrap.components().ok_or(Unavailable::Stopped)?;
             let backup = Backup::from_image(
                 image,
-                group.identity.cluster,
+                components.identity.cluster,
                 &inner.config.version,
                 &*inner.store,
             );

@@ -8,6 +8,7 @@ use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::failover::transfer::TransferError;
 use crate::services::leases::request::HolderEvent;
+use crate::state::watch::Watcher;
 
 #[doc(hidden)]
 impl Replica {
@@ -28,5 +29,13 @@ impl Replica {
     #[deprecated(since = "0.3.0", note = "use `committed_members`")]
     pub async fn decided_members(&self) -> Result<Vec<(Member, bool)>, Unavailable> {
         self.committed_members().await
+    }
+}
+
+#[doc(hidden)]
+impl Watcher {
+    #[deprecated(since = "0.3.0", note = "use `is_at_latest_revision`")]
+    pub fn is_abreast(&self) -> bool {
+        self.is_at_latest_revision()
     }
 }

@@ -3,12 +3,14 @@
 mod assemble;
 mod auth;
 mod backups;
+mod bootstrap;
+mod components;
 mod deprecated;
-mod formation;
-mod group;
 pub(crate) mod handle;
+mod inner;
+mod leases;
+mod lifecycle;
 mod peer_server;
 pub(crate) mod reports;
-mod shared;
 mod start;
 pub(crate) mod status;

@@ -18,8 +18,8 @@ const RESPONSE_TIMEOUT: Duration = REPORT_TIMEOUT.saturating_mul(2);
 
 /// Why a peer sent no report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NoReport {
-    /// The peer runs release 0.1.0, which has no reports.
+pub enum ReportError {
+    /// The peer runs version 0.1.0, which has no reports.
     Unsupported,
     /// The peer runs, but did not produce the report in time.
     Busy,
@@ -37,20 +37,21 @@ impl Replica {
     /// Requests the report of another member, over a connection that nothing else uses.
     #[doc(hidden)]
     #[must_use]
-    pub fn report_of<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, Result<Vec<u8>, NoReport>> {
+    pub fn report_of<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, Result<Vec<u8>, ReportError>> {
         Box::pin(async move {
-            let unreachable = |why: &str| NoReport::Unreachable(why.to_owned());
-            let group = self.inner().formation.group();
-            let group = group.ok_or_else(|| unreachable("this replica is not part of a cluster yet"))?;
-            let peer = group.consensus.peers.get(member);
+            let unreachable = |why: &str| ReportError::Unreachable(why.to_owned());
+            let components = self.inner().bootstrap.components();
+            let components =
+                components.ok_or_else(|| unreachable("this replica is not part of a cluster yet"))?;
+            let peer = components.consensus.peers.get(member);
             let peer = peer.map_err(|_| unreachable("its peer address is invalid"))?;
-            let (mut client, request) = (peer.reports(), peer.request(wire::ReportRequest {}));
+            let (mut client, request) = (peer.report_client(), peer.request(wire::ReportRequest {}));
             let response = timeout(RESPONSE_TIMEOUT, client.report(request)).await;
             match response.map_err(|_| unreachable("the request timed out"))? {
                 Ok(response) => Ok(response.into_inner().report.to_vec()),
                 Err(status) => Err(match status.code() {
-                    Code::Unimplemented => NoReport::Unsupported,
-                    Code::ResourceExhausted => NoReport::Busy,
+                    Code::Unimplemented => ReportError::Unsupported,
+                    Code::ResourceExhausted => ReportError::Busy,
                     // tonic attaches a source to its own errors, whose messages say little.
                     _ if std::error::Error::source(&status).is_some() => unreachable("the connection failed"),
                     _ => unreachable(status.message()),

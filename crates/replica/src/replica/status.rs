@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_coordinator::WorkKind;
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_types::{ClusterId, Index, Member, MemberName, NodeId, Revision};
 
-use super::group::Group;
+use super::components::Components;
 use super::handle::Replica;
 use crate::base::fault::Fault;
 use crate::base::leadership::{LeaderChange, Leadership, Role};
@@ -39,7 +39,7 @@ pub struct Status {
     pub cluster: Option<ClusterId>,
     /// The node id; `None` until the replica is part of a cluster.
     pub node: Option<NodeId>,
-    /// Its role.
+    /// Its Raft role.
     pub role: Role,
     /// Its view of the leadership.
     pub leadership: Leadership,
@@ -79,9 +79,9 @@ pub struct Status {
     pub profile: Profile,
     /// The timeouts in use: those of the profile, increased if the network was slow at startup.
     pub timing: Timing,
-    /// The median duration of recent log flushes.
+    /// The median duration of recent log flushes (fsync).
     pub flush_p50: Duration,
-    /// The 99th percentile of the duration of recent log flushes.
+    /// The 99th percentile of the duration of recent log flushes (fsync).
     pub flush_p99: Duration,
     /// The status of each other member.
     pub peers: Vec<PeerStatus>,
@@ -98,9 +98,9 @@ pub struct Status {
 pub struct PeerStatus {
     /// Its node id.
     pub node: NodeId,
-    /// Whether the liveness link to it is up.
+    /// Whether the crash-detection connection to it is up.
     pub linked: bool,
-    /// The median of recent round-trip times on that link.
+    /// The median of recent round-trip times on that connection.
     pub round_trip: Option<Duration>,
     /// The index of the last entry known to be replicated to it; set on the leader only.
     pub matched: Option<Index>,
@@ -108,9 +108,9 @@ pub struct PeerStatus {
 
 /// The metrics count at most this many unassigned items of each kind.
 const UNASSIGNED_COUNTED_MAX: usize = 100_000;
-/// A replica that has not heard the leader for this many election timeouts is cut off. The value is well
+/// A replica that has not heard from the leader for this many election timeouts is cut off. The value is well
 /// above an ordinary election, which takes a little over two timeouts.
-const SILENCE_TIMEOUTS: u32 = 4;
+const CUT_OFF_AFTER_ELECTION_TIMEOUTS: u32 = 4;
 /// A warning is shown if the timeouts would have to grow by more than this factor for a measured latency.
 const TIMEOUT_FACTOR_MAX: u32 = 1;
 /// A learner that has run for this long was probably forgotten.
@@ -135,7 +135,7 @@ impl Replica {
             },
             leadership: inner.leadership.borrow().clone(),
             members: Vec::new(),
-            boot_count: inner.store.facts().boots,
+            boot_count: inner.store.metadata().boots,
             uptime: inner.started.elapsed(),
             last_log: None,
             committed: None,
@@ -159,15 +159,13 @@ impl Replica {
             fault,
             warnings: Vec::new(),
         };
-        // `group` holds a member's running components. Until it exists, `waiting` says what is missing.
-        if let Some(group) = inner.formation.group() {
-            fill_from_group(&mut status, group, &inner.peer_table);
+        if let Some(components) = inner.bootstrap.components() {
+            fill_from_components(&mut status, components, &inner.peer_table);
         } else {
-            status
-                .warnings
-                .extend(Some(self.waiting().borrow().clone()).filter(|waiting| !waiting.is_empty()));
+            let wait_reason = Some(self.waiting().borrow().clone()).filter(|why| !why.is_empty());
+            status.warnings.extend(wait_reason);
         }
-        status.warnings.extend(self.put_warnings());
+        status.warnings.extend(self.rejected_put_warnings());
         add_warnings(&mut status);
         if status.uptime >= LEARNER_WARNING_AFTER && self.awaits_promotion() {
             status.warnings.push(format!(
@@ -180,9 +178,8 @@ impl Replica {
         status
     }
 
-    /// Why this replica rejects puts. `helm test` and the console recognize these warnings by their first
-    /// words.
-    fn put_warnings(&self) -> Vec<String> {
+    /// `helm test` and the web console recognize these warnings by their first words.
+    fn rejected_put_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         let space = self.kv_space();
         if space.is_full() {
@@ -192,7 +189,9 @@ impl Replica {
                 space.quota_bytes
             ));
         }
-        let alarms = self.group().map(|group| group.applied_state.image().kv_alarms());
+        let alarms = self
+            .components()
+            .map(|components| components.applied_state.image().kv_alarms());
         if let Some(alarm) = alarms.unwrap_or_default().first() {
             warnings.push(format!(
                 "puts are rejected, because the {} alarm is raised; fix its cause, and run `etcdctl alarm disarm`",
@@ -210,18 +209,18 @@ impl Replica {
 
     /// Whether this replica is a learner that has caught up, and that the leader will not promote by itself.
     pub(crate) fn awaits_promotion(&self) -> bool {
-        let Ok(group) = self.group() else {
+        let Ok(components) = self.components() else {
             return false;
         };
         if self.check_readiness(false) != Readiness::Ready {
             return false;
         }
         // Read the pending members first, because the leader deletes a pending record after the promotion.
-        let pending = group.applied_state.image().pending_members();
-        let members = group.consensus.latest_members().members;
+        let pending = components.applied_state.image().pending_members();
+        let members = components.consensus.latest_members().members;
         let Some((own, false)) = members
             .iter()
-            .find(|(member, _)| member.node == group.identity.node)
+            .find(|(member, _)| member.node == components.identity.node)
         else {
             return false;
         };
@@ -243,7 +242,7 @@ impl Replica {
         if *inner.stopping.borrow() {
             return not_ready("stopping".to_owned());
         }
-        let Some(group) = inner.formation.group() else {
+        let Some(components) = inner.bootstrap.components() else {
             return not_ready(self.waiting().borrow().clone());
         };
         let leadership = inner.leadership.borrow().clone();
@@ -255,7 +254,7 @@ impl Replica {
                 "this replica is the leader but has not committed an entry in its term yet".to_owned(),
             );
         }
-        if must_vote && group.consensus.role() == Role::Learner {
+        if must_vote && components.consensus.raft_role() == Role::Learner {
             return not_ready("this replica is a learner and cannot vote".to_owned());
         }
         // A replica that is cut off keeps its last leader, and cannot know which entries it lacks.
@@ -263,18 +262,18 @@ impl Replica {
             term: leadership.term,
             leader: leader.node,
         };
-        let silent = group
+        let since_contact = components
             .consensus
-            .observed
+            .observations
             .silence_of(leader_term)
             .filter(|_| !leadership.is_me);
-        let silence_max = inner.timing.election_max * SILENCE_TIMEOUTS;
-        if let Some(silent) = silent.filter(|silent| *silent > silence_max) {
+        let silence_max = inner.timing.election_max * CUT_OFF_AFTER_ELECTION_TIMEOUTS;
+        if let Some(silent) = since_contact.filter(|silent| *silent > silence_max) {
             let silent_ms = silent.as_millis();
             return not_ready(format!("no contact with the leader for {silent_ms} ms"));
         }
-        if !group.has_caught_up() {
-            let lag = group.consensus.lag();
+        if !components.has_caught_up() {
+            let lag = components.consensus.lag();
             return not_ready(format!("{lag} entries behind the leader"));
         }
         if leadership.is_me {
@@ -284,7 +283,7 @@ impl Replica {
         let Some(required) = inner.contact.required_index() else {
             return not_ready("the leader does not confirm reads".to_owned());
         };
-        if !group.applied_state.has_reached(required) {
+        if !components.applied_state.has_applied(required) {
             return not_ready(format!(
                 "catching up with the leader: entry {} is not applied yet",
                 required.0
@@ -307,9 +306,9 @@ impl Replica {
     #[must_use]
     pub fn metrics_text(&self) -> String {
         let mut gauges = gauges(&self.status(), self.is_ready());
-        if let Some(group) = self.inner().formation.group() {
-            gauges.push(unassigned_work_gauge(&group.applied_state.image()));
-            let space = group.applied_state.kv_space();
+        if let Some(components) = self.inner().bootstrap.components() {
+            gauges.push(unassigned_work_gauge(&components.applied_state.image()));
+            let space = components.applied_state.kv_space();
             gauges.push(Gauge::single(
                 "kv_bytes",
                 "Approximate memory used by etcd keys and their history, in bytes",
@@ -325,24 +324,24 @@ impl Replica {
             let help = "Number of etcd watches on this replica, including those of locks and elections";
             gauges.push(Gauge::single("kv_watches", help, count() as f64));
         }
-        self.inner().metrics.text(&gauges)
+        self.inner().metrics.render(&gauges)
     }
 }
 
-fn fill_from_group(status: &mut Status, group: &Group, peer_table: &PeerTable) {
-    let log = group.consensus.log_progress();
+fn fill_from_components(status: &mut Status, components: &Components, peer_table: &PeerTable) {
+    let log = components.consensus.log_progress();
     if status.fault.is_none() {
-        status.role = group.consensus.role();
+        status.role = components.consensus.raft_role();
     }
-    status.cluster = Some(group.identity.cluster);
-    status.node = Some(group.identity.node);
+    status.cluster = Some(components.identity.cluster);
+    status.node = Some(components.identity.node);
     status.snapshot = log.snapshot;
     status.purged = log.purged;
 
     // Read the applied index and the digests from the same view of the state, because replicas are compared
     // by both. Raft's metrics lag behind.
-    let image = group.applied_state.image();
-    status.applied = image.position();
+    let image = components.applied_state.image();
+    status.applied = image.applied_index();
     // An applied entry is committed and in the log, even if Raft's metrics do not show that yet.
     status.committed = log.committed.max(status.applied);
     status.last_log = log.last.max(status.applied);
@@ -354,17 +353,17 @@ fn fill_from_group(status: &mut Status, group: &Group, peer_table: &PeerTable) {
     status.collections = counts.collections;
     status.partitions = counts.partitions;
     status.sessions = counts.sessions;
-    status.watchers = group.hub.watchers();
+    status.watchers = components.watches.watcher_count();
 
-    status.members = group.consensus.latest_members().members;
+    status.members = components.consensus.latest_members().members;
     let nodes = status.members.iter().map(|(member, _)| member.node);
     status.peers = nodes
-        .filter(|node| *node != group.identity.node)
+        .filter(|node| *node != components.identity.node)
         .map(|node| {
             let view = peer_table.peer(node);
             PeerStatus {
                 node,
-                linked: view.linked.is_some(),
+                linked: view.connected_boot.is_some(),
                 round_trip: view.round_trip,
                 matched: log.matched.get(&node).copied(),
             }
@@ -414,7 +413,7 @@ fn add_warnings(status: &mut Status) {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are doubles")]
-fn unassigned_work_gauge(image: &Image) -> Gauge {
+fn unassigned_work_gauge(image: &StateImage) -> Gauge {
     let series = |kind: &WorkKind| {
         let count = image.unassigned_work(*kind).take(UNASSIGNED_COUNTED_MAX).count();
         (

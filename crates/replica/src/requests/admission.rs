@@ -11,8 +11,7 @@ use crate::base::unavailable::Unavailable;
 pub(crate) struct AdmissionControl {
     count: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
-    /// The text of the error when a limit is reached.
-    what: &'static str,
+    reason: &'static str,
 }
 
 /// One admitted write. Dropping it releases its share of the limits.
@@ -22,11 +21,11 @@ pub(crate) struct Permit {
 }
 
 impl AdmissionControl {
-    pub(crate) fn new(what: &'static str) -> Self {
+    pub(crate) fn new(reason: &'static str) -> Self {
         Self {
             count: Arc::new(Semaphore::new(PROPOSALS_IN_FLIGHT_MAX)),
             bytes: Arc::new(Semaphore::new(PROPOSAL_BYTES_IN_FLIGHT_MAX)),
-            what,
+            reason,
         }
     }
 
@@ -44,7 +43,7 @@ impl AdmissionControl {
                 _count: count,
                 _bytes: size,
             }),
-            _ => Err(Unavailable::Overloaded { what: self.what }),
+            _ => Err(Unavailable::Overloaded { what: self.reason }),
         }
     }
 }

@@ -11,41 +11,41 @@ use crate::base::unavailable::Unavailable;
 /// can be replicated while the other is synced or applied. Reads and lease requests allow one batch.
 pub(crate) const WRITE_BATCHES_IN_FLIGHT_MAX: usize = 2;
 
-/// The end of the queue that requests are added to. Cheap to clone.
+/// The sending end of the queue. Cheap to clone.
 pub(crate) struct BatchQueue<T> {
     sender: mpsc::Sender<T>,
-    what: &'static str,
+    reason: &'static str,
 }
 
-/// The end of the queue that batches are taken from. Dropping it drops the waiting requests.
-pub(crate) struct Batches<T>(mpsc::Receiver<T>);
+/// Dropping it drops the waiting requests.
+pub(crate) struct BatchReceiver<T>(mpsc::Receiver<T>);
 
-/// A queue for `capacity` requests. `what` is the text of the error when it is full.
-pub(crate) fn batch_queue<T>(capacity: usize, what: &'static str) -> (BatchQueue<T>, Batches<T>) {
+/// A queue for `capacity` requests. `reason` is reported when it is full.
+pub(crate) fn batch_queue<T>(capacity: usize, reason: &'static str) -> (BatchQueue<T>, BatchReceiver<T>) {
     let (sender, receiver) = mpsc::channel(capacity);
-    (BatchQueue { sender, what }, Batches(receiver))
+    (BatchQueue { sender, reason }, BatchReceiver(receiver))
 }
 
 impl<T> Clone for BatchQueue<T> {
     fn clone(&self) -> Self {
         Self {
             sender: self.sender.clone(),
-            what: self.what,
+            reason: self.reason,
         }
     }
 }
 
 impl<T> BatchQueue<T> {
     /// Enqueues a request. Fails at once if the queue is full or closed.
-    pub(crate) fn join(&self, request: T) -> Result<(), Unavailable> {
+    pub(crate) fn push(&self, request: T) -> Result<(), Unavailable> {
         self.sender.try_send(request).map_err(|error| match error {
-            TrySendError::Full(_) => Unavailable::Overloaded { what: self.what },
+            TrySendError::Full(_) => Unavailable::Overloaded { what: self.reason },
             TrySendError::Closed(_) => Unavailable::Stopped,
         })
     }
 }
 
-impl<T> Batches<T> {
+impl<T> BatchReceiver<T> {
     /// Waits for a request, and returns all queued requests. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Vec<T> {
         self.next_up_to(usize::MAX).await
@@ -62,7 +62,7 @@ impl<T> Batches<T> {
     }
 
     /// Appends the queued requests to a batch that is about to be retried.
-    pub(crate) fn add_to(&mut self, batch: &mut Vec<T>) {
+    pub(crate) fn drain_into(&mut self, batch: &mut Vec<T>) {
         let waiting = self.0.len();
         batch.extend(std::iter::from_fn(|| self.0.try_recv().ok()).take(waiting));
     }
@@ -79,16 +79,16 @@ mod tests {
     fn batches_keep_the_order_and_are_returned_without_delay() {
         let (queue, mut batches) = batch_queue(64, "tests");
         assert_eq!(batches.next().now_or_never(), None);
-        (1..=20).for_each(|request| queue.join(request).unwrap());
+        (1..=20).for_each(|request| queue.push(request).unwrap());
         assert_eq!(batches.next_up_to(3).now_or_never(), Some(vec![1, 2, 3]));
         assert_eq!(batches.next().now_or_never(), Some((4..=20).collect()));
-        queue.join(21).unwrap();
+        queue.push(21).unwrap();
         let mut batch = batches
             .next()
             .now_or_never()
             .expect("no wait after a large batch");
-        queue.join(22).unwrap();
-        batches.add_to(&mut batch);
+        queue.push(22).unwrap();
+        batches.drain_into(&mut batch);
         assert_eq!(batch, [21, 22]);
     }
 
@@ -96,11 +96,11 @@ mod tests {
     async fn a_full_or_closed_queue_rejects_requests() {
         let (queue, batches) = batch_queue(1, "tests");
         let (request, response) = oneshot::channel::<()>();
-        assert_eq!(queue.join(request), Ok(()));
+        assert_eq!(queue.push(request), Ok(()));
         let overloaded = Unavailable::Overloaded { what: "tests" };
-        assert_eq!(queue.join(oneshot::channel().0), Err(overloaded));
+        assert_eq!(queue.push(oneshot::channel().0), Err(overloaded));
         drop(batches);
         assert!(response.await.is_err(), "queued requests are dropped");
-        assert_eq!(queue.join(oneshot::channel().0), Err(Unavailable::Stopped));
+        assert_eq!(queue.push(oneshot::channel().0), Err(Unavailable::Stopped));
     }
 }

@@ -31,13 +31,13 @@ pub(crate) struct Proposal {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Proposed {
+pub(crate) struct AppliedProposal {
     pub(crate) index: Index,
     /// `None` if the outcome is too large to send.
     pub(crate) outcome: Option<Outcome>,
 }
 
-pub(crate) type IndexedResult = (usize, Result<Proposed, Unavailable>);
+pub(crate) type IndexedResult = (usize, Result<AppliedProposal, Unavailable>);
 
 pub(crate) fn to_timeout_ms(timeout: Duration) -> u32 {
     u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)
@@ -47,7 +47,7 @@ pub(crate) fn from_timeout_ms(timeout_ms: u32) -> Duration {
     Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX)
 }
 
-pub(crate) fn to_proposals(proposals: Vec<Proposal>) -> wire::ProposeRequest {
+pub(crate) fn encode_proposals(proposals: Vec<Proposal>) -> wire::ProposeRequest {
     let to_wire = |proposal: Proposal| wire::Proposal {
         entry: proposal.entry,
         patience_ms: to_timeout_ms(proposal.timeout),
@@ -57,7 +57,7 @@ pub(crate) fn to_proposals(proposals: Vec<Proposal>) -> wire::ProposeRequest {
     }
 }
 
-pub(crate) fn from_proposals(request: wire::ProposeRequest) -> Result<Vec<Proposal>, Status> {
+pub(crate) fn decode_proposals(request: wire::ProposeRequest) -> Result<Vec<Proposal>, Status> {
     if request.proposals.len() > PROPOSALS_PER_MESSAGE_MAX {
         return Err(Status::invalid_argument(format!(
             "a message may carry at most {PROPOSALS_PER_MESSAGE_MAX} proposals"
@@ -71,15 +71,21 @@ pub(crate) fn from_proposals(request: wire::ProposeRequest) -> Result<Vec<Propos
 }
 
 /// Encodes results into one message, or several if they are large.
-pub(crate) fn to_proposed(results: Vec<IndexedResult>) -> impl Iterator<Item = wire::ProposeResponse> + Send {
-    let proposed = results.into_iter().map(to_result).collect();
-    batches(proposed, wire::Proposed::encoded_len, RESULT_BYTES_MAX)
+pub(crate) fn encode_results(
+    results: Vec<IndexedResult>,
+) -> impl Iterator<Item = wire::ProposeResponse> + Send {
+    let proposed = results.into_iter().map(encode_result).collect();
+    split_by_bytes(proposed, wire::Proposed::encoded_len, RESULT_BYTES_MAX)
         .into_iter()
         .map(|proposed| wire::ProposeResponse { proposed })
 }
 
 /// Cuts `items` into batches of at most `bytes_max`, in order; a single larger item is a batch of its own.
-pub(crate) fn batches<T>(items: Vec<T>, bytes_of: impl Fn(&T) -> usize, bytes_max: usize) -> Vec<Vec<T>> {
+pub(crate) fn split_by_bytes<T>(
+    items: Vec<T>,
+    bytes_of: impl Fn(&T) -> usize,
+    bytes_max: usize,
+) -> Vec<Vec<T>> {
     let mut batches: Vec<Vec<T>> = Vec::new();
     let mut bytes = 0;
     for item in items {
@@ -96,10 +102,10 @@ pub(crate) fn batches<T>(items: Vec<T>, bytes_of: impl Fn(&T) -> usize, bytes_ma
     batches
 }
 
-fn to_result((position, result): IndexedResult) -> wire::Proposed {
+fn encode_result((position, result): IndexedResult) -> wire::Proposed {
     use wire::proposed::Result as Wire;
     let result = match result {
-        Ok(Proposed { index, outcome }) => {
+        Ok(AppliedProposal { index, outcome }) => {
             let answer = outcome
                 .map(|outcome| encode_outcome(&outcome))
                 .unwrap_or_default();
@@ -112,7 +118,7 @@ fn to_result((position, result): IndexedResult) -> wire::Proposed {
                 },
             })
         }
-        Err(unavailable) => Wire::Unavailable(to_unavailable(&unavailable)),
+        Err(unavailable) => Wire::Unavailable(encode_unavailable(&unavailable)),
     };
     wire::Proposed {
         place: position as u64, // The proposal's position in its stream.
@@ -120,11 +126,11 @@ fn to_result((position, result): IndexedResult) -> wire::Proposed {
     }
 }
 
-pub(crate) fn from_proposed(response: wire::ProposeResponse) -> Result<Vec<IndexedResult>, Status> {
-    response.proposed.into_iter().map(from_result).collect()
+pub(crate) fn decode_results(response: wire::ProposeResponse) -> Result<Vec<IndexedResult>, Status> {
+    response.proposed.into_iter().map(decode_result).collect()
 }
 
-fn from_result(proposed: wire::Proposed) -> Result<IndexedResult, Status> {
+fn decode_result(proposed: wire::Proposed) -> Result<IndexedResult, Status> {
     use wire::proposed::Result as Wire;
     let position = usize::try_from(proposed.place).unwrap_or(usize::MAX);
     let result = match required(proposed.result, "result")? {
@@ -136,17 +142,17 @@ fn from_result(proposed: wire::Proposed) -> Result<IndexedResult, Status> {
                 true => None,
                 false => Some(decode_outcome(&answer).ok_or_else(unreadable)?),
             };
-            Ok(Proposed {
+            Ok(AppliedProposal {
                 index: Index(index),
                 outcome,
             })
         }
-        Wire::Unavailable(unavailable) => Err(from_unavailable(unavailable)?),
+        Wire::Unavailable(unavailable) => Err(decode_unavailable(unavailable)?),
     };
     Ok((position, result))
 }
 
-pub(crate) fn to_unavailable(unavailable: &Unavailable) -> wire::Unavailable {
+pub(crate) fn encode_unavailable(unavailable: &Unavailable) -> wire::Unavailable {
     use wire::unavailable::Why;
     let not_leader = |term: Term, leader: Option<&Leader>| {
         Why::NotLeader(wire::NotLeader {
@@ -169,7 +175,7 @@ pub(crate) fn to_unavailable(unavailable: &Unavailable) -> wire::Unavailable {
     wire::Unavailable { why: Some(why) }
 }
 
-pub(crate) fn from_unavailable(unavailable: wire::Unavailable) -> Result<Unavailable, Status> {
+pub(crate) fn decode_unavailable(unavailable: wire::Unavailable) -> Result<Unavailable, Status> {
     use wire::unavailable::Why;
     Ok(match required(unavailable.why, "unavailable.why")? {
         Why::NotLeader(wire::NotLeader { term, leader }) => Unavailable::NotLeader {
@@ -197,10 +203,10 @@ mod tests {
 
     use super::*;
     use crate::consensus::term::LeaderTerm;
-    use crate::requests::read_index::conditional::{Conditional, from_read_index, to_read_index};
+    use crate::requests::read_index::vote_dependent::{VoteDependent, decode_read_index, encode_read_index};
 
     fn round_trip(results: Vec<IndexedResult>) -> Vec<IndexedResult> {
-        let read = to_proposed(results).map(|message| from_proposed(message).expect("decodes"));
+        let read = encode_results(results).map(|message| decode_results(message).expect("decodes"));
         read.flatten().collect()
     }
 
@@ -214,7 +220,7 @@ mod tests {
             ("oversized item", &[1, 11, 1, 9], &[&[1], &[11], &[1, 9]]),
         ];
         for (name, sizes, want) in cases {
-            assert_eq!(batches(sizes.to_vec(), |size| *size, 10), *want, "{name}");
+            assert_eq!(split_by_bytes(sizes.to_vec(), |size| *size, 10), *want, "{name}");
         }
     }
 
@@ -225,7 +231,7 @@ mod tests {
             client_address: "c:1".to_owned(),
         };
         let applied = |outcome| {
-            Ok(Proposed {
+            Ok(AppliedProposal {
                 index: Index(7),
                 outcome: Some(outcome),
             })
@@ -244,7 +250,7 @@ mod tests {
             ),
             (
                 "too large to send",
-                Ok(Proposed {
+                Ok(AppliedProposal {
                     index: Index(0),
                     outcome: None,
                 }),
@@ -280,18 +286,18 @@ mod tests {
                 "{name}"
             );
             // ReadIndex results share this error encoding. They may be valid only in one leader term.
-            for if_follows in [
+            for required_vote in [
                 None,
                 Some(LeaderTerm {
                     term: Term(4),
                     leader: NodeId(3),
                 }),
             ] {
-                let result = result.clone().map(|proposed| Conditional {
+                let result = result.clone().map(|proposed| VoteDependent {
                     value: proposed.index,
-                    if_follows,
+                    required_vote,
                 });
-                let read = from_read_index(to_read_index(result.clone())).expect(name);
+                let read = decode_read_index(encode_read_index(result.clone())).expect(name);
                 assert_eq!(read, result, "{name}");
             }
         }
@@ -305,7 +311,7 @@ mod tests {
         ];
         for (case, bytes, is_sent) in sizes {
             let name = "x".repeat(bytes);
-            let result = Ok(Proposed {
+            let result = Ok(AppliedProposal {
                 index: Index(1),
                 outcome: Some(Err(Rejection::Coordinator(
                     CoordinatorRejection::DatabaseNotFound { name },
@@ -319,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_stopping_leader_is_reported_as_not_leader() {
-        let result = from_read_index(to_read_index(Err(Unavailable::Stopped))).expect("decodes");
+        let result = decode_read_index(encode_read_index(Err(Unavailable::Stopped))).expect("decodes");
         assert!(
             matches!(result, Err(Unavailable::NotLeader { leader: None, .. })),
             "{result:?}"
@@ -344,15 +350,15 @@ mod tests {
         let message = |count| wire::ProposeRequest {
             proposals: vec![wire::Proposal::default(); count],
         };
-        assert!(from_proposals(message(PROPOSALS_PER_MESSAGE_MAX)).is_ok());
-        assert!(from_proposals(message(PROPOSALS_PER_MESSAGE_MAX + 1)).is_err());
+        assert!(decode_proposals(message(PROPOSALS_PER_MESSAGE_MAX)).is_ok());
+        assert!(decode_proposals(message(PROPOSALS_PER_MESSAGE_MAX + 1)).is_err());
         let empty = wire::Proposed::default();
         assert!(
-            from_proposed(wire::ProposeResponse {
+            decode_results(wire::ProposeResponse {
                 proposed: vec![empty]
             })
             .is_err()
         );
-        assert!(from_read_index(wire::ReadIndexResponse::default()).is_err());
+        assert!(decode_read_index(wire::ReadIndexResponse::default()).is_err());
     }
 }

@@ -1,9 +1,9 @@
 //! Appends commands to the log in the order in which they arrived, and returns their outcomes.
 //!
-//! Proposals go to Raft in batches ([`super::batcher`]). They are held (delayed) until their deadline during
-//! an election, while a new leader waits for its first acknowledgement, and while a new cluster agrees on its
-//! feature level (the commands that all members support). A batch is submitted only after Raft has appended
-//! the one before it, so a held proposal is never overtaken.
+//! Proposals go to Raft in batches ([`super::batcher`]). They are delayed, at most until their deadline,
+//! during an election, while a new leader waits for its first acknowledgement, and while a new cluster agrees
+//! on its feature level (the commands that all members support). A batch is submitted only after Raft has
+//! appended the one before it, so a delayed proposal is never overtaken.
 //!
 //! A proposal whose outcome is unknown is not retried here. Only its sender can do that, with the same
 //! request id.
@@ -23,22 +23,22 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::admission::AdmissionControl;
-use super::batcher::{self, Batches, WRITE_BATCHES_IN_FLIGHT_MAX, batch_queue};
+use super::batcher::{self, BatchReceiver, WRITE_BATCHES_IN_FLIGHT_MAX, batch_queue};
 use crate::base::leadership::Leadership;
 use crate::base::metrics::Metrics;
 use crate::base::proposal_result::ProposalResult;
 use crate::base::unavailable::Unavailable;
-use crate::consensus::{Consensus, EntryResult, QuorumAck, Results, Submitted};
+use crate::consensus::{Consensus, EntryResult, EntryResults, QuorumAck, SubmitOutcome};
 
 const OVERLOADED: &str = "too many proposals in flight";
-/// While there is no leader, a held batch is retried at least this often.
+/// While there is no leader, a delayed batch is retried at least this often.
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Clone)]
 pub(crate) struct Proposer {
-    queue: batcher::BatchQueue<Queued>,
+    queue: batcher::BatchQueue<QueuedProposal>,
     /// The queue for proposals that need not wait for a new cluster's feature level.
-    exempt: batcher::BatchQueue<Queued>,
+    bypass_queue: batcher::BatchQueue<QueuedProposal>,
     admission: AdmissionControl,
     /// True while this replica leads but cannot reach a majority.
     isolated: watch::Receiver<bool>,
@@ -46,13 +46,13 @@ pub(crate) struct Proposer {
     metrics: Arc<Metrics>,
 }
 
-struct Queued {
+struct QueuedProposal {
     entry: Bytes,
     deadline: Instant,
     outcome: oneshot::Sender<Result<EntryResult, Unavailable>>,
 }
 
-impl Queued {
+impl QueuedProposal {
     fn respond(self, outcome: Result<EntryResult, Unavailable>) {
         // The caller may have given up. That does not change the outcome.
         let _ = self.outcome.send(outcome);
@@ -68,10 +68,10 @@ impl Proposer {
         metrics: Arc<Metrics>,
     ) -> (Self, ProposerTask) {
         let (queue, receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, OVERLOADED);
-        let (exempt, exempt_receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, OVERLOADED);
+        let (bypass_queue, bypass_receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, OVERLOADED);
         let proposer = Self {
             queue,
-            exempt,
+            bypass_queue,
             admission: AdmissionControl::new(OVERLOADED),
             isolated: consensus.isolated.clone(),
             clock,
@@ -84,15 +84,15 @@ impl Proposer {
                 leadership,
                 level_agreed,
                 queue: receiver,
-                exempt: exempt_receiver,
+                bypass_queue: bypass_receiver,
             },
         )
     }
 
-    /// Returns a proposer that does not wait for the feature level. The command that sets the level uses it.
-    pub(crate) fn bypassing_hold(&self) -> Self {
+    /// Returns the proposer for the command that sets the feature level, which must not wait for that level.
+    pub(crate) fn without_feature_level_wait(&self) -> Self {
         Self {
-            queue: self.exempt.clone(),
+            queue: self.bypass_queue.clone(),
             ..self.clone()
         }
     }
@@ -121,14 +121,14 @@ impl Proposer {
     ) -> Result<ProposalResult, Unavailable> {
         let started = Instant::now();
         let decided = self.enqueue(entry, deadline).await;
-        self.metrics.proposed(started.elapsed(), &decided);
+        self.metrics.record_proposal(started.elapsed(), &decided);
         decided
     }
 
     async fn enqueue(&self, entry: Bytes, deadline: Instant) -> Result<ProposalResult, Unavailable> {
         let _permit = self.admission.admit(entry.len())?;
         let (outcome, decided) = oneshot::channel();
-        self.queue.join(Queued {
+        self.queue.push(QueuedProposal {
             entry,
             deadline,
             outcome,
@@ -140,8 +140,7 @@ impl Proposer {
                 Ok(Ok(applied)) => applied?,
                 Ok(Err(_)) | Err(_) => return Err(Unavailable::OutcomeUnknown),
             },
-            // Another replica may already lead the majority. Fail now, so that the caller looks for that
-            // leader.
+            // Another replica may already lead. Fail now, so that the caller looks for that leader.
             Ok(_) = isolated.wait_for(|isolated| *isolated) => return Err(Unavailable::OutcomeUnknown),
         };
         let outcome = applied.outcome.expect("the entry of a command has an outcome");
@@ -158,8 +157,8 @@ pub(crate) struct ProposerTask {
     leadership: watch::Receiver<Leadership>,
     /// False until the members of a new cluster have agreed on a feature level.
     level_agreed: watch::Receiver<bool>,
-    queue: Batches<Queued>,
-    exempt: Batches<Queued>,
+    queue: BatchReceiver<QueuedProposal>,
+    bypass_queue: BatchReceiver<QueuedProposal>,
 }
 
 impl ProposerTask {
@@ -171,17 +170,17 @@ impl ProposerTask {
             // being redirected.
             let has_capacity =
                 batches.len() < WRITE_BATCHES_IN_FLIGHT_MAX || !self.leadership.borrow().serving;
-            let awaits_level = self.awaits_level();
+            let awaits_feature_level = self.awaits_feature_level();
             let batch = tokio::select! {
-                batch = self.queue.next(), if has_capacity && !awaits_level => batch,
-                batch = self.exempt.next(), if has_capacity => batch,
-                Ok(()) = self.level_agreed.changed(), if awaits_level => continue,
-                Ok(()) = self.leadership.changed(), if awaits_level || !has_capacity => continue,
+                batch = self.queue.next(), if has_capacity && !awaits_feature_level => batch,
+                batch = self.bypass_queue.next(), if has_capacity => batch,
+                Ok(()) = self.level_agreed.changed(), if awaits_feature_level => continue,
+                Ok(()) = self.leadership.changed(), if awaits_feature_level || !has_capacity => continue,
                 Some(()) = batches.next() => continue,
                 () = stop.cancelled() => return,
             };
             let mut appending = pin!(self.append(batch));
-            // Earlier batches get their results while this one is held.
+            // Earlier batches get their results while this batch is delayed.
             let appended = loop {
                 tokio::select! {
                     biased;
@@ -198,22 +197,25 @@ impl ProposerTask {
 
     /// Whether proposals must wait for a new cluster's feature level. If another replica leads, they are
     /// redirected instead.
-    fn awaits_level(&self) -> bool {
+    fn awaits_feature_level(&self) -> bool {
         let leadership = self.leadership.borrow();
         !*self.level_agreed.borrow() && (leadership.is_me || leadership.leader.is_none())
     }
 
     /// Submits `batch` until Raft appends it. Proposals that arrive meanwhile join its end. Returns `None` if
     /// all of them have failed.
-    async fn append(&mut self, mut batch: Vec<Queued>) -> Option<(Vec<Queued>, Results)> {
+    async fn append(
+        &mut self,
+        mut batch: Vec<QueuedProposal>,
+    ) -> Option<(Vec<QueuedProposal>, EntryResults)> {
         let mut acknowledged = QuorumAck::default();
         while let Some(deadline) = batch.iter().map(|queued| queued.deadline).min() {
             let entries = batch.iter().map(|queued| queued.entry.clone()).collect();
             let failure = match self.consensus.submit(entries).await {
-                Submitted::Appended(results) => return Some((batch, results)),
-                Submitted::NotLeader => self.redirect(),
-                Submitted::NoQuorum => None,
-                Submitted::Stopped => Some(Unavailable::Stopped),
+                SubmitOutcome::Appended(results) => return Some((batch, results)),
+                SubmitOutcome::NotLeader => self.redirect(),
+                SubmitOutcome::NoQuorum => None,
+                SubmitOutcome::Stopped => Some(Unavailable::Stopped),
             };
             if let Some(failure) = failure {
                 for queued in batch {
@@ -231,8 +233,8 @@ impl ProposerTask {
                 () = sleep_until(deadline) => {}
             }
             acknowledged = self.consensus.quorum_ack();
-            if !self.awaits_level() {
-                self.queue.add_to(&mut batch);
+            if !self.awaits_feature_level() {
+                self.queue.drain_into(&mut batch);
             }
             let now = Instant::now();
             for queued in batch.extract_if(.., |queued| queued.deadline <= now || queued.outcome.is_closed())
@@ -243,7 +245,7 @@ impl ProposerTask {
         None
     }
 
-    /// The error for a rejected batch if another replica leads. Otherwise the batch is held.
+    /// The error for a rejected batch if another replica leads. Otherwise the batch is delayed.
     fn redirect(&self) -> Option<Unavailable> {
         let leadership = self.leadership.borrow();
         let leader = leadership.leader.as_ref()?;
@@ -252,7 +254,7 @@ impl ProposerTask {
 }
 
 /// Responds to the proposals of an appended batch as their results arrive.
-async fn respond(batch: Vec<Queued>, mut results: Results) {
+async fn respond(batch: Vec<QueuedProposal>, mut results: EntryResults) {
     let mut waiting = batch.into_iter();
     while waiting.len() > 0
         && let Some(ready) = results.next().await

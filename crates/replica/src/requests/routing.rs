@@ -15,8 +15,8 @@ pub(crate) fn connection_to(node: NodeId, members: &[Member], peers: &Peers) -> 
     Some((node, peers.get(member).ok()?))
 }
 
-/// Resolves when `leader` is no longer known to lead.
-pub(crate) async fn deposed(leadership: &mut watch::Receiver<Leadership>, leader: NodeId) {
+/// Also returns when no leader is known.
+pub(crate) async fn wait_until_deposed(leadership: &mut watch::Receiver<Leadership>, leader: NodeId) {
     let leads = |leadership: &Leadership| leadership.leader.as_ref().map(|leader| leader.node);
     // A replica that has stopped knows of no leader.
     let _ = leadership.wait_for(|now| leads(now) != Some(leader)).await;

@@ -12,13 +12,13 @@ use super::context::JobContext;
 const INTERVAL: Duration = Duration::from_secs(10);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) async fn run(context: JobContext, end: CancellationToken) {
+pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            () = end.cancelled() => return,
+            () = term_ended.cancelled() => return,
         }
         let idle = context.applied_state.image().clients_to_evict();
         if idle.is_empty() {

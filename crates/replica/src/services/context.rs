@@ -7,24 +7,24 @@ use tokio::sync::watch;
 
 use crate::base::metrics::PlanningMetrics;
 use crate::consensus::liveness::peer_table::PeerTable;
-use crate::consensus::term::Succession;
+use crate::consensus::term::LeaderTermChange;
 use crate::consensus::transport::peers::Peers;
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
 use crate::state::applied::AppliedState;
-use crate::state::watch::WatchHub;
+use crate::state::watch::WatchRegistry;
 
 #[derive(Clone)]
 pub(crate) struct JobContext {
     pub(crate) me: NodeId,
     pub(crate) proposer: Proposer,
     pub(crate) applied_state: AppliedState,
-    pub(crate) watch_hub: WatchHub,
+    pub(crate) watches: WatchRegistry,
     pub(crate) peer_table: Arc<PeerTable>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
-    pub(crate) barrier: ReadBarrier,
+    pub(crate) read_barrier: ReadBarrier,
     pub(crate) peers: Arc<Peers>,
     /// The newest leader term in the log, and the term of the entries just before it.
-    pub(crate) succession: watch::Receiver<Option<Succession>>,
+    pub(crate) last_term_change: watch::Receiver<Option<LeaderTermChange>>,
     pub(crate) planning_metrics: PlanningMetrics,
 }

@@ -16,13 +16,13 @@ use super::context::JobContext;
 /// The interval between checks. They are cheap, and a new cluster should get its features soon.
 const INTERVAL: Duration = Duration::from_millis(250);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A member of a new cluster that has not reported within this time is assumed to run the same release,
+/// A member of a new cluster that has not reported within this time is assumed to run the same version,
 /// because it took part in forming the cluster.
 const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Raises the level whenever possible, until it is the highest or until `end`.
-pub(crate) async fn run(context: JobContext, end: CancellationToken) {
-    let proposer = context.proposer.bypassing_hold();
+/// Raises the level whenever possible, until it is the highest or until `term_ended`.
+pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
+    let proposer = context.proposer.without_feature_level_wait();
     let (started, mut peer_changes) = (Instant::now(), context.peer_table.subscribe());
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -35,7 +35,7 @@ pub(crate) async fn run(context: JobContext, end: CancellationToken) {
         tokio::select! {
             _ = ticks.tick() => {}
             Ok(()) = peer_changes.changed(), if is_new => {}
-            () = end.cancelled() => return,
+            () = term_ended.cancelled() => return,
         }
         let assumed = (is_new && started.elapsed() >= FIRST_REPORT_TIMEOUT).then_some(FEATURE_LEVEL_MAX);
         let supported = |member: &Member| match member.node == context.me {
@@ -46,7 +46,7 @@ pub(crate) async fn run(context: JobContext, end: CancellationToken) {
         let Some(level) = level else { continue };
         if level <= current {
             // The level cannot rise further, so let waiting proposals proceed.
-            context.applied_state.settle();
+            context.applied_state.set_feature_level_agreed();
             continue;
         }
         let command = Command::RaiseFeatureLevel { level };

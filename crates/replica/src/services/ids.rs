@@ -24,7 +24,7 @@ const REQUESTS_PER_RANGE: u64 = 1_000;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub(crate) struct Ids {
+pub(crate) struct IdAllocator {
     proposer: Proposer,
     /// A caller that finds too few ids holds the lock while it fetches a range. Later callers wait and share
     /// that range.
@@ -40,17 +40,17 @@ struct Ranges {
     next: Range<u64>,
 }
 
-pub(crate) struct IdTask {
+pub(crate) struct IdPrefetchTask {
     proposer: Proposer,
     ranges: Arc<Mutex<Ranges>>,
     prefetch: mpsc::Receiver<u64>,
 }
 
-impl Ids {
-    pub(crate) fn new(proposer: Proposer) -> (Self, IdTask) {
+impl IdAllocator {
+    pub(crate) fn new(proposer: Proposer) -> (Self, IdPrefetchTask) {
         let (sender, prefetch) = mpsc::channel(1);
         let ranges = Arc::default();
-        let task = IdTask {
+        let task = IdPrefetchTask {
             proposer: proposer.clone(),
             ranges: Arc::clone(&ranges),
             prefetch,
@@ -88,7 +88,7 @@ impl Ids {
     }
 }
 
-impl IdTask {
+impl IdPrefetchTask {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let fetching = async {
             while let Some(count) = self.prefetch.recv().await {

@@ -23,14 +23,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::leadership::Leadership;
-use crate::state::applied::blocking;
+use crate::state::applied::run_blocking;
 use context::JobContext;
 use leases::lessor::Lessor;
 use timestamps::TimestampOracle;
 
 pub(crate) struct LeaderServices {
     pub(crate) context: JobContext,
-    pub(crate) leases: Arc<Lessor>,
+    pub(crate) lessor: Arc<Lessor>,
     pub(crate) timestamps: Arc<TimestampOracle>,
 }
 
@@ -46,9 +46,9 @@ impl LeaderServices {
                 },
                 () = stop.cancelled() => return,
             };
-            let (mut services, end) = (JoinSet::new(), CancellationToken::new());
+            let (mut services, term_ended) = (JoinSet::new(), CancellationToken::new());
             let is_deposed = |leadership: &Leadership| !leadership.is_me || leadership.term != term;
-            self.start_timestamps(term, &mut services, &end);
+            self.start_timestamps(term, &mut services, &term_ended);
             let leader_term = async {
                 let is_serving_or_deposed =
                     |leadership: &Leadership| leadership.serving || is_deposed(leadership);
@@ -57,7 +57,7 @@ impl LeaderServices {
                     .await
                     .is_ok_and(|now| !is_deposed(&now))
                 {
-                    self.start_term(term, &mut services, &end);
+                    self.start_term(term, &mut services, &term_ended);
                     let _ = leadership.wait_for(is_deposed).await;
                 }
             };
@@ -65,49 +65,49 @@ impl LeaderServices {
                 () = leader_term => {}
                 () = stop.cancelled() => {}
             }
-            self.end_term(term, services, end).await;
+            self.end_term(term, services, term_ended).await;
         }
     }
 
     /// Starts reserving timestamps before the term's first entry is applied. The reservation then commits
     /// right after that entry, and timestamp requests wait no longer than writes do.
-    fn start_timestamps(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
+    fn start_timestamps(&self, term: Term, services: &mut JoinSet<()>, term_ended: &CancellationToken) {
         self.timestamps
             .start_term(term, &self.context.applied_state.image());
         services.spawn(timestamps::run(
             self.context.clone(),
             Arc::clone(&self.timestamps),
-            end.clone(),
+            term_ended.clone(),
         ));
     }
 
-    fn start_term(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
+    fn start_term(&self, term: Term, services: &mut JoinSet<()>, term_ended: &CancellationToken) {
         tracing::info!(term = term.0, "starting the leader's background tasks");
         let image = self.context.applied_state.image();
-        blocking(|| self.leases.start_term(term, &image));
+        run_blocking(|| self.lessor.start_term(term, &image));
         services.spawn(leases::lessor::run(
             self.context.clone(),
-            Arc::clone(&self.leases),
+            Arc::clone(&self.lessor),
             term,
             image.revision(),
-            end.clone(),
+            term_ended.clone(),
         ));
         services.spawn(leases::handover::run(
             self.context.clone(),
-            Arc::clone(&self.leases),
+            Arc::clone(&self.lessor),
             term,
-            end.clone(),
+            term_ended.clone(),
         ));
-        services.spawn(client_eviction::run(self.context.clone(), end.clone()));
-        services.spawn(feature_level::run(self.context.clone(), end.clone()));
-        services.spawn(planning::run(self.context.clone(), end.clone()));
+        services.spawn(client_eviction::run(self.context.clone(), term_ended.clone()));
+        services.spawn(feature_level::run(self.context.clone(), term_ended.clone()));
+        services.spawn(planning::run(self.context.clone(), term_ended.clone()));
     }
 
-    async fn end_term(&self, term: Term, mut services: JoinSet<()>, end: CancellationToken) {
+    async fn end_term(&self, term: Term, mut services: JoinSet<()>, term_ended: CancellationToken) {
         tracing::info!(term = term.0, "stopping the leader's background tasks");
-        blocking(|| self.leases.end_term());
+        run_blocking(|| self.lessor.end_term());
         self.timestamps.end_term();
-        end.cancel();
+        term_ended.cancel();
         while services.join_next().await.is_some() {}
     }
 }

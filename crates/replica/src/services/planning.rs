@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::context::JobContext;
-use crate::state::applied::blocking;
+use crate::state::applied::run_blocking;
 
 /// A new leader delays its first plan by this time, because clients are waiting for responses and the first
 /// plan reads all workers.
@@ -26,11 +26,11 @@ const IDLE_FACTOR: u32 = 20;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) async fn run(context: JobContext, end: CancellationToken) {
+pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
     let planning = plan_forever(&context);
     tokio::select! {
         () = planning => {}
-        () = end.cancelled() => {}
+        () = term_ended.cancelled() => {}
     }
 }
 
@@ -44,13 +44,13 @@ async fn plan_forever(context: &JobContext) {
         // Also use the wall clock, because the time in the log does not advance while nothing is written.
         let now = LogTime(context.proposer.now_ms().max(image.log_time().0));
         let started = Instant::now();
-        let (plan, took) = blocking(|| {
+        let (plan, took) = run_blocking(|| {
             let began = Instant::now();
             let plan = plan(&image, now, &mut state, &limits);
             drop(image);
             (plan, began.elapsed())
         });
-        context.planning_metrics.planned(took, plan.moves);
+        context.planning_metrics.record_run(took, plan.moves);
         if !plan.commands.is_empty() {
             tracing::debug!(
                 commands = plan.commands.len(),
@@ -63,11 +63,11 @@ async fn plan_forever(context: &JobContext) {
             continue;
         }
         sleep(DEBOUNCE.max(took * IDLE_FACTOR)).await;
-        if plan.more {
+        if plan.must_run_again {
             continue;
         }
         let due = plan
-            .due
+            .next_run_at
             .map(|due| Duration::from_millis(due.0.saturating_sub(now.0)));
         tokio::select! {
             changed = revisions.changed() => if changed.is_err() { return },

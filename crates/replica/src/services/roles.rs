@@ -1,4 +1,4 @@
-//! Runs the timers of role elections, in which clients (candidates) compete to be the one holder of a role.
+//! Runs the timers of elected roles (not Raft roles): clients are candidates, and one of them holds the role.
 //!
 //! Every replica notes on its monotonic clock when it first saw each candidate's latest heartbeat. That is
 //! after the heartbeat was sent, so an expiry counted from there is never early. A new leader keeps its
@@ -32,9 +32,9 @@ use crate::state::applied::AppliedState;
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A replica's handle for role elections. Cheap to clone.
+/// A replica's handle for elected roles. Cheap to clone.
 #[derive(Clone)]
-pub struct Roles {
+pub struct RoleElections {
     pub(crate) cluster: ClusterId,
     pub(crate) started: Instant,
     pub(crate) proposer: Proposer,
@@ -44,18 +44,17 @@ pub struct Roles {
     pub(crate) holder_changes: watch::Sender<u64>,
 }
 
-impl Roles {
+impl RoleElections {
     /// Proposes a role election command on the leader, after filling in a heartbeat's cluster id and uptime.
     /// A rejection, for example because the cluster's feature level is too low, is returned as `Ok(Err(_))`.
     pub async fn propose(&self, mut command: Command, deadline: Instant) -> Result<Outcome, Unavailable> {
-        // Check the feature level first: a replica of an earlier release would stop at an unknown command.
+        // Check the feature level first: a replica of an older version would stop at an unknown command.
         if self.applied_state.image().supports(&command).is_err() {
-            // `settled` becomes true once the members of a new cluster have agreed on a feature level.
-            let mut settled = self.applied_state.settled();
-            let is_settled = timeout_at(deadline, settled.wait_for(|settled| *settled))
+            let mut level_agreed = self.applied_state.feature_level_agreed();
+            let is_agreed = timeout_at(deadline, level_agreed.wait_for(|level_agreed| *level_agreed))
                 .await
                 .is_ok();
-            if !is_settled {
+            if !is_agreed {
                 return Err(Unavailable::TimedOut);
             }
             self.barrier.wait(deadline).await?;
@@ -106,8 +105,8 @@ impl Roles {
     }
 
     async fn expire(&self, leadership: watch::Receiver<Leadership>) {
-        let (mut revisions, mut timers) = (self.applied_state.subscribe(), Timers::default());
-        let mut preemptions = Preemptions::default();
+        let (mut revisions, mut timers) = (self.applied_state.subscribe(), HeartbeatTimers::default());
+        let mut preemptions = PreemptionTimers::default();
         loop {
             let roles = self.applied_state.image().roles();
             // Read the clock after the state, so that `now` is later than every heartbeat in the state.
@@ -116,12 +115,8 @@ impl Roles {
             let is_leader = leadership.borrow().serving;
             if is_leader {
                 join_all(due.into_iter().map(|expiry| self.propose_expiry(expiry))).await;
-                join_all(
-                    overdue
-                        .into_iter()
-                        .map(|transfer| self.propose_preemption(transfer)),
-                )
-                .await;
+                let preempt = |transfer| self.propose_preemption(transfer);
+                join_all(overdue.into_iter().map(preempt)).await;
             }
             sleep(CHECK_INTERVAL).await;
             if roles.is_empty() && revisions.changed().await.is_err() {
@@ -152,9 +147,9 @@ impl Roles {
 
 /// Maps a fencing token and a standby to when the standby became eligible, and its last heartbeat's number.
 #[derive(Default)]
-struct Preemptions(BTreeMap<(u64, Bytes), (Instant, u64)>);
+struct PreemptionTimers(BTreeMap<(u64, Bytes), (Instant, u64)>);
 
-impl Preemptions {
+impl PreemptionTimers {
     /// Returns a transfer for each holder that a standby should have preempted with its latest heartbeat.
     fn update(&mut self, roles: &[ElectedRole], now: Instant) -> Vec<TransferRole> {
         let (before, mut overdue) = (std::mem::take(&mut self.0), Vec::new());
@@ -189,9 +184,9 @@ impl Preemptions {
 
 /// When each latest heartbeat was first seen, by role, candidate id and sequence.
 #[derive(Default)]
-struct Timers(BTreeMap<(String, Bytes, u64), Instant>);
+struct HeartbeatTimers(BTreeMap<(String, Bytes, u64), Instant>);
 
-impl Timers {
+impl HeartbeatTimers {
     /// Starts timers for new heartbeats, drops outdated timers, and returns the candidates whose time is up.
     fn update(&mut self, roles: &[ElectedRole], now: Instant) -> Vec<ExpireRoleCandidate> {
         let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
@@ -221,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_preemption_is_overdue_at_the_first_heartbeat_after_the_delay() {
-        let (start, mut preemptions) = (Instant::now(), Preemptions::default());
+        let (start, mut preemptions) = (Instant::now(), PreemptionTimers::default());
         // The time, the token, the standby's sequence and priority, and whether a transfer is due.
         let steps = [
             (0, 7, 1, 110, false),
@@ -262,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_candidate_expires_110_percent_of_its_ttl_after_its_last_heartbeat() {
-        let (start, mut timers) = (Instant::now(), Timers::default());
+        let (start, mut timers) = (Instant::now(), HeartbeatTimers::default());
         let steps = [
             (0, 1, false),
             (3_000, 2, false),

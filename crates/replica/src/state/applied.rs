@@ -13,14 +13,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use quorate_machine::{Image, Machine};
+use quorate_machine::{Machine, StateImage};
 use quorate_state::feature::FEATURE_LEVEL_FIRST;
 use quorate_types::{Index, Revision};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
 use tokio::task::block_in_place;
 
-use super::demand::Demand;
+use super::demand::CommitDemand;
 use super::quota::{KvSpace, QuotaGauge};
 use crate::base::metrics::ApplyCounters;
 
@@ -37,17 +37,17 @@ pub(crate) struct AppliedState {
     kv_leases: watch::Sender<Revision>,
     kv_revision: watch::Sender<Revision>,
     /// True once the members have agreed on a feature level (the commands that all of them support).
-    settled: watch::Sender<bool>,
+    level_agreed: watch::Sender<bool>,
     index_waiters: Arc<Mutex<IndexWaiters>>,
     kv_space: Arc<QuotaGauge>,
-    pub(crate) demand: Arc<Demand>,
+    pub(crate) commit_demand: Arc<CommitDemand>,
     pub(crate) counters: ApplyCounters,
 }
 
 struct Shared {
     machine: Mutex<Machine>,
     /// The image that readers have taken since the last publish, if any.
-    cached_image: ArcSwapOption<Image>,
+    cached_image: ArcSwapOption<StateImage>,
     /// The number of entries visible to readers: the last index plus 1.
     entries: AtomicU64,
     kv_auth_is_on: AtomicBool,
@@ -74,7 +74,7 @@ impl Drop for Waiter<'_> {
 }
 
 /// Runs blocking work. On a multi-threaded runtime, the other tasks of this thread move to another thread.
-pub(crate) fn blocking<T>(task: impl FnOnce() -> T) -> T {
+pub(crate) fn run_blocking<T>(task: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => block_in_place(task),
         _ => task(),
@@ -87,7 +87,7 @@ async fn free_compacted(applied: Weak<Shared>) {
         tokio::time::sleep(FREE_PAUSE).await;
         if !applied
             .upgrade()
-            .is_some_and(|applied| blocking(|| applied.free_step()))
+            .is_some_and(|applied| run_blocking(|| applied.free_step()))
         {
             return;
         }
@@ -107,7 +107,7 @@ impl Shared {
         // readers use it during `change_blocking`.
         let is_cached = self.cached_image.load().is_some();
         let old = is_cached.then(|| self.cached_image.swap(Some(Arc::new(machine.image()))));
-        let has_more = machine.has_compacted();
+        let has_more = machine.has_compacted_history();
         drop(machine);
         drop((finished, old));
         has_more
@@ -127,10 +127,10 @@ impl AppliedState {
                 entries: AtomicU64::new(0),
                 kv_auth_is_on: AtomicBool::new(false),
             }),
-            settled: watch::Sender::new(false),
+            level_agreed: watch::Sender::new(false),
             index_waiters: Arc::default(),
             kv_space: Arc::new(QuotaGauge::new(u64::MAX)),
-            demand: Arc::default(),
+            commit_demand: Arc::default(),
             counters: ApplyCounters::default(),
         };
         applied_state.publish();
@@ -147,8 +147,7 @@ impl AppliedState {
         Self { counters, ..self }
     }
 
-    /// Locks the machine to apply an entry. Readers may wait for the lock, so hold it for one entry at a
-    /// time.
+    /// Locks the machine. Readers may wait for the lock, so hold it for one entry at a time.
     pub(crate) fn machine(&self) -> MutexGuard<'_, Machine> {
         // A panic in the machine stops the replica, and nothing reads the state that it leaves behind.
         self.applied
@@ -161,13 +160,13 @@ impl AppliedState {
     /// other tasks move to another thread, and readers use the image from before instead of blocking their
     /// threads on the machine.
     pub(crate) fn change_blocking<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
-        blocking(|| {
+        run_blocking(|| {
             // Cache an image for readers to use during the change.
             drop(self.image());
             let mut machine = self.machine();
-            let was_freeing = machine.has_compacted();
+            let was_freeing = machine.has_compacted_history();
             let changed = change(&mut machine);
-            if machine.has_compacted() && !was_freeing {
+            if machine.has_compacted_history() && !was_freeing {
                 tokio::spawn(free_compacted(Arc::downgrade(&self.applied)));
             }
             drop(machine);
@@ -177,8 +176,7 @@ impl AppliedState {
         })
     }
 
-    /// Makes applied entries visible to readers. [`Self::announce`] notifies watchers later, after the
-    /// writes' responses have been sent.
+    /// Makes applied entries visible to readers. [`Self::notify_watchers`] follows once responses are sent.
     pub(crate) fn publish(&self) {
         let machine = self.machine();
         // Clear the cache first, so that a reader that sees the new index cannot get the old image.
@@ -187,36 +185,35 @@ impl AppliedState {
         let image = machine.image();
         let (auth_is_on, kv_bytes) = (image.kv_auth().is_on(), image.kv_bytes());
         self.applied.kv_auth_is_on.store(auth_is_on, Ordering::Release);
-        self.kv_space.note(kv_bytes);
+        self.kv_space.record(kv_bytes);
         // Store the index last, so that a reader that sees it also sees everything above.
-        let entries = image.position().map_or(0, |position| position.0 + 1);
+        let entries = image.applied_index().map_or(0, |position| position.0 + 1);
         self.applied.entries.store(entries, Ordering::Release);
         drop(machine);
         drop(old);
     }
 
-    /// Counts the etcd keys that were put since the last [`Self::announce`].
+    /// Counts the etcd keys that were put since the last [`Self::notify_watchers`].
     pub(crate) fn count_puts(&self) {
         let from = self.kv_revision.borrow().next();
         let history = self.machine().image().kv_history(from);
         for set in history.into_iter().flatten() {
             let puts = set.changes.iter().filter(|change| change.after.is_some());
-            self.counters.keys_put(puts.count());
+            self.counters.record_puts(puts.count());
         }
     }
 
-    /// Wakes the watchers of each keyspace whose revision has changed, and the waiters whose index is
-    /// applied.
-    pub(crate) fn announce(&self) {
+    /// Wakes the watchers of each keyspace that has changed, and the waiters whose index is applied.
+    pub(crate) fn notify_watchers(&self) {
         let (position, level, revision, kv_revision, leases) = {
             let machine = self.machine();
             let image = machine.image();
             let (revision, kv_revision) = (image.revision(), image.kv_revision());
-            let (position, level) = (image.position(), image.feature_level());
+            let (position, level) = (image.applied_index(), image.feature_level());
             (position, level, revision, kv_revision, image.kv_lease_revision())
         };
         if level > FEATURE_LEVEL_FIRST {
-            self.settle();
+            self.set_feature_level_agreed();
         }
         if let Some(reached) = position {
             let mut index_waiters = self.index_waiters();
@@ -235,24 +232,23 @@ impl AppliedState {
             .send_if_modified(|known| std::mem::replace(known, kv_revision) != kv_revision);
     }
 
-    /// Counts an append from the leader, and returns whether no client here needs its commit at once.
+    /// Counts an append from the leader. Returns true if no client of this replica needs its commit at once.
     pub(crate) fn commit_can_wait(&self) -> bool {
-        !self.demand.count_append() && self.kv_revision.receiver_count() == 0
+        !self.commit_demand.count_append() && self.kv_revision.receiver_count() == 0
     }
 
     /// Whether readers see the effect of the entry at `index`.
-    pub(crate) fn has_reached(&self, index: Index) -> bool {
+    pub(crate) fn has_applied(&self, index: Index) -> bool {
         self.applied.entries.load(Ordering::Acquire) > index.0
     }
 
     /// Waits until readers see the effect of the entry at `index`. Cancel-safe.
-    pub(crate) async fn reached(&self, index: Index) {
+    pub(crate) async fn wait_applied(&self, index: Index) {
         let (sender, receiver) = oneshot::channel();
         let _waiter = {
             let mut index_waiters = self.index_waiters();
-            // Checked under the lock, so an entry published after this check is announced after the insert
-            // below.
-            if self.has_reached(index) {
+            // Checked under the lock, so an entry published after this check wakes the waiter inserted below.
+            if self.has_applied(index) {
                 return;
             }
             index_waiters.next += 1;
@@ -272,9 +268,9 @@ impl AppliedState {
         self.index_waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn image(&self) -> Image {
+    pub(crate) fn image(&self) -> StateImage {
         if let Some(image) = &*self.applied.cached_image.load() {
-            return Image::clone(image);
+            return StateImage::clone(image);
         }
         let machine = self.machine();
         let image = machine.image();
@@ -284,10 +280,10 @@ impl AppliedState {
     }
 
     /// Returns an image for a reader that has already waited for the entry at `index`.
-    pub(crate) fn image_with(&self, index: Index) -> Image {
+    pub(crate) fn image_with(&self, index: Index) -> StateImage {
         let image = self.image();
         debug_assert!(
-            image.position() >= Some(index),
+            image.applied_index() >= Some(index),
             "the image must include the awaited index"
         );
         image
@@ -303,17 +299,17 @@ impl AppliedState {
     }
 
     /// Becomes true once the members of a new cluster have agreed on a feature level.
-    pub(crate) fn settled(&self) -> watch::Receiver<bool> {
-        self.settled.subscribe()
+    pub(crate) fn feature_level_agreed(&self) -> watch::Receiver<bool> {
+        self.level_agreed.subscribe()
     }
 
-    pub(crate) fn settle(&self) {
-        self.settled
-            .send_if_modified(|settled| !std::mem::replace(settled, true));
+    pub(crate) fn set_feature_level_agreed(&self) {
+        self.level_agreed
+            .send_if_modified(|level_agreed| !std::mem::replace(level_agreed, true));
     }
 
     /// Changes whenever an etcd lease is granted or ends.
-    pub(crate) fn kv_leases(&self) -> watch::Receiver<Revision> {
+    pub(crate) fn subscribe_kv_leases(&self) -> watch::Receiver<Revision> {
         self.kv_leases.subscribe()
     }
 
@@ -343,13 +339,13 @@ mod tests {
             applying.change_blocking(|machine| {
                 machine.skip(Index(0)).expect("next index");
                 let (read, has_read) = std::sync::mpsc::channel();
-                tokio::spawn(async move { read.send(reading.image().position()) });
+                tokio::spawn(async move { read.send(reading.image().applied_index()) });
                 has_read.recv_timeout(std::time::Duration::from_secs(30))
             })
         };
         let seen_meanwhile = tokio::spawn(async move { apply() }).await.expect("no panic");
         assert_eq!(seen_meanwhile, Ok(None));
-        assert_eq!(applied_state.image().position(), Some(Index(0)));
+        assert_eq!(applied_state.image().applied_index(), Some(Index(0)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -391,9 +387,9 @@ mod tests {
         let digest = applied_state.image().digest();
         assert!(oldest.upgrade().is_some());
         tokio::time::sleep(2 * FREE_PAUSE).await;
-        assert!(applied_state.machine().has_compacted());
+        assert!(applied_state.machine().has_compacted_history());
         tokio::time::sleep(100 * FREE_PAUSE).await;
-        assert!(!applied_state.machine().has_compacted());
+        assert!(!applied_state.machine().has_compacted_history());
         assert!(oldest.upgrade().is_none(), "the oldest change was freed");
         assert_eq!(applied_state.image().digest(), digest);
     }
@@ -403,7 +399,7 @@ mod tests {
         let applied_state = AppliedState::new(Machine::genesis());
         let waits = |index: u64| {
             let applied_state = applied_state.clone();
-            async move { applied_state.reached(Index(index)).await }.boxed()
+            async move { applied_state.wait_applied(Index(index)).await }.boxed()
         };
         let (mut zero, mut one, mut cancelled, mut two) = (waits(0), waits(1), waits(1), waits(2));
         for waiter in [&mut zero, &mut one, &mut cancelled, &mut two] {
@@ -419,8 +415,8 @@ mod tests {
             applied_state.machine().skip(Index(index)).expect("next index");
         }
         applied_state.publish();
-        assert!((&mut one).now_or_never().is_none(), "not announced yet");
-        applied_state.announce();
+        assert!((&mut one).now_or_never().is_none(), "not notified yet");
+        applied_state.notify_watchers();
         zero.await;
         one.await;
         assert!((&mut two).now_or_never().is_none());
@@ -446,7 +442,7 @@ mod tests {
                 known = applied_state.applied.entries.load(Ordering::Acquire);
                 let seen = applied_state
                     .image()
-                    .position()
+                    .applied_index()
                     .map_or(0, |position| position.0 + 1);
                 assert!(seen >= known, "{known} entries published, image has {seen}");
             }
@@ -457,11 +453,11 @@ mod tests {
     fn an_image_shows_published_entries_and_never_changes() {
         let applied_state = AppliedState::new(Machine::genesis());
         let (before, again) = (applied_state.image(), applied_state.image());
-        assert_eq!((before.position(), again.position()), (None, None));
+        assert_eq!((before.applied_index(), again.applied_index()), (None, None));
         applied_state.machine().skip(Index(0)).expect("next index");
-        assert_eq!(applied_state.image().position(), None, "not published yet");
+        assert_eq!(applied_state.image().applied_index(), None, "not published yet");
         applied_state.publish();
-        assert_eq!(applied_state.image().position(), Some(Index(0)));
-        assert_eq!(before.position(), None, "an image does not change");
+        assert_eq!(applied_state.image().applied_index(), Some(Index(0)));
+        assert_eq!(before.applied_index(), None, "an image does not change");
     }
 }

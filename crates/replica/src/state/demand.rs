@@ -1,34 +1,34 @@
-//! Tracks whether this replica's clients need committed entries at once. A follower reports that to the leader.
+//! Tracks whether this replica's clients need committed entries at once. A follower tells the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A request counts for this many appends, which outlasts the batches that can be ahead of a forwarded write.
-const APPENDS_PER_REQUEST: u32 = 16;
+/// A stale read counts for this many appends, because its client will probably read again.
+const APPENDS_PER_READ: u32 = 16;
 
-/// The recent requests and the open watchers.
+/// The recent stale reads and the open watchers.
 #[derive(Default)]
-pub(crate) struct Demand {
+pub(crate) struct CommitDemand {
     appends_left: AtomicU32,
     watchers: Arc<()>,
 }
 
 /// Counts as demand until it is dropped.
-pub(crate) struct Watching {
+pub(crate) struct OpenWatcher {
     _counted: Arc<()>,
 }
 
-impl Demand {
-    /// Records a request whose result depends on what this replica has applied.
-    pub(crate) fn record_request(&self) {
+impl CommitDemand {
+    /// Records a read of the local state that the leader does not learn of.
+    pub(crate) fn record_stale_read(&self) {
         // Concurrent readers should not all write to one cache line.
-        if self.appends_left.load(Ordering::Relaxed) != APPENDS_PER_REQUEST {
-            self.appends_left.store(APPENDS_PER_REQUEST, Ordering::Relaxed);
+        if self.appends_left.load(Ordering::Relaxed) != APPENDS_PER_READ {
+            self.appends_left.store(APPENDS_PER_READ, Ordering::Relaxed);
         }
     }
 
-    pub(crate) fn watch(&self) -> Watching {
-        Watching {
+    pub(crate) fn watch(&self) -> OpenWatcher {
+        OpenWatcher {
             _counted: Arc::clone(&self.watchers),
         }
     }

@@ -9,7 +9,7 @@ const INTERVAL: u64 = 1_024;
 /// The number of digests kept. Replicas can compare while the slowest is at most this many intervals behind.
 const DIGESTS_MAX: usize = 64;
 
-/// A hash of the whole state, from `quorate_machine::Image::digest`.
+/// A hash of the whole state, from `quorate_machine::StateImage::digest`.
 pub(crate) type Digest = u128;
 
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(crate) struct Digests(Mutex<BTreeMap<Index, Digest>>);
 
 impl Digests {
     /// Records the digest after the entry at `index`, if that is a multiple of [`INTERVAL`].
-    pub(crate) fn note(&self, index: Index, digest: impl FnOnce() -> Digest) {
+    pub(crate) fn record(&self, index: Index, digest: impl FnOnce() -> Digest) {
         if !index.0.is_multiple_of(INTERVAL) {
             return;
         }
@@ -28,7 +28,7 @@ impl Digests {
         }
     }
 
-    pub(crate) fn at(&self, index: Index) -> Option<Digest> {
+    pub(crate) fn get(&self, index: Index) -> Option<Digest> {
         self.0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -49,12 +49,12 @@ mod tests {
     #[test]
     fn only_recent_digests_at_fixed_indexes_are_kept() {
         let digests = Digests::default();
-        digests.note(Index(INTERVAL + 1), || unreachable!("not a fixed index"));
+        digests.record(Index(INTERVAL + 1), || unreachable!("not a fixed index"));
         for step in 0..=DIGESTS_MAX as u64 {
-            digests.note(Index(step * INTERVAL), || Digest::from(step));
+            digests.record(Index(step * INTERVAL), || Digest::from(step));
         }
-        assert_eq!(digests.at(Index(0)), None, "the oldest digest is evicted");
-        assert_eq!(digests.at(Index(INTERVAL)), Some(1));
+        assert_eq!(digests.get(Index(0)), None, "the oldest digest is evicted");
+        assert_eq!(digests.get(Index(INTERVAL)), Some(1));
         assert_eq!(
             digests.latest().map(|(index, _)| index),
             Some(Index(DIGESTS_MAX as u64 * INTERVAL))

@@ -68,7 +68,7 @@ impl QuotaGauge {
     }
 
     /// Records the current memory use, and logs when it crosses a threshold.
-    pub(crate) fn note(&self, taken_bytes: u64) {
+    pub(crate) fn record(&self, taken_bytes: u64) {
         let before = self
             .space_at(self.taken_bytes.swap(taken_bytes, Ordering::Relaxed))
             .usage();
@@ -117,7 +117,7 @@ mod tests {
         ];
         for (taken_bytes, quota_bytes, want) in cases {
             let gauge = QuotaGauge::new(quota_bytes);
-            gauge.note(taken_bytes);
+            gauge.record(taken_bytes);
             let space = gauge.space();
             assert_eq!((space.taken_bytes, space.usage()), (taken_bytes, want));
             assert_eq!(space.is_full(), want == Usage::Full);

@@ -14,14 +14,14 @@ use quorate_types::limits::WATCHERS_MAX;
 use tokio::sync::watch;
 
 use super::applied::AppliedState;
-use super::demand::Watching;
+use super::demand::OpenWatcher;
 use crate::base::unavailable::Unavailable;
 
 /// The number of change sets read from history at once. It bounds the memory of one watcher.
 const HISTORY_PAGE: usize = 256;
 
 #[derive(Clone)]
-pub(crate) struct WatchHub {
+pub(crate) struct WatchRegistry {
     applied_state: AppliedState,
     slots: Arc<AtomicUsize>,
 }
@@ -34,13 +34,13 @@ pub struct Watcher {
     announced: watch::Receiver<Revision>,
     /// The change sets that were read from the history and are not delivered yet.
     page: VecDeque<Arc<ChangeSet>>,
-    demand: Option<Watching>,
+    demand: Option<OpenWatcher>,
     _slot: Slot,
 }
 
 /// Why a watch ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Cancelled {
+pub enum WatchCancelled {
     /// The requested changes were compacted. Read the state again, and watch from its revision.
     #[error("changes below revision {floor} are no longer kept; read the state again and watch from there")]
     Compacted {
@@ -52,7 +52,7 @@ pub enum Cancelled {
     Stopped,
 }
 
-impl WatchHub {
+impl WatchRegistry {
     pub(crate) fn new(applied_state: AppliedState) -> Self {
         Self {
             applied_state,
@@ -60,7 +60,7 @@ impl WatchHub {
         }
     }
 
-    pub(crate) fn watchers(&self) -> usize {
+    pub(crate) fn watcher_count(&self) -> usize {
         self.slots.load(Ordering::Relaxed)
     }
 
@@ -75,7 +75,7 @@ impl WatchHub {
             announced: self.applied_state.subscribe(),
             applied_state: self.applied_state.clone(),
             page: VecDeque::new(),
-            demand: Some(self.applied_state.demand.watch()),
+            demand: Some(self.applied_state.commit_demand.watch()),
             _slot: slot,
         })
     }
@@ -103,13 +103,13 @@ impl Watcher {
     /// Like [`Self::is_synced`], but false if the watcher is ahead of this replica, as it can be after moving
     /// from another replica.
     #[must_use]
-    pub fn is_abreast(&self) -> bool {
+    pub fn is_at_latest_revision(&self) -> bool {
         self.page.is_empty() && self.next == self.announced.borrow().next()
     }
 
     /// Waits for the next change set. Cancel-safe: a dropped call loses nothing. After an error, the watcher
     /// is of no further use.
-    pub async fn next(&mut self) -> Result<Arc<ChangeSet>, Cancelled> {
+    pub async fn next(&mut self) -> Result<Arc<ChangeSet>, WatchCancelled> {
         loop {
             if let Some(change_set) = self.page.pop_front() {
                 self.next = change_set.revision.next();
@@ -119,16 +119,16 @@ impl Watcher {
             self.announced
                 .wait_for(|announced| *announced >= next)
                 .await
-                .map_err(|_| Cancelled::Stopped)?;
+                .map_err(|_| WatchCancelled::Stopped)?;
             self.read_page()?;
         }
     }
 
-    fn read_page(&mut self) -> Result<(), Cancelled> {
+    fn read_page(&mut self) -> Result<(), WatchCancelled> {
         let image = self.applied_state.image();
         let history = image
             .history(self.next)
-            .map_err(|compacted| Cancelled::Compacted {
+            .map_err(|compacted| WatchCancelled::Compacted {
                 floor: compacted.floor,
             })?;
         self.page.extend(history.take(HISTORY_PAGE));
@@ -142,7 +142,7 @@ impl Watcher {
                 changes = image.counts().history_changes,
                 "a watcher's next revision is missing from the history; cancelling the watch"
             );
-            return Err(Cancelled::Compacted {
+            return Err(WatchCancelled::Compacted {
                 floor: image.revision().next(),
             });
         }
@@ -186,9 +186,9 @@ mod tests {
         let applied_state = AppliedState::new(Machine::genesis());
         create(&mut applied_state.machine(), 0..10);
         applied_state.publish(); // Makes the entries visible to readers.
-        applied_state.announce(); // Wakes the watchers.
+        applied_state.notify_watchers();
         let known = *applied_state.subscribe().borrow();
-        let mut watcher = WatchHub::new(applied_state.clone())
+        let mut watcher = WatchRegistry::new(applied_state.clone())
             .watch(known.next())
             .expect("below the limit");
         assert!(watcher.is_synced());
@@ -199,9 +199,9 @@ mod tests {
             .image()
             .snapshot_records()
             .map(Ok::<_, std::convert::Infallible>);
-        *applied_state.machine() = Machine::restore_own(records).expect("restores");
+        *applied_state.machine() = Machine::restore_trusted(records).expect("restores");
         applied_state.publish();
-        applied_state.announce();
+        applied_state.notify_watchers();
         for number in 1..=40 {
             let set = watcher.next().await.expect("the change is retained");
             assert_eq!(set.revision.0, known.0 + number);
@@ -215,7 +215,7 @@ mod tests {
     fn a_new_watcher_gets_every_retained_change() {
         const BATCHES: u64 = 100_000;
         let applied_state = AppliedState::new(Machine::genesis());
-        let hub = WatchHub::new(applied_state.clone());
+        let watches = WatchRegistry::new(applied_state.clone());
         let done = AtomicBool::new(false);
         let runtime = || {
             tokio::runtime::Builder::new_current_thread()
@@ -232,7 +232,7 @@ mod tests {
                             iteration += 1;
                             let known = *applied_state.subscribe().borrow();
                             let from = Revision((known.0 + 1).saturating_sub(iteration % 3).max(1));
-                            let mut watcher = hub.watch(from).expect("below the limit");
+                            let mut watcher = watches.watch(from).expect("below the limit");
                             for number in 0..iteration % 20 {
                                 let next = watcher.next();
                                 let next =
@@ -264,7 +264,7 @@ mod tests {
                     index += 1;
                 }
                 applied_state.publish();
-                applied_state.announce();
+                applied_state.notify_watchers();
             }
             done.store(true, Ordering::Relaxed);
         });

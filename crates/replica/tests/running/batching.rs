@@ -11,8 +11,8 @@ use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use tokio::time::Instant;
 
 use crate::harness::in_30s;
-use crate::held_network::TestNetwork;
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 const WRITES: u32 = 20;
 const SYNC: Duration = Duration::from_millis(1);
@@ -25,7 +25,8 @@ fn a_write_waits_only_for_the_batches_before_it() {
         let open =
             |()| -> Arc<dyn Store> { Arc::new(MemoryStore::open(&MemoryDisk::new(), latency).unwrap()) };
         let (network, profiles, stores) = (TestNetwork::new(), [Profile::Zone; 3], [(); 3].map(open));
-        let replicas = &paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
+        let replicas =
+            &paused::cluster_with_stores(&network, &profiles, &stores, SnapshotEvery::default()).await;
         let time_for = async |writers: usize| {
             let begun = Instant::now();
             let write = |writer: usize| async move {

@@ -10,33 +10,33 @@ use quorate_types::ClientId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, database, in_30s};
+use crate::harness::{TIMEOUT, TestCluster, create_database, in_30s};
 
 #[tokio::test]
 async fn one_replica_alone_forms_and_serves() {
-    let group = Group::started(1).await;
+    let cluster = TestCluster::started(1).await;
     assert!(matches!(
-        group.propose(0, database("books")).await,
+        cluster.propose(0, create_database("books")).await,
         Ok(Reply::Coordinator(CoordinatorReply::DatabaseCreated { .. }))
     ));
-    let image = group.replica(0).read(in_30s()).await.unwrap();
+    let image = cluster.replica(0).read(in_30s()).await.unwrap();
     assert_eq!(image.describe_database("books").unwrap().name, "books");
 }
 
 #[tokio::test]
 async fn three_replicas_form_in_any_order_and_agree() {
-    let mut group = Group::new(3);
+    let mut cluster = TestCluster::new(3);
     for index in [2, 0, 1] {
-        group.start(index).await;
+        cluster.start(index).await;
     }
-    let leader = group.leader().await;
-    group.propose(leader, database("books")).await.unwrap();
-    let want = group.replica(leader).read(in_30s()).await.unwrap();
+    let leader = cluster.leader().await;
+    cluster.propose(leader, create_database("books")).await.unwrap();
+    let want = cluster.replica(leader).read(in_30s()).await.unwrap();
     for index in 0..3 {
         let has_database = async {
             loop {
-                if let Ok(stale) = group.replica(index).read_stale()
-                    && stale.image.position() >= want.position()
+                if let Ok(stale) = cluster.replica(index).read_stale()
+                    && stale.image.applied_index() >= want.applied_index()
                 {
                     return stale.image.describe_database("books").is_ok();
                 }
@@ -49,13 +49,13 @@ async fn three_replicas_form_in_any_order_and_agree() {
 
 #[tokio::test]
 async fn a_distant_replica_uses_longer_timeouts() {
-    let mut group = Group::new(3);
-    group.dial_delay = Duration::from_millis(60);
+    let mut cluster = TestCluster::new(3);
+    cluster.dial_delay = Duration::from_millis(60);
     // The other replicas have not started, but even a refused connection measures the round-trip time.
-    group.start(0).await;
-    let status = group.replica(0).status();
+    cluster.start(0).await;
+    let status = cluster.replica(0).status();
     assert!(
-        status.timing.election_min >= group.dial_delay * 10,
+        status.timing.election_min >= cluster.dial_delay * 10,
         "{:?}",
         status.timing
     );
@@ -71,10 +71,10 @@ async fn a_distant_replica_uses_longer_timeouts() {
 
 #[tokio::test]
 async fn a_follower_redirects_to_the_leader() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
-    let view = group
+    let view = cluster
         .replica(follower)
         .leadership()
         .wait_for(|l| l.leader.is_some())
@@ -82,11 +82,11 @@ async fn a_follower_redirects_to_the_leader() {
         .map(|l| l.clone());
     assert_eq!(
         view.unwrap().leader.unwrap().client_address,
-        group.listed[leader].client_address
+        cluster.listed[leader].client_address
     );
-    let error = group
-        .replica(follower)
-        .propose(&database("x"), None, in_30s())
+    let replica = cluster.replica(follower);
+    let error = replica
+        .propose(&create_database("x"), None, in_30s())
         .await
         .unwrap_err();
     let Unavailable::NotLeader {
@@ -95,8 +95,8 @@ async fn a_follower_redirects_to_the_leader() {
     else {
         panic!("{error:?}")
     };
-    assert_eq!(hint.client_address, group.listed[leader].client_address);
-    let error = group
+    assert_eq!(hint.client_address, cluster.listed[leader].client_address);
+    let error = cluster
         .replica(follower)
         .read(in_30s())
         .await
@@ -110,14 +110,14 @@ async fn a_follower_redirects_to_the_leader() {
 
 #[tokio::test]
 async fn a_leader_with_a_stalled_disk_transfers_leadership() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
-    group.disk(leader).stall(true);
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    cluster.disk(leader).stall(true);
     // The write is acknowledged, because both followers have it on their disks.
-    group.propose(leader, database("books")).await.unwrap();
+    cluster.propose(leader, create_database("books")).await.unwrap();
     let replaced = async {
         loop {
-            match group.leader().await {
+            match cluster.leader().await {
                 next if next == leader => sleep(Duration::from_millis(10)).await,
                 next => return next,
             }
@@ -126,68 +126,65 @@ async fn a_leader_with_a_stalled_disk_transfers_leadership() {
     let next = timeout(TIMEOUT, replaced)
         .await
         .expect("another replica becomes the leader in time");
-    let image = group.replica(next).read(in_30s()).await.unwrap();
+    let image = cluster.replica(next).read(in_30s()).await.unwrap();
     assert!(image.describe_database("books").is_ok());
-    let change = group.replica(next).status().last_change.unwrap();
+    let change = cluster.replica(next).status().last_change.unwrap();
     assert_eq!(change.reason, ChangeReason::Transfer);
-    group.disk(leader).stall(false);
+    cluster.disk(leader).stall(false);
 }
 
 #[tokio::test]
 async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
-    let mut group = Group::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     for round in 0..5 {
-        let leader = group.leader().await;
+        let leader = cluster.leader().await;
         let name = format!("d{round}");
-        group.propose(leader, database(&name)).await.unwrap();
-        group.crash(leader);
+        cluster.propose(leader, create_database(&name)).await.unwrap();
+        cluster.crash(leader);
         let crashed = Instant::now();
-        let next = group.leader().await;
+        let next = cluster.leader().await;
         println!("round {round}: took over after {:?}", crashed.elapsed());
         assert_ne!(next, leader);
-        let image = group.replica(next).read(in_30s()).await.unwrap();
+        let image = cluster.replica(next).read(in_30s()).await.unwrap();
         assert!(image.describe_database(&name).is_ok(), "round {round}");
-        let change = group.replica(next).status().last_change.unwrap();
+        let change = cluster.replica(next).status().last_change.unwrap();
         println!("{change:?}");
         let reason = format!("{:?}", change.reason).to_lowercase();
         let counter = format!("quorate_leader_changes_total{{reason=\"{reason}\"}} ");
-        let metrics = group.replica(next).metrics_text();
+        let metrics = cluster.replica(next).metrics_text();
         let count = metrics.lines().find_map(|line| line.strip_prefix(&counter));
         assert!(count.is_some_and(|count| count != "0"), "{metrics}");
-        group.start(leader).await;
-        group.replica(leader).ready().await.unwrap();
+        cluster.start(leader).await;
+        cluster.replica(leader).ready().await.unwrap();
     }
 }
 
 /// Either follower is enough to confirm a read.
 #[tokio::test]
 async fn a_leader_serves_reads_while_either_follower_is_down() {
-    let mut group = Group::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     for distance in [1, 2, 1] {
-        let leader = group.leader().await;
+        let leader = cluster.leader().await;
         let follower = (leader + distance) % 3;
-        group.crash(follower);
+        cluster.crash(follower);
         for _ in 0..10 {
             let command = Command::from(AllocId { count: 1 });
-            let written = group
-                .replica(leader)
-                .propose(&command, None, in_30s())
-                .await
-                .unwrap();
-            let image = group.replica(leader).read(in_30s()).await.unwrap();
-            assert!(image.position() >= Some(written.index), "without {follower}");
+            let replica = cluster.replica(leader);
+            let written = replica.propose(&command, None, in_30s()).await.unwrap();
+            let image = cluster.replica(leader).read(in_30s()).await.unwrap();
+            assert!(image.applied_index() >= Some(written.index), "without {follower}");
         }
-        group.start(follower).await;
-        group.replica(follower).ready().await.unwrap();
+        cluster.start(follower).await;
+        cluster.replica(follower).ready().await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn a_repeated_request_is_executed_once_across_a_crash() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let client = ClientId(7);
-    group
+    cluster
         .propose(leader, Command::RegisterClient { client })
         .await
         .unwrap();
@@ -197,16 +194,16 @@ async fn a_repeated_request_is_executed_once_across_a_crash() {
         floor: 1, // The client's lowest sequence number in flight.
     };
     let command = Command::from(AllocId { count: 10 });
-    let first = group
-        .replica(leader)
+    let replica = cluster.replica(leader);
+    let first = replica
         .propose(&command, Some(request), in_30s())
         .await
         .unwrap()
         .outcome;
-    group.crash(leader);
-    let next = group.leader().await;
-    let second = group
-        .replica(next)
+    cluster.crash(leader);
+    let next = cluster.leader().await;
+    let replica = cluster.replica(next);
+    let second = replica
         .propose(&command, Some(request), in_30s())
         .await
         .unwrap()
@@ -223,20 +220,20 @@ async fn a_repeated_request_is_executed_once_across_a_crash() {
 
 #[tokio::test]
 async fn proposals_wait_through_an_election() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
-    group.crash(leader);
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    cluster.crash(leader);
     // Propose at both survivors at once. The next leader queues the proposal until it is elected. The other
     // replica redirects to it, or to the dead leader if it has not noticed the crash yet.
     let propose_at = |index: usize| {
-        let replica = group.replica(index).clone();
+        let replica = cluster.replica(index).clone();
         tokio::spawn(async move {
             replica
-                .propose(&database(&format!("held{index}")), None, in_30s())
+                .propose(&create_database(&format!("held{index}")), None, in_30s())
                 .await
         })
     };
-    let proposals: Vec<_> = group
+    let proposals: Vec<_> = cluster
         .nodes
         .keys()
         .map(|index| (*index, propose_at(*index)))
@@ -248,14 +245,14 @@ async fn proposals_wait_through_an_election() {
             Err(Unavailable::NotLeader {
                 leader: Some(hint), ..
             }) => {
-                assert_ne!(hint.client_address, group.listed[index].client_address);
+                assert_ne!(hint.client_address, cluster.listed[index].client_address);
             }
             Err(other) => panic!("{other:?}"),
         }
     }
-    let next = group.leader().await;
-    let image = group.replica(next).read(in_30s()).await.unwrap();
-    let held = group
+    let next = cluster.leader().await;
+    let image = cluster.replica(next).read(in_30s()).await.unwrap();
+    let held = cluster
         .nodes
         .keys()
         .filter(|index| image.describe_database(&format!("held{index}")).is_ok());
@@ -269,8 +266,8 @@ async fn proposals_wait_through_an_election() {
 /// A status must report the state hash (digest) of exactly its applied index, even during writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_status_has_the_digest_of_the_index_that_it_names() {
-    let group = Group::started(1).await;
-    let replica = group.replica(0).clone();
+    let cluster = TestCluster::started(1).await;
+    let replica = cluster.replica(0).clone();
     let (stop, stopped) = watch::channel(false);
     let poller = tokio::spawn(async move {
         let mut digests = BTreeMap::new();
@@ -284,7 +281,7 @@ async fn a_status_has_the_digest_of_the_index_that_it_names() {
     });
     for _ in 0..2_000 {
         let command = Command::from(AllocId { count: 1 });
-        group.propose(0, command).await.unwrap();
+        cluster.propose(0, command).await.unwrap();
     }
     stop.send_replace(true);
     assert!(
@@ -295,11 +292,11 @@ async fn a_status_has_the_digest_of_the_index_that_it_names() {
 
 #[tokio::test]
 async fn leadership_is_transferred_on_request() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let linked = async {
         // Wait for a liveness connection (`linked`) to a follower, which a transfer requires.
-        while !group
+        while !cluster
             .replica(leader)
             .status()
             .peers
@@ -310,42 +307,39 @@ async fn leadership_is_transferred_on_request() {
         }
     };
     timeout(TIMEOUT, linked).await.expect("a follower connects");
-    let new = group
-        .replica(leader)
-        .transfer_leadership(None, in_30s())
-        .await
-        .unwrap();
+    let replica = cluster.replica(leader);
+    let new = replica.transfer_leadership(None, in_30s()).await.unwrap();
     assert_ne!(
         new.leader.unwrap().client_address,
-        group.listed[leader].client_address
+        cluster.listed[leader].client_address
     );
-    let next = group.leader().await;
-    group.propose(next, database("after")).await.unwrap();
+    let next = cluster.leader().await;
+    cluster.propose(next, create_database("after")).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
-    let mut group = Group::new(3);
-    group.snapshot = SnapshotEvery {
+    let mut cluster = TestCluster::new(3);
+    cluster.snapshot = SnapshotEvery {
         entries: 200,
         keep: 10,
     };
     for index in 0..3 {
-        group.start(index).await;
+        cluster.start(index).await;
     }
-    let leader = group.leader().await;
+    let leader = cluster.leader().await;
     let lagging = (leader + 1) % 3;
-    group.crash(lagging);
+    cluster.crash(lagging);
     for id in 0..1_000 {
         let command = Command::from(AllocId { count: 1 + id % 3 });
-        group.propose(leader, command).await.unwrap();
+        cluster.propose(leader, command).await.unwrap();
     }
-    group.start(lagging).await;
-    let want = group.replica(leader).read(in_30s()).await.unwrap();
+    cluster.start(lagging).await;
+    let want = cluster.replica(leader).read(in_30s()).await.unwrap();
     let caught_up = async {
         loop {
-            if let Ok(stale) = group.replica(lagging).read_stale()
-                && stale.image.position() >= want.position()
+            if let Ok(stale) = cluster.replica(lagging).read_stale()
+                && stale.image.applied_index() >= want.applied_index()
             {
                 return stale.image;
             }
@@ -353,21 +347,21 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
         }
     };
     let image = timeout(TIMEOUT, caught_up).await.expect("follower catches up");
-    if image.position() == want.position() {
+    if image.applied_index() == want.applied_index() {
         assert_eq!(image.digest(), want.digest());
     }
     assert!(
-        group.replica(lagging).status().purged.is_some(),
+        cluster.replica(lagging).status().purged.is_some(),
         "the log was purged, so the follower must have installed a snapshot"
     );
 }
 
 #[tokio::test]
 async fn watchers_see_every_change_once_also_on_a_follower() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
-    let from = group
+    let from = cluster
         .replica(leader)
         .read(in_30s())
         .await
@@ -375,12 +369,12 @@ async fn watchers_see_every_change_once_also_on_a_follower() {
         .revision()
         .next();
     let mut watchers = [
-        group.replica(leader).watch(from).unwrap(),
-        group.replica(follower).watch(from).unwrap(),
+        cluster.replica(leader).watch(from).unwrap(),
+        cluster.replica(follower).watch(from).unwrap(),
     ];
     for number in 0..50 {
-        group
-            .propose(leader, database(&format!("w{number}")))
+        cluster
+            .propose(leader, create_database(&format!("w{number}")))
             .await
             .unwrap();
     }
@@ -394,8 +388,8 @@ async fn watchers_see_every_change_once_also_on_a_follower() {
 
 #[tokio::test]
 async fn sessions_survive_a_crash_and_expire_without_their_worker() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let worker = Worker {
         kind: WorkerKind::QueryNode,
         name: "q1".to_owned(),
@@ -404,7 +398,7 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
         resource_group: String::new(),
         capacity: BTreeMap::new(),
     };
-    let sessions = group.replica(leader).sessions().unwrap();
+    let sessions = cluster.replica(leader).sessions().unwrap();
     let grant = sessions
         .open(worker.clone(), 1_000, in_30s())
         .await
@@ -419,9 +413,9 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
         grant
     );
 
-    group.crash(leader);
-    let next = group.leader().await;
-    let sessions = group.replica(next).sessions().unwrap();
+    cluster.crash(leader);
+    let next = cluster.leader().await;
+    let sessions = cluster.replica(next).sessions().unwrap();
     let renewed = sessions
         .renew(grant.session, grant.epoch, in_30s())
         .await
@@ -449,7 +443,7 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
 
     sessions.suspect(second.session); // Reports that the worker's stream broke.
     let gone = async {
-        while group
+        while cluster
             .replica(next)
             .read(in_30s())
             .await

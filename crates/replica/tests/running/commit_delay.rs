@@ -1,4 +1,4 @@
-//! A follower gets the commit index at once if its clients need it, and in_30s otherwise.
+//! A follower gets the commit index at once if its clients need it, and after a short delay otherwise.
 //!
 //! The clock is paused and only syncs take time, so any other elapsed time is a delay.
 
@@ -10,12 +10,12 @@ use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use quorate_types::Index;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{database, in_30s, put};
-use crate::held_network::TestNetwork;
+use crate::harness::{create_database, in_30s, put};
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 const DELAY_MAX: Duration = Duration::from_millis(10);
-/// Enough for the demand of earlier requests to end.
+/// After this many writes, earlier requests at a follower no longer make its commits prompt.
 const WRITES: usize = 40;
 /// The shortest sync takes one tick of the timer.
 const SYNC: Duration = Duration::from_millis(1);
@@ -30,14 +30,11 @@ fn run(test: impl AsyncFnOnce(&Replica, &Replica)) {
             Arc::new(MemoryStore::open(&MemoryDisk::new(), MemoryLatency { min, max }).unwrap())
         };
         let (network, profiles, stores) = (TestNetwork::new(), [Profile::Zone; 3], [(); 3].map(open));
-        let replicas = paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
+        let replicas =
+            paused::cluster_with_stores(&network, &profiles, &stores, SnapshotEvery::default()).await;
         // Registers the follower as a client.
-        replicas[1]
-            .propose_anywhere(put(0, 1), in_30s())
-            .await
-            .unwrap()
-            .0
-            .unwrap();
+        let proposed = replicas[1].propose_anywhere(put(0, 1), in_30s()).await;
+        proposed.unwrap().0.unwrap();
         test(&replicas[0], &replicas[1]).await;
     });
 }
@@ -52,7 +49,7 @@ async fn write_many(leader: &Replica) -> Index {
 }
 
 fn has_applied(replica: &Replica, index: Index) -> bool {
-    replica.stale_image().unwrap().position() >= Some(index)
+    replica.stale_image().unwrap().applied_index() >= Some(index)
 }
 
 #[test]
@@ -81,14 +78,10 @@ fn requests_at_an_unused_follower_do_not_wait() {
         let began = Instant::now();
         let last = write_many(leader).await;
         let image = follower.read_anywhere(in_30s()).await.unwrap();
-        assert!(image.position() >= Some(last));
+        assert!(image.applied_index() >= Some(last));
         write_many(leader).await;
-        follower
-            .propose_anywhere(put(0, 1), in_30s())
-            .await
-            .unwrap()
-            .0
-            .unwrap();
+        let proposed = follower.propose_anywhere(put(0, 1), in_30s()).await;
+        proposed.unwrap().0.unwrap();
         assert_eq!(began.elapsed(), SYNC * (2 * WRITES as u32 + 1));
     });
 }
@@ -109,7 +102,7 @@ fn watchers_do_not_wait() {
         let mut watcher = follower.watch(image.revision().next()).unwrap();
         write_many(leader).await;
         leader
-            .propose(&database("watched"), None, in_30s())
+            .propose(&create_database("watched"), None, in_30s())
             .await
             .unwrap();
         watcher.next().await.unwrap();

@@ -6,9 +6,9 @@ use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{in_30s, put, until};
-use crate::held_network::TestNetwork;
+use crate::harness::{in_30s, poll_until, put};
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 const PROFILES: [Profile; 3] = [Profile::Zone; 3];
 const LAGGING: usize = 2;
@@ -22,7 +22,7 @@ fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
     paused::run(async {
         let (network, disks) = (TestNetwork::new(), [(); 3].map(|()| MemoryDisk::new()));
         let stores = disks.each_ref().map(paused::store);
-        let replicas = paused::cluster_on(&network, &PROFILES, &stores, snapshot).await;
+        let replicas = paused::cluster_with_stores(&network, &PROFILES, &stores, snapshot).await;
         let leader = &replicas[0];
         replicas[LAGGING].stop().await;
         let mut last = None;
@@ -37,7 +37,7 @@ fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
         let (begun, store) = (Instant::now(), paused::store(&disks[LAGGING]));
         let defaults = SnapshotEvery::default();
         let follower = paused::start(&network, &PROFILES, LAGGING, store.clone(), defaults).await;
-        until("the follower's Raft runs", || follower.identity()).await;
+        poll_until("the follower's Raft runs", || follower.identity()).await;
         let transfer = Duration::from_secs_f64(BYTES as f64 / BYTES_PER_SECOND);
         while follower.status().applied < last {
             assert!(begun.elapsed() < 2 * transfer, "the follower makes no progress");

@@ -1,14 +1,14 @@
-//! Tests that a replica started from a copied data directory refuses to take part in ("stays out" of) the
-//! original cluster, whether it runs at another address, beside the original, or in its place.
+//! Tests that a replica started from a copied data directory stays out of the original cluster, whether it
+//! runs at another address, beside the original, or in its place.
 
 use std::time::Duration;
 
 use quorate_replica::Readiness;
 use tokio::time::sleep;
 
-use crate::harness::until;
+use crate::harness::poll_until;
 use crate::paused::run;
-use crate::pods::{Pods, SERVICE, host};
+use crate::pods::{Pods, SERVICE, pod_host};
 
 const ALL: [usize; 3] = [0, 1, 2];
 /// A copy of pod `n` runs in the slot (an address and a volume) numbered `COPY_SLOT + n`.
@@ -18,7 +18,7 @@ const CHECK_TIME: Duration = Duration::from_secs(5);
 
 async fn three_pod_cluster() -> Pods {
     let mut pods = Pods::default();
-    pods.form(3).await;
+    pods.bootstrap(3).await;
     pods
 }
 
@@ -38,18 +38,18 @@ fn why_not_ready(pods: &Pods, slot: usize) -> String {
 }
 
 async fn fault(pods: &Pods, slot: usize) -> String {
-    let fault = until("a fault", || pods.replica(slot).fault().borrow().clone()).await;
+    let fault = poll_until("a fault", || pods.replica(slot).fault().borrow().clone()).await;
     fault.to_string()
 }
 
-/// Drops, or stops dropping, new connections between `slot` and each of `others`.
-fn cut(pods: &Pods, slot: usize, others: &[usize], is_cut: bool) {
+/// Blocks or unblocks new connections between `slot` and each of `others`.
+fn set_blocked(pods: &Pods, slot: usize, others: &[usize], is_blocked: bool) {
     for other in others {
         let (own, other) = (pods.ips[&slot], pods.ips[other]);
         for pair in [(own, other), (other, own)] {
-            match is_cut {
-                true => pods.net().dropped.insert(pair),
-                false => pods.net().dropped.remove(&pair),
+            match is_blocked {
+                true => pods.net().blocked.insert(pair),
+                false => pods.net().blocked.remove(&pair),
             };
         }
     }
@@ -77,13 +77,13 @@ fn copies_in_another_namespace_stay_out_while_the_originals_restart() {
         pods.stop(0).await;
         for ordinal in ALL {
             let config = pods.config(ordinal, &ALL, false, "drill.svc");
-            pods.start_as(COPY_SLOT + ordinal, config).await;
+            pods.start_in_slot(COPY_SLOT + ordinal, config).await;
         }
         // Make all connections seem to come from a copy. Peers must still not use that address.
-        pods.net().source = Some(pods.ips[&(COPY_SLOT + 1)]);
+        pods.net().nat_source = Some(pods.ips[&(COPY_SLOT + 1)]);
         for (returning, leaving) in [(0, 1), (1, 2), (2, 0)] {
             pods.start(returning).await;
-            pods.ready(&ALL).await;
+            pods.wait_ready(&ALL).await;
             pods.stop(leaving).await;
             sleep(CHECK_TIME).await;
             pods.write(returning, &format!("without_{leaving}")).await;
@@ -93,7 +93,7 @@ fn copies_in_another_namespace_stay_out_while_the_originals_restart() {
             let why = why_not_ready(&pods, COPY_SLOT + ordinal);
             for part in [
                 "not at its address",
-                &host(ordinal),
+                &pod_host(ordinal),
                 "member update",
                 "quorate fork",
             ] {
@@ -113,15 +113,16 @@ fn a_replica_configured_with_an_alias_of_its_address_is_not_taken_for_a_copy() {
         // Restart under another domain name. The first replica has no running peer that could verify it.
         for ordinal in ALL {
             let config = pods.config(ordinal, &ALL, false, "peers.svc.cluster.local");
-            pods.start_as(ordinal, config).await;
+            pods.start_in_slot(ordinal, config).await;
         }
-        pods.ready(&ALL).await;
+        pods.wait_ready(&ALL).await;
 
         // Behind NAT, a host may be unable to reach its own public address.
         pods.stop(0).await;
-        cut(&pods, 0, &[0], true);
-        pods.start_as(0, pods.config(0, &ALL, false, "private")).await;
-        pods.ready(&[0]).await;
+        set_blocked(&pods, 0, &[0], true);
+        pods.start_in_slot(0, pods.config(0, &ALL, false, "private"))
+            .await;
+        pods.wait_ready(&[0]).await;
         pods.write(0, "behind_nat").await;
     });
 }
@@ -132,7 +133,7 @@ fn a_clone_stays_out_even_when_the_original_stops() {
         let mut pods = three_pod_cluster().await;
         for original in ALL {
             pods.copy_volume(original, COPY_SLOT);
-            pods.start_as(COPY_SLOT, pods.config(original, &ALL, false, SERVICE))
+            pods.start_in_slot(COPY_SLOT, pods.config(original, &ALL, false, SERVICE))
                 .await;
             sleep(CHECK_TIME).await;
             pods.stop(original).await;
@@ -140,7 +141,7 @@ fn a_clone_stays_out_even_when_the_original_stops() {
             let why = why_not_ready(&pods, COPY_SLOT);
             assert!(why.contains("another process is running"), "{why}");
             pods.start(original).await;
-            pods.ready(&ALL).await;
+            pods.wait_ready(&ALL).await;
             pods.stop(COPY_SLOT).await;
         }
     });
@@ -153,12 +154,12 @@ fn a_clone_that_started_out_of_reach_stops_when_it_reaches_a_peer() {
         let term = pods.replica(0).leadership().borrow().term;
         pods.copy_volume(0, COPY_SLOT);
         pods.schedule(COPY_SLOT);
-        cut(&pods, COPY_SLOT, &ALL, true);
-        pods.start_as(COPY_SLOT, pods.config(0, &ALL, false, SERVICE))
+        set_blocked(&pods, COPY_SLOT, &ALL, true);
+        pods.start_in_slot(COPY_SLOT, pods.config(0, &ALL, false, SERVICE))
             .await;
         sleep(CHECK_TIME).await;
         assert!(pods.replica(COPY_SLOT).identity().is_some(), "the clone must run");
-        cut(&pods, COPY_SLOT, &ALL, false);
+        set_blocked(&pods, COPY_SLOT, &ALL, false);
         let why = fault(&pods, COPY_SLOT).await;
         assert!(why.contains("another process is running"), "{why}");
         pods.write(0, "undisturbed").await;
@@ -182,7 +183,7 @@ fn a_rolled_back_replica_stays_out_until_it_rejoins_empty() {
             pods.stop(old).await;
             pods.wipe(old);
             pods.start(old).await;
-            pods.ready(&ALL).await;
+            pods.wait_ready(&ALL).await;
         });
     }
 }
@@ -196,7 +197,7 @@ fn peers_detect_a_rolled_back_replica_even_after_their_own_restart() {
             pods.stop(ordinal).await;
             pods.start(ordinal).await;
             sleep(CHECK_TIME).await;
-            pods.ready(&[1, 2]).await;
+            pods.wait_ready(&[1, 2]).await;
         }
         pods.start(0).await;
         sleep(CHECK_TIME).await;
@@ -213,7 +214,7 @@ fn a_rolled_back_replica_that_cannot_dial_stops_when_a_peer_calls_it() {
         roll_back(&mut pods, old).await;
         for other in ALL {
             let pair = (pods.ips[&old], pods.ips[&other]);
-            pods.net().dropped.insert(pair);
+            pods.net().blocked.insert(pair);
         }
         pods.start(old).await;
         let why = fault(&pods, old).await;
@@ -232,7 +233,7 @@ fn a_rolled_back_replica_elects_no_follower_that_lacks_an_acknowledged_write() {
         roll_back(&mut pods, old).await;
         // The lagging follower can call the leader, but the leader cannot send it entries.
         let pair = (pods.ips[&leader], pods.ips[&behind]);
-        pods.net().dropped.insert(pair);
+        pods.net().blocked.insert(pair);
         pods.start(behind).await;
         sleep(CHECK_TIME).await;
         pods.stop(leader).await;

@@ -10,9 +10,9 @@ use std::time::Duration;
 use quorate_replica::{Profile, Replica};
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{database, in_30s, until};
-use crate::held_network::{Flow, TestNetwork};
+use crate::harness::{create_database, in_30s, poll_until};
 use crate::paused;
+use crate::test_network::{Flow, TestNetwork};
 
 const OLD_LEADER: usize = 0;
 /// The database that only the new leader has created.
@@ -29,18 +29,20 @@ async fn depose(network: &Arc<TestNetwork>) -> Vec<Replica> {
     let replicas = paused::cluster(network, &[Profile::Zone, Profile::Lan, Profile::Lan]).await;
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
     let old = replicas[OLD_LEADER].clone();
-    old.propose(&database("before"), None, in_30s()).await.unwrap();
+    old.propose(&create_database("before"), None, in_30s())
+        .await
+        .unwrap();
     // Opens the stream on which the leader asks for a follower's vote.
     old.read(in_30s()).await.unwrap();
     sleep(DELIVERY_TIME).await;
 
     network.block(|flow| flow.caller == OLD_LEADER && flow.is_response);
-    tokio::spawn(async move { old.propose(&database("in_flight"), None, in_30s()).await });
+    tokio::spawn(async move { old.propose(&create_database("in_flight"), None, in_30s()).await });
     sleep(DELIVERY_TIME).await;
     network.block(touches_old);
 
-    let new = until("a new leader", || (1..3).find(serves)).await;
-    let create = database(NEW_DATABASE);
+    let new = poll_until("a new leader", || (1..3).find(serves)).await;
+    let create = create_database(NEW_DATABASE);
     let created = replicas[new].propose(&create, None, in_30s()).await;
     created.unwrap().outcome.unwrap();
     assert!(serves(&OLD_LEADER), "the old leader must not have noticed");
@@ -90,16 +92,16 @@ fn no_stale_read_when_old_acknowledgements_arrive_late() {
     assert!(!reads_stale(old_acknowledgements_arrive));
 }
 
-quorate_types::when_sabotage! {
-    use quorate_types::sabotage::{Bug, with};
+quorate_types::if_bugs_are_planted! {
+    use quorate_types::sabotage::{Bug, with_bug};
 
     #[test]
     fn ignoring_the_reported_vote_would_be_noticed() {
-        assert!(with(Bug::ReportedVoteIgnored, || reads_stale(followers_respond)));
+        assert!(with_bug(Bug::ReportedVoteIgnored, || reads_stale(followers_respond)));
     }
 
     #[test]
     fn counting_a_response_for_later_requests_would_be_noticed() {
-        assert!(with(Bug::AnswerForLater, || reads_stale(old_acknowledgements_arrive)));
+        assert!(with_bug(Bug::AckTooBroad, || reads_stale(old_acknowledgements_arrive)));
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::harness::until;
+use crate::harness::poll_until;
 use crate::paused::run;
 use crate::pods::{Pods, SERVICE};
 
@@ -20,7 +20,7 @@ fn is_advertised(pods: &Pods, address: &str) -> bool {
 fn a_member_publishes_its_client_address_but_a_process_on_a_copied_volume_cannot() {
     run(async {
         let mut pods = Pods::default();
-        pods.form(3).await;
+        pods.bootstrap(3).await;
         let advertising = |pods: &Pods, address: &str, domain| {
             let mut config = pods.config(2, &ALL, false, domain);
             config.etcd_membership = true;
@@ -29,13 +29,14 @@ fn a_member_publishes_its_client_address_but_a_process_on_a_copied_volume_cannot
         };
         pods.stop(2).await;
         pods.copy_volume(2, COPY);
-        pods.start_as(COPY, advertising(&pods, "copy:1", "other")).await;
+        pods.start_in_slot(COPY, advertising(&pods, "copy:1", "other"))
+            .await;
         sleep(Duration::from_secs(5)).await;
         assert!(!is_advertised(&pods, "copy:1"));
 
-        pods.start_as(2, advertising(&pods, "new:1", SERVICE)).await;
-        until("the new address", || is_advertised(&pods, "new:1").then_some(())).await;
-        pods.ready(&ALL).await;
+        pods.start_in_slot(2, advertising(&pods, "new:1", SERVICE)).await;
+        poll_until("the new address", || is_advertised(&pods, "new:1").then_some(())).await;
+        pods.wait_ready(&ALL).await;
     });
 }
 
@@ -43,7 +44,7 @@ fn a_member_publishes_its_client_address_but_a_process_on_a_copied_volume_cannot
 fn a_learner_has_started_once_it_has_caught_up_and_warns_if_it_is_never_promoted() {
     run(async {
         let mut pods = Pods::default();
-        pods.form(3).await;
+        pods.bootstrap(3).await;
         let warns = |pods: &Pods| {
             let warnings = pods.replica(3).status().warnings;
             warnings.iter().any(|warning| warning.contains("still a learner"))

@@ -12,9 +12,9 @@ use quorate_types::limits::{CLIENT_IDLE_MS, PROPOSALS_IN_FLIGHT_MAX};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, database, in_30s, until};
-use crate::held_network::TestNetwork;
+use crate::harness::{TIMEOUT, TestCluster, create_database, in_30s, poll_until};
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 const IDS_PER_WRITE: u64 = 3;
 
@@ -93,10 +93,10 @@ impl Writers {
 
 /// Crashes all replicas but `survivor`, and waits until it knows no leader. It detects a crash by a broken
 /// liveness connection (link), so those must be up first. The leader crashes last, to avoid an election.
-async fn crash_all_but(group: &mut Group, survivor: usize) {
+async fn crash_all_except(cluster: &mut TestCluster, survivor: usize) {
     let linked = async {
         loop {
-            let peers = group.replica(survivor).status().peers;
+            let peers = cluster.replica(survivor).status().peers;
             if peers.iter().filter(|peer| peer.linked).count() == 2 {
                 return;
             }
@@ -104,13 +104,13 @@ async fn crash_all_but(group: &mut Group, survivor: usize) {
         }
     };
     timeout(TIMEOUT, linked).await.expect("links come up");
-    let leader = group.leader().await;
+    let leader = cluster.leader().await;
     let mut others: Vec<usize> = (0..3).filter(|other| *other != survivor).collect();
     others.sort_by_key(|other| *other == leader);
     for other in others {
-        group.crash(other);
+        cluster.crash(other);
     }
-    no_leader_known(group.replica(survivor)).await;
+    no_leader_known(cluster.replica(survivor)).await;
 }
 
 async fn no_leader_known(replica: &Replica) {
@@ -123,13 +123,13 @@ async fn no_leader_known(replica: &Replica) {
 
 #[tokio::test]
 async fn every_replica_takes_writes_and_reads() {
-    let group = Group::started(3).await;
-    group.leader().await;
+    let cluster = TestCluster::started(3).await;
+    cluster.leader().await;
     for index in 0..3 {
         let name = format!("at{index}");
-        let (outcome, position) = group
-            .replica(index)
-            .propose_anywhere(database(&name), in_30s())
+        let replica = cluster.replica(index);
+        let (outcome, position) = replica
+            .propose_anywhere(create_database(&name), in_30s())
             .await
             .unwrap();
         assert!(
@@ -139,19 +139,19 @@ async fn every_replica_takes_writes_and_reads() {
             ),
             "{outcome:?}"
         );
-        let own = group.replica(index).read_stale().unwrap().image;
+        let own = cluster.replica(index).read_stale().unwrap().image;
         assert!(
             own.describe_database(&name).is_ok(),
             "a write is visible at the replica that accepted it"
         );
-        assert!(own.position() >= Some(position));
+        assert!(own.applied_index() >= Some(position));
         for other in 0..3 {
-            let image = group.replica(other).read_anywhere(in_30s()).await.unwrap();
+            let image = cluster.replica(other).read_anywhere(in_30s()).await.unwrap();
             assert!(image.describe_database(&name).is_ok(), "{name} at {other}");
         }
-        let again = group
+        let again = cluster
             .replica(index)
-            .propose_anywhere(database(&name), in_30s())
+            .propose_anywhere(create_database(&name), in_30s())
             .await;
         assert!(
             matches!(
@@ -167,22 +167,22 @@ async fn every_replica_takes_writes_and_reads() {
 
 #[tokio::test]
 async fn a_single_replica_serves_without_forwarding() {
-    let group = Group::started(1).await;
-    let writers = Writers::start(&[group.replica(0)], 20, 5);
+    let cluster = TestCluster::started(1).await;
+    let writers = Writers::start(&[cluster.replica(0)], 20, 5);
     let (first_ids, writes) = writers.finish().await;
     assert_no_gaps(first_ids, writes);
-    group.replica(0).read_anywhere(in_30s()).await.unwrap();
+    cluster.replica(0).read_anywhere(in_30s()).await.unwrap();
 }
 
 #[tokio::test]
 async fn writes_in_flight_at_a_follower_survive_the_crash_of_the_leader() {
-    let mut group = Group::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     for round in 0..5 {
-        let leader = group.leader().await;
+        let leader = cluster.leader().await;
         let follower = (leader + 1 + round % 2) % 3;
-        let writers = Writers::start(&[group.replica(follower)], 200, 5);
+        let writers = Writers::start(&[cluster.replica(follower)], 200, 5);
         writers.wait_for(100).await;
-        group.crash(leader);
+        cluster.crash(leader);
         let completed = writers.completed.load(Ordering::Relaxed);
         assert!(completed < 1_000, "writes were in flight");
         let crashed = Instant::now();
@@ -190,23 +190,23 @@ async fn writes_in_flight_at_a_follower_survive_the_crash_of_the_leader() {
         println!("round {round}: writes resumed within {:?}", crashed.elapsed());
         let (mut first_ids, writes) = writers.finish().await;
         // A write that was executed without a response would show as a gap before the next one.
-        first_ids.push(allocate(group.replica(follower)).await);
+        first_ids.push(allocate(cluster.replica(follower)).await);
         assert_no_gaps(first_ids, writes + 1);
-        group.start(leader).await;
-        group.replica(leader).ready().await.unwrap();
+        cluster.start(leader).await;
+        cluster.replica(leader).ready().await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn writes_at_every_replica_survive_planned_changes_of_the_leader() {
-    let group = Group::started(3).await;
-    let replicas: Vec<&Replica> = (0..3).map(|index| group.replica(index)).collect();
+    let cluster = TestCluster::started(3).await;
+    let replicas: Vec<&Replica> = (0..3).map(|index| cluster.replica(index)).collect();
     let writers = Writers::start(&replicas, 90, 30);
     for round in 1..=5 {
         writers.wait_for(round * 300).await;
-        let leader = group.leader().await;
+        let leader = cluster.leader().await;
         // Ignore errors: this replica may just have lost the leadership. The next round transfers again.
-        let _ = group.replica(leader).transfer_leadership(None, in_30s()).await;
+        let _ = cluster.replica(leader).transfer_leadership(None, in_30s()).await;
     }
     let (first_ids, writes) = writers.finish().await;
     assert_no_gaps(first_ids, writes);
@@ -214,54 +214,49 @@ async fn writes_at_every_replica_survive_planned_changes_of_the_leader() {
 
 #[tokio::test]
 async fn reads_at_a_follower_are_never_stale() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     for number in 0..100 {
-        let written = group.propose(leader, alloc_ids()).await;
-        let decided = group
-            .replica(leader)
-            .propose(&alloc_ids(), None, in_30s())
-            .await
-            .unwrap();
+        let written = cluster.propose(leader, alloc_ids()).await;
+        let replica = cluster.replica(leader);
+        let decided = replica.propose(&alloc_ids(), None, in_30s()).await.unwrap();
         assert!(first_id(written) < first_id(decided.outcome));
-        let reads = followers.map(|follower| group.replica(follower).read_anywhere(in_30s()));
+        let reads = followers.map(|follower| cluster.replica(follower).read_anywhere(in_30s()));
         for image in join_all(reads).await {
-            assert!(image.unwrap().position() >= Some(decided.index), "write {number}");
+            let applied = image.unwrap().applied_index();
+            assert!(applied >= Some(decided.index), "write {number}");
         }
     }
 }
 
 #[tokio::test]
 async fn reads_survive_the_crash_of_the_leader_and_are_not_stale_after_it() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
-    let written = group
-        .replica(leader)
-        .propose(&alloc_ids(), None, in_30s())
-        .await
-        .unwrap();
+    let replica = cluster.replica(leader);
+    let written = replica.propose(&alloc_ids(), None, in_30s()).await.unwrap();
     let reads: Vec<_> = (0..100)
         .map(|_| {
-            let replica = group.replica(follower).clone();
+            let replica = cluster.replica(follower).clone();
             tokio::spawn(async move { replica.read_anywhere(in_30s()).await })
         })
         .collect();
-    group.crash(leader);
+    cluster.crash(leader);
     for read in reads {
         let image = read.await.unwrap().unwrap();
-        assert!(image.position() >= Some(written.index));
+        assert!(image.applied_index() >= Some(written.index));
     }
 }
 
 #[tokio::test]
 async fn without_a_leader_requests_wait_for_one_or_for_the_deadline() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let (survivor, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    crash_all_but(&mut group, survivor).await;
-    let replica = group.replica(survivor).clone();
+    crash_all_except(&mut cluster, survivor).await;
+    let replica = cluster.replica(survivor).clone();
 
     let brief = || Instant::now() + Duration::from_millis(200);
     let not_leader = |error: &Unavailable| matches!(error, Unavailable::NotLeader { leader: None, .. });
@@ -275,7 +270,7 @@ async fn without_a_leader_requests_wait_for_one_or_for_the_deadline() {
     let read = tokio::spawn(async move { reads.read_anywhere(in_30s()).await.map(|_| ()) });
     sleep(Duration::from_millis(50)).await;
     assert!(!write.is_finished() && !read.is_finished(), "both must wait");
-    group.start(other).await;
+    cluster.start(other).await;
     write.await.unwrap();
     read.await.unwrap().unwrap();
 }
@@ -291,7 +286,7 @@ fn a_candidate_that_crashes_before_it_leads_is_not_taken_for_the_leader() {
         network.block(move |flow| flow.caller == candidate && flow.callee == voter && flow.is_response);
         replicas[0].stop().await;
         let named = || Some(replicas[voter].leadership().borrow().leader.as_ref()?.node);
-        until("a vote", || named().filter(|named| *named == node(candidate))).await;
+        poll_until("a vote", || named().filter(|named| *named == node(candidate))).await;
 
         replicas[candidate].stop().await;
         let deadline = Instant::now() + Duration::from_secs(2);
@@ -308,9 +303,9 @@ fn a_candidate_that_crashes_before_it_leads_is_not_taken_for_the_leader() {
 
 #[tokio::test]
 async fn thousands_of_concurrent_forwarded_writes_all_succeed() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
-    let follower = group.replica((leader + 1) % 3);
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.replica((leader + 1) % 3);
     let writers = Writers::start(&[follower], 3_000, 2);
     let (first_ids, writes) = writers.finish().await;
     assert_no_gaps(first_ids, writes);
@@ -318,11 +313,11 @@ async fn thousands_of_concurrent_forwarded_writes_all_succeed() {
 
 #[tokio::test]
 async fn writes_beyond_the_limit_are_rejected_at_once() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let survivor = (leader + 1) % 3;
-    crash_all_but(&mut group, survivor).await;
-    let replica = group.replica(survivor);
+    crash_all_except(&mut cluster, survivor).await;
+    let replica = cluster.replica(survivor);
     let deadline = Instant::now() + Duration::from_secs(2);
     let writes = (0..PROPOSALS_IN_FLIGHT_MAX + 10).map(|_| replica.propose_anywhere(alloc_ids(), deadline));
     let outcomes = join_all(writes).await;
@@ -338,30 +333,29 @@ async fn writes_beyond_the_limit_are_rejected_at_once() {
 
 #[tokio::test]
 async fn a_replica_that_was_evicted_as_a_client_registers_again() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
-    let follower = group.replica((leader + 1) % 3);
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.replica((leader + 1) % 3);
     let before = allocate(follower).await;
-    group.ahead_ms.store(2 * CLIENT_IDLE_MS, Ordering::Relaxed);
-    let moved = group
-        .replica(leader)
-        .propose(&alloc_ids(), None, in_30s())
-        .await
-        .unwrap();
+    cluster
+        .clock_ahead_ms
+        .store(2 * CLIENT_IDLE_MS, Ordering::Relaxed);
+    let replica = cluster.replica(leader);
+    let moved = replica.propose(&alloc_ids(), None, in_30s()).await.unwrap();
     assert_eq!(first_id(moved.outcome), before + IDS_PER_WRITE);
-    let idle = group
+    let idle = cluster
         .replica(leader)
         .read(in_30s())
         .await
         .unwrap()
         .clients_to_evict();
     // `idle` may be empty, if the leader's own eviction task ran first.
-    group
+    cluster
         .propose(leader, Command::EvictClients { clients: idle })
         .await
         .unwrap();
     assert_eq!(
-        group
+        cluster
             .replica(leader)
             .read(in_30s())
             .await

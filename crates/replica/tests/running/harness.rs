@@ -31,10 +31,9 @@ pub(crate) struct Node {
     runtime: tokio::runtime::Runtime,
 }
 
-/// A test cluster. `listed` is its configured member list.
-pub(crate) struct Group {
-    pub(crate) listed: Vec<MemberConfig>,
-    host: Host,
+pub(crate) struct TestCluster {
+    pub(crate) listed: Vec<MemberConfig>, // The configured member list.
+    host: LoopbackHost,
     /// The number of replicas that form the cluster. Later ones join.
     founders: usize,
     disks: BTreeMap<usize, MemoryDisk>,
@@ -42,11 +41,11 @@ pub(crate) struct Group {
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) orphan_grace: Option<Duration>,
     /// How far all clocks are ahead of the machine's.
-    pub(crate) ahead_ms: Arc<AtomicU64>,
+    pub(crate) clock_ahead_ms: Arc<AtomicU64>,
     pub(crate) dial_delay: Duration,
     /// The part of a snapshot that the next replica to start has already received.
-    pub(crate) received: Option<(SnapshotId, Vec<u8>)>,
-    /// The silenced replica, and the listener that occupies its liveness address.
+    pub(crate) partial_snapshot: Option<(SnapshotId, Vec<u8>)>,
+    /// The replica that fails liveness checks, and the listener that occupies its liveness address.
     silenced: Option<(usize, std::net::TcpListener)>,
 }
 
@@ -93,21 +92,21 @@ fn init_logging() {
 
 /// A loopback address for one cluster alone, so that no other cluster and no outgoing connection can take one
 /// of its ports while a replica is down.
-struct Host {
+struct LoopbackHost {
     host: String,
     next_port: u16,
 }
 
-impl Host {
+impl LoopbackHost {
     fn new() -> Self {
-        static GROUPS: AtomicU32 = AtomicU32::new(0);
-        let group = GROUPS.fetch_add(1, Ordering::Relaxed);
+        static CLUSTERS: AtomicU32 = AtomicU32::new(0);
+        let cluster = CLUSTERS.fetch_add(1, Ordering::Relaxed);
         let process = std::process::id();
         let host = format!(
             "127.{}.{}.{}",
             64 + (process >> 8) % 128,
             process % 256,
-            1 + group % 250
+            1 + cluster % 250
         );
         Self {
             host,
@@ -131,10 +130,10 @@ impl Host {
     }
 }
 
-impl Group {
+impl TestCluster {
     pub(crate) fn new(size: usize) -> Self {
         init_logging();
-        let mut host = Host::new();
+        let mut host = LoopbackHost::new();
         let listed = (0..size).map(|index| host.replica(index)).collect();
         let disks = (0..size).map(|index| (index, MemoryDisk::new())).collect();
         Self {
@@ -145,31 +144,31 @@ impl Group {
             nodes: BTreeMap::new(),
             snapshot: SnapshotEvery::default(),
             orphan_grace: None,
-            ahead_ms: Arc::default(),
+            clock_ahead_ms: Arc::default(),
             dial_delay: Duration::ZERO,
-            received: None,
+            partial_snapshot: None,
             silenced: None,
         }
     }
 
-    /// Makes a replica fail its peers' liveness checks, by binding a mute listener at its liveness address.
-    pub(crate) fn silence(&mut self, index: usize) {
+    /// Binds a listener that never responds at the replica's liveness (crash detection) address.
+    pub(crate) fn fail_liveness_checks(&mut self, index: usize) {
         let address = &self.listed[index].liveness_address;
         self.silenced = Some((index, std::net::TcpListener::bind(address).unwrap()));
     }
 
     pub(crate) async fn started(size: usize) -> Self {
-        let mut group = Self::new(size);
+        let mut cluster = Self::new(size);
         for index in 0..size {
-            group.start(index).await;
+            cluster.start(index).await;
         }
         for index in 0..size {
-            timeout(TIMEOUT, group.replica(index).ready())
+            timeout(TIMEOUT, cluster.replica(index).ready())
                 .await
                 .expect("ready in time")
                 .unwrap();
         }
-        group
+        cluster
     }
 
     pub(crate) fn disk(&self, index: usize) -> &MemoryDisk {
@@ -188,9 +187,9 @@ impl Group {
             ..ReplicaConfig::new(listed[index].name.clone(), listed.clone())
         };
         let disk = self.disks[&index].clone();
-        let clock = ShiftedClock(Arc::clone(&self.ahead_ms));
+        let clock = ShiftedClock(Arc::clone(&self.clock_ahead_ms));
         let network = SlowDials(self.dial_delay);
-        let received = self.received.take();
+        let partial_snapshot = self.partial_snapshot.take();
         let is_silenced = self
             .silenced
             .as_ref()
@@ -208,7 +207,7 @@ impl Group {
             let liveness = Tcp.listen(&liveness_address).await.unwrap();
             let peer = Tcp.listen(&listed[index].peer_address).await.unwrap();
             let store: Arc<dyn Store> = Arc::new(MemoryStore::open(&disk, MemoryLatency::default()).unwrap());
-            if let Some((id, bytes)) = received {
+            if let Some((id, bytes)) = partial_snapshot {
                 let mut inbox = store.receive_snapshot(id).await.unwrap();
                 for piece in bytes.chunks(64 * 1_024) {
                     inbox.write(inbox.offset(), piece.to_vec().into()).await.unwrap();
@@ -244,7 +243,7 @@ impl Group {
 
     /// Gives replica `index` a new IP address in the member list. It listens there after its next start.
     pub(crate) fn assign_new_host(&mut self, index: usize) {
-        let (host, listed) = (Host::new().host, &mut self.listed[index]);
+        let (host, listed) = (LoopbackHost::new().host, &mut self.listed[index]);
         for address in [
             &mut listed.peer_address,
             &mut listed.liveness_address,
@@ -266,7 +265,7 @@ impl Group {
 
     pub(crate) async fn leader(&self) -> usize {
         let serves = |index: &usize| self.replica(*index).leadership().borrow().serving;
-        until("a leader", || self.nodes.keys().copied().find(serves)).await
+        poll_until("a leader", || self.nodes.keys().copied().find(serves)).await
     }
 
     pub(crate) fn replica(&self, index: usize) -> &Replica {
@@ -282,7 +281,7 @@ impl Group {
     }
 }
 
-impl Drop for Group {
+impl Drop for TestCluster {
     fn drop(&mut self) {
         for (_, node) in std::mem::take(&mut self.nodes) {
             node.runtime.shutdown_background();
@@ -291,7 +290,7 @@ impl Drop for Group {
 }
 
 /// Polls `check` until it returns a value. Panics with `what` after [`TIMEOUT`].
-pub(crate) async fn until<T>(what: &str, check: impl Fn() -> Option<T>) -> T {
+pub(crate) async fn poll_until<T>(what: &str, check: impl Fn() -> Option<T>) -> T {
     let polling = async {
         loop {
             match check() {
@@ -322,7 +321,7 @@ pub(crate) fn in_30s() -> Instant {
     Instant::now() + TIMEOUT
 }
 
-pub(crate) fn database(name: &str) -> Command {
+pub(crate) fn create_database(name: &str) -> Command {
     Command::from(CreateDatabase {
         name: name.to_owned(),
         properties: BTreeMap::new(),

@@ -4,7 +4,7 @@ use quorate_coordinator::{AllocId, CoordinatorReply};
 use quorate_machine::{Command, Reply};
 use quorate_replica::Replica;
 
-use crate::harness::{Group, in_30s};
+use crate::harness::{TestCluster, in_30s};
 
 /// The size of the range that a request for one id reserves.
 const RANGE: u64 = 1_000;
@@ -15,14 +15,14 @@ async fn next_id(replica: &Replica) -> u64 {
 
 #[tokio::test]
 async fn the_next_range_is_prefetched() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
-    let first = next_id(group.replica(leader)).await;
-    assert_eq!(next_id(group.replica(leader)).await, first + 1);
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    let first = next_id(cluster.replica(leader)).await;
+    assert_eq!(next_id(cluster.replica(leader)).await, first + 1);
     // Wait for the prefetch: once it is done, an id allocated directly through the log lies beyond both
     // ranges.
     loop {
-        let outcome = group.propose(leader, Command::from(AllocId { count: 1 })).await;
+        let outcome = cluster.propose(leader, Command::from(AllocId { count: 1 })).await;
         let Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first: after, .. })) = outcome else {
             panic!("{outcome:?}")
         };
@@ -31,11 +31,11 @@ async fn the_next_range_is_prefetched() {
         }
     }
     // Remove the majority, so that the remaining ids can only come from the two ranges already reserved.
-    group.crash((leader + 1) % 3);
-    group.crash((leader + 2) % 3);
+    cluster.crash((leader + 1) % 3);
+    cluster.crash((leader + 2) % 3);
     let mut last = first + 1;
     for _ in 2..2 * RANGE {
-        let id = next_id(group.replica(leader)).await;
+        let id = next_id(cluster.replica(leader)).await;
         assert!(id > last, "{id} after {last}");
         last = id;
     }

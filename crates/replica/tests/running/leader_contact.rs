@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use quorate_coordinator::AllocId;
 use quorate_machine::Command;
-use quorate_replica::{Contact, Profile, Readiness, Replica, SnapshotEvery};
+use quorate_replica::{ContactState, Profile, Readiness, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::sleep;
 
-use crate::harness::{in_30s, until};
-use crate::held_network::{Flow, TestNetwork};
+use crate::harness::{in_30s, poll_until};
 use crate::paused;
+use crate::test_network::{Flow, TestNetwork};
 
 /// The replicas that have lost the leader.
 fn lost(replicas: &[Replica]) -> Vec<usize> {
@@ -56,9 +56,9 @@ fn a_replica_without_a_working_leader_notices() {
             assert_eq!(cut_off(&replicas), want, "{name}");
             assert_eq!(not_ready(&replicas), want, "{name}");
             network.unblock_all();
-            until(name, || lost(&replicas).is_empty().then_some(())).await;
-            until(name, || cut_off(&replicas).is_empty().then_some(())).await;
-            until(name, || not_ready(&replicas).is_empty().then_some(())).await;
+            poll_until(name, || lost(&replicas).is_empty().then_some(())).await;
+            poll_until(name, || cut_off(&replicas).is_empty().then_some(())).await;
+            poll_until(name, || not_ready(&replicas).is_empty().then_some(())).await;
         });
     }
 }
@@ -95,7 +95,8 @@ fn stalled_disks_do_not_count_as_lost_leader_contact() {
             let disks: Vec<_> = (0..size).map(|_| MemoryDisk::new()).collect();
             let stores: Vec<_> = disks.iter().map(paused::store).collect();
             let profiles = vec![Profile::Zone; size];
-            let replicas = paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
+            let replicas =
+                paused::cluster_with_stores(&network, &profiles, &stores, SnapshotEvery::default()).await;
             let contacts: Vec<_> = replicas.iter().map(Replica::contact).collect();
             for _ in 0..4 {
                 disks.iter().for_each(|disk| disk.stall(true));
@@ -110,7 +111,7 @@ fn stalled_disks_do_not_count_as_lost_leader_contact() {
             for contact in contacts {
                 assert_eq!(
                     (*contact.borrow(), contact.has_changed().unwrap()),
-                    (Contact::Good, false),
+                    (ContactState::Good, false),
                     "{size}"
                 );
             }
@@ -126,7 +127,7 @@ fn a_failover_by_timeout_is_not_a_lost_leader() {
             let replicas = paused::cluster(&network, &[profile; 3]).await;
             let followers = [replicas[1].leader_lost(), replicas[2].leader_lost()];
             network.block(|flow| flow.caller == 0 || flow.callee == 0);
-            until("the old leader notices", || {
+            poll_until("the old leader notices", || {
                 (lost(&replicas) == [0]).then_some(())
             })
             .await;

@@ -1,6 +1,6 @@
 //! Tests of when leases and sessions expire, on a paused clock. With an orphan grace period, a lease expires
 //! that long after its holder's connection broke, and is extended by 30 s if it was renewed through a replica
-//! that is now unresponsive (silent).
+//! that is now unresponsive.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use quorate_machine::Command;
 use quorate_replica::{HolderEvent, HolderEventKind, Profile, Replica};
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{in_30s, until};
-use crate::held_network::TestNetwork;
+use crate::harness::{in_30s, poll_until};
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 const TTL_S: u64 = 10;
 const TTL: Duration = Duration::from_secs(TTL_S);
@@ -55,7 +55,7 @@ impl Cluster {
     async fn leader(&self) -> usize {
         let view = |index: usize| self.replicas[index].leadership().borrow().clone();
         let newest = || (0..3).max_by_key(|index| (view(*index).term, view(*index).serving));
-        until("a leader", || newest().filter(|index| view(*index).serving)).await
+        poll_until("a leader", || newest().filter(|index| view(*index).serving)).await
     }
 
     /// Moves leadership to the next of the first `among` replicas.
@@ -111,9 +111,9 @@ async fn assert_expires(
 }
 
 #[test]
-fn only_a_lease_kept_through_a_silent_replica_is_extended() {
+fn only_a_lease_kept_through_an_unresponsive_replica_is_extended() {
     // Columns: the name, the orphan grace period, the replica that the holder renews at, the replica that
-    // goes silent, and the seconds until the lease expires.
+    // stops responding, and the seconds until the lease expires.
     let cases = [
         ("renewed at a silent follower", GRACE, 2, 2, 40..=40),
         ("renewed at the silent leader", GRACE, 0, 0, 40..=42),
@@ -121,23 +121,23 @@ fn only_a_lease_kept_through_a_silent_replica_is_extended() {
         ("renewed at the healthy leader", GRACE, 0, 2, 10..=10),
         ("no orphan grace period", None, 2, 2, 10..=10),
     ];
-    for (name, grace, renewed_at, silent, seconds) in cases {
+    for (name, grace, renewed_at, unresponsive, seconds) in cases {
         paused::run(async {
             let cluster = Cluster::start(grace).await;
             assert!(cluster.renew_at(renewed_at).await, "{name}");
-            cluster.cut_off(silent);
+            cluster.cut_off(unresponsive);
             assert_expires(name, seconds, async || cluster.has_lease().await, async || {}).await;
         });
     }
 }
 
 #[test]
-fn a_holder_that_leaves_a_silent_replica_keeps_its_lease_and_loses_the_extension() {
-    for silent in [0, 2] {
+fn a_holder_that_leaves_an_unresponsive_replica_keeps_its_lease_and_loses_the_extension() {
+    for unresponsive in [0, 2] {
         paused::run(async {
             let cluster = Cluster::start(GRACE).await;
-            assert!(cluster.renew_at(silent).await);
-            cluster.cut_off(silent);
+            assert!(cluster.renew_at(unresponsive).await);
+            cluster.cut_off(unresponsive);
             sleep(Duration::from_secs(31)).await;
             assert!(cluster.renew_at(1).await);
             assert_expires("lease", 10..=11, async || cluster.has_lease().await, async || {}).await;
@@ -147,11 +147,11 @@ fn a_holder_that_leaves_a_silent_replica_keeps_its_lease_and_loses_the_extension
 
 #[test]
 fn one_renewal_at_a_healthy_replica_does_not_change_the_extended_expiry() {
-    for silent in [0, 2] {
+    for unresponsive in [0, 2] {
         paused::run(async {
             let cluster = Cluster::start(GRACE).await;
-            assert!(cluster.renew_at(silent).await);
-            cluster.cut_off(silent);
+            assert!(cluster.renew_at(unresponsive).await);
+            cluster.cut_off(unresponsive);
             sleep(TTL).await;
             assert!(cluster.renew_at(1).await);
             assert_expires("lease", 29..=32, async || cluster.has_lease().await, async || {}).await;
@@ -165,7 +165,7 @@ fn a_lease_whose_holder_disconnected_is_not_extended() {
         let cluster = Cluster::start(GRACE).await;
         assert!(cluster.renew_at(1).await);
         cluster.cut_off(0);
-        // The new leader has seen no renewal, so it would extend the lease for the silent replica.
+        // The new leader has seen no renewal, so it would extend the lease for the unresponsive replica.
         sleep(Duration::from_secs(6)).await;
         let broke = HolderEvent {
             connection: CONNECTION,

@@ -8,7 +8,7 @@ use quorate_machine::{Command, Rejection, Reply};
 use quorate_replica::Replica;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, in_30s};
+use crate::harness::{TIMEOUT, TestCluster, in_30s};
 
 const TTL_S: u64 = 1;
 const TTL: Duration = Duration::from_secs(TTL_S);
@@ -59,10 +59,10 @@ async fn wait_for_expiry(replica: &Replica, key: &'static str) {
 
 #[tokio::test]
 async fn an_unrenewed_lease_expires_with_its_keys_and_not_early() {
-    let group = Group::started(3).await;
-    group.leader().await;
+    let cluster = TestCluster::started(3).await;
+    cluster.leader().await;
     for index in 0..3 {
-        let (replica, lease) = (group.replica(index), 7 + i64::try_from(index).unwrap());
+        let (replica, lease) = (cluster.replica(index), 7 + i64::try_from(index).unwrap());
         let begun = Instant::now();
         grant(replica, lease).await;
         put(replica, "a", lease).await;
@@ -75,17 +75,17 @@ async fn an_unrenewed_lease_expires_with_its_keys_and_not_early() {
 
 #[tokio::test]
 async fn a_new_cluster_grants_leases_even_if_one_member_fails_liveness_checks() {
-    let mut group = Group::new(3);
-    group.silence(0);
+    let mut cluster = TestCluster::new(3);
+    cluster.fail_liveness_checks(0);
     for index in 0..3 {
-        group.start(index).await;
+        cluster.start(index).await;
     }
-    let leader = group.leader().await;
-    grant(group.replica(leader), 7).await;
+    let leader = cluster.leader().await;
+    grant(cluster.replica(leader), 7).await;
 }
 
 /// Renews the lease `renewals` times. Returns false if it has expired, and asserts that this was not early.
-async fn renew_n(replica: &Replica, lease: i64, renewals: usize, renewed_at: &mut Instant) -> bool {
+async fn renew_repeatedly(replica: &Replica, lease: i64, renewals: usize, renewed_at: &mut Instant) -> bool {
     for _ in 0..renewals {
         let begun = Instant::now();
         match replica.renew_kv_lease(lease, in_30s()).await.unwrap() {
@@ -110,54 +110,54 @@ async fn renew_n(replica: &Replica, lease: i64, renewals: usize, renewed_at: &mu
 
 #[tokio::test]
 async fn a_lease_renewed_at_any_replica_survives_a_leader_crash() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let others: Vec<_> = (0..3).filter(|index| *index != leader).collect();
     let begun = Instant::now();
-    grant(group.replica(others[0]), 7).await;
-    put(group.replica(others[0]), "a", 7).await;
+    grant(cluster.replica(others[0]), 7).await;
+    put(cluster.replica(others[0]), "a", 7).await;
     let mut renewed_at = begun;
     // If the machine stalls for longer than the TTL, the lease may expire, and the test ends early.
     for index in [others[0], leader, others[1]] {
-        if !renew_n(group.replica(index), 7, 10, &mut renewed_at).await {
+        if !renew_repeatedly(cluster.replica(index), 7, 10, &mut renewed_at).await {
             return;
         }
     }
-    group.crash(leader);
+    cluster.crash(leader);
     for index in others {
-        if !renew_n(group.replica(index), 7, 10, &mut renewed_at).await {
+        if !renew_repeatedly(cluster.replica(index), 7, 10, &mut renewed_at).await {
             return;
         }
     }
     assert!(begun.elapsed() > 2 * TTL, "the lease outlived its TTL");
-    group.start(leader).await;
-    let ready = timeout(TIMEOUT, group.replica(leader).ready()).await;
+    cluster.start(leader).await;
+    let ready = timeout(TIMEOUT, cluster.replica(leader).ready()).await;
     ready.expect("ready in time").unwrap();
-    if renew_n(group.replica(leader), 7, 10, &mut renewed_at).await {
-        let lives = exists(group.replica(leader), "a").await;
+    if renew_repeatedly(cluster.replica(leader), 7, 10, &mut renewed_at).await {
+        let lives = exists(cluster.replica(leader), "a").await;
         assert!(lives || renewed_at.elapsed() >= TTL);
     }
 }
 
 #[tokio::test]
 async fn a_new_leader_restarts_every_lease_timer_and_expires_the_lease() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let other = (leader + 1) % 3;
-    grant(group.replica(leader), 7).await;
-    put(group.replica(leader), "a", 7).await;
-    group.crash(leader);
+    grant(cluster.replica(leader), 7).await;
+    put(cluster.replica(leader), "a", 7).await;
+    cluster.crash(leader);
     let crashed = Instant::now();
-    wait_for_expiry(group.replica(other), "a").await;
+    wait_for_expiry(cluster.replica(other), "a").await;
     // The timer started no earlier than the new leader's term.
     assert!(crashed.elapsed() >= TTL);
 }
 
 #[tokio::test]
 async fn a_lease_that_is_revoked_and_granted_again_has_its_full_time() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
-    let replica = group.replica((leader + 1) % 3);
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    let replica = cluster.replica((leader + 1) % 3);
     grant(replica, 7).await;
     sleep(TTL / 2).await;
     let revoke = Command::Kv(KvCommand::RevokeLease { lease: 7 });
@@ -172,9 +172,9 @@ async fn a_lease_that_is_revoked_and_granted_again_has_its_full_time() {
 
 #[tokio::test]
 async fn batched_lease_requests_each_get_their_own_result() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
-    let replica = group.replica((leader + 1) % 3);
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    let replica = cluster.replica((leader + 1) % 3);
     grant(replica, 1).await;
     let begun = Instant::now();
     let renew = |lease| async move { (lease, replica.renew_kv_lease(lease, in_30s()).await.unwrap()) };

@@ -7,9 +7,9 @@ use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 
-use crate::harness::{Group, in_30s, put_command, until};
-use crate::held_network::TestNetwork;
+use crate::harness::{TestCluster, in_30s, poll_until, put_command};
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 /// A put of 1 MiB under a lease that does not exist, so that the log grows and the state does not.
 pub(crate) fn large_entry() -> Command {
@@ -23,8 +23,8 @@ pub(crate) fn large_entry() -> Command {
 
 #[tokio::test]
 async fn the_log_is_purged_every_64_mib_and_the_last_64_mib_are_kept() {
-    let group = Group::started(1).await;
-    let (replica, command) = (group.replica(0), large_entry());
+    let cluster = TestCluster::started(1).await;
+    let (replica, command) = (cluster.replica(0), large_entry());
     let write_64_mib = async || {
         for _ in 0..63 {
             replica.propose(&command, None, in_30s()).await.unwrap();
@@ -33,13 +33,16 @@ async fn the_log_is_purged_every_64_mib_and_the_last_64_mib_are_kept() {
     };
 
     let first = write_64_mib().await;
-    let snapshot = until("a snapshot", || replica.status().snapshot).await;
+    let snapshot = poll_until("a snapshot", || replica.status().snapshot).await;
     assert!(snapshot >= first);
     assert_eq!(replica.status().purged, None);
 
     let second = write_64_mib().await;
-    assert_eq!(until("a purged log", || replica.status().purged).await, first);
-    until("a second snapshot", || {
+    assert_eq!(
+        poll_until("a purged log", || replica.status().purged).await,
+        first
+    );
+    poll_until("a second snapshot", || {
         replica.status().snapshot.filter(|at| *at >= second)
     })
     .await;
@@ -54,7 +57,7 @@ fn a_later_snapshot_does_not_reduce_the_target_index_of_a_delayed_purge() {
             entries: 100_000,
             keep: 100,
         };
-        let replicas = paused::cluster_on(&network, &[Profile::Zone; 3], &stores, snapshot).await;
+        let replicas = paused::cluster_with_stores(&network, &[Profile::Zone; 3], &stores, snapshot).await;
         let leader = &replicas[0];
         // The entries in flight to this follower keep the leader from purging.
         network.block(|flow| flow.caller == 0 && flow.callee == 2);
@@ -64,13 +67,13 @@ fn a_later_snapshot_does_not_reduce_the_target_index_of_a_delayed_purge() {
         for _ in 0..128 {
             indexes.push(leader.propose(&large, None, in_30s()).await.unwrap().index);
         }
-        until("a second snapshot", || {
+        poll_until("a second snapshot", || {
             leader.status().snapshot.filter(|at| *at >= indexes[127])
         })
         .await;
         assert_eq!(leader.status().purged, None);
         network.unblock_all();
-        until("the purge of the first 64 MiB", || {
+        poll_until("the purge of the first 64 MiB", || {
             leader.status().purged.filter(|upto| *upto == indexes[63])
         })
         .await;

@@ -2,16 +2,15 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod batching;
+mod bootstrap;
 mod cluster_basics;
 mod commit_delay;
 mod congested_link;
 mod copied_data_dirs;
 mod deposed_leader;
 mod etcd_membership;
-mod formation;
 mod forward;
 mod harness;
-mod held_network; // Helper: an in-memory network whose traffic a test can block.
 mod ids;
 mod lagging_follower;
 mod leader_contact;
@@ -27,5 +26,6 @@ mod reads;
 mod relocation;
 mod slow_disks;
 mod stale_dns;
+mod test_network; // Helper: an in-memory network whose traffic a test can block.
 mod timestamps;
 mod unresponsive_leader;

@@ -10,7 +10,7 @@ use quorate_replica::{MemberChange, MemberError};
 use quorate_types::{Member, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, in_30s, until};
+use crate::harness::{TIMEOUT, TestCluster, in_30s, poll_until};
 
 fn change(promote: &[NodeId], remove: &[NodeId], force: bool) -> MemberChange {
     MemberChange {
@@ -26,14 +26,14 @@ fn ids(members: &[(Member, bool)], voting: bool) -> BTreeSet<NodeId> {
     chosen.map(|(member, _)| member.node).collect()
 }
 
-pub(crate) fn node(group: &Group, index: usize) -> NodeId {
-    group.replica(index).identity().expect("part of the group").1
+pub(crate) fn node_id(cluster: &TestCluster, index: usize) -> NodeId {
+    cluster.replica(index).identity().expect("part of the cluster").1
 }
 
 /// Waits until all liveness connections (links) are up, because a change needs enough reachable members.
-pub(crate) async fn linked(group: &Group) {
+pub(crate) async fn wait_for_links(cluster: &TestCluster) {
     let linked = async {
-        for node in group.nodes.values() {
+        for node in cluster.nodes.values() {
             while node.replica.status().peers.iter().any(|peer| !peer.linked) {
                 sleep(Duration::from_millis(1)).await;
             }
@@ -42,16 +42,20 @@ pub(crate) async fn linked(group: &Group) {
     timeout(TIMEOUT, linked).await.expect("links come up");
 }
 
-async fn await_join(group: &Group, index: usize) -> NodeId {
-    until("the replica joins", || group.replica(index).identity()).await;
-    node(group, index)
+async fn await_join(cluster: &TestCluster, index: usize) -> NodeId {
+    poll_until("the replica joins", || cluster.replica(index).identity()).await;
+    node_id(cluster, index)
 }
 
 /// Retries the change at replica `at` until the learner has caught up.
-async fn change_with_retry(group: &Group, at: usize, request: &MemberChange) -> Vec<(Member, bool)> {
+async fn change_with_retry(cluster: &TestCluster, at: usize, request: &MemberChange) -> Vec<(Member, bool)> {
     let retrying = async {
         loop {
-            match group.replica(at).change_members_anywhere(request, in_30s()).await {
+            match cluster
+                .replica(at)
+                .change_members_anywhere(request, in_30s())
+                .await
+            {
                 Ok(members) => return members,
                 Err(MemberError::Behind { .. }) => sleep(Duration::from_millis(5)).await,
                 Err(error) => panic!("{error}"),
@@ -63,15 +67,15 @@ async fn change_with_retry(group: &Group, at: usize, request: &MemberChange) -> 
 
 #[tokio::test]
 async fn a_change_through_a_follower_reaches_every_replica() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let index = group.join().await;
-    let new = await_join(&group, index).await;
-    linked(&group).await;
+    let index = cluster.join().await;
+    let new = await_join(&cluster, index).await;
+    wait_for_links(&cluster).await;
 
     let rejection = |request: MemberChange| {
-        let replica = group.replica(follower).clone();
+        let replica = cluster.replica(follower).clone();
         async move {
             replica
                 .change_members_anywhere(&request, in_30s())
@@ -89,22 +93,22 @@ async fn a_change_through_a_follower_reaches_every_replica() {
         MemberError::Even { voters: 4 } // An even number of voters needs `force`.
     );
 
-    let members = change_with_retry(&group, follower, &change(&[new], &[], true)).await;
+    let members = change_with_retry(&cluster, follower, &change(&[new], &[], true)).await;
     assert_eq!(ids(&members, true).len(), 4);
     assert!(ids(&members, true).contains(&new) && ids(&members, false).is_empty());
     // Repeating a change that has taken effect succeeds.
-    let again = change_with_retry(&group, other, &change(&[new], &[], true)).await;
+    let again = change_with_retry(&cluster, other, &change(&[new], &[], true)).await;
     assert_eq!(again, members);
     for index in 0..4 {
-        group.replica(index).read_anywhere(in_30s()).await.unwrap();
-        let known = group.replica(index).committed_members().await.unwrap();
+        cluster.replica(index).read_anywhere(in_30s()).await.unwrap();
+        let known = cluster.replica(index).committed_members().await.unwrap();
         assert_eq!(known, members, "at {index}");
     }
 
     // A replica can forward its own removal.
-    let removed = node(&group, other);
-    let members = group
-        .replica(other)
+    let removed = node_id(&cluster, other);
+    let replica = cluster.replica(other);
+    let members = replica
         .change_members_anywhere(&change(&[], &[removed], true), in_30s())
         .await
         .unwrap();
@@ -115,13 +119,13 @@ async fn a_change_through_a_follower_reaches_every_replica() {
 #[tokio::test]
 async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
     for at_the_leader in [true, false] {
-        let group = Group::started(3).await;
-        linked(&group).await;
-        let leader = group.leader().await;
+        let cluster = TestCluster::started(3).await;
+        wait_for_links(&cluster).await;
+        let leader = cluster.leader().await;
         let target = if at_the_leader { leader } else { (leader + 1) % 3 };
-        let removed = node(&group, leader);
-        let members = group
-            .replica(target)
+        let removed = node_id(&cluster, leader);
+        let replica = cluster.replica(target);
+        let members = replica
             .change_members_anywhere(&change(&[], &[removed], true), in_30s())
             .await
             .unwrap();
@@ -129,11 +133,8 @@ async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
         assert!(members.iter().all(|(member, _)| member.node != removed));
         let survivor = (leader + 1) % 3;
         let write = Command::from(AllocId { count: 1 });
-        let (outcome, _) = group
-            .replica(survivor)
-            .propose_anywhere(write, in_30s())
-            .await
-            .unwrap();
+        let replica = cluster.replica(survivor);
+        let (outcome, _) = replica.propose_anywhere(write, in_30s()).await.unwrap();
         assert!(outcome.is_ok(), "the remaining replicas accept writes");
     }
 }
@@ -141,36 +142,36 @@ async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
 #[tokio::test]
 async fn all_voters_are_replaced_in_one_request() {
     for size in [1, 3] {
-        let mut group = Group::started(size).await;
-        let old: Vec<NodeId> = (0..size).map(|index| node(&group, index)).collect();
-        let index = group.join().await;
-        let new = await_join(&group, index).await;
+        let mut cluster = TestCluster::started(size).await;
+        let old: Vec<NodeId> = (0..size).map(|index| node_id(&cluster, index)).collect();
+        let index = cluster.join().await;
+        let new = await_join(&cluster, index).await;
         // A learner that has applied its own admission knows all members.
-        group.replica(index).read_anywhere(in_30s()).await.unwrap();
-        linked(&group).await;
+        cluster.replica(index).read_anywhere(in_30s()).await.unwrap();
+        wait_for_links(&cluster).await;
 
-        let members = change_with_retry(&group, index, &change(&[new], &old, false)).await;
+        let members = change_with_retry(&cluster, index, &change(&[new], &old, false)).await;
         assert_eq!(members.len(), 1, "{size} voters");
         assert_eq!(ids(&members, true), BTreeSet::from([new]), "{size} voters");
 
         for gone in 0..size {
-            group.crash(gone);
+            cluster.crash(gone);
         }
         let write = Command::from(AllocId { count: 1 });
-        group.propose(index, write).await.unwrap();
+        cluster.propose(index, write).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn without_a_majority_a_change_fails_at_its_deadline() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let survivor = (leader + 1) % 3;
-    let removed = node(&group, leader);
-    group.crash(leader);
-    group.crash((leader + 2) % 3);
+    let removed = node_id(&cluster, leader);
+    cluster.crash(leader);
+    cluster.crash((leader + 2) % 3);
     let deadline = Instant::now() + Duration::from_millis(300);
-    let replica = group.replica(survivor);
+    let replica = cluster.replica(survivor);
     let error = replica
         .change_members_anywhere(&change(&[], &[removed], true), deadline)
         .await
@@ -189,8 +190,8 @@ async fn without_a_majority_a_change_fails_at_its_deadline() {
 
 #[tokio::test]
 async fn a_member_added_before_it_starts_survives_a_leader_change() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let mut reserved = Vec::new();
     for (name, promote) in [("r3", true), ("r4", false), ("r5", true)] {
         let command = Command::from(NewMember {
@@ -198,26 +199,23 @@ async fn a_member_added_before_it_starts_survives_a_leader_change() {
             peer_address: String::new(),
             promote,
         });
-        let (outcome, _) = group
-            .replica(leader)
-            .propose_anywhere(command, in_30s())
-            .await
-            .unwrap();
+        let replica = cluster.replica(leader);
+        let (outcome, _) = replica.propose_anywhere(command, in_30s()).await.unwrap();
         let Ok(Reply::Kv(KvReply::PendingMemberChanged { node, existed: false })) = outcome else {
             panic!("{outcome:?}");
         };
         reserved.push(node);
     }
-    group.crash(leader);
-    group.start(leader).await;
+    cluster.crash(leader);
+    cluster.start(leader).await;
 
-    let replica = group.replica(leader).clone();
+    let replica = cluster.replica(leader).clone();
     timeout(TIMEOUT, replica.ready()).await.unwrap().unwrap();
     let removal = change(&[], &reserved[2..], false);
     replica.change_members_anywhere(&removal, in_30s()).await.unwrap();
     for node in &reserved[..2] {
-        let index = group.join().await;
-        assert_eq!(await_join(&group, index).await, *node);
+        let index = cluster.join().await;
+        assert_eq!(await_join(&cluster, index).await, *node);
     }
     let completed = async {
         while !replica

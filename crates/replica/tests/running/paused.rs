@@ -11,8 +11,8 @@ use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use quorate_types::MemberName;
 use tokio::time::sleep;
 
-use crate::harness::{in_30s, until};
-use crate::held_network::TestNetwork;
+use crate::harness::{in_30s, poll_until};
+use crate::test_network::TestNetwork;
 
 /// Runs `test` on one thread, with a paused clock and seeded randomness.
 pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
@@ -25,14 +25,14 @@ pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
 /// Starts one replica for each timing profile, and makes the first replica the leader.
 pub(crate) async fn cluster(network: &Arc<TestNetwork>, profiles: &[Profile]) -> Vec<Replica> {
     let stores: Vec<_> = profiles.iter().map(|_| store(&MemoryDisk::new())).collect();
-    cluster_on(network, profiles, &stores, SnapshotEvery::default()).await
+    cluster_with_stores(network, profiles, &stores, SnapshotEvery::default()).await
 }
 
 pub(crate) fn store(disk: &MemoryDisk) -> Arc<dyn Store> {
     Arc::new(MemoryStore::open(disk, MemoryLatency::default()).unwrap())
 }
 
-pub(crate) async fn cluster_on(
+pub(crate) async fn cluster_with_stores(
     network: &Arc<TestNetwork>,
     profiles: &[Profile],
     stores: &[Arc<dyn Store>],
@@ -42,7 +42,7 @@ pub(crate) async fn cluster_on(
     for (index, store) in stores.iter().enumerate() {
         replicas.push(start(network, profiles, index, Arc::clone(store), snapshot).await);
     }
-    elect_first(replicas).await
+    make_first_replica_leader(replicas).await
 }
 
 pub(crate) async fn cluster_with_grace(
@@ -55,12 +55,12 @@ pub(crate) async fn cluster_with_grace(
         let (store, snapshot) = (store(&MemoryDisk::new()), SnapshotEvery::default());
         replicas.push(start_with_grace(network, profiles, index, store, snapshot, orphan_grace).await);
     }
-    elect_first(replicas).await
+    make_first_replica_leader(replicas).await
 }
 
-async fn elect_first(replicas: Vec<Replica>) -> Vec<Replica> {
+async fn make_first_replica_leader(replicas: Vec<Replica>) -> Vec<Replica> {
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
-    let first = until("a leader", || (0..replicas.len()).find(serves)).await;
+    let first = poll_until("a leader", || (0..replicas.len()).find(serves)).await;
     sleep(Duration::from_secs(3)).await;
     if first != 0 {
         let (_, node) = replicas[0].identity().unwrap();

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_coordinator::{
-    CloseSession, CoordinatorReply, CreateCollection, DataType, Field, OpenSession, Schema, Session, Work,
-    WorkCommand, WorkKind, WorkReport, WorkStatus, Worker, WorkerKind,
+    CloseSession, CoordinatorReply, CreateCollection, DataType, Field, OpenSession, Schema, Session,
+    WorkCommand, WorkItemId, WorkKind, WorkReport, WorkStatus, Worker, WorkerKind,
 };
-use quorate_machine::{Command, Image, Reply};
+use quorate_machine::{Command, Reply, StateImage};
 use quorate_types::limits::SESSION_TTL_MS_MAX;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, in_30s};
+use crate::harness::{TIMEOUT, TestCluster, in_30s};
 
 const KIND: WorkKind = WorkKind::DataChannel;
 
 /// Creates a collection with two shards, and so two channels.
-async fn create_collection(group: &Group, name: &str) {
+async fn create_collection(cluster: &TestCluster, name: &str) {
     let mut id = Field::new("id", DataType::Int64);
     id.primary_key = true;
     let mut vector = Field::new("vector", DataType::FloatVector);
@@ -27,8 +27,8 @@ async fn create_collection(group: &Group, name: &str) {
     };
     let mut create = CreateCollection::new(name, schema);
     create.shards = 2;
-    let leader = group.leader().await;
-    let created = group.propose(leader, Command::from(create)).await;
+    let leader = cluster.leader().await;
+    let created = cluster.propose(leader, Command::from(create)).await;
     assert!(
         matches!(
             created,
@@ -38,7 +38,7 @@ async fn create_collection(group: &Group, name: &str) {
     );
 }
 
-async fn start_worker(group: &Group, name: &str) {
+async fn start_worker(cluster: &TestCluster, name: &str) {
     let worker = Worker {
         kind: WorkerKind::DataNode,
         name: name.to_owned(),
@@ -48,8 +48,8 @@ async fn start_worker(group: &Group, name: &str) {
         capacity: BTreeMap::new(),
     };
     let ttl_ms = SESSION_TTL_MS_MAX;
-    let leader = group.leader().await;
-    let opened = group
+    let leader = cluster.leader().await;
+    let opened = cluster
         .propose(leader, Command::from(OpenSession { worker, ttl_ms }))
         .await;
     assert!(
@@ -61,44 +61,46 @@ async fn start_worker(group: &Group, name: &str) {
     );
 }
 
-fn session(image: &Image, name: &str) -> Option<Session> {
+fn session(image: &StateImage, name: &str) -> Option<Session> {
     image.session_of(WorkerKind::DataNode, name)
 }
 
 /// Acts as the worker: confirms that it has taken on each assignment, or released it if asked to.
-async fn acknowledge(group: &Group, name: &str) {
-    let leader = group.leader().await;
-    let image = group.replica(leader).read(in_30s()).await.unwrap();
+async fn acknowledge(cluster: &TestCluster, name: &str) {
+    let leader = cluster.leader().await;
+    let image = cluster.replica(leader).read(in_30s()).await.unwrap();
     let Some(session) = session(&image, name) else {
         return;
     };
-    let Some(worker_id) = session.work_as else { return }; // The session's worker id.
+    let Some(worker_id) = session.worker_id else {
+        return;
+    };
     let status = |release, generation| match release {
         true => WorkStatus::Released,
         false => WorkStatus::Held { generation },
     };
     let reports = image.assignments(worker_id).map(|assignment| WorkReport {
         work: assignment.work,
-        status: status(assignment.release, assignment.generation),
+        status: status(assignment.must_release, assignment.generation),
     });
     let report = WorkCommand::Report {
         session: session.id,
         epoch: session.epoch,
         reports: reports.collect(),
     };
-    group.propose(leader, Command::from(report)).await.unwrap();
+    cluster.propose(leader, Command::from(report)).await.unwrap();
 }
 
 /// Waits until each worker has the wanted number of channels, and acknowledges their assignments meanwhile.
-async fn wait_for_channels(group: &Group, want: &[(&str, u64)]) {
+async fn wait_for_channels(cluster: &TestCluster, want: &[(&str, u64)]) {
     let reached = async {
         loop {
             for (name, _) in want {
-                acknowledge(group, name).await;
+                acknowledge(cluster, name).await;
             }
-            let leader = group.leader().await;
-            let image = group.replica(leader).read(in_30s()).await.unwrap();
-            let count = |name: &str| Some(image.worker(session(&image, name)?.work_as?)?.load(KIND).count);
+            let leader = cluster.leader().await;
+            let image = cluster.replica(leader).read(in_30s()).await.unwrap();
+            let count = |name: &str| Some(image.worker(session(&image, name)?.worker_id?)?.load(KIND).count);
             if want.iter().all(|(name, channels)| count(name) == Some(*channels)) {
                 return;
             }
@@ -112,42 +114,42 @@ async fn wait_for_channels(group: &Group, want: &[(&str, u64)]) {
 
 #[tokio::test]
 async fn channels_are_reassigned_after_a_worker_dies_and_under_a_new_leader() {
-    let mut group = Group::started(3).await;
-    start_worker(&group, "d1").await;
+    let mut cluster = TestCluster::started(3).await;
+    start_worker(&cluster, "d1").await;
     for name in ["a", "b", "c"] {
-        create_collection(&group, name).await;
+        create_collection(&cluster, name).await;
     }
-    wait_for_channels(&group, &[("d1", 6)]).await;
-    start_worker(&group, "d2").await;
-    wait_for_channels(&group, &[("d1", 3), ("d2", 3)]).await;
+    wait_for_channels(&cluster, &[("d1", 6)]).await;
+    start_worker(&cluster, "d2").await;
+    wait_for_channels(&cluster, &[("d1", 3), ("d2", 3)]).await;
 
-    let leader = group.leader().await;
-    let image = group.replica(leader).read(in_30s()).await.unwrap();
+    let leader = cluster.leader().await;
+    let image = cluster.replica(leader).read(in_30s()).await.unwrap();
     let dying = session(&image, "d1").unwrap();
-    group.crash(leader);
-    let leader = group.leader().await;
+    cluster.crash(leader);
+    let leader = cluster.leader().await;
     let begun = Instant::now();
     let close = CloseSession {
         session: dying.id,
         epoch: dying.epoch,
     };
-    group.propose(leader, Command::from(close)).await.unwrap();
-    wait_for_channels(&group, &[("d2", 6)]).await;
+    cluster.propose(leader, Command::from(close)).await.unwrap();
+    wait_for_channels(&cluster, &[("d2", 6)]).await;
     println!(
         "all channels of a dead worker were reassigned after {:?}",
         begun.elapsed()
     );
 
-    create_collection(&group, "d").await;
-    wait_for_channels(&group, &[("d2", 8)]).await;
-    let image = group.replica(leader).read(in_30s()).await.unwrap();
+    create_collection(&cluster, "d").await;
+    wait_for_channels(&cluster, &[("d2", 8)]).await;
+    let image = cluster.replica(leader).read(in_30s()).await.unwrap();
     image.audit().unwrap();
     assert_eq!(image.unassigned_work(KIND).count(), 0);
     assert_eq!(image.jobs().count(), 0);
     let collection = image.describe_collection("", "d").unwrap().id;
     let channel = image
-        .work_state(Work::DataChannel { collection, shard: 1 })
+        .work_state(WorkItemId::DataChannel { collection, shard: 1 })
         .unwrap();
-    let metrics = group.replica(leader).metrics_text();
+    let metrics = cluster.replica(leader).metrics_text();
     assert!(channel.holder.is_some() && metrics.contains("quorate_free_works{kind=\"data_channel\"} 0"));
 }

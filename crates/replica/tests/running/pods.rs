@@ -17,22 +17,22 @@ use tokio::io::duplex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{database, in_30s, until};
+use crate::harness::{create_database, in_30s, poll_until};
 use crate::paused::store;
 
 pub(crate) const SERVICE: &str = "peers.svc";
 
-pub(crate) fn host(ordinal: usize) -> String {
+pub(crate) fn pod_host(ordinal: usize) -> String {
     format!("q-{ordinal}.{SERVICE}")
 }
 
 #[derive(Default)]
-pub(crate) struct Net {
+pub(crate) struct PodNetwork {
     pub(crate) dns: BTreeMap<String, Vec<IpAddr>>,
     /// Pairs of source and destination address between which new connections hang.
-    pub(crate) dropped: BTreeSet<(IpAddr, IpAddr)>,
+    pub(crate) blocked: BTreeSet<(IpAddr, IpAddr)>,
     /// If set, all connections appear to come from this address, as behind a NAT gateway.
-    pub(crate) source: Option<IpAddr>,
+    pub(crate) nat_source: Option<IpAddr>,
     /// The addresses that pods have now. A dial to any other address hangs.
     live: BTreeSet<IpAddr>,
     listeners: BTreeMap<SocketAddr, mpsc::UnboundedSender<Stream>>,
@@ -40,7 +40,7 @@ pub(crate) struct Net {
 
 #[derive(Default)]
 pub(crate) struct Pods {
-    net: Arc<Mutex<Net>>,
+    net: Arc<Mutex<PodNetwork>>,
     /// If true, the replicas have a static member list instead of `peers_dns`.
     pub(crate) has_static_members: bool,
     pub(crate) ips: BTreeMap<usize, IpAddr>,
@@ -50,7 +50,7 @@ pub(crate) struct Pods {
 }
 
 impl Pods {
-    pub(crate) fn net(&self) -> MutexGuard<'_, Net> {
+    pub(crate) fn net(&self) -> MutexGuard<'_, PodNetwork> {
         self.net.lock().unwrap()
     }
 
@@ -59,15 +59,15 @@ impl Pods {
     }
 
     /// Forms a cluster of three, and grows it to `size` voters.
-    pub(crate) async fn form(&mut self, size: usize) {
+    pub(crate) async fn bootstrap(&mut self, size: usize) {
         for ordinal in 0..size {
             self.start(ordinal).await;
         }
         self.refresh_dns();
-        self.ready(&[0, 1, 2]).await;
+        self.wait_ready(&[0, 1, 2]).await;
         let mut change = MemberChange::default();
         for ordinal in 3..size {
-            let (_, node) = until("a learner", || self.replica(ordinal).identity()).await;
+            let (_, node) = poll_until("a learner", || self.replica(ordinal).identity()).await;
             change.promote.insert(node);
         }
         sleep(Duration::from_secs(2)).await;
@@ -77,7 +77,7 @@ impl Pods {
                 .await
                 .unwrap();
         }
-        self.ready(&Vec::from_iter(0..size)).await;
+        self.wait_ready(&Vec::from_iter(0..size)).await;
     }
 
     /// Gives the pod an address if it has none. Nothing listens there yet.
@@ -99,16 +99,16 @@ impl Pods {
 
     pub(crate) async fn start_with(&mut self, ordinal: usize, list: &[usize], joins: bool) {
         let config = self.config(ordinal, list, joins, SERVICE);
-        self.start_as(ordinal, config).await;
+        self.start_in_slot(ordinal, config).await;
     }
 
     pub(crate) fn config(&self, ordinal: usize, list: &[usize], joins: bool, domain: &str) -> ReplicaConfig {
-        let host = |ordinal: usize| format!("q-{ordinal}.{domain}");
+        let pod_host = |ordinal: usize| format!("q-{ordinal}.{domain}");
         let listed = |ordinal: usize| MemberConfig {
             name: MemberName::new(format!("q-{ordinal}")).unwrap(),
-            client_address: format!("{}:2379", host(ordinal)),
-            peer_address: format!("{}:2380", host(ordinal)),
-            liveness_address: format!("{}:2382", host(ordinal)),
+            client_address: format!("{}:2379", pod_host(ordinal)),
+            peer_address: format!("{}:2380", pod_host(ordinal)),
+            liveness_address: format!("{}:2382", pod_host(ordinal)),
         };
         ReplicaConfig {
             joins,
@@ -121,7 +121,7 @@ impl Pods {
     }
 
     /// Starts a replica on the IP address and volume of pod `slot`. `config` may be that of another pod.
-    pub(crate) async fn start_as(&mut self, slot: usize, config: ReplicaConfig) {
+    pub(crate) async fn start_in_slot(&mut self, slot: usize, config: ReplicaConfig) {
         let ip = self.schedule(slot);
         let net = Arc::clone(&self.net);
         let network: Arc<dyn Network> = Arc::new(Pod { ip, net });
@@ -158,7 +158,7 @@ impl Pods {
     }
 
     pub(crate) fn refresh_name(&self, ordinal: usize) {
-        self.net().dns.insert(host(ordinal), vec![self.ips[&ordinal]]);
+        self.net().dns.insert(pod_host(ordinal), vec![self.ips[&ordinal]]);
     }
 
     pub(crate) fn refresh_service(&self) {
@@ -173,17 +173,17 @@ impl Pods {
     }
 
     /// Waits until these pods are ready, and returns how long that took.
-    pub(crate) async fn ready(&self, ordinals: &[usize]) -> Duration {
+    pub(crate) async fn wait_ready(&self, ordinals: &[usize]) -> Duration {
         let began = Instant::now();
         let is_ready = |ordinal: &usize| self.replica(*ordinal).readiness() == Readiness::Ready;
-        until("ready pods", || ordinals.iter().all(is_ready).then_some(())).await;
+        poll_until("ready pods", || ordinals.iter().all(is_ready).then_some(())).await;
         began.elapsed()
     }
 
     pub(crate) async fn write(&self, ordinal: usize, name: &str) {
         let written = self
             .replica(ordinal)
-            .propose_anywhere(database(name), in_30s())
+            .propose_anywhere(create_database(name), in_30s())
             .await;
         written.unwrap().0.unwrap();
     }
@@ -191,18 +191,18 @@ impl Pods {
 
 struct Pod {
     ip: IpAddr,
-    net: Arc<Mutex<Net>>,
+    net: Arc<Mutex<PodNetwork>>,
 }
 
 impl Pod {
     /// `None` if the dial hangs.
     fn connect(&self, to: SocketAddr) -> Option<io::Result<Stream>> {
         let net = self.net.lock().unwrap();
-        if !net.live.contains(&to.ip()) || net.dropped.contains(&(self.ip, to.ip())) {
+        if !net.live.contains(&to.ip()) || net.blocked.contains(&(self.ip, to.ip())) {
             return None;
         }
         let (dialled, accepted) = duplex(64 * 1024);
-        let source = SocketAddr::new(net.source.unwrap_or(self.ip), 40_000);
+        let source = SocketAddr::new(net.nat_source.unwrap_or(self.ip), 40_000);
         let accepted = Stream::new(accepted).coming_from(source);
         Some(match net.listeners.get(&to) {
             Some(backlog) if backlog.send(accepted).is_ok() => Ok(Stream::new(dialled)),

@@ -7,9 +7,9 @@ use quorate_types::Index;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::harness::{database, in_30s, until};
-use crate::held_network::TestNetwork;
+use crate::harness::{create_database, in_30s, poll_until};
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 const NEW_LEADER: usize = 1;
 /// The number of writes sent during the election. Sending them must take less than an election timeout.
@@ -18,7 +18,7 @@ const DELAYED_WRITES: usize = 25;
 const WRITE_INTERVAL: Duration = Duration::from_millis(4);
 
 fn write(replica: &Replica, number: usize) -> JoinHandle<Index> {
-    let (replica, command) = (replica.clone(), database(&format!("db{number}")));
+    let (replica, command) = (replica.clone(), create_database(&format!("db{number}")));
     tokio::spawn(async move { replica.propose(&command, None, in_30s()).await.unwrap().index })
 }
 
@@ -34,7 +34,7 @@ fn writes_delayed_by_an_election_keep_their_order() {
         let (_, node) = new.identity().unwrap();
         tokio::spawn(async move { old.transfer_leadership(Some(node), in_30s()).await });
         let leadership = new.leadership();
-        until("an election", || {
+        poll_until("an election", || {
             leadership.borrow().leader.is_none().then_some(())
         })
         .await;

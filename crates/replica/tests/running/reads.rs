@@ -9,9 +9,9 @@ use quorate_store::{MemoryDisk, Vote};
 use quorate_types::Term;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, in_30s};
-use crate::held_network::TestNetwork;
+use crate::harness::{TIMEOUT, TestCluster, in_30s};
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 const LEASE: i64 = 7;
 const TTL_S: u64 = 600;
@@ -24,14 +24,14 @@ fn in_200ms() -> Instant {
     Instant::now() + Duration::from_millis(200)
 }
 
-async fn assert_all_serve(group: &Group) {
-    let writer = group.replica(group.leader().await);
-    for node in group.nodes.values() {
+async fn assert_all_serve(cluster: &TestCluster) {
+    let writer = cluster.replica(cluster.leader().await);
+    for node in cluster.nodes.values() {
         let replica = &node.replica;
         // A repeated grant is rejected, but it still appends a log entry.
         let (_, written) = writer.propose_anywhere(GRANT, in_30s()).await.unwrap();
         let image = replica.read_anywhere(in_30s()).await.unwrap();
-        assert!(image.position() >= Some(written));
+        assert!(image.applied_index() >= Some(written));
 
         let begun = Instant::now();
         let time = replica.renew_kv_lease(LEASE, in_30s()).await.unwrap().unwrap();
@@ -44,26 +44,26 @@ async fn assert_all_serve(group: &Group) {
 
 #[tokio::test]
 async fn the_survivors_serve_whichever_replica_dies() {
-    let mut group = Group::started(3).await;
-    assert_all_serve(&group).await;
+    let mut cluster = TestCluster::started(3).await;
+    assert_all_serve(&cluster).await;
     for index in 0..3 {
-        group.crash(index);
-        assert_all_serve(&group).await;
-        group.start(index).await;
-        let ready = timeout(TIMEOUT, group.replica(index).ready()).await;
+        cluster.crash(index);
+        assert_all_serve(&cluster).await;
+        cluster.start(index).await;
+        let ready = timeout(TIMEOUT, cluster.replica(index).ready()).await;
         ready.unwrap().unwrap();
     }
 }
 
 #[tokio::test]
 async fn a_leader_without_followers_serves_no_reads_or_renewals() {
-    let mut group = Group::started(3).await;
-    assert_all_serve(&group).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    assert_all_serve(&cluster).await;
+    let leader = cluster.leader().await;
     for follower in (0..3).filter(|index| *index != leader) {
-        group.crash(follower);
+        cluster.crash(follower);
     }
-    let replica = group.replica(leader);
+    let replica = cluster.replica(leader);
     assert!(replica.renew_kv_lease(LEASE, in_200ms()).await.is_err());
     assert!(replica.read_anywhere(in_200ms()).await.is_err());
 }
@@ -81,7 +81,7 @@ fn a_frozen_follower_delays_one_read_at_the_leader_and_only_briefly() {
                 let written = replicas[0].propose(&GRANT, None, in_30s()).await.unwrap().index;
                 let began = Instant::now();
                 let image = replicas[0].read(in_30s()).await.unwrap();
-                assert!(image.position() >= Some(written));
+                assert!(image.applied_index() >= Some(written));
                 delays.extend(Some(began.elapsed()).filter(|took| !took.is_zero()));
                 sleep(Duration::from_millis(40)).await;
             }
@@ -114,14 +114,11 @@ fn serves_after_voting() -> [bool; 2] {
     paused::run(async {
         let stores = [(); 3].map(|()| paused::store(&MemoryDisk::new()));
         let (network, profiles) = (TestNetwork::new(), [Profile::Zone; 3]);
-        let replicas = paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
+        let replicas =
+            paused::cluster_with_stores(&network, &profiles, &stores, SnapshotEvery::default()).await;
         let (follower, store) = (&replicas[1], &stores[1]);
-        follower
-            .propose_anywhere(GRANT, in_30s())
-            .await
-            .unwrap()
-            .0
-            .unwrap();
+        let proposed = follower.propose_anywhere(GRANT, in_30s()).await;
+        proposed.unwrap().0.unwrap();
         let serves = async || {
             let read = follower.read_anywhere(in_200ms()).await;
             let renewed = follower.renew_kv_lease(LEASE, in_200ms()).await;
@@ -143,10 +140,10 @@ fn a_follower_that_has_voted_for_another_ignores_the_old_leader() {
     assert_eq!(serves_after_voting(), [false, false]);
 }
 
-quorate_types::when_sabotage! {
+quorate_types::if_bugs_are_planted! {
     #[test]
     fn ignoring_the_followers_vote_would_be_noticed() {
-        use quorate_types::sabotage::{Bug, with};
-        assert_eq!(with(Bug::VoteNotLookedAt, serves_after_voting), [true, true]);
+        use quorate_types::sabotage::{Bug, with_bug};
+        assert_eq!(with_bug(Bug::OwnVoteNotChecked, serves_after_voting), [true, true]);
     }
 }

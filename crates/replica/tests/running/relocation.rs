@@ -4,12 +4,12 @@ use quorate_replica::{MemberChange, MemberError, Relocation};
 use quorate_types::NodeId;
 use tokio::time::timeout;
 
-use crate::harness::{Group, TIMEOUT, database, in_30s, until};
-use crate::members::{linked, node};
+use crate::harness::{TIMEOUT, TestCluster, create_database, in_30s, poll_until};
+use crate::members::{node_id, wait_for_links};
 
 /// Asks replica `at` to change the address of `node` to the listed address of replica `index`.
-async fn update(group: &Group, at: usize, node: NodeId, index: usize) -> Result<(), MemberError> {
-    let listed = &group.listed[index];
+async fn update(cluster: &TestCluster, at: usize, node: NodeId, index: usize) -> Result<(), MemberError> {
+    let listed = &cluster.listed[index];
     let change = MemberChange {
         relocate: Some(Relocation {
             node,
@@ -17,7 +17,7 @@ async fn update(group: &Group, at: usize, node: NodeId, index: usize) -> Result<
         }),
         ..MemberChange::default()
     };
-    let members = group
+    let members = cluster
         .replica(at)
         .change_members_anywhere(&change, in_30s())
         .await?;
@@ -29,81 +29,89 @@ async fn update(group: &Group, at: usize, node: NodeId, index: usize) -> Result<
     Ok(())
 }
 
-async fn assert_serves(group: &Group, index: usize, name: &str) {
-    let replica = group.replica(index);
+async fn assert_serves(cluster: &TestCluster, index: usize, name: &str) {
+    let replica = cluster.replica(index);
     timeout(TIMEOUT, replica.ready()).await.unwrap().unwrap();
-    let (outcome, _) = replica.propose_anywhere(database(name), in_30s()).await.unwrap();
+    let (outcome, _) = replica
+        .propose_anywhere(create_database(name), in_30s())
+        .await
+        .unwrap();
     outcome.unwrap();
     replica.read_anywhere(in_30s()).await.unwrap();
-    linked(group).await;
+    wait_for_links(cluster).await;
 }
 
 #[tokio::test]
 async fn a_follower_can_restart_at_its_new_address_before_or_after_the_member_update() {
-    let mut group = Group::started(3).await;
-    let leader = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
     let (first, last) = ((leader + 1) % 3, (leader + 2) % 3);
-    let ids = (node(&group, first), node(&group, last));
+    let ids = (node_id(&cluster, first), node_id(&cluster, last));
 
-    group.assign_new_host(first);
-    group.crash(first);
-    group.start(first).await;
-    update(&group, last, ids.0, first).await.unwrap();
-    assert_serves(&group, first, "first").await;
+    cluster.assign_new_host(first);
+    cluster.crash(first);
+    cluster.start(first).await;
+    update(&cluster, last, ids.0, first).await.unwrap();
+    assert_serves(&cluster, first, "first").await;
 
-    group.assign_new_host(last);
-    update(&group, first, ids.1, last).await.unwrap();
-    group.crash(last);
-    group.start(last).await;
-    assert_serves(&group, last, "last").await;
+    cluster.assign_new_host(last);
+    update(&cluster, first, ids.1, last).await.unwrap();
+    cluster.crash(last);
+    cluster.start(last).await;
+    assert_serves(&cluster, last, "last").await;
 
     // The two replicas that moved must find each other and form a majority.
-    group.crash(leader);
-    let write = group.replica(first).propose_anywhere(database("both"), in_30s());
+    cluster.crash(leader);
+    let write = cluster
+        .replica(first)
+        .propose_anywhere(create_database("both"), in_30s());
     write.await.unwrap().0.unwrap();
 }
 
 #[tokio::test]
 async fn a_leader_transfers_leadership_before_it_moves_and_only_one_moves_at_a_time() {
-    let mut group = Group::started(3).await;
-    linked(&group).await;
-    let old = group.leader().await;
+    let mut cluster = TestCluster::started(3).await;
+    wait_for_links(&cluster).await;
+    let old = cluster.leader().await;
     let (contact, second) = ((old + 1) % 3, (old + 2) % 3);
-    group.assign_new_host(old);
-    update(&group, contact, node(&group, old), old).await.unwrap();
-    assert_ne!(group.leader().await, old);
+    cluster.assign_new_host(old);
+    update(&cluster, contact, node_id(&cluster, old), old)
+        .await
+        .unwrap();
+    assert_ne!(cluster.leader().await, old);
 
     // The old leader still runs at its old address, and is connected. It must not count as reachable.
-    let original = group.listed[second].clone();
-    group.assign_new_host(second);
-    let rejected = update(&group, contact, node(&group, second), second).await;
+    let original = cluster.listed[second].clone();
+    cluster.assign_new_host(second);
+    let rejected = update(&cluster, contact, node_id(&cluster, second), second).await;
     assert!(
         matches!(rejected, Err(MemberError::QuorumAtRisk { reachable: 1, .. })),
         "{rejected:?}"
     );
-    group.listed[second] = original;
+    cluster.listed[second] = original;
 
-    group.crash(old);
-    group.start(old).await;
-    assert_serves(&group, old, "moved").await;
+    cluster.crash(old);
+    cluster.start(old).await;
+    assert_serves(&cluster, old, "moved").await;
 }
 
 #[tokio::test]
 async fn a_single_member_must_restart_at_its_new_address_before_the_member_update() {
-    let mut group = Group::started(1).await;
-    let id = node(&group, 0);
-    group.assign_new_host(0);
-    let rejected = update(&group, 0, id, 0).await;
+    let mut cluster = TestCluster::started(1).await;
+    let id = node_id(&cluster, 0);
+    cluster.assign_new_host(0);
+    let rejected = update(&cluster, 0, id, 0).await;
     assert!(
         matches!(rejected, Err(MemberError::QuorumAtRisk { .. })),
         "{rejected:?}"
     );
 
-    group.crash(0);
-    group.start(0).await;
-    group.leader().await;
-    update(&group, 0, id, 0).await.unwrap();
-    let known_leader = || group.replica(0).leadership().borrow().leader.clone();
-    let is_there = || known_leader().filter(|leader| leader.client_address == group.listed[0].client_address);
-    until("clients are sent to the new address", is_there).await;
+    cluster.crash(0);
+    cluster.start(0).await;
+    cluster.leader().await;
+    update(&cluster, 0, id, 0).await.unwrap();
+    let known_leader = || cluster.replica(0).leadership().borrow().leader.clone();
+    let is_there =
+        || known_leader().filter(|leader| leader.client_address == cluster.listed[0].client_address);
+    poll_until("clients are sent to the new address", is_there).await;
 }

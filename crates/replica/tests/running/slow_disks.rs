@@ -8,10 +8,10 @@ use quorate_replica::{ChangeReason, Profile, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{database, in_30s, until};
-use crate::held_network::TestNetwork;
+use crate::harness::{create_database, in_30s, poll_until};
 use crate::log_size::large_entry;
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 /// Over ten election timeouts, and long enough that a leader considers a transfer to a faster follower.
 const SLOW_SYNC: Duration = Duration::from_secs(3);
@@ -31,7 +31,8 @@ impl Cluster {
         let disks: Vec<_> = (0..size).map(|_| MemoryDisk::new()).collect();
         let stores: Vec<_> = disks.iter().map(paused::store).collect();
         let profiles = vec![Profile::Zone; size];
-        let replicas = paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
+        let replicas =
+            paused::cluster_with_stores(&network, &profiles, &stores, SnapshotEvery::default()).await;
         Self {
             network,
             disks,
@@ -51,7 +52,7 @@ impl Cluster {
 
     async fn write(&self, index: usize, name: &str) -> Duration {
         let began = Instant::now();
-        let written = self.replicas[index].propose_anywhere(database(name), began + SLOW_SYNC * 20);
+        let written = self.replicas[index].propose_anywhere(create_database(name), began + SLOW_SYNC * 20);
         written.await.unwrap().0.unwrap();
         began.elapsed()
     }
@@ -151,7 +152,7 @@ fn a_cluster_forms_and_restarts_on_slow_disks_of_different_speeds() {
                 cluster.replicas.push(replica.await);
             }
             let serves = |replica: &Replica| replica.leadership().borrow().serving;
-            until("a leader", || cluster.replicas.iter().position(serves)).await;
+            poll_until("a leader", || cluster.replicas.iter().position(serves)).await;
             cluster.write(0, name).await;
             assert!(cluster.term() <= term_max, "{name} in term {}", cluster.term());
             join_all(cluster.replicas.iter().map(Replica::stop)).await;
@@ -189,7 +190,7 @@ fn a_leader_with_a_stalled_disk_steps_down_once_the_other_disks_recover() {
         }
         let followers = cluster.replicas[1..].iter();
         let serves = |replica: &&Replica| replica.leadership().borrow().serving;
-        let next = until("another leader", || followers.clone().find(serves)).await;
+        let next = poll_until("another leader", || followers.clone().find(serves)).await;
         assert_eq!(next.status().last_change.unwrap().reason, ChangeReason::Transfer);
     });
 }

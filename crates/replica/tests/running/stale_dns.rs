@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use crate::harness::in_30s;
 use crate::paused::run;
-use crate::pods::{Pods, host};
+use crate::pods::{Pods, pod_host};
 
 /// The time within which a replaced pod must be ready, on a paused clock, although DNS stays stale.
 const READY_WITHIN: Duration = Duration::from_secs(4);
@@ -16,12 +16,12 @@ fn all_pods_are_replaced_while_their_names_stay_stale() {
     for is_name_removed in [false, true] {
         run(async {
             let mut pods = Pods::default();
-            pods.form(3).await;
+            pods.bootstrap(3).await;
             for ordinal in [2, 1, 0] {
                 pods.replica(ordinal).prepare_stop().await;
                 pods.delete(ordinal).await;
                 if is_name_removed {
-                    pods.net().dns.remove(&host(ordinal));
+                    pods.net().dns.remove(&pod_host(ordinal));
                 }
                 // In the last round, the two other pods have never been able to resolve each other.
                 for other in (0..3).filter(|other| *other != ordinal) {
@@ -32,7 +32,7 @@ fn all_pods_are_replaced_while_their_names_stay_stale() {
                     // All pod names are stale now, so only the Service's DNS record can lead to the peers.
                     pods.refresh_service();
                 }
-                let took = pods.ready(&[ordinal]).await;
+                let took = pods.wait_ready(&[ordinal]).await;
                 assert!(took < READY_WITHIN, "q-{ordinal}: {took:?}");
                 sleep(READY_WITHIN).await;
             }
@@ -44,12 +44,12 @@ fn all_pods_are_replaced_while_their_names_stay_stale() {
 fn a_pod_that_lost_its_volume_rejoins_while_its_name_is_stale() {
     run(async {
         let mut pods = Pods::default();
-        pods.form(3).await;
+        pods.bootstrap(3).await;
         pods.delete(0).await;
         pods.wipe(0);
         pods.write(1, "before").await;
         pods.start(0).await;
-        let took = pods.ready(&[0]).await;
+        let took = pods.wait_ready(&[0]).await;
         assert!(took < READY_WITHIN, "{took:?}");
         pods.write(0, "after").await;
     });
@@ -59,17 +59,17 @@ fn a_pod_that_lost_its_volume_rejoins_while_its_name_is_stale() {
 fn a_connections_source_ip_is_not_used_if_another_member_responds_there() {
     run(async {
         let mut pods = Pods::default();
-        pods.form(3).await;
+        pods.bootstrap(3).await;
         // Another member responds at the address that all connections seem to come from.
-        pods.net().source = Some(pods.ips[&1]);
+        pods.net().nat_source = Some(pods.ips[&1]);
         pods.delete(2).await;
         pods.start(2).await;
         sleep(READY_WITHIN).await;
-        let client_address = |ordinal| format!("{}:2379", host(ordinal));
+        let client_address = |ordinal| format!("{}:2379", pod_host(ordinal));
         assert_eq!(pods.replica(0).client_ips(), [(client_address(1), pods.ips[&1])]);
 
         pods.refresh_dns();
-        pods.ready(&[2]).await;
+        pods.wait_ready(&[2]).await;
         sleep(READY_WITHIN).await;
         let ips = pods.replica(0).client_ips();
         assert!(ips.contains(&(client_address(2), pods.ips[&2])), "{ips:?}");

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::harness::{Group, TIMEOUT, in_30s, until};
-use quorate_replica::{ClockApart, NoTimestamps, Replica, Unavailable};
+use crate::harness::{TIMEOUT, TestCluster, in_30s, poll_until};
+use quorate_replica::{ClockSkew, Replica, TimestampError, Unavailable};
 use quorate_types::Timestamp;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,8 +18,8 @@ async fn take(replica: &Replica, counts: &[u32]) -> Result<Vec<Timestamp>, Unava
 
 #[tokio::test]
 async fn requests_are_served_in_order_from_reserved_time() {
-    let group = Group::started(1).await;
-    let replica = group.replica(0);
+    let cluster = TestCluster::started(1).await;
+    let replica = cluster.replica(0);
     let firsts = take(replica, &[1, 7, 1 << 18, 1]).await.unwrap();
     assert_eq!(
         firsts
@@ -42,10 +42,10 @@ async fn requests_are_served_in_order_from_reserved_time() {
 
 #[tokio::test]
 async fn a_follower_redirects_timestamp_requests_to_the_leader() {
-    let group = Group::started(3).await;
-    let leader = group.leader().await;
-    take(group.replica(leader), &[1]).await.unwrap();
-    let error = take(group.replica((leader + 1) % 3), &[1]).await.unwrap_err();
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    take(cluster.replica(leader), &[1]).await.unwrap();
+    let error = take(cluster.replica((leader + 1) % 3), &[1]).await.unwrap_err();
     assert!(
         matches!(error, Unavailable::NotLeader { leader: Some(_), .. }),
         "{error:?}"
@@ -89,10 +89,10 @@ async fn keep_taking(shared: Arc<Shared>, count: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
-    let mut group = Group::started(3).await;
-    let replicas = |group: &Group| group.nodes.values().map(|node| node.replica.clone()).collect();
+    let mut cluster = TestCluster::started(3).await;
+    let replicas = |cluster: &TestCluster| cluster.nodes.values().map(|node| node.replica.clone()).collect();
     let shared = Arc::new(Shared {
-        replicas: Mutex::new(replicas(&group)),
+        replicas: Mutex::new(replicas(&cluster)),
         bound: AtomicU64::new(0),
         responses: AtomicU64::new(0),
         done: AtomicBool::new(false),
@@ -103,24 +103,24 @@ async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
     let await_responses = async || {
         let before = shared.responses.load(Ordering::SeqCst);
         let is_enough = || shared.responses.load(Ordering::SeqCst) >= before + 200;
-        until("more responses", || is_enough().then_some(())).await;
+        poll_until("more responses", || is_enough().then_some(())).await;
     };
     await_responses().await;
     for round in 0..6 {
-        let leader = group.leader().await;
+        let leader = cluster.leader().await;
         if round % 3 == 2 {
             // A failed transfer changes nothing.
-            let _ = group.replica(leader).transfer_leadership(None, in_30s()).await;
+            let _ = cluster.replica(leader).transfer_leadership(None, in_30s()).await;
             await_responses().await;
             continue;
         }
-        group.crash(leader);
+        cluster.crash(leader);
         let crashed = Instant::now();
         await_responses().await;
         println!("round {round}: 200 more responses after {:?}", crashed.elapsed());
-        group.start(leader).await;
-        group.replica(leader).ready().await.unwrap();
-        *shared.replicas.lock().unwrap() = replicas(&group);
+        cluster.start(leader).await;
+        cluster.replica(leader).ready().await.unwrap();
+        *shared.replicas.lock().unwrap() = replicas(&cluster);
     }
     shared.done.store(true, Ordering::Release);
     for client in clients {
@@ -130,10 +130,10 @@ async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
 
 #[tokio::test]
 async fn an_absurd_clock_stops_timestamps_until_it_is_corrected() {
-    let group = Group::started(1).await;
-    let replica = group.replica(0);
+    let cluster = TestCluster::started(1).await;
+    let replica = cluster.replica(0);
     let before = take(replica, &[1]).await.unwrap()[0];
-    group.ahead_ms.store(YEAR_MS, Ordering::Relaxed);
+    cluster.clock_ahead_ms.store(YEAR_MS, Ordering::Relaxed);
     let soon_after = take(replica, &[1]).await.unwrap()[0];
     assert!(soon_after > before);
     let jumped_ms = soon_after.physical_ms() - before.physical_ms();
@@ -142,16 +142,16 @@ async fn an_absurd_clock_stops_timestamps_until_it_is_corrected() {
         "timestamps must not jump with the clock, but advanced {jumped_ms} ms"
     );
 
-    group.ahead_ms.store(2 * YEAR_MS, Ordering::Relaxed);
+    cluster.clock_ahead_ms.store(2 * YEAR_MS, Ordering::Relaxed);
     let error = replica
         .take_timestamps(&[1], in_30s())
         .await
         .unwrap()
         .unwrap_err();
     assert!(
-        matches!(error, NoTimestamps::Clock(ClockApart::Ahead { days: 729..=730 })),
+        matches!(error, TimestampError::Clock(ClockSkew::Ahead { days: 729..=730 })),
         "{error:?}"
     );
-    group.ahead_ms.store(0, Ordering::Relaxed);
+    cluster.clock_ahead_ms.store(0, Ordering::Relaxed);
     assert!(take(replica, &[1]).await.unwrap()[0] > soon_after);
 }

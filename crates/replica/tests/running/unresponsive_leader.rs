@@ -7,9 +7,9 @@ use std::time::Duration;
 use quorate_replica::{ChangeReason, Profile, Replica};
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{database, in_30s};
-use crate::held_network::TestNetwork;
+use crate::harness::{create_database, in_30s};
 use crate::paused;
+use crate::test_network::TestNetwork;
 
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -19,14 +19,14 @@ fn isolate(network: &TestNetwork, host: usize) {
     network.block(move |flow| flow.caller == host || flow.callee == host);
 }
 
-fn term(replicas: &[Replica]) -> u64 {
+fn max_term(replicas: &[Replica]) -> u64 {
     let terms = replicas
         .iter()
         .map(|replica| replica.leadership().borrow().term.0);
     terms.max().unwrap()
 }
 
-fn leader(replicas: &[Replica]) -> usize {
+fn leader_index(replicas: &[Replica]) -> usize {
     let mut replicas = replicas.iter();
     replicas
         .position(|replica| replica.leadership().borrow().serving)
@@ -35,7 +35,7 @@ fn leader(replicas: &[Replica]) -> usize {
 
 async fn write(replica: &Replica, name: &str) -> Duration {
     let began = Instant::now();
-    let decided = replica.propose_anywhere(database(name), in_30s()).await;
+    let decided = replica.propose_anywhere(create_database(name), in_30s()).await;
     decided.unwrap().0.unwrap();
     began.elapsed()
 }
@@ -47,7 +47,7 @@ async fn pause_leader(
     length: Duration,
     name: &str,
 ) -> Duration {
-    let leader = leader(replicas);
+    let leader = leader_index(replicas);
     isolate(network, leader);
     let resume = async {
         sleep(length).await;
@@ -64,11 +64,11 @@ fn a_silent_leader_is_replaced_long_before_the_election_timeout() {
         paused::run(async {
             let network = TestNetwork::new();
             let replicas = paused::cluster(&network, &vec![Profile::Zone; size]).await;
-            let before = term(&replicas);
+            let before = max_term(&replicas);
             let took = pause_leader(&network, &replicas, ms(2_000), "a").await;
             assert!((ms(80)..ms(160)).contains(&took), "{size} replicas: {took:?}");
-            assert_eq!(term(&replicas), before + 1);
-            let change = replicas[leader(&replicas)].status().last_change.unwrap();
+            assert_eq!(max_term(&replicas), before + 1);
+            let change = replicas[leader_index(&replicas)].status().last_change.unwrap();
             assert_eq!(change.reason, ChangeReason::Timeout);
         });
     }
@@ -79,12 +79,12 @@ fn a_minority_that_suspects_the_leader_does_not_depose_it() {
     paused::run(async {
         let network = TestNetwork::new();
         let replicas = paused::cluster(&network, &[Profile::Zone; 5]).await;
-        let before = term(&replicas);
+        let before = max_term(&replicas);
         network.block(|flow| matches!((flow.caller, flow.callee), (0, 1 | 2) | (1 | 2, 0)));
         sleep(ms(3_000)).await;
         network.unblock_all();
         write(&replicas[1], "a").await;
-        assert_eq!((leader(&replicas), term(&replicas)), (0, before));
+        assert_eq!((leader_index(&replicas), max_term(&replicas)), (0, before));
     });
 }
 
@@ -95,7 +95,7 @@ fn a_leader_that_returns_during_the_election_causes_no_long_outage() {
         elections += paused::run(async {
             let network = TestNetwork::new();
             let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
-            let before = term(&replicas);
+            let before = max_term(&replicas);
             let first = pause_leader(&network, &replicas, ms(length), "a");
             let second = async {
                 sleep(ms(length + 30)).await;
@@ -106,7 +106,7 @@ fn a_leader_that_returns_during_the_election_causes_no_long_outage() {
                 first.max(second) < ms(250),
                 "pause of {length} ms: {first:?}, {second:?}"
             );
-            term(&replicas) - before
+            max_term(&replicas) - before
         });
     }
     assert!(
@@ -120,11 +120,11 @@ fn only_one_of_repeated_short_leader_pauses_causes_an_election() {
     paused::run(async {
         let network = TestNetwork::new();
         let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
-        let before = term(&replicas);
+        let before = max_term(&replicas);
         for round in 0..8 {
             pause_leader(&network, &replicas, ms(160), &format!("d{round}")).await;
         }
-        assert_eq!(term(&replicas), before + 1);
+        assert_eq!(max_term(&replicas), before + 1);
     });
 }
 
@@ -138,10 +138,10 @@ fn retries_of_a_leader_that_gets_no_responses_do_not_prevent_an_election() {
         network.block(|flow| flow.caller == 0 && flow.is_response);
         let deadline = Instant::now() + ms(100);
         replicas[0]
-            .propose(&database("lost"), None, deadline)
+            .propose(&create_database("lost"), None, deadline)
             .await
             .unwrap_err();
         sleep(ms(2_000)).await;
-        assert_ne!(leader(&replicas), 0);
+        assert_ne!(leader_index(&replicas), 0);
     });
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use prost::Message;
 use quorate_api::v1;
-use quorate_replica::NoReport;
+use quorate_replica::ReportError;
 use quorate_types::Member;
 use tokio::time::Instant;
 
@@ -17,9 +17,9 @@ use crate::status_message::millis;
 /// The reports of all members at one point in time. The maps are keyed by node id.
 pub(super) struct ClusterReports {
     /// The node id of this replica; 0 until it is part of a cluster.
-    pub(super) me: u64,
+    pub(super) local_node: u64,
     pub(super) cluster: ClusterStatus,
-    pub(super) reports: BTreeMap<u64, Result<Report, NoReport>>,
+    pub(super) reports: BTreeMap<u64, Result<Report, ReportError>>,
     /// The samples for the graphs, including those of members that have stopped responding.
     pub(super) samples: BTreeMap<u64, Vec<Sample>>,
     /// Oldest first.
@@ -32,32 +32,32 @@ impl ClusterReports {
     }
 
     /// Combines this replica's report with those of its peers.
-    pub(super) fn new(own_report: Report, mut reports: BTreeMap<u64, Result<Report, NoReport>>) -> Self {
+    pub(super) fn new(own_report: Report, mut reports: BTreeMap<u64, Result<Report, ReportError>>) -> Self {
         let topology = own_report.status.topology.clone().unwrap_or_default();
-        let me = topology.node_id;
+        let local_node = topology.node_id;
         let mut members = topology.members.clone();
         // A replica that is bootstrapping, joining or removed is not in the member list.
-        if members.iter().all(|member| member.node_id != me) {
+        if members.iter().all(|member| member.node_id != local_node) {
             members.push(v1::MemberInfo {
-                node_id: me,
+                node_id: local_node,
                 name: own_report.status.name.clone(),
                 ..Default::default()
             });
         }
-        reports.insert(me, Ok(own_report));
+        reports.insert(local_node, Ok(own_report));
         let status_of = |member: v1::MemberInfo| {
             // A member that was added during this collection is skipped until the next one.
             let answer = match reports.get(&member.node_id)? {
                 Ok(report) => Ok(report.status.clone()),
-                Err(NoReport::Unsupported | NoReport::Busy) => Ok(assumed_status(&member, &topology)),
-                Err(NoReport::Unreachable(reason)) => Err(reason.clone()),
+                Err(ReportError::Unsupported | ReportError::Busy) => Ok(assumed_status(&member, &topology)),
+                Err(ReportError::Unreachable(reason)) => Err(reason.clone()),
             };
             Some(MemberStatus { member, answer })
         };
         let mut replicas: Vec<_> = members.into_iter().filter_map(status_of).collect();
         replicas.sort_by_key(|replica| replica.member.node_id);
         Self {
-            me,
+            local_node,
             cluster: ClusterStatus { replicas },
             reports,
             samples: BTreeMap::new(),
@@ -124,14 +124,14 @@ impl Collector {
                 .samples
                 .insert(*node, samples.iter().map(aged).collect());
         }
-        collected.samples.insert(collected.me, own_samples);
+        collected.samples.insert(collected.local_node, own_samples);
         collected
     }
 }
 
-async fn request(reporter: &Reporter<'_>, peer: &Member) -> (u64, Instant, Result<Report, NoReport>) {
+async fn request(reporter: &Reporter<'_>, peer: &Member) -> (u64, Instant, Result<Report, ReportError>) {
     let report = reporter.replica.report_of(peer).await.and_then(|bytes| {
-        let malformed = |_| NoReport::Unreachable("its report cannot be decoded".to_owned());
+        let malformed = |_| ReportError::Unreachable("its report cannot be decoded".to_owned());
         Report::decode(bytes.as_slice()).map_err(malformed)
     });
     (peer.node.0, Instant::now(), report)
@@ -143,14 +143,14 @@ pub(super) mod example {
     use super::*;
     use crate::cluster_status::example::{member, status};
 
-    pub(in crate::console) type Reports = BTreeMap<u64, Result<Report, NoReport>>;
+    pub(in crate::console) type Reports = BTreeMap<u64, Result<Report, ReportError>>;
 
     pub(in crate::console) fn report_of(reports: &mut Reports, node: u64) -> &mut Report {
         reports.get_mut(&node).unwrap().as_mut().unwrap()
     }
 
     /// The cluster as `a` sees it, after `change` has modified the reports.
-    pub(in crate::console) fn collected(change: impl FnOnce(&mut Reports)) -> ClusterReports {
+    pub(in crate::console) fn cluster_with(change: impl FnOnce(&mut Reports)) -> ClusterReports {
         let report = |node: u64| {
             let role = if node == 2 {
                 v1::Role::Leader

@@ -1,35 +1,34 @@
 //! Builds the JSON document with the cluster status that the web console displays. Unknown values are null.
 
 use quorate_api::v1;
-use quorate_machine::Image;
-use quorate_replica::NoReport;
+use quorate_machine::StateImage;
+use quorate_replica::ReportError;
 use serde_json::{Value, json};
 
 use super::collect::ClusterReports;
 use super::history::Sample;
-use super::{roles, warnings, workers};
+use super::{elected_roles, warnings, workers};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
 
-/// `image` is a view of this replica's state, or `None` before the replica has joined and after a fatal
-/// error.
+/// `image` is this replica's state, or `None` before the replica has joined and after a fatal error.
 pub(super) fn build(
     collected: &ClusterReports,
-    image: Option<Image>,
+    image: Option<StateImage>,
     now_ms: u64,
     hides_names: bool,
 ) -> Value {
     let (cluster, image) = (&collected.cluster, image.as_ref());
     let leader = cluster.leader_with_majority();
     let leaders_report = leader.and_then(|leader| collected.report(leader));
-    let disconnected = leaders_report.map(|report| report.suspect_sessions.as_slice());
-    let alarms = image.map(Image::kv_alarms).unwrap_or_default();
+    let disconnected = leaders_report.map(|report| report.disconnected_sessions.as_slice());
+    let alarms = image.map(StateImage::kv_alarms).unwrap_or_default();
     let members = cluster.replicas.iter();
     let members: Vec<Value> = members
         .map(|replica| member(collected, replica, now_ms))
         .collect();
     json!({
         "now_unix_ms": now_ms,
-        "served_by": collected.me,
+        "served_by": collected.local_node,
         "cluster_id": cluster.cluster_id(),
         "leader": leader.map(|leader| leader.member.node_id),
         "term": cluster.replicas.iter().map(MemberStatus::term).max(),
@@ -37,16 +36,16 @@ pub(super) fn build(
         "working_voters": cluster.working_voters(),
         "majority": cluster.majority(),
         "names_hidden": hides_names,
-        "warnings": warnings::all(collected, &alarms, now_ms).iter().map(warnings::Warning::json).collect::<Vec<_>>(),
+        "warnings": warnings::find(collected, &alarms, now_ms).iter().map(warnings::Warning::json).collect::<Vec<_>>(),
         "members": members,
         "leader_changes": leader_changes(cluster, &collected.leader_changes),
         "data": image.map(data),
         "workers": image.map(|image| workers::table(image, disconnected, hides_names)),
-        "roles": image.map(|image| roles::table(image, hides_names)),
+        "roles": image.map(|image| elected_roles::table(image, hides_names)),
     })
 }
 
-fn data(image: &Image) -> Value {
+fn data(image: &StateImage) -> Value {
     let counts = image.counts();
     json!({
         "keys": image.kv_key_count(),
@@ -63,9 +62,9 @@ fn member(collected: &ClusterReports, replica: &MemberStatus, now_ms: u64) -> Va
     let node = replica.member.node_id;
     let contact = match collected.reports.get(&node) {
         Some(Ok(_)) => "reported",
-        Some(Err(NoReport::Unsupported)) => "old_release",
-        Some(Err(NoReport::Busy)) => "busy",
-        Some(Err(NoReport::Unreachable(_))) | None => "unreachable",
+        Some(Err(ReportError::Unsupported)) => "old_release",
+        Some(Err(ReportError::Busy)) => "busy",
+        Some(Err(ReportError::Unreachable(_))) | None => "unreachable",
     };
     // A peer is `linked` while the member has a liveness (crash detection) connection to it.
     let link = |peer: &v1::PeerStatus| {
@@ -168,11 +167,11 @@ fn short_enum_name(enum_value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::collect::example::{Reports, collected, report_of};
+    use super::super::collect::example::{Reports, cluster_with, report_of};
     use super::*;
 
     fn document(change: impl FnOnce(&mut Reports)) -> Value {
-        build(&collected(change), None, 1_000, false)
+        build(&cluster_with(change), None, 1_000, false)
     }
 
     fn column(document: &Value, name: &str) -> Value {
@@ -183,8 +182,8 @@ mod tests {
     #[test]
     fn members_without_reports_keep_their_roles() {
         let document = document(|reports| {
-            reports.insert(2, Err(NoReport::Unsupported));
-            reports.insert(3, Err(NoReport::Busy));
+            reports.insert(2, Err(ReportError::Unsupported));
+            reports.insert(3, Err(ReportError::Busy));
         });
         assert_eq!(
             (&document["leader"], &document["working_voters"]),
@@ -204,7 +203,7 @@ mod tests {
     #[test]
     fn the_leader_knows_the_lag_of_an_unreachable_member() {
         let document = document(|reports| {
-            reports.insert(3, Err(NoReport::Unreachable("no".to_owned())));
+            reports.insert(3, Err(ReportError::Unreachable("no".to_owned())));
             report_of(reports, 2).status.peers[1].matched_index = 2;
             report_of(reports, 1).status.applied_index = 6;
         });
@@ -231,7 +230,7 @@ mod tests {
             step("first_commit", 12_000),
         ];
         let changes = [change(1, 9, vec![]), change(2, 2, steps)];
-        let rows = leader_changes(&collected(|_| ()).cluster, &changes);
+        let rows = leader_changes(&cluster_with(|_| ()).cluster, &changes);
         let want = json!({
             "term": 2, "leader": "b", "previous": "node 9", "reason": "crash", "at_unix_ms": 0, "took_us": 0,
             "phases": [{ "until": "elected", "took_us": 2 }, { "until": "first_commit", "took_us": 5 }],

@@ -16,9 +16,9 @@ const SAMPLES_MAX: usize = 300;
 const LEADER_CHANGES_MAX: usize = 32;
 
 /// The buckets of a sum or difference of histograms, as (upper bound, count). The last bucket has no bound.
-pub(super) struct Durations(Vec<(Option<Duration>, u64)>);
+pub(super) struct DurationBuckets(Vec<(Option<Duration>, u64)>);
 
-impl Durations {
+impl DurationBuckets {
     pub(super) fn sum(histograms: impl IntoIterator<Item = Histogram>) -> Self {
         let mut buckets: Vec<_> = Histogram::default().buckets().collect();
         for histogram in histograms {
@@ -29,7 +29,7 @@ impl Durations {
         Self(buckets)
     }
 
-    fn since(&self, earlier: &Self) -> Self {
+    fn minus(&self, earlier: &Self) -> Self {
         let pairs = self.0.iter().zip(&earlier.0);
         Self(
             pairs
@@ -45,9 +45,9 @@ impl Durations {
 
 /// A replica's totals since it started.
 pub(super) struct Counters {
-    pub(super) at: Instant,
-    pub(super) requests: Durations,
-    pub(super) flushes: Durations,
+    pub(super) taken_at: Instant,
+    pub(super) requests: DurationBuckets,
+    pub(super) flushes: DurationBuckets,
     pub(super) applied: Option<u64>,
     pub(super) is_leader: bool,
 }
@@ -77,17 +77,16 @@ pub(super) struct Sample {
 pub(super) struct History {
     last: Option<Counters>,
     samples: VecDeque<(Instant, Sample)>,
-    /// Keyed by term.
-    changes: BTreeMap<u64, v1::LeaderChange>,
+    changes_by_term: BTreeMap<u64, v1::LeaderChange>,
 }
 
 impl History {
     /// Adds a sample for the interval since the last call.
     pub(super) fn sample(&mut self, now: Counters) {
-        if let Some(last) = self.last.take().filter(|last| last.at < now.at) {
-            let per_s = |count: u64| count as f32 / (now.at - last.at).as_secs_f32();
-            let requests = now.requests.since(&last.requests);
-            let flushes = now.flushes.since(&last.flushes);
+        if let Some(last) = self.last.take().filter(|last| last.taken_at < now.taken_at) {
+            let per_s = |count: u64| count as f32 / (now.taken_at - last.taken_at).as_secs_f32();
+            let requests = now.requests.minus(&last.requests);
+            let flushes = now.flushes.minus(&last.flushes);
             let applied = now.applied.zip(last.applied).filter(|_| now.is_leader);
             let sample = Sample {
                 age_ms: 0,
@@ -101,7 +100,7 @@ impl History {
             if self.samples.len() == SAMPLES_MAX {
                 self.samples.pop_front();
             }
-            self.samples.push_back((now.at, sample));
+            self.samples.push_back((now.taken_at, sample));
         }
         self.last = Some(now);
     }
@@ -115,11 +114,11 @@ impl History {
         self.samples.iter().map(aged).collect()
     }
 
-    /// Records a leader change that this replica, `me`, observed.
-    pub(super) fn record_change(&mut self, mut change: LeaderChange, me: Option<NodeId>) {
+    /// Records a leader change that this replica observed.
+    pub(super) fn record_change(&mut self, mut change: LeaderChange, local_node: Option<NodeId>) {
         // Keep the election's steps only on the new leader, which took part in all of them. Discard steps
         // that are out of order, because they are left over from an earlier term.
-        if Some(change.node) != me || !change.steps.is_sorted_by_key(|(step, _)| *step) {
+        if Some(change.node) != local_node || !change.steps.is_sorted_by_key(|(step, _)| *step) {
             change.steps.clear();
         }
         self.merge(leader_change(&change));
@@ -127,23 +126,23 @@ impl History {
 
     /// Adds a leader change. Of two records for the same term, keeps the one with more phases.
     pub(super) fn merge(&mut self, change: v1::LeaderChange) {
-        let known = self.changes.get(&change.term);
+        let known = self.changes_by_term.get(&change.term);
         if known.is_none_or(|known| known.phases.len() < change.phases.len()) {
-            self.changes.insert(change.term, change);
+            self.changes_by_term.insert(change.term, change);
         }
-        if self.changes.len() > LEADER_CHANGES_MAX {
-            self.changes.pop_first();
+        if self.changes_by_term.len() > LEADER_CHANGES_MAX {
+            self.changes_by_term.pop_first();
         }
     }
 
     /// Oldest first.
     pub(super) fn leader_changes(&self) -> Vec<v1::LeaderChange> {
-        self.changes.values().cloned().collect()
+        self.changes_by_term.values().cloned().collect()
     }
 }
 
 /// Estimates a quantile by interpolating within its bucket, as Prometheus' `histogram_quantile` does.
-fn quantile_us(durations: &Durations, quantile: f64) -> Option<u64> {
+fn quantile_us(durations: &DurationBuckets, quantile: f64) -> Option<u64> {
     let mut rank = quantile * durations.count() as f64;
     let mut lower = 0.0;
     for &(bound, count) in &durations.0 {
@@ -162,22 +161,22 @@ fn quantile_us(durations: &Durations, quantile: f64) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_replica::{ChangeReason, Step};
+    use quorate_replica::{ChangeReason, FailoverStep};
     use quorate_types::Term;
 
     use super::*;
 
-    fn histogram(durations_us: &[(u64, usize)]) -> Durations {
-        Durations::sum(durations_us.iter().map(|(us, times)| {
+    fn histogram(durations_us: &[(u64, usize)]) -> DurationBuckets {
+        DurationBuckets::sum(durations_us.iter().map(|(us, times)| {
             let mut histogram = Histogram::default();
             (0..*times).for_each(|_| histogram.record(Duration::from_micros(*us)));
             histogram
         }))
     }
 
-    fn counters(at: Instant, requests: &[(u64, usize)], applied: u64, is_leader: bool) -> Counters {
+    fn counters(taken_at: Instant, requests: &[(u64, usize)], applied: u64, is_leader: bool) -> Counters {
         Counters {
-            at,
+            taken_at,
             requests: histogram(requests),
             flushes: histogram(&[]),
             applied: Some(applied),
@@ -224,7 +223,7 @@ mod tests {
 
     #[test]
     fn history_keeps_the_record_with_most_phases_per_term_and_evicts_the_oldest_terms() {
-        let change = |term, steps: &[Step]| LeaderChange {
+        let change = |term, steps: &[FailoverStep]| LeaderChange {
             term: Term(term),
             node: NodeId(2),
             reason: ChangeReason::Crash,
@@ -240,11 +239,17 @@ mod tests {
                 .collect()
         };
         let mut history = History::default();
-        history.record_change(change(1, &[Step::Detected]), Some(NodeId(1)));
-        history.record_change(change(2, &[Step::Elected, Step::Candidate]), Some(NodeId(2)));
-        history.record_change(change(3, &[Step::Candidate, Step::Elected]), Some(NodeId(2)));
+        history.record_change(change(1, &[FailoverStep::Detected]), Some(NodeId(1)));
+        history.record_change(
+            change(2, &[FailoverStep::Elected, FailoverStep::Candidate]),
+            Some(NodeId(2)),
+        );
+        history.record_change(
+            change(3, &[FailoverStep::Candidate, FailoverStep::Elected]),
+            Some(NodeId(2)),
+        );
         assert_eq!(phases(&history), [0, 0, 2]);
-        history.merge(leader_change(&change(1, &[Step::Elected])));
+        history.merge(leader_change(&change(1, &[FailoverStep::Elected])));
         history.merge(leader_change(&change(3, &[])));
         assert_eq!(phases(&history), [1, 0, 2]);
 

@@ -6,9 +6,9 @@
 
 mod collect;
 mod document;
+mod elected_roles;
 mod history;
 mod report;
-mod roles;
 mod warnings;
 mod workers;
 
@@ -20,20 +20,20 @@ use quorate_replica::Replica;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use crate::environment::{Environment, HasSessionStream};
+use crate::environment::{Environment, SessionStreamLookup};
 use crate::limits::{CONSOLE_REFRESH_INTERVAL, CONSOLE_VIEWERS_MAX};
 use crate::metrics::MeteredRoutes;
 use collect::Collector;
-use history::{Counters, Durations, SAMPLE_INTERVAL};
+use history::{Counters, DurationBuckets, SAMPLE_INTERVAL};
 use report::Reporter;
 
 /// The maximum number of queued report requests from peers. Each peer has at most one in flight.
-const REPORT_QUEUE: usize = 16;
+const REPORT_QUEUE_CAPACITY: usize = 16;
 
-pub(crate) struct Sources {
+pub(crate) struct ConsoleSources {
     pub(crate) replica: Replica,
     pub(crate) routes: MeteredRoutes,
-    pub(crate) has_session_stream: HasSessionStream,
+    pub(crate) session_stream_lookup: SessionStreamLookup,
     pub(crate) environment: Arc<Environment>,
 }
 
@@ -41,34 +41,34 @@ pub(crate) struct Sources {
 #[derive(Clone)]
 pub(crate) struct Console {
     viewers: Arc<Semaphore>,
-    demand: Arc<Notify>,
+    refresh_requested: Arc<Notify>,
     documents: watch::Receiver<Bytes>,
 }
 
 impl Console {
     /// Returns the console and its task, which never ends. The task runs even without an HTTP port, because
     /// the peers' consoles need this replica's report.
-    pub(crate) fn new(sources: Sources) -> (Self, impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn new(sources: ConsoleSources) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (publish, documents) = watch::channel(Bytes::new());
-        let demand = Arc::new(Notify::new());
+        let refresh_requested = Arc::new(Notify::new());
         let console = Self {
             viewers: Arc::new(Semaphore::new(CONSOLE_VIEWERS_MAX)),
-            demand: Arc::clone(&demand),
+            refresh_requested: Arc::clone(&refresh_requested),
             documents,
         };
-        let (requests, requested) = mpsc::channel(REPORT_QUEUE);
-        sources.replica.serve_reports(requests);
+        let (request_sender, request_receiver) = mpsc::channel(REPORT_QUEUE_CAPACITY);
+        sources.replica.serve_reports(request_sender);
         let task = async move {
             let reporter = Reporter {
                 replica: sources.replica.clone(),
-                has_session_stream: &sources.has_session_stream,
+                session_stream_lookup: &sources.session_stream_lookup,
                 history: Mutex::default(),
             };
             tokio::join!(
                 sample(&sources, &reporter),
                 record_leader_changes(&reporter),
-                respond_to_peers(&reporter, requested),
-                refresh(&sources, &reporter, &demand, &publish),
+                respond_to_peers(&reporter, request_receiver),
+                refresh(&sources, &reporter, &refresh_requested, &publish),
             );
         };
         (console, Box::pin(task))
@@ -82,7 +82,7 @@ impl Console {
             .map_err(|_| "too many consoles are open on this replica")?;
         let mut documents = self.documents.clone();
         documents.mark_unchanged();
-        self.demand.notify_one();
+        self.refresh_requested.notify_one();
         documents
             .changed()
             .await
@@ -92,7 +92,7 @@ impl Console {
     }
 }
 
-async fn sample(sources: &Sources, reporter: &Reporter<'_>) {
+async fn sample(sources: &ConsoleSources, reporter: &Reporter<'_>) {
     let mut ticks = interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -100,10 +100,10 @@ async fn sample(sources: &Sources, reporter: &Reporter<'_>) {
         let image = sources.replica.stale_image().ok();
         let is_leader = sources.replica.leadership().borrow().is_me;
         let counters = Counters {
-            at: Instant::now(),
-            requests: Durations::sum(sources.routes.request_times()),
-            flushes: Durations::sum([(sources.environment.flush_times)()]),
-            applied: image.and_then(|image| image.position()).map(|index| index.0),
+            taken_at: Instant::now(),
+            requests: DurationBuckets::sum(sources.routes.request_times()),
+            flushes: DurationBuckets::sum([(sources.environment.flush_times)()]),
+            applied: image.and_then(|image| image.applied_index()).map(|index| index.0),
             is_leader,
         };
         reporter.history().sample(counters);
@@ -115,8 +115,8 @@ async fn record_leader_changes(reporter: &Reporter<'_>) {
     loop {
         let change = changes.borrow_and_update().clone();
         if let Some(change) = change {
-            let me = reporter.replica.identity().map(|(_, node)| node);
-            reporter.history().record_change(change, me);
+            let local_node = reporter.replica.identity().map(|(_, node)| node);
+            reporter.history().record_change(change, local_node);
         }
         if changes.changed().await.is_err() {
             return;
@@ -131,19 +131,20 @@ async fn respond_to_peers(reporter: &Reporter<'_>, mut requests: mpsc::Receiver<
 }
 
 async fn refresh(
-    sources: &Sources,
+    sources: &ConsoleSources,
     reporter: &Reporter<'_>,
-    demand: &Notify,
+    refresh_requested: &Notify,
     publish: &watch::Sender<Bytes>,
 ) {
     let mut collector = Collector::default();
     loop {
-        demand.notified().await;
+        refresh_requested.notified().await;
         let next = Instant::now() + CONSOLE_REFRESH_INTERVAL;
         let collected = collector.collect(reporter).await;
         let image = sources.replica.stale_image().ok();
         let now_ms = sources.environment.clock.unix_ms();
-        let hides_names = sources.environment.clients_authenticate;
+        // The console has no login, so it must not reveal names of workers, collections or elected roles.
+        let hides_names = sources.environment.requires_client_auth;
         let document = document::build(&collected, image, now_ms, hides_names);
         publish.send_replace(document.to_string().into());
         sleep_until(next).await;
@@ -161,12 +162,12 @@ mod tests {
         let (publish, documents) = watch::channel(Bytes::from_static(b"old"));
         let console = Console {
             viewers: Arc::new(Semaphore::new(2)),
-            demand: Arc::default(),
+            refresh_requested: Arc::default(),
             documents,
         };
         let mut both = Box::pin(future::join(console.next_document(), console.next_document()));
         assert!((&mut both).now_or_never().is_none(), "both viewers wait");
-        assert!(console.demand.notified().now_or_never().is_some());
+        assert!(console.refresh_requested.notified().now_or_never().is_some());
         assert!(console.next_document().await.unwrap_err().contains("too many"));
 
         let new = Bytes::from_static(b"new");

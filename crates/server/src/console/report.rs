@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use super::history::{History, Sample};
 use super::workers;
-use crate::environment::HasSessionStream;
+use crate::environment::SessionStreamLookup;
 use crate::status_message;
 
-/// Replicas of different releases exchange this message: add fields, and never reuse a tag.
+/// Replicas of different versions exchange this message: add fields, and never reuse a tag.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Report {
     /// The same status that `quorate status` receives.
@@ -30,12 +30,12 @@ pub(super) struct Report {
     pub(super) leader_changes: Vec<v1::LeaderChange>,
     /// The ids of the displayed worker sessions that have no open stream. Only the leader reports them.
     #[prost(uint64, repeated, tag = "7")]
-    pub(super) suspect_sessions: Vec<u64>,
+    pub(super) disconnected_sessions: Vec<u64>,
 }
 
 pub(super) struct Reporter<'a> {
     pub(super) replica: Replica,
-    pub(super) has_session_stream: &'a HasSessionStream,
+    pub(super) session_stream_lookup: &'a SessionStreamLookup,
     pub(super) history: Mutex<History>,
 }
 
@@ -54,9 +54,9 @@ impl Reporter<'_> {
         let sessions = image
             .map(|image| workers::listed_sessions(&image))
             .unwrap_or_default();
-        let suspects = sessions
+        let disconnected = sessions
             .iter()
-            .filter(|session| !(self.has_session_stream)(session.id.0));
+            .filter(|session| !(self.session_stream_lookup)(session.id.0));
         let history = self.history();
         Report {
             status: status_message::status(&status),
@@ -68,7 +68,7 @@ impl Reporter<'_> {
             kv_quota_bytes: space.quota_bytes,
             samples: history.samples(Instant::now()),
             leader_changes: history.leader_changes(),
-            suspect_sessions: suspects.map(|session| session.id.0).collect(),
+            disconnected_sessions: disconnected.map(|session| session.id.0).collect(),
         }
     }
 }

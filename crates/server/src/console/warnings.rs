@@ -2,7 +2,7 @@
 
 use quorate_api::v1;
 use quorate_kv::{KvAlarm, KvAlarmKind};
-use quorate_replica::NoReport;
+use quorate_replica::ReportError;
 use serde_json::{Value, json};
 
 use super::collect::ClusterReports;
@@ -14,6 +14,8 @@ const QUOTA_WARNING_PERCENT: u64 = 80;
 const FAILOVERS_MAX: usize = 3;
 const FAILOVER_WINDOW_MINUTES: u64 = 30;
 
+/// The only Quorate version that cannot send a report.
+const VERSION_WITHOUT_REPORTS: &str = "0.1.0";
 const QUOTA_ADVICE: &str = "Delete keys and run `etcdctl compact`, set `auto_compaction_retention`, or raise \
                           `quota_backend_bytes`.";
 
@@ -57,7 +59,7 @@ impl Warnings {
 }
 
 /// Returns all warnings, the most severe first.
-pub(super) fn all(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) -> Vec<Warning> {
+pub(super) fn find(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) -> Vec<Warning> {
     let mut warnings = Warnings::default();
     check_leader(&mut warnings, collected, now_ms);
     for replica in &collected.cluster.replicas {
@@ -68,7 +70,7 @@ pub(super) fn all(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) -
             _ => {}
         }
     }
-    check_links(&mut warnings, collected);
+    check_crash_detection(&mut warnings, collected);
     check_data(&mut warnings, collected, alarms);
     add_self_reported(&mut warnings, collected);
     check_versions(&mut warnings, collected);
@@ -87,10 +89,10 @@ fn check_leader(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64
     // A replica that has not joined yet knows no voters; `check_ready` warns about that.
     if voters > 0 && cluster.leader_with_majority().is_none() {
         let advice = if cluster.working_voters() < cluster.majority() {
-            "If they are running, this replica is cut off from them: open the console of another one. If they are \
-             lost for good, see `quorate recover --help`."
+            "If the other voters are running, this replica is cut off from them: open another replica's \
+             console. If they are lost for good, see `quorate recover --help`."
         } else {
-            "If this lasts, check that the replicas reach each other's peer and liveness ports."
+            "If this lasts, check that the replicas reach each other's peer and crash-detection ports."
         };
         let reason = cluster.why_leaderless();
         let reason = reason.strip_prefix("no leader: ").unwrap_or(&reason);
@@ -103,7 +105,10 @@ fn check_leader(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64
     if voters > 0 && voters.is_multiple_of(2) {
         warnings.add(
             Severity::Notice,
-            format!("{voters} voters tolerate no more failures than {}", voters - 1),
+            format!(
+                "{voters} voters tolerate the same number of failures as {} voters",
+                voters - 1
+            ),
             "Promote a learner with `quorate member promote`, or remove a voter.",
         );
     }
@@ -161,7 +166,8 @@ fn check_ready(warnings: &mut Warnings, collected: &ClusterReports, replica: &Me
         v1::Role::Forming => warnings.add(
             Severity::Critical,
             format!("Replica {name} is not part of a cluster yet: {reason}"),
-            "Start every replica in its list with the same list, and check their names and peer ports.",
+            "Start all replicas named in `--replicas`, each with the same `--replicas` value. Check their \
+             names and peer ports.",
         ),
         v1::Role::Learner => warnings.add(
             Severity::Notice,
@@ -178,8 +184,8 @@ fn check_ready(warnings: &mut Warnings, collected: &ClusterReports, replica: &Me
     }
 }
 
-/// Warns about broken liveness links. Skips links to unreachable members, which have their own warning.
-fn check_links(warnings: &mut Warnings, collected: &ClusterReports) {
+/// Warns about broken crash-detection connections. Skips unreachable members, which have their own warning.
+fn check_crash_detection(warnings: &mut Warnings, collected: &ClusterReports) {
     for (replica, report) in reports(collected) {
         for peer in report.status.peers.iter().filter(|peer| !peer.linked) {
             let mut members = collected.cluster.replicas.iter();
@@ -189,7 +195,7 @@ fn check_links(warnings: &mut Warnings, collected: &ClusterReports) {
                 let (name, address) = (other.name(), &other.member.liveness_address);
                 warnings.add(
                     Severity::Warning,
-                    format!("Replica {} has no liveness link to {name}", replica.name()),
+                    format!("Replica {} has no crash-detection connection to {name}", replica.name()),
                     format!("Check that it can connect to {address}. Until then, it detects a crash of {name} only by timeout."),
                 );
             }
@@ -267,9 +273,9 @@ fn add_self_reported(warnings: &mut Warnings, collected: &ClusterReports) {
 }
 
 fn check_versions(warnings: &mut Warnings, collected: &ClusterReports) {
-    let version = |report: &Result<Report, NoReport>| match report {
+    let version = |report: &Result<Report, ReportError>| match report {
         Ok(report) => Some(report.status.version.clone()),
-        Err(NoReport::Unsupported) => Some("0.1.0".to_owned()), // Only that release lacks the report call.
+        Err(ReportError::Unsupported) => Some(VERSION_WITHOUT_REPORTS.to_owned()),
         Err(_) => None,
     };
     let mut versions: Vec<String> = collected.reports.values().filter_map(version).collect();
@@ -278,8 +284,8 @@ fn check_versions(warnings: &mut Warnings, collected: &ClusterReports) {
     if versions.len() > 1 {
         warnings.add(
             Severity::Notice,
-            format!("The replicas run different releases: {}", versions.join(", ")),
-            "Finish the upgrade, one replica at a time. New features become available after the last one.",
+            format!("The replicas run different versions: {}", versions.join(", ")),
+            "Finish the upgrade, one replica at a time. New features work once all replicas are upgraded.",
         );
     }
 }
@@ -292,7 +298,7 @@ fn capitalized(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::collect::example::{Reports, collected, report_of};
+    use super::super::collect::example::{Reports, cluster_with, report_of};
     use super::*;
 
     fn lines(collected: &ClusterReports, alarms: &[KvAlarm]) -> Vec<String> {
@@ -302,13 +308,13 @@ mod tests {
                 warning.severity, warning.problem, warning.action
             )
         };
-        all(collected, alarms, 10_000_000).iter().map(line).collect()
+        find(collected, alarms, 10_000_000).iter().map(line).collect()
     }
 
     fn take_down(reports: &mut Reports, node: u64) {
         reports.insert(
             node,
-            Err(NoReport::Unreachable("the connection failed".to_owned())),
+            Err(ReportError::Unreachable("the connection failed".to_owned())),
         );
         for report in reports.values_mut().flatten() {
             for peer in report.status.peers.iter_mut().filter(|peer| peer.node_id == node) {
@@ -363,7 +369,7 @@ mod tests {
             ),
             (
                 |reports| report_of(reports, 1).status.peers[1].linked = false,
-                &["a has no liveness link to c -> Check that it can connect to 10.0.0.3:2382"],
+                &["a has no crash-detection connection to c -> Check that it can connect to 10.0.0.3:2382"],
             ),
             (
                 |reports| report_of(reports, 3).status.state_digest = vec![7; 16],
@@ -387,12 +393,12 @@ mod tests {
                 &["Warning: On a, b: it is slow -> Fix it."],
             ),
             (
-                |reports| drop(reports.insert(2, Err(NoReport::Unsupported))),
-                &["Notice: The replicas run different releases: 0.1.0, 0.2.0"],
+                |reports| drop(reports.insert(2, Err(ReportError::Unsupported))),
+                &["Notice: The replicas run different versions: 0.1.0, 0.2.0"],
             ),
         ];
         for (change, want) in cases {
-            let got = lines(&collected(change), &[]);
+            let got = lines(&cluster_with(change), &[]);
             let matches = got.iter().zip(*want).all(|(got, want)| got.contains(want));
             assert!(matches && got.len() == want.len(), "{got:#?} is not {want:#?}");
         }
@@ -405,7 +411,7 @@ mod tests {
             at_unix_ms,
             ..Default::default()
         };
-        let mut collected = collected(|_| ());
+        let mut collected = cluster_with(|_| ());
         collected.leader_changes = vec![change(v1::LeaderChangeReason::Crash, 9_999_000); 3];
         collected
             .leader_changes
@@ -426,7 +432,7 @@ mod tests {
             kind: KvAlarmKind::NoSpace,
             member,
         });
-        let got = lines(&collected(|_| ()), &alarms);
+        let got = lines(&cluster_with(|_| ()), &alarms);
         assert!(
             got.len() == 1 && got[0].starts_with("Critical: The NOSPACE alarm"),
             "{got:?}"

@@ -1,10 +1,9 @@
-//! The web console's table of workers (data, query and index nodes). Every scan is bounded, to limit its
-//! cost.
+//! The web console's table of workers (data, query and index nodes). Every scan has a bounded cost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_coordinator::{CollectionId, Session, WorkKind, WorkerKind, WorkerState};
-use quorate_machine::Image;
+use quorate_machine::StateImage;
 use quorate_state::PageRequest;
 use serde_json::{Value, json};
 
@@ -17,7 +16,7 @@ const COLLECTIONS_MAX: usize = 3;
 const UNASSIGNED_MAX: usize = 1_000;
 
 /// The sessions that the table shows, by kind and name.
-pub(super) fn listed_sessions(image: &Image) -> Vec<Session> {
+pub(super) fn listed_sessions(image: &StateImage) -> Vec<Session> {
     let page = PageRequest {
         rows: WORKERS_MAX,
         token: String::new(),
@@ -29,15 +28,15 @@ pub(super) fn listed_sessions(image: &Image) -> Vec<Session> {
 }
 
 /// `disconnected` lists the sessions without a stream to the leader, or `None` if no leader has reported.
-pub(super) fn table(image: &Image, disconnected: Option<&[u64]>, hides_names: bool) -> Value {
+pub(super) fn table(image: &StateImage, disconnected: Option<&[u64]>, hides_names: bool) -> Value {
     let mut names = BTreeMap::new();
     let mut rows = Vec::new();
     for session in listed_sessions(image) {
-        let state = image.worker(session.worker_id());
+        let state = image.worker(session.worker_or_session_id());
         let loads = state.iter().flat_map(|state| &state.loads);
         let counts = loads.map(|load| json!({ "kind": load.kind.to_string(), "count": load.count }));
         let mut row = json!({
-            "id": session.worker_id().0,
+            "id": session.worker_or_session_id().0,
             "kind": session.worker.kind.to_string(),
             "connected": disconnected.map(|disconnected| !disconnected.contains(&session.id.0)),
             "draining": state.as_ref().is_some_and(|state| state.draining),
@@ -71,7 +70,7 @@ pub(super) fn table(image: &Image, disconnected: Option<&[u64]>, hides_names: bo
 }
 
 /// The first collections in which the worker has assignments, and whether there may be more.
-fn collections(image: &Image, worker: &WorkerState) -> (Vec<CollectionId>, bool) {
+fn collections(image: &StateImage, worker: &WorkerState) -> (Vec<CollectionId>, bool) {
     let mut ids = BTreeSet::new();
     for load in &worker.loads {
         let assignments = image.assignments_of_kind(worker.id, load.kind, None);

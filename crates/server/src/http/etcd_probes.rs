@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::{StatusCode, Uri};
 use quorate_kv::KvAlarmKind;
 use quorate_replica::{Readiness, Replica};
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -103,7 +103,7 @@ fn alarms(replica: &Replica) -> Vec<&'static str> {
 fn check_no_fault(replica: &Replica) -> Result<(), String> {
     let fault = replica.fault().borrow().clone();
     fault.map_or(Ok(()), |fault| {
-        Err(format!("stopped by a fault: {}", chain(&*fault)))
+        Err(format!("stopped by a fault: {}", format_error_chain(&*fault)))
     })
 }
 
@@ -117,7 +117,6 @@ fn parameters(uri: &Uri) -> impl Iterator<Item = &str> {
     uri.query().unwrap_or_default().split('&')
 }
 
-/// Whether the request uses etcd's `exclude` or `verbose`.
 pub(super) fn has_probe_parameters(uri: &Uri) -> bool {
     parameters(uri).any(|parameter| parameter.starts_with("exclude=") || parameter.starts_with("verbose"))
 }

@@ -21,7 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use quorate_host::Stream;
 use quorate_replica::{Fault, Readiness, Replica};
-use quorate_types::chain;
+use quorate_types::format_error_chain;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -126,7 +126,7 @@ fn liveness(fault: Option<&Arc<Fault>>) -> (StatusCode, String) {
         None => (StatusCode::OK, "ok\n".to_owned()),
         Some(fault) => (
             StatusCode::SERVICE_UNAVAILABLE,
-            format!("stopped by a fault: {}\n", chain(&**fault)),
+            format!("stopped by a fault: {}\n", format_error_chain(&**fault)),
         ),
     }
 }

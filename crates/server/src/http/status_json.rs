@@ -2,7 +2,7 @@
 //! numbers, and unknown values are null.
 
 use quorate_replica::{LeaderChange, Readiness, Status};
-use quorate_types::{Index, chain};
+use quorate_types::{Index, format_error_chain};
 use serde_json::{Value, json};
 
 pub(super) fn build(status: &Status, readiness: &Readiness) -> Value {
@@ -73,7 +73,7 @@ pub(super) fn build(status: &Status, readiness: &Readiness) -> Value {
         "flush_p50_us": status.flush_p50.as_micros(),
         "flush_p99_us": status.flush_p99.as_micros(),
         "last_leader_change": status.last_change.as_ref().map(leader_change),
-        "fault": status.fault.as_ref().map(|fault| chain(&**fault)), // The error with its causes.
+        "fault": status.fault.as_ref().map(|fault| format_error_chain(&**fault)),
         "warnings": status.warnings,
     })
 }

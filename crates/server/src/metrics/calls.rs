@@ -19,7 +19,7 @@ use tower::ServiceExt;
 use crate::descriptors;
 
 /// The `grpc_code` label of each status code, as etcd spells it.
-pub(super) const CODES: [&str; 17] = [
+pub(super) const GRPC_CODE_LABELS: [&str; 17] = [
     "OK",
     "Canceled",
     "Unknown",
@@ -50,7 +50,7 @@ const BLOCKING_METHODS: [&str; 3] = [
 pub(super) struct Totals {
     pub(super) started: u64,
     /// Indexed by status code.
-    pub(super) handled: [u64; CODES.len()],
+    pub(super) handled: [u64; GRPC_CODE_LABELS.len()],
     /// Empty for a streaming method.
     pub(super) latency: Histogram,
     pub(super) received_bytes: u64,
@@ -95,14 +95,14 @@ impl MeteredRoutes {
                     kind,
                     totals: Mutex::default(),
                 };
-                methods.insert(descriptors::path(&method), Arc::new(metered));
+                methods.insert(descriptors::grpc_path(&method), Arc::new(metered));
             }
         }
         let methods = Arc::new(methods);
         Self { routes, methods }
     }
 
-    pub(crate) fn has(&self, path: &str) -> bool {
+    pub(crate) fn has_method(&self, path: &str) -> bool {
         self.methods.contains_key(path)
     }
 

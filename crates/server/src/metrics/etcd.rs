@@ -66,7 +66,7 @@ pub(super) fn families(texts: [&str; 2], status: &Status, version: &str, flushes
     }));
     for &(make, name, help, series) in ALIASES {
         let lines = texts.iter().flat_map(|text| text.lines());
-        let values = lines.filter_map(|line| series.iter().find_map(|series| value(line, series)));
+        let values = lines.filter_map(|line| series.iter().find_map(|series| sample_value(line, series)));
         families.extend(values.reduce(|a, b| a + b).map(|sum| make(name, help, sum)));
     }
     families
@@ -85,8 +85,7 @@ fn active_peers(status: &Status) -> Family {
     }
 }
 
-/// The value of a line that is a sample of `series`.
-fn value(line: &str, series: &str) -> Option<f64> {
+fn sample_value(line: &str, series: &str) -> Option<f64> {
     let rest = line
         .strip_prefix(series)
         .filter(|rest| rest.starts_with([' ', '{']))?;
@@ -105,7 +104,7 @@ mod tests {
             ("a_max 3", None),
             ("# HELP a 4", None),
         ] {
-            assert_eq!(value(line, "a"), want, "{line}");
+            assert_eq!(sample_value(line, "a"), want, "{line}");
         }
     }
 }

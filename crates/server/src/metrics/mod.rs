@@ -2,11 +2,11 @@
 #![allow(clippy::cast_precision_loss, reason = "metrics are doubles")]
 
 mod calls;
+mod elected_roles;
 mod etcd;
 mod family;
 mod format;
 mod process;
-mod roles;
 
 use quorate_replica::{Replica, Status};
 use quorate_types::Histogram;
@@ -25,7 +25,7 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     );
     let mut families = replica_families(replica, &status, flushes);
     if let Ok(image) = replica.stale_image() {
-        families.extend(roles::families(&image, environment.clients_authenticate));
+        families.extend(elected_roles::families(&image, environment.requires_client_auth));
     }
     families.extend(call_families(routes));
     families.extend(process::families());
@@ -94,7 +94,7 @@ fn call_families(routes: &MeteredRoutes) -> [Family; 5] {
             ("grpc_type", method.kind.to_owned()),
         ];
         // Report zero counts too. If a series appeared only with its first error, `rate` would miss that.
-        for (code, count) in calls::CODES.into_iter().zip(totals.handled) {
+        for (code, count) in calls::GRPC_CODE_LABELS.into_iter().zip(totals.handled) {
             let labels = [vec![("grpc_code", code.to_owned())], labels.clone()].concat();
             handled.push((labels, Value::Counter(count as f64)));
         }

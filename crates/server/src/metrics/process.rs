@@ -14,9 +14,9 @@ pub(super) fn families() -> Vec<Family> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));
     let seconds = |number| Some(stat_field(&stat, number)? / TICKS_PER_SECOND);
-    let bytes = |key| Some(value_of(&status, key)? * 1024.0);
+    let bytes = |key| Some(number_after(&status, key)? * 1024.0);
     let cpu = seconds(14).zip(seconds(15)).map(|(user, system)| user + system);
-    let boot = value_of(&read("/proc/stat"), "btime");
+    let boot = number_after(&read("/proc/stat"), "btime");
     let open_files = fs::read_dir("/proc/self/fd").ok().map(Iterator::count);
     let gauges = [
         (
@@ -33,7 +33,7 @@ pub(super) fn families() -> Vec<Family> {
         (
             "process_threads",
             "Number of threads",
-            value_of(&status, "Threads:"),
+            number_after(&status, "Threads:"),
         ),
         (
             "process_open_fds",
@@ -57,8 +57,7 @@ fn stat_field(stat: &str, number: usize) -> Option<f64> {
     rest.split_whitespace().nth(number - 3)?.parse().ok()
 }
 
-/// The number that follows `key` at the start of a line.
-fn value_of(text: &str, key: &str) -> Option<f64> {
+fn number_after(text: &str, key: &str) -> Option<f64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(key))?;
     rest.split_whitespace().next()?.parse().ok()
 }
@@ -71,6 +70,6 @@ mod tests {
     fn fields_are_found_whatever_the_command_is_called() {
         let stat = "1 (a) b (c) S 4 5 6 7 8 9 10 11 12 13 14 15";
         assert_eq!((stat_field(stat, 14), stat_field(stat, 22)), (Some(14.0), None));
-        assert_eq!(value_of("Name:\tx\nVmRSS:\t  12 kB\n", "VmRSS:"), Some(12.0));
+        assert_eq!(number_after("Name:\tx\nVmRSS:\t  12 kB\n", "VmRSS:"), Some(12.0));
     }
 }

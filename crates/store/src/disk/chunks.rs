@@ -21,7 +21,6 @@ use crate::error::OpenError;
 /// The most memory that the write buffer keeps after a large batch.
 const BUFFER_BYTES_KEPT: usize = 1024 * 1024;
 
-/// A chunk, as found in the directory.
 pub(super) struct Chunk {
     pub(super) path: PathBuf,
     /// Offset of its first byte in the whole log.
@@ -99,20 +98,22 @@ impl ChunkFiles {
         })
     }
 
-    /// The offset of the next record.
-    pub(super) fn end(&self) -> u64 {
+    pub(super) fn end_offset(&self) -> u64 {
         self.written + self.buffer.len() as u64
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.files.keys().next().map_or(0, |start| self.end() - start)
+        self.files
+            .keys()
+            .next()
+            .map_or(0, |start| self.end_offset() - start)
     }
 
     pub(super) fn last_chunk_bytes(&self) -> u64 {
         self.files
             .keys()
             .next_back()
-            .map_or(0, |start| self.end() - start)
+            .map_or(0, |start| self.end_offset() - start)
     }
 
     /// Adds a record to the last chunk. It stays in memory until the next sync.
@@ -127,7 +128,7 @@ impl ChunkFiles {
         };
         file.write_all_at(&self.buffer, self.written - start)?;
         file.sync_data()?;
-        self.written = self.end();
+        self.written = self.end_offset();
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES_KEPT);
         Ok(())
@@ -173,18 +174,18 @@ impl ChunkReader<'_> {
     pub(super) fn read(&mut self, offset: u64) -> io::Result<Result<Record, UnknownKind>> {
         let chunk = self.files.range(..=offset).next_back();
         let (&start, mut file) = chunk.ok_or(io::ErrorKind::NotFound)?;
-        let within = offset - start;
+        let in_chunk = offset - start;
         let input = match &mut self.current {
             Some((current, input)) if *current == start => {
                 input
                     .input
-                    .seek_relative(within.wrapping_sub(input.count).cast_signed())?;
-                input.count = within;
+                    .seek_relative(in_chunk.wrapping_sub(input.position).cast_signed())?;
+                input.position = in_chunk;
                 input
             }
             current => {
-                file.seek(SeekFrom::Start(within))?;
-                &mut current.insert((start, CountingReader::new(file, within))).1
+                file.seek(SeekFrom::Start(in_chunk))?;
+                &mut current.insert((start, CountingReader::new(file, in_chunk))).1
             }
         };
         Record::decode(input)
@@ -194,21 +195,20 @@ impl ChunkReader<'_> {
 /// A buffered file that knows its offset without a system call.
 pub(super) struct CountingReader<'a> {
     input: BufReader<&'a File>,
-    pub(super) count: u64,
+    pub(super) position: u64,
 }
 
 impl<'a> CountingReader<'a> {
-    /// `count` is the file's current offset.
-    pub(super) fn new(file: &'a File, count: u64) -> Self {
+    pub(super) fn new(file: &'a File, position: u64) -> Self {
         let input = BufReader::with_capacity(64 * 1024, file);
-        Self { input, count }
+        Self { input, position }
     }
 }
 
 impl Read for CountingReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.input.read(buffer)?;
-        self.count += read as u64;
+        self.position += read as u64;
         Ok(read)
     }
 }

@@ -25,7 +25,7 @@ use crate::error::OpenError;
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile, IdentityFileError};
 
 #[derive(Debug, Clone)]
-pub(super) struct Directory {
+pub(super) struct DirectoryPaths {
     pub(super) root: PathBuf,
     pub(super) log: PathBuf,
     pub(super) snapshots: PathBuf,
@@ -35,7 +35,7 @@ pub(super) struct Directory {
 
 /// An exclusive lock on the directory, held until it is dropped.
 #[derive(Debug)]
-pub(super) struct Lock(File);
+pub(super) struct DirectoryLock(File);
 
 /// How long to wait for the lock of an exited process. A killed replica holds its lock until the kernel has
 /// freed its memory, and the restart may come before that.
@@ -45,8 +45,8 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of writes that measure the disk's latency. Their median tolerates two outliers.
 const PROBE_WRITES: usize = 5;
 
-impl Directory {
-    pub(super) fn at(root: &Path) -> Self {
+impl DirectoryPaths {
+    pub(super) fn new(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
             log: root.join("log"),
@@ -80,14 +80,14 @@ impl Directory {
     }
 }
 
-impl Lock {
-    pub(super) fn take(root: &Path) -> Result<Self, OpenError> {
+impl DirectoryLock {
+    pub(super) fn acquire(root: &Path) -> Result<Self, OpenError> {
         // `flock` has no timeout, so poll.
-        Self::take_with_retry(root, || std::thread::sleep(LOCK_RETRY_INTERVAL))
+        Self::acquire_with_retry(root, || std::thread::sleep(LOCK_RETRY_INTERVAL))
     }
 
     /// Retries, calling `pause` in between, as long as the holder is a process that has already exited.
-    fn take_with_retry(root: &Path, mut pause: impl FnMut()) -> Result<Self, OpenError> {
+    fn acquire_with_retry(root: &Path, mut pause: impl FnMut()) -> Result<Self, OpenError> {
         let path = root.join("LOCK");
         let io_error = |error| OpenError::io("locking", root, error);
         let file = permissions::open_or_create(&path).map_err(io_error)?;
@@ -96,7 +96,7 @@ impl Lock {
             if error != Errno::WOULDBLOCK {
                 return Err(io_error(error.into()));
             }
-            let holder = holder(&file);
+            let holder = holder_pid(&file);
             if !holder.is_some_and(has_exited) || began.elapsed() > DEAD_HOLDER_TIMEOUT {
                 let path = root.to_owned();
                 return Err(OpenError::Locked { path, pid: holder });
@@ -127,7 +127,7 @@ impl Lock {
 }
 
 /// The pid in the lock file. It is only informational, so invalid contents are not an error.
-fn holder(lock: &File) -> Option<u32> {
+fn holder_pid(lock: &File) -> Option<u32> {
     let mut start = [0; 20];
     let length = lock.read_at(&mut start, 0).ok()?;
     std::str::from_utf8(&start[..length]).ok()?.trim().parse().ok()
@@ -194,7 +194,7 @@ mod tests {
                 drop(held.take());
             }
         };
-        assert!(Lock::take_with_retry(dir.path(), pause).is_ok());
+        assert!(DirectoryLock::acquire_with_retry(dir.path(), pause).is_ok());
         assert_eq!(pauses, 3);
     }
 

@@ -25,7 +25,7 @@ pub(super) struct FilesState {
     /// The metadata as it is on disk.
     pub(super) metadata: StoreMetadata,
     pub(super) identity_path: PathBuf,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedMetadata>,
 }
 
 impl FilesState {
@@ -37,12 +37,12 @@ impl FilesState {
 
 /// The state that other threads can read while the files thread works.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct SharedMetadata {
     metadata: Mutex<StoreMetadata>,
     newest: Mutex<Option<Snapshot>>,
 }
 
-impl Shared {
+impl SharedMetadata {
     pub(super) fn metadata(&self) -> StoreMetadata {
         self.metadata
             .lock()
@@ -54,11 +54,11 @@ impl Shared {
         *self.metadata.lock().unwrap_or_else(PoisonError::into_inner) = metadata;
     }
 
-    pub(super) fn newest(&self) -> Option<Snapshot> {
+    pub(super) fn newest_snapshot(&self) -> Option<Snapshot> {
         self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(super) fn set_newest(&self, newest: Option<Snapshot>) {
+    pub(super) fn set_newest_snapshot(&self, newest: Option<Snapshot>) {
         *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = newest;
     }
 }
@@ -67,14 +67,14 @@ type Job = Box<dyn FnOnce(&mut FilesState) + Send>;
 
 /// A handle to the files thread. Clones share the thread.
 #[derive(Clone)]
-pub(super) struct Files {
+pub(super) struct FilesThread {
     /// `None` tells the thread to exit after the jobs sent before it.
     sender: mpsc::Sender<Option<Job>>,
     /// The log's write queue, which also records whether the store has failed or been closed.
     log_queue: Arc<LogQueue>,
 }
 
-impl Files {
+impl FilesThread {
     pub(super) fn new(log_queue: Arc<LogQueue>) -> (Self, mpsc::Receiver<Option<Job>>) {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         (Self { sender, log_queue }, receiver)
@@ -95,17 +95,15 @@ impl Files {
     }
 
     /// Drops `value`, whose drop does file I/O, on the files thread, or here if the queue is full.
-    pub(super) fn discard<T: Send + 'static>(&self, value: T) {
+    pub(super) fn drop_in_background<T: Send + 'static>(&self, value: T) {
         drop(self.sender.try_send(Some(Box::new(move |_| drop(value)))));
     }
 
-    /// Stops the store because of an I/O error.
-    pub(super) fn fail(&self, operation: &str, path: &Path, error: std::io::Error) -> StoreError {
+    pub(super) fn fail_store(&self, operation: &str, path: &Path, error: std::io::Error) -> StoreError {
         self.log_queue.fail(StoreFault::disk(operation, path, error))
     }
 
-    /// Stops the store because it read damaged data.
-    pub(super) fn fail_damaged(&self, message: String, cause: Option<std::io::Error>) -> StoreError {
+    pub(super) fn fail_store_on_damage(&self, message: String, cause: Option<std::io::Error>) -> StoreError {
         self.log_queue.fail(StoreFault::damage(message, cause))
     }
 
@@ -114,12 +112,12 @@ impl Files {
     }
 
     /// Tells the thread to exit. Waits if its queue is full.
-    pub(super) async fn end(&self) {
+    pub(super) async fn stop(&self) {
         // The thread may have exited already.
         let _ = self.sender.send(None).await;
     }
 
-    pub(super) fn end_blocking(&self) {
+    pub(super) fn stop_blocking(&self) {
         let mut exit_message = None;
         loop {
             match self.sender.try_send(exit_message) {

@@ -2,8 +2,8 @@
 //!
 //! After a crash, the last chunk may end within a record. Truncating that record is correct, because it was
 //! never acknowledged. But a flipped bit in a type, length or flag can look the same, and an acknowledged
-//! record would then be lost silently. So the end of a chunk counts as an unfinished write only
-//! if all of these hold:
+//! record would then be lost silently. So the end of a chunk is an unfinished write only if all of these
+//! conditions hold:
 //!
 //! - The rest of the file is zeros, or zeros from a sector boundary on, or a record that extends past the end
 //!   of the file and that no single flipped bit would complete. (After a crash, ext4 can leave a file with
@@ -42,16 +42,15 @@ const SECTOR_BYTES: u64 = 512;
 const BEGINNING_LOST: &str = "its beginning is missing, although this replica has run before";
 const RECORD_BYTES_MAX: u64 = (ENTRY_BYTES_MAX + HEAD_BYTES_MAX) as u64;
 
-pub(super) struct Inspected {
-    /// The initial view for the running store.
+pub(super) struct LogScan {
     pub(super) view: LogView,
     pub(super) index: LogIndex,
     /// An unfinished write, to be truncated before the log is opened.
-    pub(super) unfinished: Option<Unfinished>,
+    pub(super) unfinished: Option<UnfinishedWrite>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Unfinished {
+pub(super) struct UnfinishedWrite {
     pub(super) path: PathBuf,
     pub(super) offset: u64,
     pub(super) bytes: u64,
@@ -68,7 +67,7 @@ impl Chunk {
 }
 
 /// Reads the log in `directory`. `was_opened` is true if the directory has been opened successfully before.
-pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> Result<Inspected, OpenError> {
+pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> Result<LogScan, OpenError> {
     let mut chunks = list_chunks(directory)?;
     if chunks.is_empty() && was_opened {
         return Err(OpenError::LogDamaged {
@@ -106,7 +105,7 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
                 return Err(chunk.damaged(read, BEGINNING_LOST));
             }
             check_torn_tail(chunk, read, &error)?;
-            unfinished = Some(Unfinished {
+            unfinished = Some(UnfinishedWrite {
                 path: chunk.path.clone(),
                 offset: read,
                 bytes: chunk.bytes - read,
@@ -116,7 +115,7 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
     }
 
     let (view, index) = replay.finish(chunks.first())?;
-    Ok(Inspected {
+    Ok(LogScan {
         view,
         index,
         unfinished,
@@ -129,7 +128,7 @@ fn read_chunk(chunk: &Chunk, replay: &mut Replay) -> Result<(u64, Option<io::Err
     let file = File::open(&chunk.path).map_err(io_error)?;
     let mut input = CountingReader::new(&file, 0);
     loop {
-        let offset = input.count;
+        let offset = input.position;
         if offset >= chunk.bytes {
             return Ok((offset, None));
         }
@@ -157,7 +156,7 @@ fn read_chunk(chunk: &Chunk, replay: &mut Replay) -> Result<(u64, Option<io::Err
 
 /// Fails unless the bytes after `offset` are an unfinished write, by the rules in the module's documentation.
 fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), OpenError> {
-    quorate_types::sabotage!(TornTailAccepted => return Ok(()););
+    quorate_types::planted_bug!(TornTailAccepted => return Ok(()););
     let io_error = |error| OpenError::io("reading", &chunk.path, error);
     let file = File::open(&chunk.path).map_err(io_error)?;
     let written = chunk.bytes - trailing_zeros(&file, offset, chunk.bytes).map_err(io_error)?;
@@ -187,7 +186,7 @@ fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), 
     Ok(())
 }
 
-impl Unfinished {
+impl UnfinishedWrite {
     pub(super) fn truncate(&self) -> io::Result<()> {
         let file = fs::OpenOptions::new().write(true).open(&self.path)?;
         file.set_len(self.offset)?;
@@ -216,7 +215,6 @@ fn lacks_only_its_last_bytes(record: &[u8], lost: usize) -> bool {
     found.starts_with(kept) && lost.iter().map(|byte| byte.count_ones()).sum::<u32>() > 1
 }
 
-/// The number of zeros at the end of `[from, to)`.
 fn trailing_zeros(file: &File, from: u64, to: u64) -> io::Result<u64> {
     let mut buffer = vec![0; 64 * 1024];
     let mut end = to;
@@ -233,7 +231,6 @@ fn trailing_zeros(file: &File, from: u64, to: u64) -> io::Result<u64> {
     Ok(to - from)
 }
 
-/// Replays the records of consecutive chunks.
 struct Replay {
     /// The index, and the last entry in removed chunks; `None` before the first record.
     log: Option<(LogIndex, Option<Position>)>,
@@ -268,8 +265,8 @@ impl Replay {
             return Err(first.damaged(0, what));
         }
         let next = view.state().purged.map(|purged| purged.index.0.saturating_add(1));
-        if next.is_some_and(|next| next != view.first()) {
-            let what = format!("entries are missing between {next:?} and {}", view.first());
+        if next.is_some_and(|next| next != view.first_index()) {
+            let what = format!("entries are missing between {next:?} and {}", view.first_index());
             return Err(first.damaged(0, what));
         }
         Ok((view, index))

@@ -16,7 +16,7 @@ use super::log_index::LogIndex;
 use super::record::Record;
 use crate::error::{OpenError, StoreFault};
 use crate::log_queue::{Batch, Job, LogQueue, WriterAction};
-use crate::log_view::{Violation, Write};
+use crate::log_view::{LogWrite, Violation};
 use crate::store::Entry;
 
 pub(super) struct DiskLog {
@@ -57,7 +57,7 @@ impl DiskLog {
                     if let Err(fault) = self.flush(committed) {
                         log_queue.fail(fault);
                     }
-                    return log_queue.closed();
+                    return log_queue.mark_closed();
                 }
                 WriterAction::Batch(mut batch) => {
                     let began = Instant::now();
@@ -92,27 +92,27 @@ impl DiskLog {
         }
     }
 
-    fn apply(&mut self, write: &Write) -> Result<(), StoreFault> {
+    fn apply(&mut self, write: &LogWrite) -> Result<(), StoreFault> {
         match write {
-            Write::Append(entries) => entries
+            LogWrite::Append(entries) => entries
                 .iter()
                 .try_for_each(|entry| self.add(Record::Entry(entry.clone()))),
-            Write::Vote(vote) => self.add(Record::Vote(*vote)),
-            Write::Truncate { keep, is_verified } => {
+            LogWrite::Vote(vote) => self.add(Record::Vote(*vote)),
+            LogWrite::Truncate { keep, is_verified } => {
                 self.check_position(keep.filter(|_| !is_verified))?;
                 self.add(Record::TruncateAfter(*keep))
             }
-            Write::Purge { upto, is_verified } => {
+            LogWrite::Purge { upto, is_verified } => {
                 self.check_position(Some(*upto).filter(|_| !is_verified))?;
                 self.add(Record::PurgeUpto(*upto))
             }
-            Write::Restart { at, keep } => {
+            LogWrite::Reset { upto, keep } => {
                 // In format 1, a purge never lowers the last position. So an uncommitted tail from a later
                 // term needs its own truncation.
-                if self.index.state().last > Some(*at) {
+                if self.index.state().last > Some(*upto) {
                     self.add(Record::TruncateAfter(*keep))?;
                 }
-                self.add(Record::PurgeUpto(*at))
+                self.add(Record::PurgeUpto(*upto))
             }
         }
     }
@@ -122,13 +122,13 @@ impl DiskLog {
         self.push(record)
             .map_err(|violation| StoreFault::invariant(&violation))?;
         if self.files.last_chunk_bytes() >= self.chunk_bytes {
-            self.begin_chunk().map_err(|error| self.failed(error))?;
+            self.begin_chunk().map_err(|error| self.write_fault(error))?;
         }
         Ok(())
     }
 
     fn push(&mut self, record: Record) -> Result<(), Violation> {
-        let offset = self.files.end();
+        let offset = self.files.end_offset();
         self.files.push(&record);
         self.index.apply(record, offset)
     }
@@ -144,7 +144,7 @@ impl DiskLog {
         if let Some(committed) = committed {
             self.add(Record::Commit(committed))?;
         }
-        self.sync().map_err(|error| self.failed(error))
+        self.sync().map_err(|error| self.write_fault(error))
     }
 
     /// A chunk is removed only once the purge that covers it, and the next chunk's checkpoint, are durable.
@@ -159,7 +159,7 @@ impl DiskLog {
         for (index, offset) in self.index.entries(from, to) {
             let entry = match reader.read(offset) {
                 Ok(Ok(Record::Entry(entry))) if entry.position.index.0 == index => entry,
-                other => return Err(self.unreadable(index, other.err())),
+                other => return Err(self.read_fault(index, other.err())),
             };
             bytes = bytes.saturating_add(entry.payload.len());
             if bytes > bytes_max && !entries.is_empty() {
@@ -186,11 +186,11 @@ impl DiskLog {
         }
     }
 
-    fn failed(&self, error: io::Error) -> StoreFault {
+    fn write_fault(&self, error: io::Error) -> StoreFault {
         StoreFault::disk("writing the log", &self.path, error)
     }
 
-    fn unreadable(&self, index: u64, cause: Option<io::Error>) -> StoreFault {
+    fn read_fault(&self, index: u64, cause: Option<io::Error>) -> StoreFault {
         let message = format!(
             "the log in {} cannot be read near index {index}: the disk is damaged; wipe the data directory \
              and let the replica join again, or restore it from a copy",

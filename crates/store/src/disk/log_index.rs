@@ -1,4 +1,4 @@
-//! The effect of the log's records: its state, the offset of each entry, and the chunks that are still needed.
+//! The effect of the log's records: its state, each entry's offset, and the chunks that are still needed.
 //!
 //! Opening applies each record that it reads, and the writer applies each record before writing it. So the
 //! writer never stores a record or a checkpoint that opening would reject.
@@ -37,7 +37,7 @@ impl LogIndex {
 
     /// Returns the view with its tail. The index keeps no entries in memory from now on.
     pub(super) fn take_view(&mut self) -> LogView {
-        let without_tail = LogView::new(self.state(), self.view.first(), Vec::new(), 0);
+        let without_tail = LogView::new(self.state(), self.view.first_index(), Vec::new(), 0);
         mem::replace(&mut self.view, without_tail)
     }
 

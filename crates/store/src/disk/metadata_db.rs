@@ -37,13 +37,12 @@ const VERSION: u8 = 1;
 const PART_BYTES: usize = 3 * 1024;
 /// A flush takes milliseconds. One that takes this long may have missed its wakeup.
 const WAKE_INTERVAL: Duration = Duration::from_secs(1);
-const IDENTITY: &[u8] = b"identity";
-const SNAPSHOT: &[u8] = b"snapshot";
-const MEMBER: &[u8] = b"member";
+const IDENTITY_KEY: &[u8] = b"identity";
+const SNAPSHOT_KEY: &[u8] = b"snapshot";
+const MEMBER_PREFIX: &[u8] = b"member";
 /// A key that never has a value.
 const UNUSED_KEY: &[u8] = b"nothing";
 
-/// A sled database whose writes are really durable.
 pub(super) struct DurableSled {
     /// `None` only during drop.
     sled: Option<sled::Db>,
@@ -67,8 +66,7 @@ pub(super) struct StoredMetadata {
 
 #[derive(Debug)]
 pub(super) enum MetadataError {
-    /// A value has a newer version.
-    Newer(u64),
+    NewerFormat(u64),
     /// An operating system error, such as a full disk or missing permissions.
     Io(io::Error),
     /// The database does not open, or its contents are damaged.
@@ -140,9 +138,9 @@ impl DurableSled {
             let (key, value) = item.map_err(|error| MetadataError::Damaged(error.to_string()))?;
             let body = unframe(&value)?;
             match key.as_ref() {
-                IDENTITY => stored.identity = Some(decode_identity(&body)?),
-                SNAPSHOT => stored.snapshot = Some(decode_snapshot_id(body).ok_or_else(damaged)?),
-                key if key.starts_with(MEMBER) && key.len() == MEMBER.len() + 9 => {
+                IDENTITY_KEY => stored.identity = Some(decode_identity(&body)?),
+                SNAPSHOT_KEY => stored.snapshot = Some(decode_snapshot_id(body).ok_or_else(damaged)?),
+                key if key.starts_with(MEMBER_PREFIX) && key.len() == MEMBER_PREFIX.len() + 9 => {
                     // The parts of a membership are adjacent; the key's last byte is the part number.
                     let joined = members.entry(key[..key.len() - 1].to_vec()).or_default();
                     joined.extend_from_slice(&body);
@@ -184,7 +182,7 @@ fn with_periodic_wake<T>(
     thread::scope(|scope| {
         let (waiting, ended) = mpsc::channel::<()>();
         thread::Builder::new()
-            .name("quorate-reminder".to_owned())
+            .name("quorate-waker".to_owned())
             .spawn_scoped(scope, move || {
                 while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                     wake();
@@ -203,7 +201,7 @@ pub(super) fn encode_metadata(metadata: &StoreMetadata) -> sled::Batch {
         identity: metadata.identity.clone(),
         boots: metadata.boots,
     };
-    batch.insert(IDENTITY, frame(file.encode().as_bytes()));
+    batch.insert(IDENTITY_KEY, frame(file.encode().as_bytes()));
     batch
 }
 
@@ -213,7 +211,7 @@ pub(super) fn encode_snapshot(id: SnapshotId) -> sled::Batch {
     body.put_u64(id.bytes);
     body.put_u32(id.crc);
     let mut batch = sled::Batch::default();
-    batch.insert(SNAPSHOT, frame(&body));
+    batch.insert(SNAPSHOT_KEY, frame(&body));
     batch
 }
 
@@ -240,7 +238,7 @@ fn membership_parts(record: &MembershipRecord) -> Vec<(Vec<u8>, Vec<u8>)> {
     let parts = body.chunks(PART_BYTES).enumerate();
     parts
         .map(|(number, part)| {
-            let mut key = MEMBER.to_vec();
+            let mut key = MEMBER_PREFIX.to_vec();
             key.put_u64(record.position.index.0);
             key.put_u8(u8::try_from(number).expect("a membership has fewer than 256 parts"));
             (key, frame(part))
@@ -265,14 +263,14 @@ fn unframe(value: &[u8]) -> Result<Bytes, MetadataError> {
     }
     match body.split_first() {
         Some((&VERSION, body)) => Ok(Bytes::copy_from_slice(body)),
-        Some((&version, _)) if version > VERSION => Err(MetadataError::Newer(version.into())),
+        Some((&version, _)) if version > VERSION => Err(MetadataError::NewerFormat(version.into())),
         _ => Err(damaged()),
     }
 }
 
 fn decode_identity(body: &[u8]) -> Result<IdentityFile, MetadataError> {
     IdentityFile::decode(body).map_err(|error| match error {
-        IdentityFileError::Newer { found } => MetadataError::Newer(found),
+        IdentityFileError::Newer { found } => MetadataError::NewerFormat(found),
         IdentityFileError::Damaged(what) => MetadataError::Damaged(format!("in its identity {what}")),
     })
 }
@@ -307,11 +305,11 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::log_view::sample::at;
+    use crate::log_view::sample::pos;
 
     fn record(index: u64, bytes: usize) -> MembershipRecord {
         MembershipRecord {
-            position: at(1, index),
+            position: pos(1, index),
             membership: vec![u8::try_from(index).unwrap(); bytes].into(),
         }
     }
@@ -327,7 +325,7 @@ mod tests {
             ..StoreMetadata::default()
         };
         let id = SnapshotId {
-            last: Some(at(2, 3)),
+            last: Some(pos(2, 3)),
             bytes: 99,
             crc: 5,
         };
@@ -381,7 +379,7 @@ mod tests {
         }
         let newer = [2, b'x'];
         let newer = [&newer[..], &crc32fast::hash(&newer).to_be_bytes()].concat();
-        assert!(matches!(unframe(&newer), Err(MetadataError::Newer(2))));
+        assert!(matches!(unframe(&newer), Err(MetadataError::NewerFormat(2))));
     }
 
     #[test]

@@ -6,14 +6,14 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::directory::Directory;
-use super::replacement::{NEXT, REPLACED_PREFIX, UNFINISHED};
+use super::directory::DirectoryPaths;
+use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, REPLACED_PREFIX};
 use crate::error::OpenError;
 
 /// Fails if `root` holds no replica data and a directory above or directly below it does. Changes nothing.
-pub(super) fn reject(root: &Path) -> Result<(), OpenError> {
-    // `next.tmp` (`UNFINISHED`), where new contents are staged, is always inside a data directory.
-    if holds_data(root) || root.ends_with(UNFINISHED) {
+pub(super) fn fail_if_data_is_in_ancestor_or_child(root: &Path) -> Result<(), OpenError> {
+    // `next.tmp`, where new contents are staged, is always inside a data directory.
+    if holds_data(root) || root.ends_with(NEXT_TMP_DIR) {
         return Ok(());
     }
     let Some(found) = data_directory_around(root) else {
@@ -39,7 +39,7 @@ pub fn data_directory_around(root: &Path) -> Option<PathBuf> {
     let below = entries.filter_map(|entry| {
         let name = entry.file_name().to_string_lossy().into_owned();
         // Skip the store's own subdirectories for staged and replaced contents.
-        let is_own = name == NEXT || name == UNFINISHED || name.starts_with(REPLACED_PREFIX);
+        let is_own = name == NEXT_DIR || name == NEXT_TMP_DIR || name.starts_with(REPLACED_PREFIX);
         (!is_own).then(|| entry.path())
     });
     let resolved = resolve(root)?;
@@ -59,15 +59,14 @@ fn resolve(path: &Path) -> Option<PathBuf> {
 /// Whether `root` belongs to a cluster, or a restore into it was interrupted.
 fn holds_data(root: &Path) -> bool {
     let has_cluster = |root: &Path| {
-        let directory = Directory::at(root);
+        let directory = DirectoryPaths::new(root);
         match directory.read_identity() {
             Ok(Some(file)) => file.identity.is_some(),
-            // IDENTITY may be lost, or belong to another program such as RocksDB, so look for the metadata
-            // db.
+            // IDENTITY may be lost, or belong to another program such as RocksDB, so look for sled.
             Ok(None) | Err(_) => directory.metadata.exists(),
         }
     };
-    has_cluster(root) || has_cluster(&root.join(NEXT)) || has_cluster(&root.join(UNFINISHED))
+    has_cluster(root) || has_cluster(&root.join(NEXT_DIR)) || has_cluster(&root.join(NEXT_TMP_DIR))
 }
 
 #[cfg(test)]
@@ -92,7 +91,7 @@ mod tests {
     async fn open(root: &Path) -> Result<bool, String> {
         let opened = DiskStore::open(root, DiskOptions::default()).await;
         let store = opened.map_err(|error| format!("{error:?}"))?;
-        let has_identity = store.facts().identity.is_some();
+        let has_identity = store.metadata().identity.is_some();
         store.close().await;
         Ok(has_identity)
     }

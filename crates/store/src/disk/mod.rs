@@ -23,4 +23,4 @@ pub use misplaced::data_directory_around;
 pub use offline::{DirectoryContents, OfflineDirectory};
 pub use options::DiskOptions;
 pub use staging::NewDirectory;
-pub use store::{DiskStore, catches_panics};
+pub use store::{DiskStore, current_thread_catches_panics};

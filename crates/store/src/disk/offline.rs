@@ -7,7 +7,7 @@ use std::path::Path;
 use quorate_host::entropy;
 use quorate_types::Incarnation;
 
-use super::directory::{Directory, Lock, sync_directory};
+use super::directory::{DirectoryLock, DirectoryPaths, sync_directory};
 use super::misplaced;
 use super::open::{CheckedDirectory, check_directory};
 use super::options::DiskOptions;
@@ -23,8 +23,8 @@ use crate::store::LogState;
 /// start, and leaves the data unchanged.
 #[derive(Debug)]
 pub struct OfflineDirectory {
-    directory: Directory,
-    lock: Lock,
+    directory: DirectoryPaths,
+    lock: DirectoryLock,
     contents: DirectoryContents,
 }
 
@@ -47,8 +47,8 @@ impl OfflineDirectory {
     /// Locks the directory, and reads and checks all of it. Blocks. Fails if the directory has no data, is in
     /// use or is damaged. A missing or empty directory is left untouched.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
-        misplaced::reject(root)?; // Fails if the data is in a directory above or just below `root`.
-        let layout = Directory::at(root);
+        misplaced::fail_if_data_is_in_ancestor_or_child(root)?;
+        let layout = DirectoryPaths::new(root);
         // `next` holds the new contents of a replacement that was interrupted.
         let parts = [layout.identity, layout.metadata, root.join("next")];
         if !parts.iter().any(|part| part.exists()) {
@@ -64,16 +64,16 @@ impl OfflineDirectory {
         }
         let (directory, lock) = prepare_directory(root)?;
         let CheckedDirectory {
-            known,
+            identity_file,
             log,
             snapshots,
             memberships,
             ..
         } = check_directory(&directory, DiskOptions::default())?;
-        let known = known.unwrap_or_default(); // The contents of the identity file.
+        let identity_file = identity_file.unwrap_or_default();
         let contents = DirectoryContents {
-            identity: known.identity,
-            boots: known.boots,
+            identity: identity_file.identity,
+            boots: identity_file.boots,
             log: log.view.state(),
             snapshot: snapshots.newest.map(|(snapshot, _)| snapshot),
             memberships,
@@ -93,14 +93,14 @@ impl OfflineDirectory {
 
     /// Starts a replacement for this directory, with a new `identity` and copies of the log and snapshots.
     /// Blocks. Fails with the operating system's error, such as a full disk. The existing data is unchanged.
-    pub fn renew(self, identity: &Identity) -> Result<NewDirectory, OpenError> {
+    pub fn stage_copy(self, identity: &Identity) -> Result<NewDirectory, OpenError> {
         let file = IdentityFile {
             incarnation: identity.incarnation,
             identity: Some(identity.clone()),
             boots: self.contents.boots,
         };
         let from = self.directory;
-        NewDirectory::fill(&from.root, self.lock, file, |to| {
+        NewDirectory::stage(&from.root, self.lock, file, |to| {
             copy_all(&from.log, &to.log, |_| true, copy)?;
             let is_snapshot = |path: &Path| path.extension().is_some_and(|extension| extension == "snap");
             copy_all(&from.snapshots, &to.snapshots, is_snapshot, |from, to| {
@@ -112,12 +112,12 @@ impl OfflineDirectory {
 
     /// Starts an empty replacement for this directory. Blocks. Fails with the operating system's error; the
     /// existing data is unchanged.
-    pub fn clear(self) -> Result<NewDirectory, OpenError> {
+    pub fn stage_empty(self) -> Result<NewDirectory, OpenError> {
         let file = IdentityFile {
             incarnation: Incarnation(entropy::random_u128()),
             ..IdentityFile::default()
         };
-        NewDirectory::fill(&self.directory.root, self.lock, file, |_| Ok(()))
+        NewDirectory::stage(&self.directory.root, self.lock, file, |_| Ok(()))
     }
 }
 

@@ -8,16 +8,16 @@ use std::time::Duration;
 use quorate_host::entropy;
 use quorate_types::{Incarnation, Position};
 
-use super::directory::{Directory, Lock, replace_file};
-use super::files::{FilesState, Shared};
-use super::inspect::{Inspected, inspect};
+use super::directory::{DirectoryLock, DirectoryPaths, replace_file};
+use super::files::{FilesState, SharedMetadata};
+use super::inspect::{LogScan, inspect};
 use super::log::DiskLog;
 use super::metadata_db::{
     DurableSled, MetadataError, StoredMetadata, encode_metadata, encode_snapshot, set_aside,
 };
 use super::misplaced;
 use super::options::DiskOptions;
-use super::permissions::is_open_to_all;
+use super::permissions::any_user_can_enter;
 use super::replacement::prepare_directory;
 use super::snapshot_dir::{SnapshotFiles, SnapshotScan, position_of, scan};
 use crate::error::{OpenError, SnapshotError};
@@ -29,7 +29,7 @@ use crate::store::LogState;
 
 /// An open data directory whose contents are durable.
 pub(super) struct OpenedDirectory {
-    pub(super) lock: Lock,
+    pub(super) lock: DirectoryLock,
     pub(super) view: LogView,
     pub(super) log: DiskLog,
     pub(super) files_state: FilesState,
@@ -44,16 +44,16 @@ enum OpenedMetadata {
 
 /// The checked contents of a directory, before anything is modified.
 pub(super) struct CheckedDirectory {
-    /// The identity and boot count. `None` in a new directory.
-    pub(super) known: Option<IdentityFile>,
-    pub(super) log: Inspected,
+    /// `None` in a new directory.
+    pub(super) identity_file: Option<IdentityFile>,
+    pub(super) log: LogScan,
     pub(super) snapshots: SnapshotScan,
     pub(super) memberships: Vec<MembershipRecord>,
     sled: Result<DurableSled, String>,
 }
 
 pub(super) fn check_directory(
-    directory: &Directory,
+    directory: &DirectoryPaths,
     options: DiskOptions,
 ) -> Result<CheckedDirectory, OpenError> {
     let file = directory.read_identity()?;
@@ -61,19 +61,19 @@ pub(super) fn check_directory(
         OpenedMetadata::Opened(sled, stored) => (Ok(sled), *stored),
         OpenedMetadata::Damaged(why) => (Err(why), StoredMetadata::default()),
     };
-    let known = reconcile(directory, file.as_ref(), stored.identity.take())?;
-    let was_opened = known.as_ref().is_some_and(|known| known.boots > 0);
+    let identity_file = merge_identity_copies(directory, file.as_ref(), stored.identity.take())?;
+    let was_opened = identity_file.as_ref().is_some_and(|file| file.boots > 0);
     let log = inspect(&directory.log, was_opened, options.tail_bytes)?;
     let snapshots = scan(&directory.snapshots)
         .map_err(|error| OpenError::io("reading the snapshots in", &directory.snapshots, error))?;
-    if known.is_none() && (log.view.state() != LogState::default() || !snapshots.is_empty()) {
+    if identity_file.is_none() && (log.view.state() != LogState::default() || !snapshots.is_empty()) {
         return Err(OpenError::IdentityMissing {
             path: directory.root.clone(),
         });
     }
     check_snapshots(directory, log.view.state(), &snapshots, stored.snapshot)?;
     Ok(CheckedDirectory {
-        known,
+        identity_file,
         log,
         snapshots,
         memberships: stored.memberships,
@@ -83,12 +83,11 @@ pub(super) fn check_directory(
 
 /// Opens the directory and increments its boot count.
 pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<OpenedDirectory, OpenError> {
-    // Fail if `root` is empty but an ancestor or a child has replica data, which suggests a wrong path.
-    misplaced::reject(root)?;
+    misplaced::fail_if_data_is_in_ancestor_or_child(root)?;
     let (directory, lock) = prepare_directory(root)?;
     let CheckedDirectory {
-        known,
-        log: Inspected {
+        identity_file,
+        log: LogScan {
             view,
             index,
             unfinished,
@@ -98,7 +97,7 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
         sled,
     } = check_directory(&directory, options)?;
 
-    if is_open_to_all(root) && is_open_to_all(&directory.log) {
+    if any_user_can_enter(root) && any_user_can_enter(&directory.log) {
         tracing::warn!(path = %root.display(), "other users can read the data directory; restrict it with chmod 700");
     }
 
@@ -134,7 +133,7 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
         incarnation,
         identity,
         boots,
-    } = known.unwrap_or_else(fresh);
+    } = identity_file.unwrap_or_else(fresh);
     let metadata = StoreMetadata {
         incarnation,
         identity,
@@ -145,11 +144,11 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
     save_metadata(&directory, &sled, &metadata)?;
     if let Some(newest) = &newest {
         let saved = sled.write(encode_snapshot(newest.id));
-        saved.map_err(|error| OpenError::io("writing facts to", &directory.metadata, error))?;
+        saved.map_err(|error| OpenError::io("writing metadata to", &directory.metadata, error))?;
     }
-    let shared = Arc::new(Shared::default());
+    let shared = Arc::new(SharedMetadata::default());
     shared.set_metadata(metadata.clone());
-    shared.set_newest(newest);
+    shared.set_newest_snapshot(newest);
     let files_state = FilesState {
         sled,
         snapshots: files,
@@ -169,14 +168,14 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
     })
 }
 
-fn open_metadata(directory: &Directory) -> Result<OpenedMetadata, OpenError> {
+fn open_metadata(directory: &DirectoryPaths) -> Result<OpenedMetadata, OpenError> {
     let opened = DurableSled::open(&directory.metadata).and_then(|sled| {
         let stored = sled.load()?;
         Ok(OpenedMetadata::Opened(sled, Box::new(stored)))
     });
     match opened {
         Ok(metadata) => Ok(metadata),
-        Err(MetadataError::Newer(found)) => Err(OpenError::NewerFormat {
+        Err(MetadataError::NewerFormat(found)) => Err(OpenError::NewerFormat {
             path: directory.metadata.clone(),
             found,
             supported: DIRECTORY_FORMAT,
@@ -187,8 +186,8 @@ fn open_metadata(directory: &Directory) -> Result<OpenedMetadata, OpenError> {
 }
 
 /// Merges the identity and boot count from `IDENTITY` and from sled. Fails if the identities differ.
-fn reconcile(
-    directory: &Directory,
+fn merge_identity_copies(
+    directory: &DirectoryPaths,
     file: Option<&IdentityFile>,
     stored: Option<IdentityFile>,
 ) -> Result<Option<IdentityFile>, OpenError> {
@@ -226,7 +225,7 @@ fn reconcile(
 /// Checks that no data was lost with a damaged or missing snapshot. The log must reach back to an intact
 /// snapshot or to the beginning, and forward to the last entry that the lost snapshot covered.
 fn check_snapshots(
-    directory: &Directory,
+    directory: &DirectoryPaths,
     log: LogState,
     scan: &SnapshotScan,
     manifest: Option<SnapshotId>,
@@ -262,7 +261,7 @@ fn check_snapshots(
     check_loss(&directory.snapshots, what, covered)
 }
 
-fn rebuild_metadata(directory: &Directory, why: &str) -> Result<DurableSled, OpenError> {
+fn rebuild_metadata(directory: &DirectoryPaths, why: &str) -> Result<DurableSled, OpenError> {
     let io_error = |error| OpenError::io("rebuilding", &directory.metadata, error);
     let aside = set_aside(&directory.metadata).map_err(io_error)?;
     tracing::warn!(
@@ -277,7 +276,7 @@ fn rebuild_metadata(directory: &Directory, why: &str) -> Result<DurableSled, Ope
 }
 
 fn save_metadata(
-    directory: &Directory,
+    directory: &DirectoryPaths,
     sled: &DurableSled,
     metadata: &StoreMetadata,
 ) -> Result<(), OpenError> {

@@ -24,8 +24,7 @@ pub(super) fn create_new(path: &Path) -> io::Result<File> {
     options().read(true).create_new(true).open(path)
 }
 
-/// Whether all users may enter this directory.
-pub(super) fn is_open_to_all(path: &Path) -> bool {
+pub(super) fn any_user_can_enter(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o001 != 0)
 }
 

@@ -44,7 +44,6 @@ pub(super) enum Record {
 pub(super) struct UnknownKind(pub(super) u8);
 
 impl Record {
-    /// Appends the record to `out`.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
         match self {
@@ -86,12 +85,12 @@ impl Record {
     /// `InvalidData` if it is damaged.
     pub(super) fn decode(input: impl Read) -> io::Result<Result<Self, UnknownKind>> {
         let crc = crc32fast::Hasher::new();
-        let mut fields = Fields { input, crc };
+        let mut fields = FieldReader { input, crc };
         let record = match u32::from_be_bytes(fields.array()?) {
             0 => Ok(Self::Vote(fields.vote()?)),
             1 => fields.entry()?.map(Self::Entry),
             2 => Ok(Self::Commit(fields.position()?)),
-            3 => Ok(Self::TruncateAfter(fields.optional(Fields::position)?)),
+            3 => Ok(Self::TruncateAfter(fields.optional(FieldReader::position)?)),
             4 => Ok(Self::PurgeUpto(fields.position()?)),
             5 => Ok(Self::Checkpoint(fields.checkpoint()?)),
             _ => return Err(damaged("a record has an invalid type")),
@@ -140,12 +139,12 @@ fn put_optional<T>(out: &mut Vec<u8>, value: Option<T>, put: fn(&mut Vec<u8>, T)
 }
 
 /// Reads the fields of one record, and computes their checksum.
-struct Fields<R> {
+struct FieldReader<R> {
     input: R,
     crc: crc32fast::Hasher,
 }
 
-impl<R: Read> Fields<R> {
+impl<R: Read> FieldReader<R> {
     fn fill(&mut self, bytes: &mut [u8]) -> io::Result<()> {
         self.input.read_exact(bytes)?;
         self.crc.update(bytes);
@@ -242,7 +241,7 @@ mod tests {
 
     use super::*;
     use crate::log_view::ENTRY_OVERHEAD_BYTES;
-    use crate::log_view::sample::{at, entry};
+    use crate::log_view::sample::{entry, pos};
 
     /// Where an entry's record has the payload's kind, length and their checksum.
     const PAYLOAD_HEAD: Range<usize> = 28..37;
@@ -273,9 +272,9 @@ mod tests {
         };
         let state = LogState {
             vote: Some(vote),
-            last: Some(at(3, 7)),
-            committed: Some(at(2, 6)),
-            purged: Some(at(1, 4)),
+            last: Some(pos(3, 7)),
+            committed: Some(pos(2, 6)),
+            purged: Some(pos(1, 4)),
         };
         // Computed independently, with Python's struct and zlib.
         let cases = [
@@ -289,12 +288,12 @@ mod tests {
                 "000000000000000000000002000000000000000501000000004f81d165",
             ),
             (
-                Record::Commit(at(3, 7)),
+                Record::Commit(pos(3, 7)),
                 "0000000200000000000000030000000000000001000000000000000700000000ca938bd0",
             ),
             (Record::TruncateAfter(None), "000000030000000000ed0fa4de"),
             (
-                Record::PurgeUpto(at(3, 7)),
+                Record::PurgeUpto(pos(3, 7)),
                 "0000000400000000000000030000000000000001000000000000000700000000a148e776",
             ),
             (

@@ -15,47 +15,47 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::directory::{Directory, Lock, make_directory, sync_directory};
+use super::directory::{DirectoryLock, DirectoryPaths, make_directory, sync_directory};
 use super::permissions;
 use crate::error::OpenError;
 use crate::identity::IdentityFile;
 
-pub(super) const UNFINISHED: &str = "next.tmp";
-pub(super) const NEXT: &str = "next";
+pub(super) const NEXT_TMP_DIR: &str = "next.tmp";
+pub(super) const NEXT_DIR: &str = "next";
 pub(super) const REPLACED_PREFIX: &str = "before-";
-/// The top-level entries of a data directory. `IDENTITY` moves last, because a resumed move reads the name of
-/// the `before-*` directory from `next/IDENTITY`. `facts.sled` is the metadata database.
-pub(super) const PARTS: [&str; 4] = ["log", "snapshots", "facts.sled", "IDENTITY"];
+/// `IDENTITY` moves last, because a resumed move reads the name of the `before-*` directory from
+/// `next/IDENTITY`. `facts.sled` is the metadata database.
+pub(super) const TOP_LEVEL_ENTRIES: [&str; 4] = ["log", "snapshots", "facts.sled", "IDENTITY"];
 
 /// Creates and locks the directory, completes any interrupted replacement, and creates the subdirectories.
-pub(super) fn prepare_directory(root: &Path) -> Result<(Directory, Lock), OpenError> {
-    let directory = Directory::at(root);
+pub(super) fn prepare_directory(root: &Path) -> Result<(DirectoryPaths, DirectoryLock), OpenError> {
+    let directory = DirectoryPaths::new(root);
     make_directory(root)?;
-    let lock = Lock::take(root)?;
-    recover(&directory)?;
+    let lock = DirectoryLock::acquire(root)?;
+    resume_replacement(&directory)?;
     make_directory(&directory.log)?;
     make_directory(&directory.snapshots)?;
     Ok((directory, lock))
 }
 
 /// Moves a complete `next` into place and discards a `next.tmp`. Call it under the lock, before any read.
-pub(super) fn recover(directory: &Directory) -> Result<(), OpenError> {
-    let (next, unfinished) = (directory.root.join(NEXT), directory.root.join(UNFINISHED));
+pub(super) fn resume_replacement(directory: &DirectoryPaths) -> Result<(), OpenError> {
+    let (next, next_tmp) = (directory.root.join(NEXT_DIR), directory.root.join(NEXT_TMP_DIR));
     if next.exists() {
-        match Directory::at(&next).read_identity()? {
+        match DirectoryPaths::new(&next).read_identity()? {
             Some(file) => _ = replace(&directory.root, &next, &file)?,
             // `IDENTITY` moves last, so the replacement is already complete.
-            None => remove(&next)?,
+            None => remove_tree(&next)?,
         }
     }
-    if !unfinished.exists() {
+    if !next_tmp.exists() {
         return Ok(());
     }
     if !directory.identity.exists() && !directory.metadata.exists() {
         let path = directory.root.clone();
         return Err(OpenError::HalfRestored { path });
     }
-    remove(&unfinished)
+    remove_tree(&next_tmp)
 }
 
 /// Moves the parts of `next` into place, and the existing ones aside. Skips parts that have already moved.
@@ -64,11 +64,11 @@ pub(super) fn replace(root: &Path, next: &Path, new: &IdentityFile) -> Result<Op
         Some(identity) => format!("{REPLACED_PREFIX}{}", identity.cluster),
         None => format!("{REPLACED_PREFIX}{}", new.incarnation),
     });
-    for part in PARTS {
+    for part in TOP_LEVEL_ENTRIES {
         let (from, to) = (next.join(part), root.join(part));
         move_part(root, &from, &to, &aside).map_err(|error| OpenError::io("replacing", &to, error))?;
     }
-    remove(next)?;
+    remove_tree(next)?;
     Ok(aside.exists().then_some(aside))
 }
 
@@ -86,7 +86,7 @@ fn move_part(root: &Path, from: &Path, to: &Path, aside: &Path) -> io::Result<()
     sync_directory(root)
 }
 
-pub(super) fn remove(path: &Path) -> Result<(), OpenError> {
+pub(super) fn remove_tree(path: &Path) -> Result<(), OpenError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(OpenError::io("removing", path, error)),
         _ => Ok(()),

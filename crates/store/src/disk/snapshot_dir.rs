@@ -10,18 +10,18 @@ use super::directory::sync_directory;
 use crate::error::SnapshotError;
 use crate::snapshot::{ReadError, Snapshot, verify};
 
-/// A file is flushed after this many written bytes.
-pub(super) const FLUSH_BYTES: u64 = 4 * 1024 * 1024;
+pub(super) const SYNC_EVERY_BYTES: u64 = 4 * 1024 * 1024;
 pub(super) const READ_BUFFER_BYTES: usize = 256 * 1024;
+pub(super) const NO_TRANSFER: u64 = 0;
 
 /// The snapshot directory, owned by the thread that reads and writes snapshot files.
 pub(super) struct SnapshotFiles {
     pub(super) directory: PathBuf,
     pub(super) newest: Option<PathBuf>,
-    /// The last handle number issued. It identifies temporary files and incoming transfers.
-    last_handle: u64,
-    /// The handle number of the snapshot transfer that is being received, or 0.
-    pub(super) inbox: u64,
+    /// The last id that was issued to a temporary file or an incoming transfer. Ids start at 1.
+    last_id: u64,
+    /// The id of the snapshot transfer that is being received, or [`NO_TRANSFER`].
+    pub(super) current_transfer: u64,
 }
 
 #[derive(Default)]
@@ -41,7 +41,7 @@ pub(super) fn scan(directory: &Path) -> io::Result<SnapshotScan> {
             Some("tmp") => scan.stale.push(path),
             Some("snap") => match verify(BufReader::with_capacity(READ_BUFFER_BYTES, File::open(&path)?)) {
                 Ok(snapshot) => scan.add(snapshot, path),
-                Err(ReadError::Bad(error)) => scan.damaged.push((path, error)),
+                Err(ReadError::Invalid(error)) => scan.damaged.push((path, error)),
                 Err(ReadError::Io(error)) => return Err(error),
             },
             // A partial transfer is checked when it resumes.
@@ -83,14 +83,14 @@ impl SnapshotFiles {
         Ok(Self {
             directory,
             newest: scan.newest.as_ref().map(|(_, path)| path.clone()),
-            last_handle: 0,
-            inbox: 0,
+            last_id: 0,
+            current_transfer: NO_TRANSFER,
         })
     }
 
-    pub(super) fn next_handle(&mut self) -> u64 {
-        self.last_handle += 1;
-        self.last_handle
+    pub(super) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 }
 

@@ -1,26 +1,25 @@
 //! Builds new contents for a data directory, which [`super::replacement`] then swaps in. The contents are
-//! built in `next.tmp` (`UNFINISHED`), which is renamed to `next` when complete. Then each top-level entry
-//! (`PARTS`) moves into place, and the old entry moves to a `before-*` directory.
+//! built in `next.tmp`, which is renamed to `next` when complete.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::directory::{Directory, Lock, make_directory, replace_file, sync_directory};
+use super::directory::{DirectoryLock, DirectoryPaths, make_directory, replace_file, sync_directory};
 use super::options::DiskOptions;
-use super::replacement::{NEXT, UNFINISHED, remove, replace};
+use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, remove_tree, replace};
 use super::store::DiskStore;
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
 
 /// Entries that an empty directory may have: leftovers of an earlier attempt, and `lost+found`.
-const IGNORED_ENTRIES: [&str; 3] = ["LOCK", UNFINISHED, "lost+found"];
+const IGNORED_ENTRIES: [&str; 3] = ["LOCK", NEXT_TMP_DIR, "lost+found"];
 
 /// A data directory that is being built. If it is dropped before [`finish`](Self::finish), it is removed.
 #[derive(Debug)]
 pub struct NewDirectory {
     root: PathBuf,
     identity: IdentityFile,
-    lock: Option<Lock>,
+    lock: Option<DirectoryLock>,
 }
 
 impl NewDirectory {
@@ -29,7 +28,7 @@ impl NewDirectory {
     pub fn begin(root: &Path, identity: &Identity) -> Result<Self, OpenError> {
         check_empty(root)?;
         make_directory(root)?;
-        let lock = Lock::take(root)?;
+        let lock = DirectoryLock::acquire(root)?;
         // Another process may have filled it before the lock was taken.
         check_empty(root)?;
         let file = IdentityFile {
@@ -37,23 +36,23 @@ impl NewDirectory {
             identity: Some(identity.clone()),
             boots: 0,
         };
-        Self::fill(root, lock, file, |_| Ok(()))
+        Self::stage(root, lock, file, |_| Ok(()))
     }
 
     /// Starts a directory next to the current contents of `root`, and lets `copy` fill it.
-    pub(super) fn fill(
+    pub(super) fn stage(
         root: &Path,
-        lock: Lock,
+        lock: DirectoryLock,
         identity: IdentityFile,
-        copy: impl FnOnce(&Directory) -> Result<(), OpenError>,
+        copy: impl FnOnce(&DirectoryPaths) -> Result<(), OpenError>,
     ) -> Result<Self, OpenError> {
         let new = Self {
             root: root.to_owned(),
             identity,
             lock: Some(lock),
         };
-        let directory = Directory::at(&new.path());
-        remove(&directory.root)?;
+        let directory = DirectoryPaths::new(&new.path());
+        remove_tree(&directory.root)?;
         for path in [&directory.root, &directory.log, &directory.snapshots] {
             make_directory(path)?;
         }
@@ -64,7 +63,7 @@ impl NewDirectory {
     }
 
     fn path(&self) -> PathBuf {
-        self.root.join(UNFINISHED)
+        self.root.join(NEXT_TMP_DIR)
     }
 
     /// Opens the new directory as a store, to fill it. Close the store before [`finish`](Self::finish).
@@ -76,7 +75,7 @@ impl NewDirectory {
     /// any. After [`OpenError::HalfReplaced`], the next opening completes the replacement. After any other
     /// error, nothing has changed.
     pub fn finish(mut self) -> Result<Option<PathBuf>, OpenError> {
-        let (from, next) = (self.path(), self.root.join(NEXT));
+        let (from, next) = (self.path(), self.root.join(NEXT_DIR));
         sync_directory(&from)
             .and_then(|()| fs::rename(&from, &next))
             .map_err(|error| OpenError::io("renaming", &from, error))?;
@@ -95,7 +94,7 @@ impl Drop for NewDirectory {
     fn drop(&mut self) {
         // Nothing is left after `finish`. If the removal fails, the next attempt repeats it.
         if self.lock.is_some() {
-            let _ = remove(&self.path());
+            let _ = remove_tree(&self.path());
         }
     }
 }
@@ -126,7 +125,7 @@ mod tests {
     use quorate_types::{ClusterId, Incarnation, MemberName, NodeId};
 
     use super::*;
-    use crate::disk::replacement::{PARTS, prepare_directory, recover};
+    use crate::disk::replacement::{TOP_LEVEL_ENTRIES, prepare_directory, resume_replacement};
 
     fn identity(cluster: u128) -> Identity {
         Identity {
@@ -146,11 +145,10 @@ mod tests {
         fs::read_to_string(directory.join(name).join("marker")).unwrap_or_default()
     }
 
-    /// A directory with old parts, and a complete `next`.
     fn write_old_and_next(root: &Path) {
-        for name in &PARTS[..3] {
+        for name in &TOP_LEVEL_ENTRIES[..3] {
             write_marker(root, name, "old");
-            write_marker(&root.join(NEXT), name, "new");
+            write_marker(&root.join(NEXT_DIR), name, "new");
         }
         let file = |identity: Identity| IdentityFile {
             incarnation: identity.incarnation,
@@ -158,40 +156,40 @@ mod tests {
             boots: 1,
         };
         fs::write(root.join("IDENTITY"), file(identity(1)).encode()).unwrap();
-        fs::write(root.join(NEXT).join("IDENTITY"), file(identity(2)).encode()).unwrap();
+        fs::write(root.join(NEXT_DIR).join("IDENTITY"), file(identity(2)).encode()).unwrap();
     }
 
     /// Covers every state that a crash between two renames can leave.
     #[test]
     fn interrupted_replacement_resumes_at_any_step() {
-        let moves = PARTS.len() * 2;
+        let moves = TOP_LEVEL_ENTRIES.len() * 2;
         for done in 0..=moves {
             let dir = tempfile::tempdir().unwrap();
             let root = dir.path();
             write_old_and_next(root);
             let aside = root.join(format!("before-{}", ClusterId(2)));
             for step in 0..done {
-                let part = PARTS[step / 2];
+                let part = TOP_LEVEL_ENTRIES[step / 2];
                 fs::create_dir_all(&aside).unwrap();
                 match step % 2 {
                     0 => fs::rename(root.join(part), aside.join(part)).unwrap(),
-                    _ => fs::rename(root.join(NEXT).join(part), root.join(part)).unwrap(),
+                    _ => fs::rename(root.join(NEXT_DIR).join(part), root.join(part)).unwrap(),
                 }
             }
-            let directory = Directory::at(root);
+            let directory = DirectoryPaths::new(root);
             for _ in 0..2 {
-                recover(&directory).unwrap();
-                for name in &PARTS[..3] {
+                resume_replacement(&directory).unwrap();
+                for name in &TOP_LEVEL_ENTRIES[..3] {
                     assert_eq!(
                         (marker(root, name), marker(&aside, name)),
                         ("new".into(), "old".into()),
                         "{done} renames"
                     );
                 }
-                let read = |at: &Path| Directory::at(at).read_identity().unwrap().unwrap().identity;
+                let read = |at: &Path| DirectoryPaths::new(at).read_identity().unwrap().unwrap().identity;
                 assert_eq!(read(root), Some(identity(2)), "{done} renames");
                 assert_eq!(read(&aside), Some(identity(1)), "{done} renames");
-                assert!(!root.join(NEXT).exists(), "{done} renames");
+                assert!(!root.join(NEXT_DIR).exists(), "{done} renames");
             }
         }
     }
@@ -205,21 +203,21 @@ mod tests {
             incarnation: Incarnation(7),
             ..IdentityFile::default()
         };
-        fs::write(root.join(NEXT).join("IDENTITY"), empty.encode()).unwrap();
-        recover(&Directory::at(root)).unwrap();
+        fs::write(root.join(NEXT_DIR).join("IDENTITY"), empty.encode()).unwrap();
+        resume_replacement(&DirectoryPaths::new(root)).unwrap();
         let aside = root.join(format!("before-{}", Incarnation(7)));
         assert_eq!(
             (marker(root, "log"), marker(&aside, "log")),
             ("new".into(), "old".into())
         );
-        assert_eq!(Directory::at(root).read_identity().unwrap(), Some(empty));
+        assert_eq!(DirectoryPaths::new(root).read_identity().unwrap(), Some(empty));
     }
 
     #[test]
     fn interrupted_restore_fails_to_open_and_its_staging_directory_is_discarded() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("data");
-        fs::create_dir_all(root.join(UNFINISHED)).unwrap();
+        fs::create_dir_all(root.join(NEXT_TMP_DIR)).unwrap();
         let error = prepare_directory(&root).unwrap_err().to_string();
         assert!(error.contains("was interrupted"), "{error}");
         let new = NewDirectory::begin(&root, &identity(1)).unwrap();
@@ -228,11 +226,11 @@ mod tests {
             "root is locked"
         );
         drop(new);
-        assert!(!root.join(UNFINISHED).exists(), "drop removes next.tmp");
-        fs::create_dir(root.join(UNFINISHED)).unwrap();
+        assert!(!root.join(NEXT_TMP_DIR).exists(), "drop removes next.tmp");
+        fs::create_dir(root.join(NEXT_TMP_DIR)).unwrap();
         write_old_and_next(&root);
-        recover(&Directory::at(&root)).unwrap();
-        assert!(!root.join(UNFINISHED).exists(), "recovery removes next.tmp");
+        resume_replacement(&DirectoryPaths::new(&root)).unwrap();
+        assert!(!root.join(NEXT_TMP_DIR).exists(), "recovery removes next.tmp");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use quorate_host::BoxFuture;
 use quorate_types::Position;
 use tokio::sync::{oneshot, watch};
 
-use super::files::{self, Files, Shared};
+use super::files::{self, FilesThread, SharedMetadata};
 use super::open::{self, OpenedDirectory, open_directory};
 use super::options::DiskOptions;
 use super::{metadata_db, snapshots};
@@ -21,9 +21,9 @@ use crate::error::{OpenError, StoreError, StoreFault};
 use crate::identity::Identity;
 use crate::log_queue::LogQueue;
 use crate::metadata::StoreMetadata;
-use crate::snapshot::{Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta, SnapshotReader, SnapshotWriter};
-use crate::stats::{Flushes, StoreStats};
-use crate::store::{Done, Entry, LogState, Store, Vote};
+use crate::snapshot::{Snapshot, SnapshotId, SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotWriter};
+use crate::stats::{FlushTimes, StoreStats};
+use crate::store::{Entry, LogState, Store, Vote, WriteCallback};
 
 const LOG_THREAD: &str = "quorate-log";
 const FILES_THREAD: &str = "quorate-files";
@@ -32,7 +32,7 @@ const FILES_THREAD: &str = "quorate-files";
 /// errors or faults, because sled panics on corruption and disk errors. A panic hook that aborts the process
 /// must skip these threads.
 #[must_use]
-pub fn catches_panics() -> bool {
+pub fn current_thread_catches_panics() -> bool {
     let thread = thread::current();
     thread
         .name()
@@ -42,8 +42,8 @@ pub fn catches_panics() -> bool {
 /// A [`Store`] in a data directory. Dropping it without [`Store::close`] blocks until it has closed.
 pub struct DiskStore {
     log_queue: Arc<LogQueue>,
-    files: Files,
-    shared: Arc<Shared>,
+    files: FilesThread,
+    shared: Arc<SharedMetadata>,
     /// Empty once the threads have been joined.
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// No value is ever sent; the channel closes when both threads have exited.
@@ -60,7 +60,7 @@ impl DiskStore {
             .name(LOG_THREAD.to_owned())
             .spawn(move || match open_directory(&thread_path, options) {
                 Err(error) => drop(sender.send(Err(error))),
-                Ok(opened_directory) => serve(opened_directory, |opened| sender.send(opened).is_ok()),
+                Ok(directory) => run_log_thread(directory, |opened| sender.send(opened).is_ok()),
             })
             .map_err(|error| OpenError::io("starting a thread for", &path, error))?;
         match receiver.await {
@@ -94,7 +94,7 @@ impl DiskStore {
 type Opened = Result<(DiskStore, JoinHandle<()>), OpenError>;
 
 /// Starts the files thread, passes the store to the caller of `open`, and then runs as the log thread.
-fn serve(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Opened) -> bool) {
+fn run_log_thread(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Opened) -> bool) {
     let OpenedDirectory {
         lock,
         view,
@@ -106,10 +106,10 @@ fn serve(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Opened) -> 
     let log_queue = Arc::new(LogQueue::new(
         view,
         log.bytes(),
-        Flushes::from_probes(probe_times),
+        FlushTimes::from_probes(probe_times),
     ));
     let shared = Arc::clone(&files_state.shared);
-    let (files, jobs) = Files::new(Arc::clone(&log_queue));
+    let (files, jobs) = FilesThread::new(Arc::clone(&log_queue));
 
     let (running, threads_exited) = watch::channel(());
     let (files_log_queue, files_guards) = (Arc::clone(&log_queue), (Arc::clone(&lock), running.clone()));
@@ -146,23 +146,22 @@ fn serve(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Opened) -> 
 impl Drop for DiskStore {
     fn drop(&mut self) {
         self.log_queue.begin_closing();
-        self.files.end_blocking();
+        self.files.stop_blocking();
         self.join();
     }
 }
 
 impl Store for DiskStore {
-    fn append(&self, entries: Vec<Entry>, done: Done) {
+    fn append(&self, entries: Vec<Entry>, done: WriteCallback) {
         self.log_queue
             .submit(done, |view, sequence| view.append(entries, sequence).map(Some));
     }
 
-    /// Waits until the write queue has capacity.
-    fn room(&self) -> BoxFuture<'_, ()> {
+    fn wait_for_capacity(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.log_queue.wait_for_capacity())
     }
 
-    fn save_vote(&self, vote: Vote, done: Done) {
+    fn save_vote(&self, vote: Vote, done: WriteCallback) {
         self.log_queue
             .submit(done, |view, _| view.save_vote(vote).map(Some));
     }
@@ -171,11 +170,11 @@ impl Store for DiskStore {
         self.log_queue.save_committed(committed);
     }
 
-    fn truncate_after(&self, last: Option<Position>, done: Done) {
+    fn truncate_after(&self, last: Option<Position>, done: WriteCallback) {
         self.log_queue.submit(done, |view, _| view.truncate_after(last));
     }
 
-    fn purge_upto(&self, position: Position, done: Done) {
+    fn purge_upto(&self, position: Position, done: WriteCallback) {
         self.log_queue.submit(done, |view, _| view.purge_upto(position));
     }
 
@@ -194,7 +193,7 @@ impl Store for DiskStore {
     }
 
     fn snapshot(&self) -> Option<Snapshot> {
-        self.shared.newest()
+        self.shared.newest_snapshot()
     }
 
     fn create_snapshot(
@@ -214,15 +213,17 @@ impl Store for DiskStore {
         })
     }
 
-    fn receive_snapshot(&self, id: SnapshotId) -> BoxFuture<'_, Result<Box<dyn SnapshotInbox>, StoreError>> {
+    fn receive_snapshot(
+        &self,
+        id: SnapshotId,
+    ) -> BoxFuture<'_, Result<Box<dyn SnapshotReceiver>, StoreError>> {
         Box::pin(async move {
-            let inbox = snapshots::Inbox::open(self.files.clone(), id).await?;
-            Ok(Box::new(inbox) as Box<dyn SnapshotInbox>)
+            let receiver = snapshots::Receiver::open(self.files.clone(), id).await?;
+            Ok(Box::new(receiver) as Box<dyn SnapshotReceiver>)
         })
     }
 
-    /// Returns the directory's metadata.
-    fn facts(&self) -> StoreMetadata {
+    fn metadata(&self) -> StoreMetadata {
         self.shared.metadata()
     }
 
@@ -232,7 +233,7 @@ impl Store for DiskStore {
             let mut metadata = files_state.metadata.clone();
             if metadata.set_identity(identity)? {
                 open::write_identity(&files_state.identity_path, &files_state.sled, &metadata)
-                    .map_err(|error| files.fail("writing", &files_state.identity_path, error))?;
+                    .map_err(|error| files.fail_store("writing", &files_state.identity_path, error))?;
                 files_state.set_metadata(metadata);
             }
             Ok(())
@@ -251,7 +252,8 @@ impl Store for DiskStore {
             let batch =
                 metadata_db::encode_memberships(&files_state.metadata.memberships, &metadata.memberships);
             let written = files_state.sled.write(batch);
-            written.map_err(|error| files.fail("writing facts", &files_state.identity_path, error))?;
+            written
+                .map_err(|error| files.fail_store("writing metadata", &files_state.identity_path, error))?;
             files_state.set_metadata(metadata);
             Ok(())
         }))
@@ -271,7 +273,7 @@ impl Store for DiskStore {
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.log_queue.begin_closing();
-            self.files.end().await;
+            self.files.stop().await;
             let mut threads_exited = self.threads_exited.clone();
             while threads_exited.changed().await.is_ok() {}
             self.join();

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::error::StoreFault;
 use crate::log_queue::{Batch, Job, LogQueue};
-use crate::log_view::{LogView, Lookup, Write};
+use crate::log_view::{LogView, LogWrite, Lookup};
 use crate::metadata::StoreMetadata;
 use crate::snapshot::Snapshot;
 use crate::store::{Entry, LogState};
@@ -24,7 +24,7 @@ pub struct MemoryDisk {
     changed: Arc<Notify>,
 }
 
-pub(super) const PATH: &str = "/simulated";
+pub(super) const FAKE_PATH: &str = "/simulated";
 
 #[derive(Clone)]
 pub(super) struct DurableState {
@@ -71,8 +71,7 @@ impl MemoryDisk {
         self.crash_keeping(|_| 0, |_| 0);
     }
 
-    /// Like [`crash`](Self::crash), but a random prefix of the writes in flight reaches the disk,
-    /// unacknowledged.
+    /// Like [`Self::crash`], but a random prefix of the writes in flight reaches the disk, unacknowledged.
     pub fn crash_in_flight(&self) {
         self.crash_keeping(random_up_to, |_| 0);
     }
@@ -94,31 +93,31 @@ impl MemoryDisk {
     /// on `source`.
     pub fn copy_from(&self, source: &Self) {
         self.crash();
-        let image = source.lock().durable.clone();
-        self.lock().durable = image;
+        let durable_state = source.lock().durable.clone();
+        self.lock().durable = durable_state;
     }
 
-    /// Simulates a crash. Given the number of pending jobs, `choose` returns how many become durable. Given
-    /// the number of entries in the next job, `tear` returns how many of those become durable.
-    fn crash_keeping(&self, choose: impl Fn(usize) -> usize, tear: impl Fn(usize) -> usize) {
+    /// Simulates a crash. `jobs_kept` picks how many of the pending jobs become durable, and `entries_kept`
+    /// how many of the entries in the job after those.
+    fn crash_keeping(&self, jobs_kept: impl Fn(usize) -> usize, entries_kept: impl Fn(usize) -> usize) {
         let mut state = self.lock();
         if let Some(owner) = state.owner.take() {
             let in_flight = state.in_flight.take();
-            let (queued, committed) = owner.abandon();
+            let (queued, committed) = owner.simulate_crash();
             let committed = committed.or(in_flight.as_ref().and_then(|batch| batch.committed));
             let jobs: Vec<Job> = in_flight
                 .into_iter()
                 .flat_map(|batch| batch.jobs)
                 .chain(queued)
                 .collect();
-            let kept = choose(jobs.len());
+            let kept = jobs_kept(jobs.len());
             for job in jobs.iter().take(kept) {
                 state.durable.log.apply_job(job);
             }
             if let Some(Job::Write(request)) = jobs.get(kept)
-                && let Some(Write::Append(entries)) = &request.write
+                && let Some(LogWrite::Append(entries)) = &request.write
             {
-                let torn = entries[..tear(entries.len())].to_vec();
+                let torn = entries[..entries_kept(entries.len())].to_vec();
                 let replayed = state.durable.log.append(torn, 0);
                 replayed.expect("a prefix of a valid append is valid");
             }
@@ -181,7 +180,7 @@ impl MemoryDisk {
     }
 
     /// Waits until the disk is not stalled, or `owner` no longer has it open.
-    pub(super) async fn ready(&self, owner: &Arc<LogQueue>) {
+    pub(super) async fn wait_while_stalled(&self, owner: &Arc<LogQueue>) {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
@@ -222,7 +221,7 @@ impl DiskState {
     pub(super) fn write(&mut self, batch: &Batch) -> Result<(), StoreFault> {
         let bytes = batch.jobs.iter().map(job_bytes).sum();
         if let Some(cause) = self.write_error(bytes) {
-            return Err(StoreFault::disk("writing the log", Path::new(PATH), cause));
+            return Err(StoreFault::disk("writing the log", Path::new(FAKE_PATH), cause));
         }
         for job in &batch.jobs {
             self.durable.log.apply_job(job);
@@ -238,10 +237,10 @@ impl LogView {
         let Job::Write(request) = job else { return };
         let replayed = match &request.write {
             None => Ok(()),
-            Some(Write::Append(entries)) => self.append(entries.clone(), 0).map(drop),
-            Some(Write::Vote(vote)) => self.save_vote(*vote).map(drop),
-            Some(Write::Truncate { keep, .. }) => self.truncate_after(*keep).map(drop),
-            Some(Write::Purge { upto, .. } | Write::Restart { at: upto, .. }) => {
+            Some(LogWrite::Append(entries)) => self.append(entries.clone(), 0).map(drop),
+            Some(LogWrite::Vote(vote)) => self.save_vote(*vote).map(drop),
+            Some(LogWrite::Truncate { keep, .. }) => self.truncate_after(*keep).map(drop),
+            Some(LogWrite::Purge { upto, .. } | LogWrite::Reset { upto, .. }) => {
                 self.purge_upto(*upto).map(drop)
             }
         };
@@ -252,7 +251,7 @@ impl LogView {
 fn job_bytes(job: &Job) -> usize {
     match job {
         Job::Write(request) => match &request.write {
-            Some(write @ Write::Append(_)) => write.bytes(),
+            Some(write @ LogWrite::Append(_)) => write.bytes(),
             _ => 0,
         },
         Job::Read(_) => 0,

@@ -5,7 +5,7 @@
 //! not simulated (the tests of the disk store cover it), and memory use is not bounded.
 
 mod disk;
-mod host;
+mod handle;
 mod snapshots;
 
 use std::sync::Arc;
@@ -21,24 +21,22 @@ use crate::error::{OpenError, StoreError, StoreFault};
 use crate::identity::Identity;
 use crate::log_queue::{LogQueue, WriterAction};
 use crate::metadata::StoreMetadata;
-use crate::snapshot::{Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta, SnapshotReader, SnapshotWriter};
-use crate::stats::{Flushes, StoreStats};
-use crate::store::{Done, Entry, LogState, Store, Vote};
+use crate::snapshot::{Snapshot, SnapshotId, SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotWriter};
+use crate::stats::{FlushTimes, StoreStats};
+use crate::store::{Entry, LogState, Store, Vote, WriteCallback};
 
 pub use disk::MemoryDisk;
-use host::Host;
-pub use host::MemoryLatency;
-use snapshots::Inboxes;
+use handle::DiskHandle;
+pub use handle::MemoryLatency;
+use snapshots::TransferSlot;
 
 /// A [`Store`] on a simulated [`MemoryDisk`], for tests and simulations.
 ///
 /// It follows the same rules as the real disk store, but uses no threads and no real I/O. A crash loses the
 /// writes that were not yet durable.
 pub struct MemoryStore {
-    /// The simulated disk, with the queue of log writes and the latency settings.
-    host: Host,
-    /// The snapshots that are being received.
-    inboxes: Inboxes,
+    handle: DiskHandle,
+    transfer_slot: TransferSlot,
     flusher: JoinHandle<()>,
 }
 
@@ -51,23 +49,23 @@ impl MemoryStore {
     pub fn open(disk: &MemoryDisk, latency: MemoryLatency) -> Result<Self, OpenError> {
         let mut state = disk.lock();
         if state.owner.is_some() {
-            let path = disk::PATH.into();
+            let path = disk::FAKE_PATH.into();
             return Err(OpenError::Locked { path, pid: None });
         }
         state.durable.metadata.boots += 1;
-        let log_queue = Arc::new(LogQueue::new(state.durable.log.clone(), 0, Flushes::default()));
+        let log_queue = Arc::new(LogQueue::new(state.durable.log.clone(), 0, FlushTimes::default()));
         state.owner = Some(Arc::clone(&log_queue));
         drop(state);
 
-        let host = Host {
+        let handle = DiskHandle {
             disk: disk.clone(),
             log_queue,
             latency,
         };
-        let flusher = tokio::spawn(flush(host.clone()));
+        let flusher = tokio::spawn(run_flusher(handle.clone()));
         Ok(Self {
-            host,
-            inboxes: Inboxes::default(),
+            handle,
+            transfer_slot: TransferSlot::default(),
             flusher,
         })
     }
@@ -76,14 +74,14 @@ impl MemoryStore {
 impl Drop for MemoryStore {
     fn drop(&mut self) {
         self.flusher.abort();
-        if self.host.disk.lock().is_owned_by(&self.host.log_queue) {
-            self.host.disk.crash();
+        if self.handle.disk.lock().is_owned_by(&self.handle.log_queue) {
+            self.handle.disk.crash();
         }
     }
 }
 
-async fn flush(host: Host) {
-    let Host { disk, log_queue, .. } = &host;
+async fn run_flusher(handle: DiskHandle) {
+    let DiskHandle { disk, log_queue, .. } = &handle;
     loop {
         match log_queue.next_action().await {
             WriterAction::Stop => return,
@@ -94,12 +92,12 @@ async fn flush(host: Host) {
                     state.owner = None;
                 }
                 drop(state);
-                return log_queue.closed();
+                return log_queue.mark_closed();
             }
             WriterAction::Batch(batch) => {
                 let began = Instant::now();
                 disk.lock().in_flight = Some(batch);
-                host.wait_for_latency().await;
+                handle.wait_for_latency().await;
                 let mut state = disk.lock();
                 // If the batch is gone, a simulated crash removed it during the wait.
                 let Some(batch) = state.in_flight.take() else {
@@ -121,45 +119,45 @@ async fn flush(host: Host) {
 }
 
 impl Store for MemoryStore {
-    fn append(&self, entries: Vec<Entry>, done: Done) {
-        self.host
+    fn append(&self, entries: Vec<Entry>, done: WriteCallback) {
+        self.handle
             .log_queue
             .submit(done, |view, sequence| view.append(entries, sequence).map(Some));
     }
 
-    fn room(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.host.log_queue.wait_for_capacity())
+    fn wait_for_capacity(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.handle.log_queue.wait_for_capacity())
     }
 
-    fn save_vote(&self, vote: Vote, done: Done) {
-        self.host
+    fn save_vote(&self, vote: Vote, done: WriteCallback) {
+        self.handle
             .log_queue
             .submit(done, |view, _| view.save_vote(vote).map(Some));
     }
 
     fn save_committed(&self, committed: Option<Position>) {
-        self.host.log_queue.save_committed(committed);
+        self.handle.log_queue.save_committed(committed);
     }
 
-    fn truncate_after(&self, last: Option<Position>, done: Done) {
-        self.host
+    fn truncate_after(&self, last: Option<Position>, done: WriteCallback) {
+        self.handle
             .log_queue
             .submit(done, |view, _| view.truncate_after(last));
     }
 
-    fn purge_upto(&self, position: Position, done: Done) {
-        self.host
+    fn purge_upto(&self, position: Position, done: WriteCallback) {
+        self.handle
             .log_queue
             .submit(done, |view, _| view.purge_upto(position));
     }
 
     fn log_state(&self) -> LogState {
-        self.host.log_queue.log_state()
+        self.handle.log_queue.log_state()
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>> {
         Box::pin(async move {
-            match self.host.log_queue.read(from, to, bytes_max)? {
+            match self.handle.log_queue.read(from, to, bytes_max)? {
                 Ok(entries) => Ok(entries),
                 Err(_) => unreachable!("the simulated disk keeps its whole log in memory"),
             }
@@ -167,7 +165,7 @@ impl Store for MemoryStore {
     }
 
     fn snapshot(&self) -> Option<Snapshot> {
-        let state = self.host.disk.lock();
+        let state = self.handle.disk.lock();
         state
             .durable
             .snapshot
@@ -180,33 +178,36 @@ impl Store for MemoryStore {
         meta: SnapshotMeta,
     ) -> BoxFuture<'_, Result<Box<dyn SnapshotWriter>, StoreError>> {
         Box::pin(async move {
-            self.host.log_queue.check_open()?;
-            Ok(snapshots::writer(self.host.clone(), meta))
+            self.handle.log_queue.check_open()?;
+            Ok(snapshots::writer(self.handle.clone(), meta))
         })
     }
 
     fn open_snapshot(&self) -> BoxFuture<'_, Result<Option<Box<dyn SnapshotReader>>, StoreError>> {
         Box::pin(async move {
-            self.host.log_queue.check_open()?;
-            let newest = self.host.disk.lock().durable.snapshot.clone();
-            Ok(newest.map(|(snapshot, bytes)| snapshots::reader(self.host.clone(), snapshot, bytes)))
+            self.handle.log_queue.check_open()?;
+            let newest = self.handle.disk.lock().durable.snapshot.clone();
+            Ok(newest.map(|(snapshot, bytes)| snapshots::reader(self.handle.clone(), snapshot, bytes)))
         })
     }
 
-    fn receive_snapshot(&self, id: SnapshotId) -> BoxFuture<'_, Result<Box<dyn SnapshotInbox>, StoreError>> {
+    fn receive_snapshot(
+        &self,
+        id: SnapshotId,
+    ) -> BoxFuture<'_, Result<Box<dyn SnapshotReceiver>, StoreError>> {
         Box::pin(async move {
-            self.host.log_queue.check_open()?;
-            Ok(self.inboxes.open(self.host.clone(), id))
+            self.handle.log_queue.check_open()?;
+            Ok(self.transfer_slot.open(self.handle.clone(), id))
         })
     }
 
-    fn facts(&self) -> StoreMetadata {
-        self.host.disk.lock().durable.metadata.clone()
+    fn metadata(&self) -> StoreMetadata {
+        self.handle.disk.lock().durable.metadata.clone()
     }
 
     fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
-            self.host
+            self.handle
                 .update_metadata(move |metadata| metadata.set_identity(identity).map(drop)),
         )
     }
@@ -217,7 +218,7 @@ impl Store for MemoryStore {
         membership: Bytes,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
-            self.host
+            self.handle
                 .update_metadata(move |metadata| metadata.add_membership(position, membership)),
         )
     }
@@ -225,18 +226,18 @@ impl Store for MemoryStore {
     fn stats(&self) -> StoreStats {
         StoreStats {
             snapshot_bytes: self.snapshot().map_or(0, |snapshot| snapshot.id.bytes),
-            ..self.host.log_queue.stats()
+            ..self.handle.log_queue.stats()
         }
     }
 
     fn fault(&self) -> watch::Receiver<Option<Arc<StoreFault>>> {
-        self.host.log_queue.fault()
+        self.handle.log_queue.fault()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.host.log_queue.begin_closing();
-            self.host.log_queue.closed_or_failed().await;
+            self.handle.log_queue.begin_closing();
+            self.handle.log_queue.wait_until_stopped().await;
         })
     }
 }

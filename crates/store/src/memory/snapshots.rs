@@ -1,5 +1,4 @@
-//! Snapshots on the simulated disk: the same bytes as in a file, kept in memory. A `Host` is the simulated
-//! machine: its disk, its write queue and its flush latency.
+//! Snapshots on the simulated disk: the same bytes as in a file, kept in memory.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,23 +6,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use quorate_host::BoxFuture;
 
-use super::disk::{DiskState, PATH};
-use super::host::Host;
+use super::disk::{DiskState, FAKE_PATH};
+use super::handle::DiskHandle;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{
-    Encoder, Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta,
-    SnapshotReader, SnapshotRecords, SnapshotWriter, check_chunk, check_received,
+    Encoder, Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotMeta, SnapshotReader,
+    SnapshotReceiver, SnapshotRecords, SnapshotWriter, check_chunk, check_received,
 };
 
-pub(super) fn writer(host: Host, meta: SnapshotMeta) -> Box<dyn SnapshotWriter> {
+pub(super) fn writer(handle: DiskHandle, meta: SnapshotMeta) -> Box<dyn SnapshotWriter> {
     let mut bytes = Vec::new();
     let encoder = Encoder::new(meta, &mut bytes);
-    Box::new(Writer { host, encoder, bytes })
+    Box::new(Writer {
+        handle,
+        encoder,
+        bytes,
+    })
 }
 
-pub(super) fn reader(host: Host, snapshot: Snapshot, bytes: Bytes) -> Box<dyn SnapshotReader> {
+pub(super) fn reader(handle: DiskHandle, snapshot: Snapshot, bytes: Bytes) -> Box<dyn SnapshotReader> {
     Box::new(Reader {
-        host,
+        handle,
         snapshot,
         frames: FrameReader::new(io::Cursor::new(bytes.clone())),
         bytes,
@@ -32,7 +35,7 @@ pub(super) fn reader(host: Host, snapshot: Snapshot, bytes: Bytes) -> Box<dyn Sn
 }
 
 struct Writer {
-    host: Host,
+    handle: DiskHandle,
     encoder: Encoder,
     bytes: Vec<u8>,
 }
@@ -42,9 +45,9 @@ impl SnapshotWriter for Writer {
         Box::pin(async move {
             let mut more = true;
             while more {
-                more = self.encoder.push_some(&mut records, &mut self.bytes)?;
+                more = self.encoder.push_batch(&mut records, &mut self.bytes)?;
                 let size = self.bytes.len();
-                self.host.flush(|state| state.check_writable(size)).await?;
+                self.handle.flush(|state| state.check_writable(size)).await?;
             }
             Ok(())
         })
@@ -53,18 +56,18 @@ impl SnapshotWriter for Writer {
     fn finish(self: Box<Self>, digest: Option<u64>) -> BoxFuture<'static, Result<Snapshot, StoreError>> {
         Box::pin(async move {
             let Self {
-                host,
+                handle,
                 encoder,
                 mut bytes,
             } = *self;
             let snapshot = encoder.finish(digest, &mut bytes);
-            host.flush(|state| state.install(snapshot, bytes.into())).await
+            handle.flush(|state| state.install(snapshot, bytes.into())).await
         })
     }
 }
 
 struct Reader {
-    host: Host,
+    handle: DiskHandle,
     snapshot: Snapshot,
     frames: Result<FrameReader<io::Cursor<Bytes>>, ReadError>,
     bytes: Bytes,
@@ -78,7 +81,7 @@ impl SnapshotReader for Reader {
 
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>> {
         Box::pin(async move {
-            self.host.log_queue.check_open()?;
+            self.handle.log_queue.check_open()?;
             if self.at_end {
                 return Ok(None);
             }
@@ -95,7 +98,7 @@ impl SnapshotReader for Reader {
 
     fn read_range(&mut self, offset: u64, bytes_max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
-            self.host.log_queue.check_open()?;
+            self.handle.log_queue.check_open()?;
             let from = usize::try_from(offset)
                 .unwrap_or(usize::MAX)
                 .min(self.bytes.len());
@@ -105,9 +108,9 @@ impl SnapshotReader for Reader {
     }
 }
 
-/// A store's single incoming transfer. Received bytes survive dropping its [`Inbox`], but not a crash.
+/// A store's single incoming transfer. Received bytes survive dropping its [`Receiver`], but not a crash.
 #[derive(Clone, Default)]
-pub(super) struct Inboxes {
+pub(super) struct TransferSlot {
     current: Arc<Mutex<Transfer>>,
 }
 
@@ -115,21 +118,21 @@ pub(super) struct Inboxes {
 struct Transfer {
     id: Option<SnapshotId>,
     bytes: Vec<u8>,
-    /// Incremented for each new [`Inbox`], which supersedes the older inboxes.
+    /// Incremented for each new [`Receiver`], which supersedes the older receivers.
     generation: u64,
 }
 
-impl Inboxes {
-    pub(super) fn open(&self, host: Host, id: SnapshotId) -> Box<dyn SnapshotInbox> {
+impl TransferSlot {
+    pub(super) fn open(&self, handle: DiskHandle, id: SnapshotId) -> Box<dyn SnapshotReceiver> {
         let mut current = self.lock();
         if current.id != Some(id) {
             current.id = Some(id);
             current.bytes = Vec::new();
         }
         current.generation += 1;
-        Box::new(Inbox {
-            host,
-            inboxes: self.clone(),
+        Box::new(Receiver {
+            handle,
+            transfer_slot: self.clone(),
             id,
             generation: current.generation,
         })
@@ -140,16 +143,16 @@ impl Inboxes {
     }
 }
 
-struct Inbox {
-    host: Host,
-    inboxes: Inboxes,
+struct Receiver {
+    handle: DiskHandle,
+    transfer_slot: TransferSlot,
     id: SnapshotId,
     generation: u64,
 }
 
-impl Inbox {
+impl Receiver {
     fn lock(&self) -> Result<MutexGuard<'_, Transfer>, SnapshotError> {
-        let current = self.inboxes.lock();
+        let current = self.transfer_slot.lock();
         match current.generation == self.generation {
             true => Ok(current),
             false => Err(SnapshotError::Superseded),
@@ -157,7 +160,7 @@ impl Inbox {
     }
 }
 
-impl SnapshotInbox for Inbox {
+impl SnapshotReceiver for Receiver {
     fn offset(&self) -> u64 {
         self.lock().map_or(0, |transfer| len(&transfer.bytes))
     }
@@ -165,7 +168,7 @@ impl SnapshotInbox for Inbox {
     fn write(&mut self, offset: u64, chunk: Bytes) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
             let size = chunk.len();
-            self.host.flush(|state| state.check_writable(size)).await?;
+            self.handle.flush(|state| state.check_writable(size)).await?;
             let mut transfer = self.lock()?;
             check_chunk(self.id, len(&transfer.bytes), offset, len(&chunk))?;
             transfer.bytes.extend_from_slice(&chunk);
@@ -177,23 +180,19 @@ impl SnapshotInbox for Inbox {
         Box::pin(async move {
             let bytes = {
                 let mut transfer = self.lock()?;
-                let (arrived_bytes, announced) = (len(&transfer.bytes), self.id.bytes);
-                if arrived_bytes < announced {
-                    return Err(SnapshotError::Incomplete {
-                        arrived: arrived_bytes,
-                        announced,
-                    }
-                    .into());
+                let (received, announced) = (len(&transfer.bytes), self.id.bytes);
+                if received < announced {
+                    return Err(SnapshotError::Incomplete { received, announced }.into());
                 }
                 transfer.id = None;
                 Bytes::from(std::mem::take(&mut transfer.bytes))
             };
             let snapshot = match check_received(self.id, bytes.as_ref()) {
                 Ok(snapshot) => snapshot,
-                Err(ReadError::Bad(bad)) => return Err(bad.into()),
+                Err(ReadError::Invalid(error)) => return Err(error.into()),
                 Err(ReadError::Io(_)) => unreachable!("reading from memory cannot fail"),
             };
-            self.host.flush(|state| state.install(snapshot, bytes)).await
+            self.handle.flush(|state| state.install(snapshot, bytes)).await
         })
     }
 }
@@ -202,7 +201,7 @@ impl DiskState {
     fn check_writable(&self, bytes: usize) -> Result<(), StoreError> {
         match self.write_error(bytes) {
             None => Ok(()),
-            Some(cause) => Err(SnapshotError::io(PATH.as_ref(), cause).into()),
+            Some(cause) => Err(SnapshotError::io(FAKE_PATH.as_ref(), cause).into()),
         }
     }
 

@@ -28,7 +28,7 @@ pub struct SnapshotFile {
     /// `None` after the end, or after an error.
     frames: Option<FrameReader<BufReader<File>>>,
     buffered: std::vec::IntoIter<Bytes>,
-    end: Option<Snapshot>,
+    summary: Option<Snapshot>,
 }
 
 impl SnapshotFile {
@@ -44,7 +44,7 @@ impl SnapshotFile {
         });
         let (file, length) = opened.map_err(|error| SnapshotError::io(path, error))?;
         let input = BufReader::with_capacity(BUFFER_BYTES, file);
-        let frames = match trailer::is_possible(length) {
+        let frames = match trailer::may_be_present(length) {
             true => FrameReader::with_trailer(input),
             false => FrameReader::new(input),
         };
@@ -55,7 +55,7 @@ impl SnapshotFile {
             meta: frames.meta().clone(),
             frames: Some(frames),
             buffered: Vec::new().into_iter(),
-            end: None,
+            summary: None,
         })
     }
 
@@ -73,8 +73,8 @@ impl SnapshotFile {
 
     /// The snapshot's description, once the whole file has been read and verified.
     #[must_use]
-    pub fn end(&self) -> Option<&Snapshot> {
-        self.end.as_ref()
+    pub fn summary(&self) -> Option<&Snapshot> {
+        self.summary.as_ref()
     }
 }
 
@@ -92,7 +92,7 @@ impl Iterator for SnapshotFile {
                     self.buffered = records.into_iter();
                     self.frames = Some(frames);
                 }
-                Ok(Frame::End(end)) => self.end = Some(end),
+                Ok(Frame::End(end)) => self.summary = Some(end),
                 Err(error) => return Some(Err(snapshot_error(&self.path, error))),
             }
         }
@@ -101,7 +101,7 @@ impl Iterator for SnapshotFile {
 
 fn snapshot_error(path: &Path, error: ReadError) -> SnapshotError {
     match error {
-        ReadError::Bad(error) => error,
+        ReadError::Invalid(error) => error,
         ReadError::Io(error) => SnapshotError::io(path, error),
     }
 }
@@ -112,7 +112,7 @@ mod tests {
 
     use std::fs;
 
-    use super::super::{Encoder, Trailer};
+    use super::super::{Encoder, EtcdTrailer};
     use super::*;
 
     fn encode_file(records: &[&[u8]]) -> Vec<u8> {
@@ -134,7 +134,7 @@ mod tests {
         let mut file = SnapshotFile::open(&path).unwrap();
         let records: Vec<Bytes> = file.by_ref().map(Result::unwrap).collect();
         assert_eq!(records, [&b"one"[..], b"two"]);
-        let end = file.end().unwrap();
+        let end = file.summary().unwrap();
         assert_eq!(
             (end.records, end.digest, end.id.bytes),
             (2, Some(7), whole.len() as u64)
@@ -145,7 +145,7 @@ mod tests {
                 continue;
             };
             assert!(file.by_ref().any(|record| record.is_err()), "cut at {cut}");
-            assert!(file.next().is_none() && file.end().is_none(), "cut at {cut}");
+            assert!(file.next().is_none() && file.summary().is_none(), "cut at {cut}");
         }
     }
 
@@ -153,7 +153,7 @@ mod tests {
         fs::write(path, bytes).unwrap();
         let mut file = SnapshotFile::open(path).map_err(|error| error.to_string())?;
         let records: Result<Vec<Bytes>, _> = file.by_ref().collect();
-        assert_eq!(file.end().is_some(), records.is_ok());
+        assert_eq!(file.summary().is_some(), records.is_ok());
         records.map_err(|error| error.to_string())
     }
 
@@ -162,7 +162,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let snapshot = encode_file(&[b"one", b"two"]);
-        let mut trailer = Trailer::new();
+        let mut trailer = EtcdTrailer::new();
         trailer.update(&snapshot);
         let whole = [&snapshot[..], &trailer.finish()].concat();
         assert_eq!(read(&path, &whole).unwrap(), [&b"one"[..], b"two"]);
@@ -181,7 +181,7 @@ mod tests {
         }
         let longer = [&whole[..], &[0; 512]].concat();
         assert!(read(&path, &longer).unwrap_err().contains("trailing bytes"));
-        let mut other = Trailer::new();
+        let mut other = EtcdTrailer::new();
         other.update(b"something else");
         other.update(&vec![0; snapshot.len() - 14]);
         let swapped = [&snapshot[..], &other.finish()].concat();

@@ -18,7 +18,7 @@ use bytes::{BufMut, Bytes};
 use quorate_types::{Index, NodeId, Position, Term};
 
 use super::meta::{RECORDS_PER_WRITE, Snapshot, SnapshotId, SnapshotMeta, SnapshotRecords};
-use super::trailer::{TRAILER_BYTES_MAX, Trailer};
+use super::trailer::{EtcdTrailer, TRAILER_BYTES_MAX};
 use crate::error::SnapshotError;
 use crate::limits::{MEMBERSHIP_BYTES_MAX, RECORD_BYTES_MAX};
 
@@ -84,7 +84,7 @@ impl Encoder {
     }
 
     /// Adds up to [`RECORDS_PER_WRITE`] records. Returns whether there may be more.
-    pub(crate) fn push_some(
+    pub(crate) fn push_batch(
         &mut self,
         records: &mut SnapshotRecords,
         out: &mut Vec<u8>,
@@ -154,12 +154,12 @@ pub(crate) enum Frame {
 #[derive(Debug)]
 pub(crate) enum ReadError {
     Io(io::Error),
-    Bad(SnapshotError),
+    Invalid(SnapshotError),
 }
 
 impl From<SnapshotError> for ReadError {
-    fn from(bad: SnapshotError) -> Self {
-        Self::Bad(bad)
+    fn from(error: SnapshotError) -> Self {
+        Self::Invalid(error)
     }
 }
 
@@ -171,8 +171,7 @@ pub(crate) struct FrameReader<R> {
     records: u64,
     format: u16,
     meta: SnapshotMeta,
-    /// Computes the trailer (the checksum that etcd's tools append to a backup), if the file may have one.
-    trailer: Option<Box<Trailer>>,
+    trailer: Option<Box<EtcdTrailer>>,
 }
 
 impl<R: Read> FrameReader<R> {
@@ -180,13 +179,12 @@ impl<R: Read> FrameReader<R> {
         Self::begin(input, None)
     }
 
-    /// Reads the header of a file that may have a trailer. This hashes every byte, so use it only if a
-    /// trailer is likely.
+    /// Reads the header of a file that may have a trailer. Hashes every byte, so use it only when needed.
     pub(crate) fn with_trailer(input: R) -> Result<Self, ReadError> {
         Self::begin(input, Some(Box::default()))
     }
 
-    fn begin(input: R, trailer: Option<Box<Trailer>>) -> Result<Self, ReadError> {
+    fn begin(input: R, trailer: Option<Box<EtcdTrailer>>) -> Result<Self, ReadError> {
         let mut reader = Self {
             input,
             crc: crc32fast::Hasher::new(),
@@ -225,8 +223,7 @@ impl<R: Read> FrameReader<R> {
         &self.meta
     }
 
-    /// The offset of the next frame. All earlier frames have been verified, though not yet the checksum of
-    /// the whole file.
+    /// The offset of the next frame. All earlier frames are verified, but the file's checksum is not yet.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
@@ -423,12 +420,12 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::log_view::sample::at;
+    use crate::log_view::sample::pos;
 
     fn meta() -> SnapshotMeta {
         SnapshotMeta {
-            last: Some(at(2, 9)),
-            membership_position: Some(at(1, 0)),
+            last: Some(pos(2, 9)),
+            membership_position: Some(pos(1, 0)),
             membership: Bytes::from_static(b"members"),
         }
     }
@@ -530,7 +527,7 @@ mod tests {
         ];
         for (name, bytes, want) in cases {
             let error = match verify(bytes) {
-                Err(ReadError::Bad(error)) => error.to_string(),
+                Err(ReadError::Invalid(error)) => error.to_string(),
                 other => panic!("{name}: {other:?}"),
             };
             assert!(error.contains(want), "{name}: {error}");

@@ -16,7 +16,7 @@ pub use file::SnapshotFile;
 pub use format::Encoder;
 pub(crate) use format::{Frame, FrameReader, ReadError, damaged, decode_position, encode_position, verify};
 pub use meta::{RECORDS_PER_WRITE, Snapshot, SnapshotId, SnapshotMeta, SnapshotRecords};
-pub use trailer::Trailer;
+pub use trailer::EtcdTrailer;
 
 /// Writes one snapshot. If it is dropped before `finish`, it leaves nothing behind.
 pub trait SnapshotWriter: Send {
@@ -51,11 +51,11 @@ pub trait SnapshotReader: Send {
 }
 
 /// Receives one snapshot. If it is dropped before `finish`, a later transfer of the same id can resume.
-pub trait SnapshotInbox: Send {
+pub trait SnapshotReceiver: Send {
     /// Where the next chunk has to start.
     fn offset(&self) -> u64;
 
-    /// Writes a chunk. Returns the offset at which the next one must start. The inbox stays usable after
+    /// Writes a chunk. Returns the offset at which the next one must start. The receiver stays usable after
     /// [`WrongOffset`](crate::SnapshotError::WrongOffset).
     fn write(&mut self, offset: u64, chunk: Bytes) -> BoxFuture<'_, Result<u64, StoreError>>;
 
@@ -69,13 +69,13 @@ pub trait SnapshotInbox: Send {
 /// Checks that a chunk starts where the received bytes end, and does not exceed the announced size.
 pub(crate) fn check_chunk(
     id: SnapshotId,
-    arrived: u64,
+    received: u64,
     offset: u64,
     bytes: u64,
 ) -> Result<(), SnapshotError> {
-    if offset != arrived {
+    if offset != received {
         return Err(SnapshotError::WrongOffset {
-            expected: arrived,
+            expected: received,
             got: offset,
         });
     }

@@ -10,18 +10,18 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 const SECTOR_BYTES: u64 = 512;
-const SUM_BYTES: u64 = 32;
+const SHA256_BYTES: u64 = 32;
 /// The longest trailer: one byte less than a sector, plus the checksum.
-pub(crate) const TRAILER_BYTES_MAX: u64 = SECTOR_BYTES - 1 + SUM_BYTES;
+pub(crate) const TRAILER_BYTES_MAX: u64 = SECTOR_BYTES - 1 + SHA256_BYTES;
 
 /// Computes the trailer for a stream of bytes.
 #[derive(Debug, Clone, Default)]
-pub struct Trailer {
+pub struct EtcdTrailer {
     sum: Sha256,
     bytes: u64,
 }
 
-impl Trailer {
+impl EtcdTrailer {
     /// Creates the trailer of an empty stream.
     #[must_use]
     pub fn new() -> Self {
@@ -48,14 +48,13 @@ impl Trailer {
     /// The length of the trailer for a snapshot of this size.
     #[must_use]
     pub fn length(bytes: u64) -> u64 {
-        zeros(bytes) + SUM_BYTES
+        zeros(bytes) + SHA256_BYTES
     }
 }
 
-/// Whether a file has the length of a file with a trailer. One in 512 files without a trailer has such a
-/// length by chance.
-pub(crate) fn is_possible(length: u64) -> bool {
-    length % SECTOR_BYTES == SUM_BYTES
+/// Whether a file of this length may have a trailer. This is true by chance for one in 512 other files.
+pub(crate) fn may_be_present(length: u64) -> bool {
+    length % SECTOR_BYTES == SHA256_BYTES
 }
 
 fn zeros(bytes: u64) -> u64 {
@@ -70,21 +69,21 @@ mod tests {
     fn a_file_with_its_trailer_has_the_length_that_etcdctl_wants() {
         let cases = [(0, 32), (1, 543), (511, 33), (512, 32), (513, 543), (1_024, 32)];
         for (bytes, want) in cases {
-            let mut trailer = Trailer::new();
+            let mut trailer = EtcdTrailer::new();
             trailer.update(&vec![7; bytes / 2]);
             trailer.update(&vec![7; bytes - bytes / 2]);
             let trailer = trailer.finish();
             assert_eq!(trailer.len(), want, "{bytes} bytes");
             let bytes = u64::try_from(bytes).expect("the size fits in u64");
-            assert_eq!(Trailer::length(bytes), trailer.len() as u64);
-            assert!(is_possible(bytes + Trailer::length(bytes)));
+            assert_eq!(EtcdTrailer::length(bytes), trailer.len() as u64);
+            assert!(may_be_present(bytes + EtcdTrailer::length(bytes)));
             assert!(trailer.len() as u64 <= TRAILER_BYTES_MAX);
         }
     }
 
     #[test]
     fn the_checksum_is_the_sha256_of_the_padded_file() {
-        let mut trailer = Trailer::new();
+        let mut trailer = EtcdTrailer::new();
         trailer.update(b"snapshot");
         let trailer = trailer.finish();
         let (zeros, sum) = trailer.split_at(504);

@@ -5,9 +5,9 @@ use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::support::device::Device;
+use crate::support::device::LoopDevice;
 use crate::support::{
-    append, at, entries, entry_of, purge, read_all, records, save_vote, small_chunks, vote, write_snapshot,
+    append, entries, entry_of, pos, purge, read_all, records, save_vote, small_chunks, vote, write_snapshot,
 };
 use crate::trials::Test;
 use quorate_store::{DiskOptions, DiskStore, SnapshotError, SnapshotId, Store, StoreError};
@@ -45,7 +45,7 @@ async fn open(path: &Path, options: DiskOptions) -> Result<Arc<dyn Store>, Strin
     }
 }
 
-fn fill(device: &Device, free_bytes: u64) -> std::path::PathBuf {
+fn fill(device: &LoopDevice, free_bytes: u64) -> std::path::PathBuf {
     let path = device.path().join("filler");
     let free = || {
         let fs = rustix::fs::statvfs(device.path()).unwrap();
@@ -63,7 +63,7 @@ fn fill(device: &Device, free_bytes: u64) -> std::path::PathBuf {
 }
 
 async fn full_disk() {
-    let device = Device::new(64).unwrap();
+    let device = LoopDevice::new(64).unwrap();
     let path = device.path().join("data");
     let store = open(&path, small_chunks()).await.unwrap();
     append(&store, entries(1, 0..10)).await.unwrap();
@@ -98,7 +98,7 @@ async fn full_disk() {
             assert!(read_all(&store).await.len() as u64 >= next);
             store.close().await;
         }
-        Err(message) => assert!(message.contains("no space is free_bytes at"), "{message}"),
+        Err(message) => assert!(message.contains("no space is left at"), "{message}"),
     }
     fs::remove_file(filler).unwrap();
     let store = open(&path, small_chunks()).await.unwrap();
@@ -116,15 +116,15 @@ async fn full_disk() {
 }
 
 async fn full_during_snapshot() {
-    let device = Device::new(64).unwrap();
+    let device = LoopDevice::new(64).unwrap();
     let path = device.path().join("data");
     let store = open(&path, small_chunks()).await.unwrap();
     append(&store, entries(1, 0..10)).await.unwrap();
-    write_snapshot(&store, Some(at(1, 5)), &records(10))
+    write_snapshot(&store, Some(pos(1, 5)), &records(10))
         .await
         .unwrap();
     let filler = fill(&device, 2_000_000);
-    let error = write_snapshot(&store, Some(at(1, 9)), &records(40_000))
+    let error = write_snapshot(&store, Some(pos(1, 9)), &records(40_000))
         .await
         .unwrap_err();
     let StoreError::Snapshot(SnapshotError::Io { cause, .. }) = &error else {
@@ -136,7 +136,7 @@ async fn full_during_snapshot() {
     let snapshots = fs::read_dir(path.join("snapshots")).unwrap().count();
     assert_eq!(snapshots, 1, "the partial snapshot is removed");
     fs::remove_file(filler).unwrap();
-    let written = write_snapshot(&store, Some(at(1, 9)), &records(40_000))
+    let written = write_snapshot(&store, Some(pos(1, 9)), &records(40_000))
         .await
         .unwrap();
     assert_eq!(store.snapshot(), Some(written));
@@ -144,11 +144,11 @@ async fn full_during_snapshot() {
 }
 
 async fn failing_disk() {
-    let mut device = Device::new(64).unwrap();
+    let mut device = LoopDevice::new(64).unwrap();
     let path = device.path().join("data");
     let store = open(&path, small_chunks()).await.unwrap();
     append(&store, entries(1, 0..10)).await.unwrap();
-    device.shut_down();
+    device.cut_power();
     let (first, second) = tokio::join!(
         append(&store, entries(1, 10..11)),
         save_vote(&store, vote(1, false)),
@@ -180,15 +180,15 @@ async fn failing_disk() {
 
 /// The store must stop: the leader sends this replica only the snapshot, so no log write would ever fail.
 async fn failing_while_receiving() {
-    let device = Device::new(64).unwrap();
+    let device = LoopDevice::new(64).unwrap();
     let path = device.path().join("data");
     let store = open(&path, small_chunks()).await.unwrap();
-    let kept = write_snapshot(&store, Some(at(1, 5)), &records(10))
+    let kept = write_snapshot(&store, Some(pos(1, 5)), &records(10))
         .await
         .unwrap();
-    device.shut_down();
+    device.cut_power();
     let next = SnapshotId {
-        last: Some(at(1, 9)),
+        last: Some(pos(1, 9)),
         ..kept.id
     };
     let Err(error) = store.receive_snapshot(next).await.map(drop) else {
@@ -204,20 +204,20 @@ async fn failing_while_receiving() {
 }
 
 async fn failing_metadata() {
-    let mut device = Device::new(64).unwrap();
+    let mut device = LoopDevice::new(64).unwrap();
     let path = device.path().join("data");
     let store = open(&path, small_chunks()).await.unwrap();
     store
-        .save_membership(at(1, 1), records(1)[0].clone())
+        .save_membership(pos(1, 1), records(1)[0].clone())
         .await
         .unwrap();
-    device.shut_down();
+    device.cut_power();
     let error = store
-        .save_membership(at(1, 2), records(1)[0].clone())
+        .save_membership(pos(1, 2), records(1)[0].clone())
         .await
         .unwrap_err();
     assert!(matches!(error, StoreError::Fault(_)), "{error}");
-    assert!(error.to_string().contains("while writing facts"), "{error}");
+    assert!(error.to_string().contains("while writing metadata"), "{error}");
     assert!(
         append(&store, entries(1, 0..1)).await.is_err(),
         "the whole store has stopped"
@@ -226,12 +226,12 @@ async fn failing_metadata() {
     drop(store);
     device.power_on();
     let store = open(&path, small_chunks()).await.unwrap();
-    assert_eq!(store.facts().memberships.len(), 1); // `facts` returns the directory's metadata.
+    assert_eq!(store.metadata().memberships.len(), 1);
     store.close().await;
 }
 
 async fn read_only_disk() {
-    let mut device = Device::new(64).unwrap();
+    let mut device = LoopDevice::new(64).unwrap();
     let path = device.path().join("data");
     let store = open(&path, small_chunks()).await.unwrap();
     append(&store, entries(1, 0..10)).await.unwrap();
@@ -255,7 +255,7 @@ async fn read_only_disk() {
 }
 
 async fn truncated_device() {
-    let mut device = Device::new(64).unwrap();
+    let mut device = LoopDevice::new(64).unwrap();
     let path = device.path().join("data");
     let store = open(&path, small_chunks()).await.unwrap();
     for batch in 0..40 {
@@ -264,10 +264,10 @@ async fn truncated_device() {
             .collect();
         append(&store, entries).await.unwrap();
     }
-    write_snapshot(&store, Some(at(1, 99)), &records(10))
+    write_snapshot(&store, Some(pos(1, 99)), &records(10))
         .await
         .unwrap();
-    purge(&store, at(1, 50)).await.unwrap();
+    purge(&store, pos(1, 50)).await.unwrap();
     store.close().await;
     drop(store);
     // Remount to empty the page cache, and then cut off most of the device.

@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::small_chunks;
-use crate::support::workload::{Acknowledged, KINDS, Kind, run_workload, verify};
+use crate::support::workload::{Acknowledged, KINDS, WriteKind, run_workload, verify};
 use crate::trials::{Test, runtime};
 use quorate_store::{DiskOptions, DiskStore, Store};
 
-const DIRECTORY: &str = "QUORATE_TEST_KILL_DIRECTORY";
+const DIRECTORY_VARIABLE: &str = "QUORATE_TEST_KILL_DIRECTORY";
 const ROUNDS: usize = 25;
 const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const TESTS: &[Test] = &[("nothing_acknowledged_is_lost_by_kill_9", kill_rounds)];
 
 pub(crate) fn run_writer_if_child_process() {
-    if let Some(directory) = std::env::var_os(DIRECTORY) {
+    if let Some(directory) = std::env::var_os(DIRECTORY_VARIABLE) {
         write_until_killed(Path::new(&directory));
     }
 }
@@ -62,7 +62,7 @@ fn kill_rounds() {
     let mut ack_count = 0;
     for round in 1..=ROUNDS {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .env(DIRECTORY, dir.path())
+            .env(DIRECTORY_VARIABLE, dir.path())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -86,7 +86,7 @@ fn kill_rounds() {
         assert!(!status.success(), "round {round}");
         for line in reader.join().unwrap() {
             let (kind, number) = line.split_once(' ').unwrap();
-            let kind: Kind = *KINDS.iter().find(|known| format!("{known:?}") == kind).unwrap();
+            let kind: WriteKind = *KINDS.iter().find(|known| format!("{known:?}") == kind).unwrap();
             acknowledged.record(kind, number.parse().unwrap());
             ack_count += 1;
         }

@@ -1,5 +1,4 @@
-//! Tests the disk store under `kill -9`, power cuts and failing disks. The last two need root, ext4 and loop
-//! devices.
+//! Tests the disk store under `kill -9` and, with root, ext4 and loop devices, power cuts and failing disks.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod disk_faults;
@@ -24,7 +23,7 @@ fn main() -> ExitCode {
     // The tests measure time and use loop devices, so they run one at a time.
     arguments.test_threads = Some(1);
     let mut tests = trials::trials(kill::TESTS, None);
-    let on_devices = [power_cut::TESTS, disk_faults::TESTS].concat();
-    tests.extend(trials::trials(&on_devices, device::skip_reason()));
+    let loop_device_tests = [power_cut::TESTS, disk_faults::TESTS].concat();
+    tests.extend(trials::trials(&loop_device_tests, device::skip_reason()));
     libtest_mimic::run(&arguments, tests).exit_code()
 }

@@ -12,9 +12,9 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::device::Device;
-use crate::support::workload::{Acknowledged, KINDS, Kind, run_workload, verify};
-use crate::support::{at, small_chunks};
+use crate::support::device::LoopDevice;
+use crate::support::workload::{Acknowledged, KINDS, WriteKind, run_workload, verify};
+use crate::support::{pos, small_chunks};
 use crate::trials::{Test, runtime};
 use bytes::Bytes;
 use quorate_store::{DiskOptions, DiskStore, Store};
@@ -42,7 +42,7 @@ fn random_ms(from: u64, to: u64) -> Duration {
 }
 
 fn power_cuts() {
-    let mut device = Device::new(256).unwrap();
+    let mut device = LoopDevice::new(256).unwrap();
     let mut acknowledged = Acknowledged::default();
     for round in 1..=rounds(12) {
         // Small log chunk files rotate often, while those of the default size hardly ever do.
@@ -66,11 +66,11 @@ fn power_cuts() {
             tokio::time::sleep(random_ms(50, 900)).await;
             // The machine is dead from here on, so later acknowledgements do not count. The file system may
             // still complete a flush that had begun, without effect.
-            let before_cut = acknowledged.copy();
-            device.shut_down();
+            let before_cut = acknowledged.deep_copy();
+            device.cut_power();
             let stopped = working.await.unwrap().unwrap_err();
             acknowledged = before_cut;
-            let last_entry = acknowledged.get(Kind::Append).unwrap_or(0);
+            let last_entry = acknowledged.get(WriteKind::Append).unwrap_or(0);
             println!("round {round}: power cut after entry {last_entry}, store error: {stopped}");
             store.close().await;
         });
@@ -80,7 +80,10 @@ fn power_cuts() {
         let path = device.path().join("data");
         let store: Arc<dyn Store> = Arc::new(DiskStore::open(&path, small_chunks()).await.unwrap());
         verify(&store, &acknowledged).await.unwrap();
-        assert!(store.facts().boots > rounds(12), "the metadata counts every open");
+        assert!(
+            store.metadata().boots > rounds(12),
+            "the metadata counts every open"
+        );
         store.close().await;
     });
     for kind in KINDS {
@@ -90,21 +93,23 @@ fn power_cuts() {
         );
     }
     println!("none lost: {acknowledged:?}");
-    assert!(acknowledged.get(Kind::Append) > Some(1000), "too few appends");
+    assert!(
+        acknowledged.get(WriteKind::Append) > Some(1000),
+        "too few appends"
+    );
 }
 
-/// Writes only metadata (read back with `facts()`), because log flushes would also make the file system's
-/// journal durable.
+/// Writes only metadata, because log flushes would also make the file system's journal durable.
 fn metadata_alone() {
-    let mut device = Device::new(64).unwrap();
+    let mut device = LoopDevice::new(64).unwrap();
     let path = device.path().join("data");
     for round in 1..=rounds(6) {
-        let last = at(round, round * 1000);
+        let last = pos(round, round * 1000);
         runtime().block_on(async {
             let store = DiskStore::open(&path, small_chunks()).await.unwrap();
             for _ in 0..round % 3 {
                 store
-                    .save_membership(at(round, round * 1000 - 1), Bytes::new())
+                    .save_membership(pos(round, round * 1000 - 1), Bytes::new())
                     .await
                     .unwrap();
             }
@@ -112,13 +117,13 @@ fn metadata_alone() {
                 .save_membership(last, Bytes::from_static(b"last"))
                 .await
                 .unwrap();
-            device.shut_down();
+            device.cut_power();
             store.close().await;
         });
         device.power_on();
         runtime().block_on(async {
             let store = DiskStore::open(&path, small_chunks()).await.unwrap();
-            let metadata = store.facts();
+            let metadata = store.metadata();
             let found = metadata
                 .memberships
                 .last()
@@ -130,10 +135,9 @@ fn metadata_alone() {
     }
 }
 
-/// A directory whose first opening was interrupted opens again as a new one, and a completed opening is never
-/// lost.
+/// A directory whose first opening was interrupted opens as a new one. A completed opening is never lost.
 fn first_opens() {
-    let mut device = Device::new(64).unwrap();
+    let mut device = LoopDevice::new(64).unwrap();
     let mut completed = 0;
     for round in 0..rounds(8) {
         let path = device.path().join(format!("data-{round}"));
@@ -145,7 +149,7 @@ fn first_opens() {
             tokio::time::sleep(random_ms(0, 120)).await;
             // Only an opening that completed before the cut counts.
             let is_open = opening.is_finished();
-            device.shut_down();
+            device.cut_power();
             if let Ok(store) = opening.await.unwrap() {
                 store.close().await;
             }
@@ -156,7 +160,7 @@ fn first_opens() {
         runtime().block_on(async {
             let store = DiskStore::open(&path, small_chunks()).await;
             let store = store.unwrap_or_else(|error| panic!("round {round}, opened {opened}: {error}"));
-            assert!(store.facts().boots > u64::from(opened), "round {round}");
+            assert!(store.metadata().boots > u64::from(opened), "round {round}");
             store.close().await;
         });
     }
@@ -167,7 +171,7 @@ fn first_opens() {
 }
 
 fn plain_sled_loses() {
-    let mut device = Device::new(64).unwrap();
+    let mut device = LoopDevice::new(64).unwrap();
     let mut losses = 0;
     for round in 0..4 {
         let path = device.path().join(format!("sled-{round}"));
@@ -180,7 +184,7 @@ fn plain_sled_loses() {
             sled.insert(number.to_be_bytes(), b"acknowledged").unwrap();
             sled.flush().unwrap();
         }
-        device.shut_down();
+        device.cut_power();
         // Dropping sled flushes it, which may panic on the dead device.
         let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(sled)));
         device.power_on();
@@ -195,7 +199,7 @@ fn plain_sled_loses() {
 }
 
 fn unflushed_log_loses() {
-    let mut device = Device::new(64).unwrap();
+    let mut device = LoopDevice::new(64).unwrap();
     let path = device.path().join("log");
     let mut file = File::create(&path).unwrap();
     file.sync_all().unwrap();
@@ -203,7 +207,7 @@ fn unflushed_log_loses() {
     for number in 0_u64..10_000 {
         file.write_all(&number.to_be_bytes()).unwrap();
     }
-    device.shut_down();
+    device.cut_power();
     drop(file);
     device.power_on();
     let left = std::fs::metadata(&path).unwrap().len();

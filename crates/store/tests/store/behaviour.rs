@@ -1,11 +1,9 @@
-//! Tests that run on both the memory store and the disk store. `facts()` returns a store's metadata, in which
-//! `boots` counts the openings and `incarnation` is the directory's random id. `at(term, index)` is a log
-//! position.
+//! Tests that run on both the memory store and the disk store.
 
 use std::sync::{Arc, Mutex};
 
 use crate::support::{
-    Storage, append, at, callback, entries, entry_of, purge, raw_snapshot, read_all, read_snapshot, records,
+    Storage, append, callback, entries, entry_of, pos, purge, raw_snapshot, read_all, read_snapshot, records,
     save_vote, truncate, vote, write_snapshot,
 };
 use bytes::Bytes;
@@ -49,9 +47,9 @@ behaviours! {
     an_unfinished_snapshot_leaves_no_file
     a_record_beyond_the_limit_is_rejected
     a_snapshot_transfer_resumes
-    a_snapshot_inbox_rejects_chunks_at_wrong_offsets
+    a_snapshot_receiver_rejects_chunks_at_wrong_offsets
     a_damaged_transfer_is_dropped_and_can_begin_again
-    a_second_inbox_supersedes_the_first
+    a_second_snapshot_receiver_supersedes_the_first
     boots_are_counted_and_the_identity_is_set_once
     memberships_are_remembered
     stats_count_flushes
@@ -63,7 +61,7 @@ async fn a_new_store_is_empty(storage: Storage) {
     assert_eq!(read_all(&store).await, []);
     assert_eq!(store.snapshot(), None);
     assert!(store.open_snapshot().await.unwrap().is_none());
-    assert_eq!((store.facts().identity, store.facts().boots), (None, 1));
+    assert_eq!((store.metadata().identity, store.metadata().boots), (None, 1));
     assert!(store.fault().borrow().is_none());
 }
 
@@ -72,7 +70,7 @@ async fn entries_are_readable_at_once_and_survive_reopening(storage: Storage) {
     let (done, result) = callback();
     store.append(entries(1, 0..5), done);
     assert_eq!(store.read(1, 3, usize::MAX).await.unwrap(), entries(1, 1..3));
-    assert_eq!(store.log_state().last, Some(at(1, 4)));
+    assert_eq!(store.log_state().last, Some(pos(1, 4)));
     result.await.unwrap().unwrap();
     store.close().await;
     drop(store);
@@ -82,7 +80,7 @@ async fn entries_are_readable_at_once_and_survive_reopening(storage: Storage) {
 async fn callbacks_come_in_the_order_of_the_calls(storage: Storage) {
     let store = storage.open().await;
     let order = Arc::new(Mutex::new(Vec::new()));
-    let callback_named = |name: String| -> quorate_store::Done {
+    let callback_named = |name: String| -> quorate_store::WriteCallback {
         let order = Arc::clone(&order);
         Box::new(move |result| {
             result.unwrap();
@@ -96,7 +94,7 @@ async fn callbacks_come_in_the_order_of_the_calls(storage: Storage) {
             callback_named(format!("append {round}")),
         );
         store.save_vote(vote(round, false), callback_named(format!("vote {round}")));
-        store.truncate_after(Some(at(1, round + 7)), callback_named(format!("no-op {round}")));
+        store.truncate_after(Some(pos(1, round + 7)), callback_named(format!("no-op {round}")));
         want.extend([
             format!("append {round}"),
             format!("vote {round}"),
@@ -130,20 +128,20 @@ async fn older_entries_are_read_in_batches(storage: Storage) {
 
 async fn every_kind_of_write_survives_reopening(storage: Storage) {
     let store = storage.open().await;
-    write_snapshot(&store, Some(at(1, 10)), &records(1))
+    write_snapshot(&store, Some(pos(1, 10)), &records(1))
         .await
         .unwrap();
     save_vote(&store, vote(1, true)).await.unwrap();
     append(&store, entries(1, 0..20)).await.unwrap();
-    purge(&store, at(1, 4)).await.unwrap();
-    truncate(&store, Some(at(1, 15))).await.unwrap();
-    store.save_committed(Some(at(1, 12)));
+    purge(&store, pos(1, 4)).await.unwrap();
+    truncate(&store, Some(pos(1, 15))).await.unwrap();
+    store.save_committed(Some(pos(1, 12)));
     save_vote(&store, vote(2, false)).await.unwrap();
     let want = LogState {
         vote: Some(vote(2, false)),
-        committed: Some(at(1, 12)),
-        purged: Some(at(1, 4)),
-        last: Some(at(1, 15)),
+        committed: Some(pos(1, 12)),
+        purged: Some(pos(1, 4)),
+        last: Some(pos(1, 15)),
     };
     assert_eq!(store.log_state(), want);
     for _ in 0..3 {
@@ -158,7 +156,7 @@ async fn every_kind_of_write_survives_reopening(storage: Storage) {
 async fn truncated_indexes_can_be_written_again(storage: Storage) {
     let store = storage.open().await;
     append(&store, entries(1, 0..10)).await.unwrap();
-    truncate(&store, Some(at(1, 3))).await.unwrap();
+    truncate(&store, Some(pos(1, 3))).await.unwrap();
     append(&store, entries(2, 4..6)).await.unwrap();
     let want = [entries(1, 0..4), entries(2, 4..6)].concat();
     assert_eq!(read_all(&store).await, want);
@@ -176,19 +174,19 @@ async fn a_snapshot_from_a_leader_replaces_a_contradicting_log(storage: Storage)
     // instead.
     append(&store, entries(3, 0..7)).await.unwrap();
     append(&store, entries(5, 7..9)).await.unwrap();
-    store.save_committed(Some(at(3, 6)));
-    write_snapshot(&store, Some(at(3, 10)), &records(3))
+    store.save_committed(Some(pos(3, 6)));
+    write_snapshot(&store, Some(pos(3, 10)), &records(3))
         .await
         .unwrap();
-    purge(&store, at(3, 10)).await.unwrap();
-    assert_eq!(store.log_state().last, Some(at(3, 10)));
+    purge(&store, pos(3, 10)).await.unwrap();
+    assert_eq!(store.log_state().last, Some(pos(3, 10)));
     append(&store, entries(6, 11..13)).await.unwrap();
     assert_eq!(read_all(&store).await, entries(6, 11..13));
     store.close().await;
     drop(store);
     let store = storage.open().await;
-    assert_eq!(store.log_state().purged, Some(at(3, 10)));
-    assert_eq!(store.log_state().last, Some(at(6, 12)));
+    assert_eq!(store.log_state().purged, Some(pos(3, 10)));
+    assert_eq!(store.log_state().last, Some(pos(6, 12)));
     assert_eq!(read_all(&store).await, entries(6, 11..13));
 }
 
@@ -200,7 +198,7 @@ async fn entries_of_a_lower_term_after_a_truncation_stay_readable(storage: Stora
     for (term, count) in [(5, 5), (15, 60)] {
         let deposed = (3..80).map(|index| entry_of(term, index, 100)).collect();
         append(&store, deposed).await.unwrap();
-        truncate(&store, Some(at(1, 2))).await.unwrap();
+        truncate(&store, Some(pos(1, 2))).await.unwrap();
         let older: Vec<Entry> = (3..3 + count)
             .map(|index| entry_of(term - 2, index, 30))
             .collect();
@@ -210,7 +208,7 @@ async fn entries_of_a_lower_term_after_a_truncation_stay_readable(storage: Stora
         store.close().await;
         store = storage.open().await;
         assert_eq!(read_all(&store).await, want, "after reopening");
-        truncate(&store, Some(at(1, 2))).await.unwrap();
+        truncate(&store, Some(pos(1, 2))).await.unwrap();
     }
 }
 
@@ -219,12 +217,12 @@ async fn a_purge_can_remove_log_files_that_hold_truncated_entries(storage: Stora
     let store = storage.open().await;
     let deposed = (0..60).map(|index| entry_of(2, index, 100)).collect();
     append(&store, deposed).await.unwrap();
-    truncate(&store, Some(at(2, 40))).await.unwrap();
+    truncate(&store, Some(pos(2, 40))).await.unwrap();
     append(&store, entries(4, 41..46)).await.unwrap();
-    write_snapshot(&store, Some(at(4, 43)), &records(1))
+    write_snapshot(&store, Some(pos(4, 43)), &records(1))
         .await
         .unwrap();
-    purge(&store, at(4, 43)).await.unwrap();
+    purge(&store, pos(4, 43)).await.unwrap();
     store.close().await;
     drop(store);
     assert_eq!(read_all(&storage.open().await).await, entries(4, 44..46));
@@ -234,21 +232,21 @@ async fn the_commit_position_is_written_with_the_next_flush(storage: Storage) {
     let store = storage.open().await;
     append(&store, entries(1, 0..3)).await.unwrap();
     let before = store.stats().flushes;
-    store.save_committed(Some(at(1, 0)));
-    store.save_committed(Some(at(1, 1)));
-    store.save_committed(Some(at(1, 0)));
-    store.save_committed(Some(at(9, 9)));
+    store.save_committed(Some(pos(1, 0)));
+    store.save_committed(Some(pos(1, 1)));
+    store.save_committed(Some(pos(1, 0)));
+    store.save_committed(Some(pos(9, 9)));
     store.save_committed(None);
-    assert_eq!(store.log_state().committed, Some(at(1, 1)));
+    assert_eq!(store.log_state().committed, Some(pos(1, 1)));
     assert_eq!(store.stats().flushes, before);
     append(&store, entries(1, 3..4)).await.unwrap();
-    store.save_committed(Some(at(1, 3)));
+    store.save_committed(Some(pos(1, 3)));
     store.close().await;
     drop(store);
     let store = storage.open().await;
     assert_eq!(
         store.log_state().committed,
-        Some(at(1, 3)),
+        Some(pos(1, 3)),
         "closing also flushes the commit position"
     );
 }
@@ -295,19 +293,19 @@ async fn a_closed_store_rejects_every_call(storage: Storage) {
             .await
             .map(drop)
             .unwrap_err(),
-        store.save_membership(at(1, 1), Bytes::new()).await.unwrap_err(),
+        store.save_membership(pos(1, 1), Bytes::new()).await.unwrap_err(),
     ] {
         assert!(matches!(error, StoreError::Closed), "{error}");
     }
-    store.room().await; // The wait for queue capacity must not block on a closed store.
+    store.wait_for_capacity().await; // This must not block on a closed store.
 }
 
 async fn a_snapshot_is_read_as_it_was_written(storage: Storage) {
     let store = storage.open().await;
     let records = records(3000);
-    let written = write_snapshot(&store, Some(at(2, 9)), &records).await.unwrap();
+    let written = write_snapshot(&store, Some(pos(2, 9)), &records).await.unwrap();
     assert_eq!((written.records, written.digest), (3000, Some(42)));
-    assert_eq!(written.meta, crate::support::meta(Some(at(2, 9))));
+    assert_eq!(written.meta, crate::support::meta(Some(pos(2, 9))));
     assert_eq!(store.snapshot(), Some(written.clone()));
     assert_eq!(
         read_snapshot(&store).await,
@@ -334,12 +332,16 @@ async fn an_empty_snapshot_survives_reopening(storage: Storage) {
 async fn a_newer_snapshot_does_not_disturb_open_readers(storage: Storage) {
     let store = storage.open().await;
     let first = records(2000);
-    write_snapshot(&store, Some(at(1, 5)), &first).await.unwrap();
+    write_snapshot(&store, Some(pos(1, 5)), &first).await.unwrap();
     let mut reader = store.open_snapshot().await.unwrap().unwrap();
     let mut read = reader.next().await.unwrap().unwrap();
-    let again = write_snapshot(&store, Some(at(1, 5)), &records(1)).await.unwrap();
+    let again = write_snapshot(&store, Some(pos(1, 5)), &records(1))
+        .await
+        .unwrap();
     assert_eq!(store.snapshot(), Some(again), "the later snapshot wins a tie");
-    let second = write_snapshot(&store, Some(at(1, 9)), &records(2)).await.unwrap();
+    let second = write_snapshot(&store, Some(pos(1, 9)), &records(2))
+        .await
+        .unwrap();
     while let Some(more) = reader.next().await.unwrap() {
         read.extend(more);
     }
@@ -350,10 +352,12 @@ async fn a_newer_snapshot_does_not_disturb_open_readers(storage: Storage) {
 async fn an_older_snapshot_never_replaces_a_newer_one(storage: Storage) {
     let store = storage.open().await;
     let older = store
-        .create_snapshot(crate::support::meta(Some(at(1, 5))))
+        .create_snapshot(crate::support::meta(Some(pos(1, 5))))
         .await
         .unwrap();
-    let newer = write_snapshot(&store, Some(at(1, 6)), &records(2)).await.unwrap();
+    let newer = write_snapshot(&store, Some(pos(1, 6)), &records(2))
+        .await
+        .unwrap();
     let error = older.finish(None).await.unwrap_err();
     assert!(
         matches!(error, StoreError::Snapshot(SnapshotError::Superseded)),
@@ -368,7 +372,7 @@ async fn an_older_snapshot_never_replaces_a_newer_one(storage: Storage) {
 async fn an_unfinished_snapshot_leaves_no_file(storage: Storage) {
     let store = storage.open().await;
     let mut writer = store
-        .create_snapshot(crate::support::meta(Some(at(1, 5))))
+        .create_snapshot(crate::support::meta(Some(pos(1, 5))))
         .await
         .unwrap();
     writer.write(records(1000)).await.unwrap();
@@ -394,7 +398,7 @@ async fn a_record_beyond_the_limit_is_rejected(storage: Storage) {
 async fn a_snapshot_transfer_resumes(storage: Storage) {
     let source = storage.open().await;
     let records = records(5000);
-    let sent = write_snapshot(&source, Some(at(3, 30)), &records).await.unwrap();
+    let sent = write_snapshot(&source, Some(pos(3, 30)), &records).await.unwrap();
     let (id, raw) = raw_snapshot(&source).await;
     assert_eq!((id, id.bytes), (sent.id, raw.len() as u64));
     source.close().await;
@@ -404,32 +408,32 @@ async fn a_snapshot_transfer_resumes(storage: Storage) {
         Storage::Disk(..) => Storage::disk(),
     };
     let target = target_storage.open().await;
-    let mut inbox = target.receive_snapshot(id).await.unwrap();
-    assert_eq!(inbox.offset(), 0);
+    let mut receiver = target.receive_snapshot(id).await.unwrap();
+    assert_eq!(receiver.offset(), 0);
     let mut offset = 0;
     // Cut in the middle of a frame.
     while offset < raw.len() as u64 / 2 {
-        offset = inbox.write(offset, chunk_at(&raw, offset)).await.unwrap();
+        offset = receiver.write(offset, chunk_at(&raw, offset)).await.unwrap();
     }
-    drop(inbox);
+    drop(receiver);
     let mut target = target;
     if matches!(target_storage, Storage::Disk(..)) {
         target.close().await;
         drop(target);
         target = target_storage.open().await;
     }
-    let mut inbox = target.receive_snapshot(id).await.unwrap();
-    let resumed = inbox.offset();
+    let mut receiver = target.receive_snapshot(id).await.unwrap();
+    let resumed = receiver.offset();
     assert!(
         resumed > raw.len() as u64 / 4 && resumed <= offset,
         "{resumed} of {offset}"
     );
     let mut offset = resumed;
     while offset < id.bytes {
-        offset = inbox.write(offset, chunk_at(&raw, offset)).await.unwrap();
+        offset = receiver.write(offset, chunk_at(&raw, offset)).await.unwrap();
     }
     assert_eq!(target.snapshot(), None, "nothing is installed before finish");
-    let installed = inbox.finish().await.unwrap();
+    let installed = receiver.finish().await.unwrap();
     assert_eq!(installed, sent);
     target.close().await;
     drop(target);
@@ -444,31 +448,31 @@ fn chunk_at(raw: &Bytes, offset: u64) -> Bytes {
     raw.slice(from..raw.len().min(from + 9_999))
 }
 
-async fn a_snapshot_inbox_rejects_chunks_at_wrong_offsets(storage: Storage) {
+async fn a_snapshot_receiver_rejects_chunks_at_wrong_offsets(storage: Storage) {
     let store = storage.open().await;
-    write_snapshot(&store, Some(at(1, 1)), &records(10))
+    write_snapshot(&store, Some(pos(1, 1)), &records(10))
         .await
         .unwrap();
     let (id, raw) = raw_snapshot(&store).await;
-    let mut inbox = store.receive_snapshot(id).await.unwrap();
-    inbox.write(0, raw.slice(..10)).await.unwrap();
+    let mut receiver = store.receive_snapshot(id).await.unwrap();
+    receiver.write(0, raw.slice(..10)).await.unwrap();
     for (offset, chunk, want) in [
         (11, raw.slice(..1), "byte 10 comes next"),
         (0, raw.slice(..10), "byte 10 comes next"),
         (10, raw.clone(), "beyond the announced"),
     ] {
-        let error = inbox.write(offset, chunk).await.unwrap_err();
+        let error = receiver.write(offset, chunk).await.unwrap_err();
         assert!(error.to_string().contains(want), "{error}");
     }
-    assert_eq!(inbox.offset(), 10, "the inbox stays usable");
-    let error = inbox.finish().await.unwrap_err();
+    assert_eq!(receiver.offset(), 10, "the receiver stays usable");
+    let error = receiver.finish().await.unwrap_err();
     assert!(error.to_string().contains("ended after 10 bytes"), "{error}");
     append(&store, entries(1, 0..1)).await.unwrap();
 }
 
 async fn a_damaged_transfer_is_dropped_and_can_begin_again(storage: Storage) {
     let store = storage.open().await;
-    write_snapshot(&store, Some(at(1, 1)), &records(10))
+    write_snapshot(&store, Some(pos(1, 1)), &records(10))
         .await
         .unwrap();
     let (id, raw) = raw_snapshot(&store).await;
@@ -480,23 +484,23 @@ async fn a_damaged_transfer_is_dropped_and_can_begin_again(storage: Storage) {
         (id, flipped.into()),
         (id, Bytes::from(vec![0; raw.len()])),
     ] {
-        let mut inbox = store.receive_snapshot(id).await.unwrap();
-        assert_eq!(inbox.offset(), 0);
-        inbox.write(0, bytes).await.unwrap();
-        let error = inbox.finish().await.unwrap_err();
+        let mut receiver = store.receive_snapshot(id).await.unwrap();
+        assert_eq!(receiver.offset(), 0);
+        receiver.write(0, bytes).await.unwrap();
+        let error = receiver.finish().await.unwrap_err();
         assert!(
             matches!(error, StoreError::Snapshot(SnapshotError::Damaged { .. })),
             "{error}"
         );
     }
-    let mut inbox = store.receive_snapshot(id).await.unwrap();
-    inbox.write(0, raw).await.unwrap();
-    assert_eq!(inbox.finish().await.unwrap().id, id);
+    let mut receiver = store.receive_snapshot(id).await.unwrap();
+    receiver.write(0, raw).await.unwrap();
+    assert_eq!(receiver.finish().await.unwrap().id, id);
 }
 
-async fn a_second_inbox_supersedes_the_first(storage: Storage) {
+async fn a_second_snapshot_receiver_supersedes_the_first(storage: Storage) {
     let store = storage.open().await;
-    write_snapshot(&store, Some(at(1, 1)), &records(10))
+    write_snapshot(&store, Some(pos(1, 1)), &records(10))
         .await
         .unwrap();
     let (id, raw) = raw_snapshot(&store).await;
@@ -518,7 +522,7 @@ pub(crate) fn identity(store: &dyn Store, node: u64) -> Identity {
     Identity {
         cluster: ClusterId(9),
         node: NodeId(node),
-        incarnation: store.facts().incarnation,
+        incarnation: store.metadata().incarnation,
         name: MemberName::new("quorate-0").unwrap(),
     }
 }
@@ -528,20 +532,20 @@ async fn boots_are_counted_and_the_identity_is_set_once(storage: Storage) {
     for boot in 1..=3 {
         let store = storage.open().await;
         let (own, other) = (identity(&*store, 1), identity(&*store, 2));
-        assert_eq!(store.facts().boots, boot);
+        assert_eq!(store.metadata().boots, boot);
         assert_eq!(
             *incarnation.get_or_insert(own.incarnation),
             own.incarnation,
             "a directory keeps its incarnation"
         );
-        assert_eq!(store.facts().identity, (boot > 1).then(|| own.clone()));
+        assert_eq!(store.metadata().identity, (boot > 1).then(|| own.clone()));
         store.save_identity(own.clone()).await.unwrap();
         let error = store.save_identity(other).await.unwrap_err();
         assert!(
             error.to_string().contains("belongs to quorate-0 (node 1 of"),
             "{error}"
         );
-        assert_eq!(store.facts().identity, Some(own));
+        assert_eq!(store.metadata().identity, Some(own));
         store.close().await;
     }
 }
@@ -550,17 +554,17 @@ async fn memberships_are_remembered(storage: Storage) {
     let store = storage.open().await;
     let membership = |n: u64| Bytes::from(vec![u8::try_from(n).unwrap(); 5000]);
     for n in 0..40 {
-        store.save_membership(at(1, n), membership(n)).await.unwrap();
+        store.save_membership(pos(1, n), membership(n)).await.unwrap();
     }
-    store.save_membership(at(2, 39), membership(7)).await.unwrap();
+    store.save_membership(pos(2, 39), membership(7)).await.unwrap();
     let huge = Bytes::from(vec![0; limits::MEMBERSHIP_BYTES_MAX + 1]);
-    assert!(store.save_membership(at(2, 41), huge).await.is_err());
+    assert!(store.save_membership(pos(2, 41), huge).await.is_err());
     for _ in 0..2 {
         store.close().await;
         let store = storage.open().await;
-        let history = store.facts().memberships;
+        let history = store.metadata().memberships;
         let positions: Vec<Position> = history.iter().map(|record| record.position).collect();
-        let want: Vec<Position> = (8..39).map(|n| at(1, n)).chain([at(2, 39)]).collect();
+        let want: Vec<Position> = (8..39).map(|n| pos(1, n)).chain([pos(2, 39)]).collect();
         assert_eq!(positions, want);
         assert_eq!(history[0].membership, membership(8));
         assert_eq!(history[31].membership, membership(7));

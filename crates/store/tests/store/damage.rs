@@ -1,6 +1,5 @@
 //! Tests damaged, missing and mixed-up files. The store must either recover or fail with a clear error, and
-//! must never use damaged data or make the damage worse. `facts()` returns the metadata in `facts.sled`,
-//! whose `boots` counts the openings. `at(term, index)` is a log position.
+//! must never use damaged data or make the damage worse.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +9,7 @@ use std::sync::Arc;
 
 use crate::behaviour::identity;
 use crate::support::{
-    append, at, entries, entry_of, purge, read_all, read_snapshot, records, save_vote, small_chunks, vote,
+    append, entries, entry_of, pos, purge, read_all, read_snapshot, records, save_vote, small_chunks, vote,
     write_snapshot,
 };
 use quorate_store::{DiskStore, Store, StoreError};
@@ -31,11 +30,11 @@ async fn populated_dir(purged: Option<u64>) -> tempfile::TempDir {
     append(&store, (0..40).map(|index| entry_of(1, index, 300)).collect())
         .await
         .unwrap();
-    write_snapshot(&store, Some(at(1, 9)), &records(50))
+    write_snapshot(&store, Some(pos(1, 9)), &records(50))
         .await
         .unwrap();
     if let Some(purged) = purged {
-        purge(&store, at(1, purged)).await.unwrap();
+        purge(&store, pos(1, purged)).await.unwrap();
     }
     store.close().await;
     dir
@@ -147,10 +146,10 @@ async fn interrupted_removal_of_purged_chunks_is_completed() {
     let log = dir.path().join("log");
     let before = content(&log);
     let store = open(dir.path()).await.unwrap();
-    write_snapshot(&store, Some(at(1, 30)), &records(5))
+    write_snapshot(&store, Some(pos(1, 30)), &records(5))
         .await
         .unwrap();
-    purge(&store, at(1, 30)).await.unwrap();
+    purge(&store, pos(1, 30)).await.unwrap();
     store.close().await;
     let after = content(&log);
     let removed: Vec<_> = before.iter().filter(|(path, _)| !path.exists()).collect();
@@ -220,13 +219,13 @@ async fn damaged_snapshot_is_set_aside_when_the_log_covers_it() {
     assert_eq!(store.snapshot(), None);
     assert_eq!(read_all(&store).await.len(), 40);
     assert_eq!(files(&snapshots, ".damaged").len(), 1);
-    write_snapshot(&store, Some(at(1, 20)), &records(5))
+    write_snapshot(&store, Some(pos(1, 20)), &records(5))
         .await
         .unwrap();
     store.close().await;
     assert_eq!(
         open(dir.path()).await.unwrap().snapshot().unwrap().id.last,
-        Some(at(1, 20))
+        Some(pos(1, 20))
     );
 }
 
@@ -235,7 +234,7 @@ async fn a_damaged_snapshot_is_rejected_when_the_log_ends_before_it() {
     // A leader's snapshot was installed, and the power failed before the log was purged.
     let dir = populated_dir(None).await;
     let store = open(dir.path()).await.unwrap();
-    write_snapshot(&store, Some(at(1, 90)), &records(5))
+    write_snapshot(&store, Some(pos(1, 90)), &records(5))
         .await
         .unwrap();
     store.close().await;
@@ -284,13 +283,15 @@ async fn snapshot_files_left_by_a_crash_are_removed() {
     let older = {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path()).await.unwrap();
-        write_snapshot(&store, Some(at(1, 4)), &records(2)).await.unwrap();
+        write_snapshot(&store, Some(pos(1, 4)), &records(2))
+            .await
+            .unwrap();
         store.close().await;
         fs::read(&files(&dir.path().join("snapshots"), ".snap")[0]).unwrap()
     };
     fs::write(snapshots.join("1-1-4.snap"), older).unwrap();
     let store = open(dir.path()).await.unwrap();
-    assert_eq!(store.snapshot().unwrap().id.last, Some(at(1, 9)));
+    assert_eq!(store.snapshot().unwrap().id.last, Some(pos(1, 9)));
     assert_eq!(&files(&snapshots, ""), std::slice::from_ref(newest));
 }
 
@@ -311,7 +312,7 @@ async fn a_damaged_identity_is_rejected_and_a_missing_one_is_written_again() {
     fs::remove_file(&path).unwrap();
     let store = open(dir.path()).await.unwrap();
     assert_eq!(
-        (store.facts().identity, store.facts().boots),
+        (store.metadata().identity, store.metadata().boots),
         (Some(identity(&*store, 1)), 2)
     );
     assert!(path.exists());
@@ -339,22 +340,22 @@ async fn a_damaged_metadata_database_is_rebuilt_from_the_other_files() {
     fs::write(metadata.join("db"), vec![9; 100_000]).unwrap();
     let store = open(dir.path()).await.unwrap();
     assert_eq!(
-        (store.facts().identity, store.facts().boots),
+        (store.metadata().identity, store.metadata().boots),
         (Some(identity(&*store, 1)), 2)
     );
-    assert_eq!(store.snapshot().unwrap().id.last, Some(at(1, 9)));
+    assert_eq!(store.snapshot().unwrap().id.last, Some(pos(1, 9)));
     store.close().await;
     assert!(dir.path().join("facts.sled.damaged-1").exists());
     fs::remove_dir_all(&metadata).unwrap();
     let store = open(dir.path()).await.unwrap();
     assert_eq!(
-        (store.facts().identity, store.facts().boots),
+        (store.metadata().identity, store.metadata().boots),
         (Some(identity(&*store, 1)), 3)
     );
 }
 
 #[tokio::test]
-async fn data_without_any_identity_are_rejected() {
+async fn data_without_any_identity_is_rejected() {
     let dir = populated_dir(None).await;
     fs::remove_file(dir.path().join("IDENTITY")).unwrap();
     fs::remove_dir_all(dir.path().join("facts.sled")).unwrap();

@@ -15,7 +15,7 @@ use raft_log::api::raft_log_writer::RaftLogWriter;
 use raft_log::codeq::{Decode, Encode};
 use raft_log::{Config, RaftLog, chunked_wal};
 
-use crate::support::{append, at, entry_of, purge, read_all, save_vote, truncate, vote, write_snapshot};
+use crate::support::{append, entry_of, pos, purge, read_all, save_vote, truncate, vote, write_snapshot};
 
 /// No tail, so that every read goes to the files.
 const OPTIONS: DiskOptions = DiskOptions {
@@ -24,9 +24,9 @@ const OPTIONS: DiskOptions = DiskOptions {
 };
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Types;
+struct OldLogTypes;
 
-impl raft_log::Types for Types {
+impl raft_log::Types for OldLogTypes {
     type LogId = Field<24>;
     type LogPayload = Payload;
     type Vote = Field<17>;
@@ -95,7 +95,7 @@ fn encoded(entry: &Entry) -> (Field<24>, Payload) {
     (id(entry.position), Payload(bytes))
 }
 
-fn open_earlier(log: &Path) -> RaftLog<Types> {
+fn open_old_log(log: &Path) -> RaftLog<OldLogTypes> {
     let config = Config {
         wal: chunked_wal::Config {
             dir: log.to_string_lossy().into_owned(),
@@ -113,7 +113,7 @@ fn open_earlier(log: &Path) -> RaftLog<Types> {
     RaftLog::open(Arc::new(config)).unwrap()
 }
 
-fn flush(log: &mut RaftLog<Types>) {
+fn flush(log: &mut RaftLog<OldLogTypes>) {
     let (sender, receiver) = sync_channel(1);
     log.flush(true, Some(sender)).unwrap();
     receiver.recv().unwrap().unwrap();
@@ -142,9 +142,9 @@ enum Step {
     Truncate(prop::sample::Index),
     Purge(prop::sample::Index),
     /// Installs a snapshot beyond the log, of the committed term, which the log's tail may exceed.
-    Install,
+    InstallSnapshot,
     /// Closes both logs, and lets each writer continue the files of the other.
-    Swap,
+    SwapFiles,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -153,13 +153,13 @@ fn step() -> impl Strategy<Value = Step> {
         2 => any::<prop::sample::Index>().prop_map(Step::Commit),
         2 => any::<prop::sample::Index>().prop_map(Step::Truncate),
         2 => any::<prop::sample::Index>().prop_map(Step::Purge),
-        1 => Just(Step::Install),
-        2 => Just(Step::Swap),
+        1 => Just(Step::InstallSnapshot),
+        2 => Just(Step::SwapFiles),
     ]
 }
 
 /// Applies a step to both logs. `term` is above that of all earlier steps.
-async fn apply(step: &Step, term: u64, store: &Arc<dyn Store>, earlier: &mut RaftLog<Types>) {
+async fn apply(step: &Step, term: u64, store: &Arc<dyn Store>, old_log: &mut RaftLog<OldLogTypes>) {
     let LogState {
         committed,
         purged,
@@ -168,37 +168,37 @@ async fn apply(step: &Step, term: u64, store: &Arc<dyn Store>, earlier: &mut Raf
     } = store.log_state();
     let next = |position: Option<Position>| position.map_or(0, |position| position.index.0 + 1);
     let held: Vec<Position> = read_all(store).await.iter().map(|entry| entry.position).collect();
-    let open: Vec<Position> = held.iter().copied().filter(|at| Some(*at) > committed).collect();
+    let uncommitted: Vec<Position> = held.iter().copied().filter(|at| Some(*at) > committed).collect();
     match step {
         Step::Append { count, bytes } => {
             let indexes = next(last)..next(last) + count;
             let entries: Vec<Entry> = indexes.map(|index| entry_of(term, index, *bytes)).collect();
-            earlier.append(entries.iter().map(encoded)).unwrap();
+            old_log.append(entries.iter().map(encoded)).unwrap();
             append(store, entries).await.unwrap();
         }
-        Step::Commit(pick) if !open.is_empty() => {
+        Step::Commit(pick) if !uncommitted.is_empty() => {
             let bytes = [&term.to_be_bytes()[..], &1_u64.to_be_bytes(), &[1]].concat();
-            earlier.save_vote(Field(bytes.try_into().unwrap())).unwrap();
-            earlier.commit(id(*pick.get(&open))).unwrap();
-            store.save_committed(Some(*pick.get(&open)));
+            old_log.save_vote(Field(bytes.try_into().unwrap())).unwrap();
+            old_log.commit(id(*pick.get(&uncommitted))).unwrap();
+            store.save_committed(Some(*pick.get(&uncommitted)));
             save_vote(store, vote(term, true)).await.unwrap();
         }
-        Step::Truncate(pick) if open.len() > 1 => {
-            let keep = Some(*pick.get(&open[..open.len() - 1]));
-            earlier.truncate(next(keep)).unwrap();
+        Step::Truncate(pick) if uncommitted.len() > 1 => {
+            let keep = Some(*pick.get(&uncommitted[..uncommitted.len() - 1]));
+            old_log.truncate(next(keep)).unwrap();
             truncate(store, keep).await.unwrap();
         }
         Step::Purge(pick) if !held.is_empty() => {
-            earlier.purge(id(*pick.get(&held))).unwrap();
+            old_log.purge(id(*pick.get(&held))).unwrap();
             purge(store, *pick.get(&held)).await.unwrap();
         }
-        Step::Install => {
+        Step::InstallSnapshot => {
             let keep = committed.max(purged);
-            let snapshot = at(keep.map_or(0, |keep| keep.term.0), next(last) + 5);
+            let snapshot = pos(keep.map_or(0, |keep| keep.term.0), next(last) + 5);
             if last > Some(snapshot) {
-                earlier.truncate(next(keep)).unwrap();
+                old_log.truncate(next(keep)).unwrap();
             }
-            earlier.purge(id(snapshot)).unwrap();
+            old_log.purge(id(snapshot)).unwrap();
             purge(store, snapshot).await.unwrap();
         }
         _ => {}
@@ -212,29 +212,29 @@ async fn compare(steps: Vec<Step>) {
     fs::create_dir(&theirs).unwrap();
     let mut store: Arc<dyn Store> = Arc::new(DiskStore::open(&data, OPTIONS).await.unwrap());
     // A purged log opens only with a snapshot that covers the purge.
-    write_snapshot(&store, Some(at(1000, 1000)), &[]).await.unwrap();
-    let mut earlier = open_earlier(&theirs);
-    for (term, step) in (1..).zip(steps.iter().chain([&Step::Swap])) {
-        apply(step, term, &store, &mut earlier).await;
-        if matches!(step, Step::Swap) {
+    write_snapshot(&store, Some(pos(1000, 1000)), &[]).await.unwrap();
+    let mut old_log = open_old_log(&theirs);
+    for (term, step) in (1..).zip(steps.iter().chain([&Step::SwapFiles])) {
+        apply(step, term, &store, &mut old_log).await;
+        if matches!(step, Step::SwapFiles) {
             let before = (store.log_state(), read_all(&store).await);
             store.close().await;
-            drop(earlier);
+            drop(old_log);
             for (from, to) in [(&ours, &aside), (&theirs, &ours), (&aside, &theirs)] {
                 fs::rename(from, to).unwrap();
             }
             store = Arc::new(DiskStore::open(&data, OPTIONS).await.unwrap());
-            earlier = open_earlier(&theirs);
+            old_log = open_old_log(&theirs);
             assert_eq!((store.log_state(), read_all(&store).await), before);
-            let read: Vec<_> = earlier.read(0, u64::MAX).map(Result::unwrap).collect();
+            let read: Vec<_> = old_log.read(0, u64::MAX).map(Result::unwrap).collect();
             assert_eq!(read, before.1.iter().map(encoded).collect::<Vec<_>>());
         }
-        flush(&mut earlier);
+        flush(&mut old_log);
         assert!(
             chunks(&ours) == chunks(&theirs),
             "the files differ after step {term}"
         );
-        assert_eq!(store.stats().log_bytes, earlier.on_disk_size());
+        assert_eq!(store.stats().log_bytes, old_log.on_disk_size());
     }
     store.close().await;
 }

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::support::{Storage, at, entry_of, read_all, records, vote, write_snapshot};
+use crate::support::{Storage, entry_of, pos, read_all, records, vote, write_snapshot};
 use proptest::prelude::*;
-use quorate_store::{Done, Entry, LogState, Store};
+use quorate_store::{Entry, LogState, Store, WriteCallback};
 use quorate_types::Position;
 
 #[derive(Debug, Clone)]
@@ -116,10 +116,10 @@ impl Run {
     }
 
     /// Makes a call, and records the model after it. Its callback must run in call order.
-    fn call(&mut self, model: Model, call: impl FnOnce(&dyn Store, Done)) {
+    fn call(&mut self, model: Model, call: impl FnOnce(&dyn Store, WriteCallback)) {
         self.history.push(model);
         let (number, acknowledged) = (self.history.len() - 1, Arc::clone(&self.acknowledged));
-        let done: Done = Box::new(move |result| {
+        let done: WriteCallback = Box::new(move |result| {
             result.unwrap();
             assert_eq!(acknowledged.swap(number, Ordering::SeqCst), number - 1);
         });
@@ -206,7 +206,7 @@ impl Run {
                     .last
                     .map(|last| last.index)
                     .max(known.map(|known| known.index));
-                let upto = at(term, end.map_or(0, |end| end.0) + beyond);
+                let upto = pos(term, end.map_or(0, |end| end.0) + beyond);
                 self.wait_until_durable().await;
                 write_snapshot(&self.store, Some(upto), &records(3))
                     .await
@@ -279,8 +279,7 @@ fn run(storage: Storage, steps: Vec<Step>, paused: bool) {
     });
 }
 
-/// Runs `cases` cases, unless `PROPTEST_CASES` overrides that. Failures print their steps and are not saved
-/// to files.
+/// Runs `cases` cases, unless `PROPTEST_CASES` is set. Failures print their steps and are not saved to files.
 fn config(cases: u32) -> ProptestConfig {
     let defaults = ProptestConfig::default();
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() {

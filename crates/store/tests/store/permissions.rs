@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_store::{DiskStore, Store};
 
-use crate::support::{append, at, entries, raw_snapshot, read_all, records, small_chunks, write_snapshot};
+use crate::support::{append, entries, pos, raw_snapshot, read_all, records, small_chunks, write_snapshot};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
@@ -21,17 +21,17 @@ async fn open(root: &Path) -> Arc<dyn Store> {
 async fn a_new_directory_is_closed_to_other_users() {
     let parent = tempfile::tempdir().unwrap();
     let roots = ["writer", "receiver"].map(|name| parent.path().join(name));
-    let (writer, receiver) = (open(&roots[0]).await, open(&roots[1]).await);
-    append(&writer, entries(1, 0..3)).await.unwrap();
-    write_snapshot(&writer, Some(at(1, 2)), &records(3))
+    let (sender, target) = (open(&roots[0]).await, open(&roots[1]).await);
+    append(&sender, entries(1, 0..3)).await.unwrap();
+    write_snapshot(&sender, Some(pos(1, 2)), &records(3))
         .await
         .unwrap();
-    let (id, bytes) = raw_snapshot(&writer).await;
-    let mut inbox = receiver.receive_snapshot(id).await.unwrap();
-    inbox.write(0, bytes).await.unwrap();
-    inbox.finish().await.unwrap();
-    writer.close().await;
-    receiver.close().await;
+    let (id, bytes) = raw_snapshot(&sender).await;
+    let mut receiver = target.receive_snapshot(id).await.unwrap();
+    receiver.write(0, bytes).await.unwrap();
+    receiver.finish().await.unwrap();
+    sender.close().await;
+    target.close().await;
 
     for root in &roots {
         for directory in ["", "log", "snapshots", "facts.sled"] {

@@ -1,14 +1,13 @@
-//! Tests of fault injection on the simulated disk. `facts()` returns a store's metadata, in which `boots`
-//! counts the openings and `incarnation` is the disk's random id.
+//! Tests of fault injection on the simulated disk.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{
-    Storage, append, at, callback, entries, raw_snapshot, read_all, read_snapshot, records, save_vote, vote,
+    Storage, append, callback, entries, pos, raw_snapshot, read_all, read_snapshot, records, save_vote, vote,
     write_snapshot,
 };
-use quorate_store::{Done, MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, StoreError};
+use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, StoreError, WriteCallback};
 use tokio::time::{Instant, sleep, timeout};
 
 fn storage(disk: &MemoryDisk) -> Storage {
@@ -23,7 +22,7 @@ async fn crash_loses_unacknowledged_writes() {
     save_vote(&store, vote(1, false)).await.unwrap();
     let (done, result) = callback();
     store.append(entries(1, 3..9), done);
-    store.save_committed(Some(at(1, 2)));
+    store.save_committed(Some(pos(1, 2)));
     disk.crash();
     assert!(result.await.is_err(), "the callback is never called");
     let error = append(&store, entries(1, 9..10)).await.unwrap_err();
@@ -33,7 +32,7 @@ async fn crash_loses_unacknowledged_writes() {
     assert_eq!(read_all(&reopened).await, entries(1, 0..3));
     assert_eq!(reopened.log_state().vote, Some(vote(1, false)));
     assert_eq!(reopened.log_state().committed, None);
-    assert_eq!(reopened.facts().boots, 2);
+    assert_eq!(reopened.metadata().boots, 2);
     drop(store);
     append(&reopened, entries(1, 3..4)).await.unwrap();
 }
@@ -42,20 +41,20 @@ async fn crash_loses_unacknowledged_writes() {
 async fn crash_loses_partial_snapshots_and_unsaved_metadata() {
     let disk = MemoryDisk::new();
     let store = storage(&disk).open().await;
-    write_snapshot(&store, Some(at(1, 1)), &records(500))
+    write_snapshot(&store, Some(pos(1, 1)), &records(500))
         .await
         .unwrap();
     let (id, raw) = raw_snapshot(&store).await;
     let mut writer = store
-        .create_snapshot(crate::support::meta(Some(at(1, 5))))
+        .create_snapshot(crate::support::meta(Some(pos(1, 5))))
         .await
         .unwrap();
     writer.write(records(10)).await.unwrap();
-    let mut inbox = store.receive_snapshot(id).await.unwrap();
-    inbox.write(0, raw.slice(..1000)).await.unwrap();
+    let mut receiver = store.receive_snapshot(id).await.unwrap();
+    receiver.write(0, raw.slice(..1000)).await.unwrap();
     let saving = tokio::spawn({
         let store = Arc::clone(&store);
-        async move { store.save_membership(at(1, 1), raw).await }
+        async move { store.save_membership(pos(1, 1), raw).await }
     });
     tokio::task::yield_now().await;
     disk.crash();
@@ -69,7 +68,7 @@ async fn crash_loses_partial_snapshots_and_unsaved_metadata() {
         records(500),
         "the complete snapshot survives"
     );
-    assert!(store.facts().memberships.is_empty());
+    assert!(store.metadata().memberships.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -78,7 +77,7 @@ async fn dropping_without_closing_is_a_crash_and_two_stores_never_share_a_disk()
     let store = MemoryStore::open(&disk, MemoryLatency::default()).unwrap();
     let second = MemoryStore::open(&disk, MemoryLatency::default()).map(drop);
     assert!(matches!(second, Err(OpenError::Locked { .. })));
-    let ignore: Done = Box::new(drop);
+    let ignore: WriteCallback = Box::new(drop);
     store.append(entries(1, 0..3), ignore);
     drop(store);
     assert!(read_all(&storage(&disk).open().await).await.is_empty());
@@ -111,14 +110,17 @@ async fn stalled_disk_applies_backpressure() {
     let store = storage(&disk).open().await;
     disk.stall(true);
     let mut index = 0;
-    while timeout(Duration::from_millis(1), store.room()).await.is_ok() {
-        let ignore: Done = Box::new(drop);
+    while timeout(Duration::from_millis(1), store.wait_for_capacity())
+        .await
+        .is_ok()
+    {
+        let ignore: WriteCallback = Box::new(drop);
         store.append(vec![crate::support::entry_of(1, index, 1 << 20)], ignore);
         index += 1;
     }
     assert_eq!(index, 64, "64 MiB are queued");
     disk.stall(false);
-    store.room().await; // `room` waits until the write queue has capacity.
+    store.wait_for_capacity().await;
     append(&store, vec![crate::support::entry(1, index)])
         .await
         .unwrap();
@@ -169,7 +171,7 @@ async fn a_full_disk_fails_a_snapshot_and_the_log_goes_on() {
     let disk = MemoryDisk::new();
     let store = storage(&disk).open().await;
     disk.limit_bytes(Some(10_000));
-    let error = write_snapshot(&store, Some(at(1, 1)), &records(1000))
+    let error = write_snapshot(&store, Some(pos(1, 1)), &records(1000))
         .await
         .unwrap_err();
     assert!(matches!(error, StoreError::Snapshot(_)), "{error}");
@@ -203,12 +205,12 @@ async fn wiped_disk_has_a_new_incarnation() {
     let disk = MemoryDisk::new();
     let store = storage(&disk).open().await;
     append(&store, entries(1, 0..2)).await.unwrap();
-    let before = store.facts();
+    let before = store.metadata();
     disk.wipe();
     let store = storage(&disk).open().await;
     assert_eq!(store.log_state(), quorate_store::LogState::default());
-    assert_ne!(store.facts().incarnation, before.incarnation);
-    assert_eq!(store.facts().boots, 1);
+    assert_ne!(store.metadata().incarnation, before.incarnation);
+    assert_eq!(store.metadata().boots, 1);
 }
 
 #[test]
@@ -231,7 +233,7 @@ fn same_seed_gives_the_same_run() {
                     append(&store, entries(1, next..next + 3)).await.unwrap();
                     trace.push((began.elapsed(), next));
                     for index in next + 3..next + 9 {
-                        let ignore: Done = Box::new(drop);
+                        let ignore: WriteCallback = Box::new(drop);
                         store.append(entries(1, index..index + 1), ignore);
                     }
                     if round % 2 == 0 {

@@ -1,5 +1,4 @@
-//! An ext4 file system in a file, mounted through a loop device: it can lose power, fail, and be full. Needs
-//! root.
+//! An ext4 file system on a loop device, which can lose power, fail, and be full. Needs root.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
 use std::fs::{self, File};
@@ -9,7 +8,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 /// The file system; unmounted when dropped.
-pub struct Device {
+pub struct LoopDevice {
     dir: tempfile::TempDir,
     mounted: bool,
 }
@@ -20,12 +19,12 @@ pub struct Device {
 /// Without a private namespace, a process that creates a namespace meanwhile (a container, `ip netns exec`)
 /// would copy the test's mounts, and keep the file system alive after it is unmounted.
 pub fn rerun_in_mount_namespace() -> Option<ExitCode> {
-    const MARK: &str = "QUORATE_TEST_OWN_NAMESPACE";
+    const IN_NAMESPACE_VARIABLE: &str = "QUORATE_TEST_OWN_NAMESPACE";
     let unshare = || {
         let mut unshare = Command::new("unshare");
         unshare
             .args(["--mount", "--propagation", "private"])
-            .env(MARK, "1");
+            .env(IN_NAMESPACE_VARIABLE, "1");
         unshare
     };
     let is_possible = || {
@@ -34,7 +33,7 @@ pub fn rerun_in_mount_namespace() -> Option<ExitCode> {
             .output()
             .is_ok_and(|output| output.status.success())
     };
-    if std::env::var_os(MARK).is_some() || !is_possible() {
+    if std::env::var_os(IN_NAMESPACE_VARIABLE).is_some() || !is_possible() {
         return None;
     }
     let program = std::env::current_exe().ok()?;
@@ -49,12 +48,11 @@ pub fn rerun_in_mount_namespace() -> Option<ExitCode> {
     })
 }
 
-/// The reason that a device cannot be created on this machine, if any.
 pub fn skip_reason() -> Option<String> {
-    Device::new(16).map(drop).err()
+    LoopDevice::new(16).map(drop).err()
 }
 
-impl Device {
+impl LoopDevice {
     pub fn new(mib: u64) -> Result<Self, String> {
         let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
         let image = dir.path().join("image");
@@ -109,7 +107,7 @@ impl Device {
 
     /// From now on every write and flush fails, and what the device has not received is lost: the journal is
     /// aborted without being written.
-    pub fn shut_down(&self) {
+    pub fn cut_power(&self) {
         const EXT4_IOC_SHUTDOWN: libc::c_ulong = 0x8004_587d;
         let no_log_flush: u32 = 2;
         let directory = File::open(self.path()).unwrap();
@@ -121,9 +119,9 @@ impl Device {
     }
 
     /// Until the guard is dropped, every writer blocks, and cannot even be killed.
-    pub fn freeze(&self) -> Frozen<'_> {
+    pub fn freeze(&self) -> FreezeGuard<'_> {
         command("fsfreeze", &["--freeze"], &[&self.path()]).unwrap();
-        Frozen(self)
+        FreezeGuard(self)
     }
 
     /// Does what the kernel does when it detects a damaged file system: open files stay open, and every write
@@ -139,16 +137,15 @@ impl Device {
     }
 }
 
-/// A frozen file system, on which every write blocks.
-pub struct Frozen<'a>(&'a Device);
+pub struct FreezeGuard<'a>(&'a LoopDevice);
 
-impl Drop for Frozen<'_> {
+impl Drop for FreezeGuard<'_> {
     fn drop(&mut self) {
         command("fsfreeze", &["--unfreeze"], &[&self.0.path()]).unwrap();
     }
 }
 
-impl Drop for Device {
+impl Drop for LoopDevice {
     fn drop(&mut self) {
         if self.mounted {
             // The image is removed with its directory either way.

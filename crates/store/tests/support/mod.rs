@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_store::{
-    DiskOptions, DiskStore, Done, Entry, EntryKind, MemoryDisk, MemoryLatency, MemoryStore, OpenError,
-    Snapshot, SnapshotId, SnapshotMeta, Store, StoreError, Vote,
+    DiskOptions, DiskStore, Entry, EntryKind, MemoryDisk, MemoryLatency, MemoryStore, OpenError, Snapshot,
+    SnapshotId, SnapshotMeta, Store, StoreError, Vote, WriteCallback,
 };
 use quorate_types::{Index, NodeId, Position, Term};
 use tokio::sync::oneshot;
@@ -49,7 +49,7 @@ pub fn small_chunks() -> DiskOptions {
     }
 }
 
-pub fn at(term: u64, index: u64) -> Position {
+pub fn pos(term: u64, index: u64) -> Position {
     Position {
         term: Term(term),
         leader: NodeId(1),
@@ -74,7 +74,7 @@ pub fn entry_of(term: u64, index: u64, bytes: usize) -> Entry {
     let mut payload = format!("{term}/{index} ").into_bytes();
     payload.resize(bytes.max(payload.len()), b'.');
     Entry {
-        position: at(term, index),
+        position: pos(term, index),
         kind: match index % 3 {
             0 => EntryKind::Blank,
             1 => EntryKind::Command,
@@ -88,14 +88,14 @@ pub fn entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
     indexes.map(|index| entry(term, index)).collect()
 }
 
-pub fn callback() -> (Done, oneshot::Receiver<Result<(), StoreError>>) {
+pub fn callback() -> (WriteCallback, oneshot::Receiver<Result<(), StoreError>>) {
     let (sender, receiver) = oneshot::channel();
     (Box::new(move |result| drop(sender.send(result))), receiver)
 }
 
 /// Appends entries and waits until they are durable. The next three helpers do the same for other writes.
 pub async fn append(store: &Arc<dyn Store>, entries: Vec<Entry>) -> Result<(), StoreError> {
-    store.room().await; // Wait for capacity in the write queue.
+    store.wait_for_capacity().await;
     let (done, result) = callback();
     store.append(entries, done);
     result.await.expect("the callback is called")
@@ -134,7 +134,7 @@ pub async fn read_all(store: &Arc<dyn Store>) -> Vec<Entry> {
 pub fn meta(last: Option<Position>) -> SnapshotMeta {
     SnapshotMeta {
         last,
-        membership_position: Some(at(1, 0)),
+        membership_position: Some(pos(1, 0)),
         membership: Bytes::from_static(b"three members"),
     }
 }

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use quorate_store::{Done, Store, StoreError};
+use quorate_store::{Store, StoreError, WriteCallback};
 use quorate_types::Term;
 use tokio::sync::Semaphore;
 
-use super::{at, entry_of, meta, read_all, read_snapshot, records, vote};
+use super::{entry_of, meta, pos, read_all, read_snapshot, records, vote};
 
 /// A kind of write. Each variant documents the number that identifies its acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum WriteKind {
     /// The index of the last appended entry.
     Append,
     /// The term.
@@ -23,23 +23,27 @@ pub enum Kind {
     Membership,
 }
 
-pub const KINDS: [Kind; 4] = [Kind::Append, Kind::Vote, Kind::Snapshot, Kind::Membership];
+pub const KINDS: [WriteKind; 4] = [
+    WriteKind::Append,
+    WriteKind::Vote,
+    WriteKind::Snapshot,
+    WriteKind::Membership,
+];
 
 /// The highest acknowledged number of each kind.
 #[derive(Debug, Clone, Default)]
-pub struct Acknowledged(Arc<Mutex<BTreeMap<Kind, u64>>>);
+pub struct Acknowledged(Arc<Mutex<BTreeMap<WriteKind, u64>>>);
 
 impl Acknowledged {
-    pub fn record(&self, kind: Kind, number: u64) {
+    pub fn record(&self, kind: WriteKind, number: u64) {
         self.0.lock().unwrap().insert(kind, number);
     }
 
-    /// A copy that later acknowledgements do not change.
-    pub fn copy(&self) -> Self {
+    pub fn deep_copy(&self) -> Self {
         Self(Arc::new(Mutex::new(self.0.lock().unwrap().clone())))
     }
 
-    pub fn get(&self, kind: Kind) -> Option<u64> {
+    pub fn get(&self, kind: WriteKind) -> Option<u64> {
         self.0.lock().unwrap().get(&kind).copied()
     }
 }
@@ -47,11 +51,11 @@ impl Acknowledged {
 /// Writes until the store fails. Calls `acknowledge` when a write is durable.
 pub async fn run_workload(
     store: &Arc<dyn Store>,
-    acknowledge: impl Fn(Kind, u64) + Clone + Send + 'static,
+    acknowledge: impl Fn(WriteKind, u64) + Clone + Send + 'static,
 ) -> Result<(), StoreError> {
     // Several writes are in flight at once, so batches vary in size.
     let in_flight = Arc::new(Semaphore::new(8));
-    let callback = |kind, number, permit| -> Done {
+    let callback = |kind, number, permit| -> WriteCallback {
         let acknowledge = acknowledge.clone();
         Box::new(move |result| {
             if result.is_ok() {
@@ -70,39 +74,38 @@ pub async fn run_workload(
         }
         let count = 1 + round * 7 % 13;
         let entries = (next..next + count)
-            .map(|index| entry_of(1, index, size(index)))
+            .map(|index| entry_of(1, index, payload_bytes(index)))
             .collect();
         next += count;
         let permit = Arc::clone(&in_flight).acquire_owned().await.unwrap();
-        store.append(entries, callback(Kind::Append, next - 1, permit));
+        store.append(entries, callback(WriteKind::Append, next - 1, permit));
         if round % 3 == 0 {
             let permit = Arc::clone(&in_flight).acquire_owned().await.unwrap();
-            store.save_vote(vote(term, false), callback(Kind::Vote, term, permit));
+            store.save_vote(vote(term, false), callback(WriteKind::Vote, term, permit));
             term += 1;
         }
         if round % 17 == 0 {
             store.save_committed(store.log_state().last);
-            let (membership, position) = (meta(None).membership, at(1, next - 1));
+            let (membership, position) = (meta(None).membership, pos(1, next - 1));
             store.save_membership(position, membership).await?;
-            acknowledge(Kind::Membership, next - 1);
+            acknowledge(WriteKind::Membership, next - 1);
         }
         if round % 40 == 0 {
-            let last = at(1, next - 1);
-            // Wait for the entries to be durable first, because a real snapshot covers only committed
-            // entries.
+            let last = pos(1, next - 1);
+            // Wait until the entries are durable, because a real snapshot covers only committed entries.
             drop(in_flight.acquire_many(8).await.unwrap());
             let mut writer = store.create_snapshot(meta(Some(last))).await?;
             writer.write(records(record_count(next - 1))).await?;
             writer.finish(None).await?;
-            acknowledge(Kind::Snapshot, next - 1);
-            let ignore: Done = Box::new(drop);
-            store.purge_upto(at(1, next.saturating_sub(30)), ignore);
+            acknowledge(WriteKind::Snapshot, next - 1);
+            let ignore: WriteCallback = Box::new(drop);
+            store.purge_upto(pos(1, next.saturating_sub(30)), ignore);
         }
     }
     unreachable!("the loop ends only with an error")
 }
 
-fn size(index: u64) -> usize {
+fn payload_bytes(index: u64) -> usize {
     usize::try_from(index * 131 % 700).unwrap()
 }
 
@@ -123,9 +126,9 @@ pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Resu
         }
     };
     let state = store.log_state();
-    at_least(Kind::Append, state.last.map(|last| last.index.0))?;
+    at_least(WriteKind::Append, state.last.map(|last| last.index.0))?;
     at_least(
-        Kind::Vote,
+        WriteKind::Vote,
         state.vote.map(|vote| vote.term).map(|Term(term)| term),
     )?;
 
@@ -133,7 +136,7 @@ pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Resu
     let first = state.purged.map_or(0, |purged| purged.index.0 + 1);
     let end = state.last.map_or(0, |last| last.index.0 + 1);
     let want: Vec<_> = (first..end)
-        .map(|index| entry_of(1, index, size(index)))
+        .map(|index| entry_of(1, index, payload_bytes(index)))
         .collect();
     if entries != want {
         return Err(format!(
@@ -143,7 +146,7 @@ pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Resu
     }
     let snapshot = read_snapshot(store).await;
     let covers = snapshot.as_ref().and_then(|(snapshot, _)| snapshot.id.last);
-    at_least(Kind::Snapshot, covers.map(|last| last.index.0))?;
+    at_least(WriteKind::Snapshot, covers.map(|last| last.index.0))?;
     if let (Some((_, found)), Some(last)) = (snapshot, covers)
         && found != records(record_count(last.index.0))
     {
@@ -152,9 +155,9 @@ pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Resu
     if state.purged > covers || state.committed > state.last {
         return Err(format!("{state:?} with a snapshot up to {covers:?}"));
     }
-    let memberships = store.facts().memberships; // `facts` returns the directory's metadata.
+    let memberships = store.metadata().memberships;
     at_least(
-        Kind::Membership,
+        WriteKind::Membership,
         memberships.last().map(|record| record.position.index.0),
     )
 }

@@ -1,5 +1,4 @@
-//! Adds and removes the virtual IP addresses (VIPs) of a role (a service with one elected active host)
-//! through netlink.
+//! Adds and removes the virtual IP addresses (VIPs) of an active/standby service through netlink.
 
 use std::ffi::CString;
 use std::net::IpAddr;
@@ -15,11 +14,11 @@ use crate::settings::{Service, Vip};
 /// The longest lifetime that any supervisor gives an address: a second more than the longest lease TTL.
 const VIP_LIFETIME_MAX: Duration = Duration::from_secs(31);
 
-struct Assigned {
+struct InterfaceAddress {
     address: Vip,
     is_global: bool,
     is_secondary: bool,
-    /// Whether its lifetime exceeds `VIP_LIFETIME_MAX`, so that it cannot be the VIP of any role.
+    /// Whether its lifetime exceeds `VIP_LIFETIME_MAX`, so that it cannot be the VIP of any service.
     is_long_lived: bool,
 }
 
@@ -51,15 +50,16 @@ pub(super) fn validate(service: &Service) -> Result<(), String> {
 
 /// Whether `ip` seems to be the host's own: it is the only long-lived address of its family, or the primary
 /// address of a network in which the host has secondary addresses.
-fn is_hosts_own_address(ip: IpAddr, service: &Service, assigned: &[Assigned]) -> bool {
-    let is_comparable =
-        |item: &&Assigned| item.is_global && item.is_long_lived && item.address.ip.is_ipv4() == ip.is_ipv4();
-    let (found, others): (Vec<&Assigned>, Vec<&Assigned>) = assigned
+fn is_hosts_own_address(ip: IpAddr, service: &Service, assigned: &[InterfaceAddress]) -> bool {
+    let is_comparable = |item: &&InterfaceAddress| {
+        item.is_global && item.is_long_lived && item.address.ip.is_ipv4() == ip.is_ipv4()
+    };
+    let (found, others): (Vec<&InterfaceAddress>, Vec<&InterfaceAddress>) = assigned
         .iter()
         .filter(is_comparable)
         .partition(|existing| existing.address.ip == ip);
     found.iter().any(|found| {
-        let depends_on_it = |other: &&Assigned| {
+        let depends_on_it = |other: &&InterfaceAddress| {
             other.is_secondary
                 && other.address.prefix == found.address.prefix
                 && is_in_network(other.address.ip, found.address)
@@ -80,8 +80,8 @@ pub(super) fn add(service: &Service, lifetime: Duration) -> Result<Option<Vip>, 
         interface.protect_secondaries(service);
         let assigned = interface.list()?;
         for &vip in &service.vips {
-            // The route of another role's address disappears when that role moves, so it does not count.
-            let provides_route = |other: &Assigned| {
+            // Only the host's own addresses provide a lasting route: another service's VIP may move away.
+            let provides_route = |other: &InterfaceAddress| {
                 other.is_long_lived && !is_vip(service, other) && is_in_network(other.address.ip, vip)
             };
             interface.add(
@@ -118,8 +118,8 @@ pub(super) fn remove(service: &Service) -> Result<(), String> {
     }
 }
 
-/// Removes the addresses from a standby, if another program has added any. Returns whether any was found.
-pub(super) fn remove_strays(service: &Service) -> Result<bool, String> {
+/// On a standby host, removes any VIP that another program has added. Returns whether any was found.
+pub(super) fn remove_stray_vips(service: &Service) -> Result<bool, String> {
     let assigned = Interface::open(&service.interface).and_then(|mut interface| interface.list());
     let assigned = assigned.map_err(|error| describe("list the addresses of", service, &error))?;
     if !assigned.iter().any(|existing| is_vip(service, existing)) {
@@ -129,7 +129,7 @@ pub(super) fn remove_strays(service: &Service) -> Result<bool, String> {
     remove(service).map(|()| true)
 }
 
-fn is_vip(service: &Service, assigned: &Assigned) -> bool {
+fn is_vip(service: &Service, assigned: &InterfaceAddress) -> bool {
     service.vips.iter().any(|vip| vip.ip == assigned.address.ip)
 }
 
@@ -202,7 +202,7 @@ impl Interface {
         }
     }
 
-    fn list(&mut self) -> io::Result<Vec<Assigned>> {
+    fn list(&mut self) -> io::Result<Vec<InterfaceAddress>> {
         let request = Request::new().op_getaddr_dump(&Ifaddrmsg::new());
         let mut replies = self.netlink.request(&request)?;
         let mut assigned = Vec::new();
@@ -212,7 +212,7 @@ impl Interface {
                 && let Ok(ip) = attributes.get_local().or_else(|_| attributes.get_address())
             {
                 let seconds = attributes.get_cacheinfo().map_or(u32::MAX, |info| info.ifa_valid);
-                assigned.push(Assigned {
+                assigned.push(InterfaceAddress {
                     address: Vip {
                         ip,
                         prefix: header.ifa_prefixlen,
@@ -226,7 +226,7 @@ impl Interface {
         Ok(assigned)
     }
 
-    fn add(&mut self, vip: Vip, seconds: u32, has_route: bool) -> io::Result<()> {
+    fn add(&mut self, vip: Vip, seconds: u32, host_already_has_route: bool) -> io::Result<()> {
         let mut lifetimes = IfaCacheinfo {
             ifa_prefered: seconds,
             ifa_valid: seconds,
@@ -239,7 +239,7 @@ impl Interface {
             // A deprecated address is not chosen as the source of outgoing connections, such as our own to the cluster.
             lifetimes.ifa_prefered = 0;
         }
-        if has_route {
+        if host_already_has_route {
             // The host's own route to the network must not inherit the VIP's short lifetime.
             flags |= IfaFlags::Noprefixroute as u32;
         }

@@ -1,5 +1,5 @@
-//! Tells the neighbours that an address has moved here: gratuitous ARP for IPv4, an unsolicited neighbour advertisement for
-//! IPv6.
+//! Tells the local network that a virtual IP address has moved to this host: by gratuitous ARP for IPv4, and
+//! by an unsolicited neighbour advertisement for IPv6.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

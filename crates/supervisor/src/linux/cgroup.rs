@@ -2,9 +2,8 @@
 //! their user.
 //!
 //! The watchdog (the process that starts and stops the program) enters the cgroup, starts the program there,
-//! and leaves the cgroup again. A helper shell (the guard) outside the cgroup waits until the watchdog has
-//! ended, for whatever reason, and then kills and removes the cgroup. If that shell was killed too, the next
-//! watchdog cleans up.
+//! and leaves the cgroup again. A cleanup shell outside the cgroup waits until the watchdog has ended, and
+//! then kills and removes the cgroup. If that shell was killed too, the next watchdog cleans up.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, PipeWriter};
@@ -15,11 +14,11 @@ use super::clock::BootTime;
 use super::command;
 use super::process::{Children, set_new_session};
 
-const PREFIX: &str = "quorate-program-";
-const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r _; echo 1 >"$CGROUP/cgroup.kill"
+const THIS_PROCESS: &str = "0";
+const NAME_PREFIX: &str = "quorate-program-";
+const CLEANUP_SCRIPT: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r _; echo 1 >"$CGROUP/cgroup.kill"
 for delay in 0.01 0.1 1 1; do [ -d "$CGROUP" ] && ! rmdir "$CGROUP" || exit; sleep $delay; done"#;
-/// Another watchdog can mistake a new cgroup for an abandoned one before it is locked, so creation is
-/// retried.
+/// Creation is retried, because another watchdog can remove a new cgroup that is not locked yet.
 const CREATE_ATTEMPTS: usize = 3;
 
 #[derive(Debug)]
@@ -29,8 +28,8 @@ pub(super) struct Cgroup {
     is_inside: bool,
     /// Shows other watchdogs that the cgroup is in use.
     _lock: File,
-    /// Closing this pipe makes the guard shell kill the cgroup.
-    _guard: PipeWriter,
+    /// Closing this pipe makes the cleanup shell kill the cgroup.
+    _cleanup_pipe: PipeWriter,
 }
 
 impl Cgroup {
@@ -43,13 +42,14 @@ impl Cgroup {
             created = created.or_else(|_| create_locked(&parent));
         }
         let (path, lock) = created?;
-        let guard = start_guard(&path, children).inspect_err(|_| drop(fs::remove_dir(&path)))?;
+        let cleanup_pipe =
+            start_cleanup_shell(&path, children).inspect_err(|_| drop(fs::remove_dir(&path)))?;
         let mut cgroup = Self {
             parent,
             path,
             is_inside: false,
             _lock: lock,
-            _guard: guard,
+            _cleanup_pipe: cleanup_pipe,
         };
         cgroup.enter()?;
         Ok(cgroup)
@@ -57,7 +57,7 @@ impl Cgroup {
 
     pub(super) fn enter(&mut self) -> io::Result<()> {
         if !self.is_inside {
-            write(&self.path.join("cgroup.procs"), "0")?;
+            write(&self.path.join("cgroup.procs"), THIS_PROCESS)?;
             self.is_inside = true;
         }
         Ok(())
@@ -65,7 +65,7 @@ impl Cgroup {
 
     pub(super) fn leave(&mut self) -> io::Result<()> {
         if self.is_inside {
-            write(&self.parent.join("cgroup.procs"), "0")?;
+            write(&self.parent.join("cgroup.procs"), THIS_PROCESS)?;
             self.is_inside = false;
         }
         Ok(())
@@ -99,7 +99,7 @@ fn locate(cgroups: &str, mounts: &str) -> Option<PathBuf> {
 
 fn create_locked(parent: &Path) -> io::Result<(PathBuf, File)> {
     // The name uses the time, because a process id would not be unique among PID namespaces.
-    let path = parent.join(format!("{PREFIX}{}", BootTime::now().as_nanos()));
+    let path = parent.join(format!("{NAME_PREFIX}{}", BootTime::now().as_nanos()));
     fs::create_dir(&path).map_err(with_path(parent))?;
     let lock = File::open(&path)?;
     lock.try_lock().map_err(io::Error::other)?;
@@ -113,7 +113,7 @@ fn create_locked(parent: &Path) -> io::Result<(PathBuf, File)> {
 /// Kills the programs of dead watchdogs. A cgroup that is not empty yet is removed the next time.
 fn remove_abandoned(parent: &Path) {
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(PREFIX)
+        if entry.file_name().to_string_lossy().starts_with(NAME_PREFIX)
             && let Ok(lock) = File::open(entry.path())
             && lock.try_lock().is_ok()
         {
@@ -123,12 +123,12 @@ fn remove_abandoned(parent: &Path) {
     }
 }
 
-fn start_guard(path: &Path, children: &Children) -> io::Result<PipeWriter> {
+fn start_cleanup_shell(path: &Path, children: &Children) -> io::Result<PipeWriter> {
     let (reader, writer) = io::pipe()?;
     let mut shell = command::without_credentials("/bin/sh");
     shell
         .args(["-c", r#"eval "$GUARD""#])
-        .env("GUARD", GUARD)
+        .env("GUARD", CLEANUP_SCRIPT)
         .env("CGROUP", path)
         .current_dir("/")
         .stdin(reader)
@@ -138,7 +138,7 @@ fn start_guard(path: &Path, children: &Children) -> io::Result<PipeWriter> {
     children
         .spawn(&mut shell)
         .map_err(with_path(Path::new("/bin/sh")))?;
-    children.exempt_existing()?;
+    children.exclude_current_children_from_kill()?;
     Ok(writer)
 }
 

@@ -1,8 +1,6 @@
-//! The messages between the supervisor, which renews the lease on a role, and the watchdog process, which
-//! runs the role's service until the lease's deadline. They are lines of JSON on a Unix socket. The first
-//! message is the [`Service`].
-//!
-//! [`Service`]: crate::settings::Service
+//! The messages between the supervisor, which renews the lease on an elected role, and the watchdog process,
+//! which runs the role's service until the lease's deadline. They are lines of JSON on a Unix socket. The
+//! first message is the [`Service`](crate::settings::Service).
 
 use std::io::{self, Write};
 use std::net::Shutdown;
@@ -14,14 +12,14 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 
 use super::clock::BootTime;
-use super::process::Status;
+use super::process::ExitStatus;
 
 /// The watchdog's `argv[0]` and process name. `pkill quorate` does not match it.
 pub(super) const WATCHDOG_NAME: &str = "role-watchdog";
 
 /// From the supervisor to the watchdog. Closing the socket also stops the service.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) enum Order {
+pub(super) enum SupervisorCommand {
     /// Start the service with this fencing token. A watchdog does this at most once.
     Start { token: u64, deadline: BootTime },
     /// The lease was renewed, so the deadline moves later.
@@ -36,31 +34,30 @@ pub(super) enum Order {
 
 /// From the watchdog to the supervisor.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Report {
-    /// The watchdog waits for [`Order::Start`]. It reports the reason if the program will have no cgroup.
+pub(super) enum WatchdogEvent {
+    /// The watchdog waits for [`SupervisorCommand::Start`]. An error means that the program gets no cgroup.
     Ready { cgroup_error: Option<String> },
-    /// Acknowledges [`Order::Extend`].
+    /// Acknowledges [`SupervisorCommand::Extend`].
     Extended { deadline: BootTime },
     /// Every part of the service was started.
     Started,
     /// The stop has begun, and cannot be cancelled.
-    Stopping(Cause),
-    /// SIGKILL was sent and the virtual IP addresses were removed. The remaining cleanup may run past the
-    /// deadline.
+    Stopping(StopReason),
+    /// SIGKILL was sent and the virtual IPs were removed. The remaining cleanup may run past the deadline.
     Fenced,
     /// The last message. The service has certainly stopped only if `result` is `Ok`.
     Stopped {
-        program: Option<Status>,
+        program: Option<ExitStatus>,
         result: Result<(), String>,
     },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Cause {
+pub(super) enum StopReason {
     Requested,
     /// The lease was not renewed in time.
     Expired,
-    Exited(Status),
+    Exited(ExitStatus),
     Failed(String),
     /// A health check that runs only on the role's holder failed.
     Unhealthy(String),
@@ -83,8 +80,7 @@ impl Channel {
         })
     }
 
-    /// Sends a short message without blocking. If the socket's buffer is full, closes the channel rather than
-    /// skip the message.
+    /// Sends a short message without blocking. A full buffer closes the channel, so no message is skipped.
     pub(super) fn send(&mut self, message: &impl Serialize) {
         if self.writer.write_all(&encode(message)).is_err() {
             self.close();

@@ -1,4 +1,4 @@
-//! Runs the health checks of a supervised service. `token` is the fencing token passed to their commands.
+//! Runs the health checks of a supervised service.
 
 use std::future::pending;
 use std::mem;
@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::command;
-use super::process::{Children, Group, Status};
+use super::process::{Children, ExitStatus, ProcessGroup};
 use crate::settings::{Check, Service};
 
 /// The longest interval between checks while the service starts, so that it is soon reported healthy.
@@ -46,7 +46,7 @@ impl Checks {
             let known = previous.iter().position(|old| old.check.command == check.command);
             let mut checker = known.map_or_else(|| Checker::new(&check), |index| previous.remove(index));
             if checker.running.is_none() {
-                checker.due = checker.due.min(Instant::now() + check.interval);
+                checker.due_at = checker.due_at.min(Instant::now() + check.interval);
             }
             checker.check = check;
             self.checkers.push(checker);
@@ -78,25 +78,26 @@ impl Checks {
     }
 
     /// Runs the checks until the health of any check changes. Cancel-safe.
-    pub(super) async fn changed(&mut self, service: &Service, token: Option<u64>) {
+    pub(super) async fn changed(&mut self, service: &Service, fencing_token: Option<u64>) {
         if self.checkers.is_empty() {
             return pending().await;
         }
         let children = &self.children;
         let checkers = self.checkers.iter_mut();
-        select_all(checkers.map(|checker| checker.changed(children, service, token).boxed_local())).await;
+        select_all(checkers.map(|checker| checker.changed(children, service, fencing_token).boxed_local()))
+            .await;
     }
 }
 
 #[derive(Debug)]
 struct Checker {
     check: Check,
-    running: Option<Group>,
+    running: Option<ProcessGroup>,
     /// When the current run times out, or else when the next begins.
-    due: Instant,
-    starting_until: Instant,
+    due_at: Instant,
+    start_period_end: Instant,
     /// The number of consecutive results that contradict `health`.
-    streak: u32,
+    contrary_results: u32,
     health: Health,
 }
 
@@ -106,19 +107,19 @@ impl Checker {
         Self {
             check: check.clone(),
             running: None,
-            due: now,
-            starting_until: match check.is_host_check {
+            due_at: now,
+            start_period_end: match check.is_host_check {
                 true => now,
                 false => now + check.start_period,
             },
-            streak: 0,
+            contrary_results: 0,
             health: Health::Unknown,
         }
     }
 
-    async fn changed(&mut self, children: &Children, service: &Service, token: Option<u64>) {
+    async fn changed(&mut self, children: &Children, service: &Service, fencing_token: Option<u64>) {
         loop {
-            let result = self.run_once(children, service, token).await;
+            let result = self.run_once(children, service, fencing_token).await;
             if self.record(result) {
                 break;
             }
@@ -133,25 +134,25 @@ impl Checker {
     /// Schedules the next run, and returns whether the health has changed.
     fn record(&mut self, result: Result<(), String>) -> bool {
         let now = Instant::now();
-        self.due = now + self.check.interval;
+        self.due_at = now + self.check.interval;
         let needed = match (&result, &self.health) {
             (Ok(()), Health::Passing) | (Err(_), Health::Failing(_)) => {
-                self.streak = 0;
+                self.contrary_results = 0;
                 return false;
             }
-            (Err(_), Health::Unknown) if now < self.starting_until => {
-                self.due = self.due.min(now + STARTING_INTERVAL_MAX);
+            (Err(_), Health::Unknown) if now < self.start_period_end => {
+                self.due_at = self.due_at.min(now + STARTING_INTERVAL_MAX);
                 return false;
             }
             (Err(_), _) => self.check.failures,
             (Ok(()), Health::Unknown) => 1,
             (Ok(()), Health::Failing(_)) => self.check.successes,
         };
-        self.streak += 1;
-        if self.streak < needed {
+        self.contrary_results += 1;
+        if self.contrary_results < needed {
             return false;
         }
-        self.streak = 0;
+        self.contrary_results = 0;
         self.health = result.map_or_else(Health::Failing, |()| Health::Passing);
         true
     }
@@ -160,20 +161,20 @@ impl Checker {
         &mut self,
         children: &Children,
         service: &Service,
-        token: Option<u64>,
+        fencing_token: Option<u64>,
     ) -> Result<(), String> {
         if self.running.is_none() {
-            sleep_until(self.due).await;
-            let mut command = command::shell(service, &self.check.command, token);
+            sleep_until(self.due_at).await;
+            let mut command = command::shell(service, &self.check.command, fencing_token);
             let spawned = children.spawn(command.stdout(Stdio::null()));
             self.running = Some(spawned.map_err(|error| format!("cannot run --check: {error}"))?);
-            self.due = Instant::now() + self.check.timeout;
+            self.due_at = Instant::now() + self.check.timeout;
         }
         let running = self.running.as_mut().expect("the check was just started");
-        let ended = timeout_at(self.due, running.exited()).await;
+        let ended = timeout_at(self.due_at, running.exited()).await;
         self.kill();
         match ended {
-            Ok(Status::SUCCESS) => Ok(()),
+            Ok(ExitStatus::SUCCESS) => Ok(()),
             Ok(status) => Err(format!("--check {status}")),
             Err(_) => Err(format!("--check did not finish in {:?}", self.check.timeout)),
         }

@@ -1,4 +1,4 @@
-//! Deadlines on `CLOCK_BOOTTIME`. Unlike `Instant`, it can be sent to another process and advances during a suspend.
+//! Deadlines on `CLOCK_BOOTTIME`, which other processes can read too, and which advances during a suspend.
 
 use std::io;
 use std::ops::{Add, Sub};
@@ -55,12 +55,12 @@ impl Sub<Duration> for BootTime {
 /// before requesting the lease whose deadlines it converts: a later system suspend then makes a converted
 /// deadline too early, never too late.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Anchor {
+pub(super) struct ClockAnchor {
     boot: BootTime,
     instant: Instant,
 }
 
-impl Anchor {
+impl ClockAnchor {
     pub(super) fn now() -> Self {
         // In this order, a delay between the two readings also makes deadlines earlier.
         let boot = BootTime::now();
@@ -68,7 +68,7 @@ impl Anchor {
         Self { boot, instant }
     }
 
-    pub(super) fn convert(self, deadline: Instant) -> BootTime {
+    pub(super) fn to_boot_time(self, deadline: Instant) -> BootTime {
         self.boot + deadline.saturating_duration_since(self.instant)
             - self.instant.saturating_duration_since(deadline)
     }
@@ -89,7 +89,7 @@ impl Timer {
         }?))
     }
 
-    /// Sleeps until `time`. Cancel-safe.
+    /// Cancel-safe.
     pub(super) async fn sleep_until(&mut self, time: BootTime) {
         let once = Itimerspec {
             it_interval: Timespec::default(),
@@ -112,10 +112,10 @@ mod tests {
 
     #[test]
     fn conversion_preserves_the_offset_from_the_anchor() {
-        let anchor = Anchor::now();
+        let anchor = ClockAnchor::now();
         let step = Duration::from_millis(5);
-        assert_eq!(anchor.convert(anchor.instant + step), anchor.boot + step);
-        assert_eq!(anchor.convert(anchor.instant - step), anchor.boot - step);
+        assert_eq!(anchor.to_boot_time(anchor.instant + step), anchor.boot + step);
+        assert_eq!(anchor.to_boot_time(anchor.instant - step), anchor.boot - step);
     }
 
     #[tokio::test]

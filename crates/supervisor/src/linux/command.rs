@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use rustix::fs::{Access, access};
 use rustix::process::Signal;
 
-use super::process::set_new_group;
+use super::process::set_new_process_group;
 use crate::settings::Service;
 
 const TOKEN_VARIABLE: &str = "QUORATE_FENCING_TOKEN";
@@ -21,17 +21,17 @@ pub(super) fn without_credentials(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-pub(super) fn program(service: &Service, token: u64) -> Option<Command> {
+pub(super) fn program(service: &Service, fencing_token: u64) -> Option<Command> {
     let (program, arguments) = service.program.split_first()?;
-    let mut command = for_service(service, program, Some(token));
+    let mut command = for_service(service, program, Some(fencing_token));
     command.args(arguments);
     Some(command)
 }
 
 /// The command for a hook or a check. The script is passed in the environment, so that a `pgrep -f` or `pkill
 /// -f` in the script does not match the script's own shell.
-pub(super) fn shell(service: &Service, script: &str, token: Option<u64>) -> Command {
-    let mut command = for_service(service, "/bin/sh".as_ref(), token);
+pub(super) fn shell(service: &Service, script: &str, fencing_token: Option<u64>) -> Command {
+    let mut command = for_service(service, "/bin/sh".as_ref(), fencing_token);
     command
         .args(["-c", r#"eval "unset QUORATE_SCRIPT; $QUORATE_SCRIPT""#, "sh"])
         .env("QUORATE_SCRIPT", script)
@@ -39,10 +39,10 @@ pub(super) fn shell(service: &Service, script: &str, token: Option<u64>) -> Comm
     command
 }
 
-fn for_service(service: &Service, program: &OsStr, token: Option<u64>) -> Command {
+fn for_service(service: &Service, program: &OsStr, fencing_token: Option<u64>) -> Command {
     let vips: Vec<String> = service.vips.iter().map(|vip| vip.ip.to_string()).collect();
     let mut command = without_credentials(program);
-    set_new_group(&mut command, Signal::KILL);
+    set_new_process_group(&mut command, Signal::KILL);
     if service.role.is_empty() {
         return command;
     }
@@ -51,8 +51,8 @@ fn for_service(service: &Service, program: &OsStr, token: Option<u64>) -> Comman
         .env("QUORATE_CANDIDATE", &service.candidate)
         .env("QUORATE_VIP", vips.join(" "))
         .env("QUORATE_INTERFACE", &service.interface);
-    match token {
-        Some(token) => command.env(TOKEN_VARIABLE, token.to_string()),
+    match fencing_token {
+        Some(fencing_token) => command.env(TOKEN_VARIABLE, fencing_token.to_string()),
         None => command.env_remove(TOKEN_VARIABLE),
     };
     command

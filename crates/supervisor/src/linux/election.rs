@@ -1,5 +1,5 @@
-//! The supervisor's part in the election for a role: it registers as a candidate, waits until the role is
-//! granted to it, and releases the role. A standby is a candidate that does not hold the role.
+//! Campaigns for the elected role of an active/standby service: registers this host as a candidate, waits
+//! until the cluster grants it the role, and releases the role. The candidate with the role is its holder.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -9,7 +9,7 @@ use quorate_client::{Candidate, Client, Grant, RoleState};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::settings::{Connect, Error, Settings};
+use crate::settings::{ClientFactory, Error, Settings};
 
 /// How often a standby retries its registration, or looks for failing heartbeats.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -21,25 +21,25 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The candidate's priority, and its delay before preempting a holder of lower priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Rank {
+pub(super) struct Precedence {
     pub(super) priority: u32,
     pub(super) preempt_after: Option<Duration>,
 }
 
 pub(super) struct Election<'a> {
     settings: &'a Settings,
-    connect: &'a Connect,
-    rank: Rank,
+    connect: &'a ClientFactory,
+    precedence: Precedence,
     registered: Option<(Candidate, Client)>,
     failing_since: Option<Instant>,
 }
 
 impl<'a> Election<'a> {
-    pub(super) fn new(settings: &'a Settings, connect: &'a Connect) -> Self {
+    pub(super) fn new(settings: &'a Settings, connect: &'a ClientFactory) -> Self {
         Self {
             settings,
             connect,
-            rank: Rank {
+            precedence: Precedence {
                 priority: settings.priority,
                 preempt_after: settings.preempt_after,
             },
@@ -52,23 +52,23 @@ impl<'a> Election<'a> {
         self.registered.as_ref().map(|(candidate, _)| candidate)
     }
 
-    pub(super) fn set_rank(&mut self, rank: Rank) {
-        if std::mem::replace(&mut self.rank, rank) != rank
+    pub(super) fn set_precedence(&mut self, precedence: Precedence) {
+        if std::mem::replace(&mut self.precedence, precedence) != precedence
             && let Some(candidate) = self.candidate()
         {
-            candidate.set_preempt_after(rank.preempt_after);
-            candidate.set_priority(rank.priority);
-            self.log_rank("changed the priority or the preemption");
+            candidate.set_preempt_after(precedence.preempt_after);
+            candidate.set_priority(precedence.priority);
+            self.log_precedence("changed the priority or the preemption");
         }
     }
 
-    fn log_rank(&self, event: &str) {
+    fn log_precedence(&self, event: &str) {
         let service = &self.settings.service;
         tracing::info!(
             role = %service.role,
             candidate = %service.candidate,
-            priority = self.rank.priority,
-            preempt_after = self.rank.preempt_after.map(tracing::field::debug),
+            priority = self.precedence.priority,
+            preempt_after = self.precedence.preempt_after.map(tracing::field::debug),
             "{event}"
         );
     }
@@ -91,7 +91,7 @@ impl<'a> Election<'a> {
                     self.failing_since = Some(Instant::now());
                 }
                 (Some(_), Some(since)) if since.elapsed() >= RECONNECT_AFTER => {
-                    self.abandon();
+                    self.stop_renewing();
                     continue;
                 }
                 (Some(_), Some(_)) => {}
@@ -113,23 +113,22 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Tries once to register. The new candidate is not eligible, so cancelling this cannot leave a grant
-    /// behind.
+    /// Tries once to register. The new candidate is not eligible, so cancelling this leaves no grant behind.
     async fn register(&mut self) -> Result<(), Error> {
         let Settings { service, ttl, .. } = self.settings;
         let client = (self.connect)().map_err(Error::Setup)?;
         let mut campaign = client
             .roles()
             .campaign(service.role.as_str(), service.candidate.as_str())
-            .priority(self.rank.priority)
+            .priority(self.precedence.priority)
             .ttl(*ttl)
             .eligible(false);
-        if let Some(delay) = self.rank.preempt_after {
+        if let Some(delay) = self.precedence.preempt_after {
             campaign = campaign.preempt_after(delay);
         }
         match campaign.start().await {
             Ok(candidate) => {
-                self.log_rank("registered as a candidate");
+                self.log_precedence("registered as a candidate");
                 self.registered = Some((candidate, client));
             }
             Err(error @ quorate_client::Error::Unavailable { .. }) => {
@@ -150,8 +149,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Stops renewing without confirming a stop, so that a successor must wait until the lease expires.
-    pub(super) fn abandon(&mut self) {
+    /// Does not confirm that the service has stopped, so a successor must wait until the lease expires.
+    pub(super) fn stop_renewing(&mut self) {
         self.registered = None;
         self.failing_since = None;
     }
@@ -176,7 +175,7 @@ impl<'a> Election<'a> {
 
     /// Whether the holder was asked to stop in favour of a candidate that does not outrank `priority`. Only a
     /// manual transfer by an operator does that; preemption needs a higher priority.
-    pub(super) async fn is_transfer(&self, priority: u32) -> bool {
+    pub(super) async fn is_manual_transfer(&self, priority: u32) -> bool {
         let Some((_, client)) = &self.registered else {
             return false;
         };

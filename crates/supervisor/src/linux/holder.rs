@@ -1,5 +1,5 @@
-//! The supervisor's loop from winning the election for a role until the role's service has stopped. A
-//! separate watchdog process runs the service, and stops it before the deadline of the role's lease.
+//! The supervisor's loop while this host holds the elected role of an active/standby service. A separate
+//! watchdog process runs the service, and stops it before the deadline of the role's lease.
 
 use std::time::{Duration, Instant};
 
@@ -8,91 +8,91 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::address;
-use super::channel::{Cause, Order, Report};
+use super::channel::{StopReason, SupervisorCommand, WatchdogEvent};
 use super::check::{Checks, Health};
 use super::cleanup::{self, KILL_TIMEOUT};
-use super::clock::{Anchor, BootTime, Timer};
-use super::election::{Election, Rank};
-use super::host::{Event, Host};
-use super::notifier::State;
-use super::probe::Probe;
-use super::process::{Children, Status};
+use super::clock::{BootTime, ClockAnchor, Timer};
+use super::election::{Election, Precedence};
+use super::host::{HostEvent, HostMonitor};
+use super::notifier::CandidateState;
+use super::probe::HttpProbe;
+use super::process::{Children, ExitStatus};
 use super::watchdog_handle::WatchdogHandle;
 use crate::settings::{Check, Settings};
 
 /// The state that the supervisor reuses each time it wins the role.
-pub(super) struct Context<'a> {
-    /// The initial settings. Read reloadable settings from [`Host::settings`] instead.
+pub(super) struct SupervisorContext<'a> {
+    /// The initial settings. Read reloadable settings from [`HostMonitor::settings`] instead.
     pub(super) settings: &'a Settings,
     pub(super) children: &'a Children,
     pub(super) election: Election<'a>,
     pub(super) timer: Timer,
-    pub(super) probe: Probe,
+    pub(super) probe: HttpProbe,
 }
 
-/// One grant of the role.
-pub(super) struct Tenure {
+pub(super) struct RoleGrant {
     pub(super) grant: Grant,
     pub(super) states: watch::Receiver<RoleState>,
     /// Converts deadlines to `BootTime`. It was created before the grant was requested.
-    pub(super) anchor: Anchor,
+    pub(super) anchor: ClockAnchor,
     /// Caps the time after the start during which failed health checks are ignored.
     pub(super) start_period_max: Option<Duration>,
 }
 
 #[derive(Debug)]
-pub(super) struct Outcome {
-    pub(super) cause: Cause,
-    /// Whether a signal asked the supervisor to exit.
-    pub(super) is_terminated: bool,
-    /// How long the service took to become healthy, if it did.
-    pub(super) start_time: Option<Duration>,
+pub(super) struct ServiceOutcome {
+    pub(super) stop_reason: StopReason,
+    pub(super) is_exit_requested: bool,
+    /// `None` if the service never became healthy.
+    pub(super) startup_duration: Option<Duration>,
     pub(super) healthy_for: Duration,
-    pub(super) priority_min: u32,
-    pub(super) program: Option<Status>,
+    pub(super) lowest_priority: u32,
+    pub(super) program: Option<ExitStatus>,
     /// Whether the service has certainly stopped. Only then may the role be released.
     pub(super) stopped: Result<(), String>,
 }
 
 /// Has the watchdog run the service until there is a reason to stop, and returns after the stop.
-pub(super) async fn hold(
-    context: &mut Context<'_>,
-    host: &mut Host,
+pub(super) async fn run_as_holder(
+    context: &mut SupervisorContext<'_>,
+    host: &mut HostMonitor,
     watchdog: &mut WatchdogHandle,
-    tenure: Tenure,
-) -> Outcome {
-    let Context {
+    role_grant: RoleGrant,
+) -> ServiceOutcome {
+    let SupervisorContext {
         settings,
         children,
         election,
         timer,
         probe,
     } = context;
-    let Tenure {
+    let RoleGrant {
         grant,
         mut states,
         anchor,
         start_period_max,
-    } = tenure;
-    let (token, deadline) = (grant.token, anchor.convert(grant.deadline));
-    watchdog.channel.send(&Order::Start { token, deadline });
+    } = role_grant;
+    let (token, deadline) = (grant.token, anchor.to_boot_time(grant.deadline));
+    watchdog
+        .channel
+        .send(&SupervisorCommand::Start { token, deadline });
     tracing::info!(token, "acquired the role");
     let mut holder = Holder {
         settings,
         children,
         watchdog,
-        token,
+        fencing_token: token,
         deadline,
         fenced_at: None,
         checks: Checks::new(children),
         start_period_max,
         started_at: None,
-        start_time: None,
+        startup_duration: None,
         healthy_since: None,
         healthy_for: Duration::ZERO,
-        priority_min: u32::MAX,
-        cause: None,
-        is_terminated: false,
+        lowest_priority: u32::MAX,
+        stop_reason: None,
+        is_exit_requested: false,
     };
     loop {
         holder.reconcile(host, election);
@@ -101,27 +101,26 @@ pub(super) async fn hold(
                 .healthy_since
                 .map(|_| holder.deadline - settings.service.stop_margin),
         );
-        let takeover_time = holder.takeover_time();
+        let watchdog_timeout_at = holder.watchdog_timeout_at();
         tokio::select! {
-            // If this process was paused (for example by SIGSTOP), the watchdog's reports must be read before
-            // the timer.
+            // After a pause of this process (SIGSTOP), the watchdog's events must be read before the timer.
             biased;
-            report = holder.watchdog.channel.receive::<Report>() => match report {
-                Some(Report::Stopped { program, result }) => return holder.outcome(program, result),
-                Some(report) => holder.on_report(report),
-                None => return holder.take_over(probe, "the watchdog died").await,
+            event = holder.watchdog.channel.receive::<WatchdogEvent>() => match event {
+                Some(WatchdogEvent::Stopped { program, result }) => return holder.outcome(program, result),
+                Some(event) => holder.on_watchdog_event(event),
+                None => return holder.stop_without_watchdog(probe, "the watchdog died").await,
             },
-            () = timer.sleep_until(takeover_time) => {
+            () = timer.sleep_until(watchdog_timeout_at) => {
                 if !holder.watchdog.channel.has_unread_bytes() {
-                    return holder.take_over(probe, "the watchdog does not respond").await;
+                    return holder.stop_without_watchdog(probe, "the watchdog does not respond").await;
                 }
                 sleep(Duration::from_millis(1)).await;
             }
             Ok(()) = states.changed() => {
                 let state = *states.borrow_and_update();
-                holder.on_state(state, anchor);
+                holder.on_role_state(state, anchor);
             }
-            event = host.next_event(Some(token)) => holder.on_event(event),
+            event = host.next_event(Some(token)) => holder.on_host_event(event),
             () = holder.checks.changed(&settings.service, Some(token)) => {}
         }
     }
@@ -131,7 +130,7 @@ struct Holder<'a> {
     settings: &'a Settings,
     children: &'a Children,
     watchdog: &'a mut WatchdogHandle,
-    token: u64,
+    fencing_token: u64,
     /// The last deadline that the watchdog acknowledged.
     deadline: BootTime,
     /// When the watchdog reported that it had killed the service and removed its addresses.
@@ -140,18 +139,18 @@ struct Holder<'a> {
     checks: Checks,
     start_period_max: Option<Duration>,
     started_at: Option<Instant>,
-    start_time: Option<Duration>,
+    startup_duration: Option<Duration>,
     /// Set while the service is healthy and not stopping.
     healthy_since: Option<Instant>,
     healthy_for: Duration,
-    priority_min: u32,
-    cause: Option<Cause>,
-    is_terminated: bool,
+    lowest_priority: u32,
+    stop_reason: Option<StopReason>,
+    is_exit_requested: bool,
 }
 
 impl Holder<'_> {
     /// The time by which a working watchdog would have stopped the service. The supervisor then takes over.
-    fn takeover_time(&self) -> BootTime {
+    fn watchdog_timeout_at(&self) -> BootTime {
         let service = &self.settings.service;
         match self.fenced_at {
             None => self.deadline - service.stop_margin / 4,
@@ -159,58 +158,58 @@ impl Holder<'_> {
         }
     }
 
-    fn send(&mut self, order: Order) {
-        // After it has killed the service, the watchdog reads no more orders.
+    fn send(&mut self, command: SupervisorCommand) {
+        // After it has killed the service, the watchdog reads no more commands.
         if self.fenced_at.is_none() {
-            self.watchdog.channel.send(&order);
+            self.watchdog.channel.send(&command);
         }
     }
 
-    fn on_report(&mut self, report: Report) {
-        match report {
-            Report::Extended { deadline } => self.deadline = self.deadline.max(deadline),
-            Report::Started => self.started_at = Some(Instant::now()),
-            Report::Stopping(cause) => self.record_stop(cause),
-            Report::Fenced => self.fenced_at = Some(BootTime::now()),
-            Report::Ready { .. } | Report::Stopped { .. } => {}
+    fn on_watchdog_event(&mut self, event: WatchdogEvent) {
+        match event {
+            WatchdogEvent::Extended { deadline } => self.deadline = self.deadline.max(deadline),
+            WatchdogEvent::Started => self.started_at = Some(Instant::now()),
+            WatchdogEvent::Stopping(reason) => self.record_stop(reason),
+            WatchdogEvent::Fenced => self.fenced_at = Some(BootTime::now()),
+            WatchdogEvent::Ready { .. } | WatchdogEvent::Stopped { .. } => {}
         }
     }
 
-    fn on_state(&mut self, state: RoleState, anchor: Anchor) {
+    fn on_role_state(&mut self, state: RoleState, anchor: ClockAnchor) {
         match state {
-            RoleState::Active(grant) | RoleState::Stopping(grant) if grant.token == self.token => {
-                let deadline = anchor.convert(grant.deadline);
-                self.send(Order::Extend { deadline });
+            RoleState::Active(grant) | RoleState::Stopping(grant) if grant.token == self.fencing_token => {
+                let deadline = anchor.to_boot_time(grant.deadline);
+                self.send(SupervisorCommand::Extend { deadline });
                 if matches!(state, RoleState::Stopping(_)) {
-                    self.stop(Cause::Requested, libc::SIGTERM);
+                    self.stop(StopReason::Requested, libc::SIGTERM);
                 }
             }
-            _ => self.stop(Cause::Expired, libc::SIGTERM),
+            _ => self.stop(StopReason::Expired, libc::SIGTERM),
         }
     }
 
-    fn on_event(&mut self, event: Event) {
+    fn on_host_event(&mut self, event: HostEvent) {
         match event {
-            Event::Terminate(signal) => {
-                self.is_terminated = true;
-                self.stop(Cause::Requested, signal);
+            HostEvent::Terminate(signal) => {
+                self.is_exit_requested = true;
+                self.stop(StopReason::Requested, signal);
             }
-            Event::Forward(signal) => self.send(Order::Forward { signal }),
-            Event::Changed => {}
+            HostEvent::Forward(signal) => self.send(SupervisorCommand::Forward { signal }),
+            HostEvent::Changed => {}
         }
     }
 
-    fn reconcile(&mut self, host: &mut Host, election: &mut Election<'_>) {
-        if self.cause.is_some() {
+    fn reconcile(&mut self, host: &mut HostMonitor, election: &mut Election<'_>) {
+        if self.stop_reason.is_some() {
             return;
         }
-        self.priority_min = self.priority_min.min(host.priority());
-        election.set_rank(Rank {
+        self.lowest_priority = self.lowest_priority.min(host.priority());
+        election.set_precedence(Precedence {
             priority: host.priority(),
             preempt_after: host.settings.preempt_after,
         });
-        if let Some(cause) = host.fault() {
-            return self.stop(cause, libc::SIGTERM);
+        if let Some(reason) = host.fault() {
+            return self.stop(reason, libc::SIGTERM);
         }
         let Some(started_at) = self.started_at else {
             return;
@@ -222,26 +221,26 @@ impl Holder<'_> {
             ..check.clone()
         }));
         match self.checks.health() {
-            Health::Failing(error) => self.stop(Cause::Unhealthy(error), libc::SIGTERM),
+            Health::Failing(error) => self.stop(StopReason::Unhealthy(error), libc::SIGTERM),
             Health::Passing if self.healthy_since.is_none() => {
                 self.healthy_since = Some(Instant::now());
-                self.start_time = Some(started_at.elapsed());
+                self.startup_duration = Some(started_at.elapsed());
                 tracing::info!("active");
-                host.notify(State::Active, Some(self.token));
+                host.notify(CandidateState::Active, Some(self.fencing_token));
             }
             Health::Passing | Health::Unknown => {}
         }
     }
 
-    fn stop(&mut self, cause: Cause, signal: i32) {
-        if self.cause.is_none() {
-            self.send(Order::Stop { signal });
-            self.record_stop(cause);
+    fn stop(&mut self, reason: StopReason, signal: i32) {
+        if self.stop_reason.is_none() {
+            self.send(SupervisorCommand::Stop { signal });
+            self.record_stop(reason);
         }
     }
 
-    fn record_stop(&mut self, cause: Cause) {
-        if self.cause.is_some() {
+    fn record_stop(&mut self, reason: StopReason) {
+        if self.stop_reason.is_some() {
             return;
         }
         self.checks.set([]);
@@ -249,38 +248,39 @@ impl Holder<'_> {
             .healthy_since
             .take()
             .map_or(Duration::ZERO, |since| since.elapsed());
-        match &cause {
-            Cause::Requested if self.is_terminated => tracing::info!("stopping on a signal"),
-            Cause::Requested => tracing::info!("stopping to hand over the role"),
-            Cause::Expired => tracing::warn!("stopping: the role was not renewed in time"),
-            Cause::Exited(status) => tracing::warn!("stopping: the program {status}"),
-            Cause::Failed(error) | Cause::Unhealthy(error) | Cause::Network(error) => {
+        match &reason {
+            StopReason::Requested if self.is_exit_requested => tracing::info!("stopping on a signal"),
+            StopReason::Requested => tracing::info!("stopping to hand over the role"),
+            StopReason::Expired => tracing::warn!("stopping: the role was not renewed in time"),
+            StopReason::Exited(status) => tracing::warn!("stopping: the program {status}"),
+            StopReason::Failed(error) | StopReason::Unhealthy(error) | StopReason::Network(error) => {
                 tracing::warn!("stopping: {error}");
             }
         }
-        self.cause = Some(cause);
+        self.stop_reason = Some(reason);
     }
 
-    /// Stops the service in the watchdog's place. This process inherits the watchdog's children when it dies.
-    async fn take_over(mut self, probe: &Probe, reason: &str) -> Outcome {
+    /// Kills the watchdog and then the service. This process inherits the dead watchdog's children.
+    async fn stop_without_watchdog(mut self, probe: &HttpProbe, error: &str) -> ServiceOutcome {
         let service = &self.settings.service;
         probe.set_active_until(None);
         self.watchdog.kill();
-        let fenced = cleanup::fence(service, self.children);
-        let finished = cleanup::finish(service, self.children, Some(self.token)).await;
-        // A watchdog that was killed in a system call may have added an address since.
+        let fenced = cleanup::kill_and_remove_vips(service, self.children);
+        let finished =
+            cleanup::wait_and_run_standby_hook(service, self.children, Some(self.fencing_token)).await;
+        // A watchdog that was killed in a system call may have added an address after the removal.
         let fenced = fenced.and_then(|()| address::remove(service));
-        self.record_stop(Cause::Failed(reason.to_owned()));
+        self.record_stop(StopReason::Failed(error.to_owned()));
         self.outcome(None, fenced.and(finished))
     }
 
-    fn outcome(self, program: Option<Status>, stopped: Result<(), String>) -> Outcome {
-        Outcome {
-            cause: self.cause.unwrap_or(Cause::Requested),
-            is_terminated: self.is_terminated,
-            start_time: self.start_time,
+    fn outcome(self, program: Option<ExitStatus>, stopped: Result<(), String>) -> ServiceOutcome {
+        ServiceOutcome {
+            stop_reason: self.stop_reason.unwrap_or(StopReason::Requested),
+            is_exit_requested: self.is_exit_requested,
+            startup_duration: self.startup_duration,
             healthy_for: self.healthy_for,
-            priority_min: self.priority_min,
+            lowest_priority: self.lowest_priority,
             program,
             stopped,
         }

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::channel::Cause;
+use super::channel::StopReason;
 use super::check::{Checks, Health};
-use super::notifier::{Notifier, State};
+use super::notifier::{CandidateState, Notifier};
 use super::process::Children;
 use super::signals::{Signals, is_terminating};
 use super::{address, link, preflight};
-use crate::settings::{Load, Service, Settings};
+use crate::settings::{Service, Settings, SettingsLoader};
 
 const NETWORK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Event {
+pub(super) enum HostEvent {
     /// Stop the service with this signal, and end the supervisor.
     Terminate(i32),
     Forward(i32),
@@ -25,12 +25,12 @@ pub(super) enum Event {
     Changed,
 }
 
-pub(super) struct Host {
+pub(super) struct HostMonitor {
     pub(super) settings: Rc<Settings>,
     pub(super) signals: Signals,
-    reload: Option<Load<Settings>>,
+    reload: Option<SettingsLoader<Settings>>,
     /// Reloaded settings that take effect once the service has stopped.
-    replacement: Option<Settings>,
+    pending_settings: Option<Settings>,
     is_exiting: bool,
     notifier: Notifier,
     checks: Checks,
@@ -38,10 +38,10 @@ pub(super) struct Host {
     next_poll: Instant,
 }
 
-impl Host {
+impl HostMonitor {
     pub(super) fn new(
         settings: Settings,
-        reload: Option<Load<Settings>>,
+        reload: Option<SettingsLoader<Settings>>,
         signals: Signals,
         notifier: Notifier,
         children: &Children,
@@ -50,7 +50,7 @@ impl Host {
             settings: Rc::new(settings),
             signals,
             reload,
-            replacement: None,
+            pending_settings: None,
             is_exiting: false,
             notifier,
             checks: Checks::new(children),
@@ -66,10 +66,10 @@ impl Host {
         self.checks.set(checks.cloned());
     }
 
-    pub(super) fn fault(&self) -> Option<Cause> {
+    pub(super) fn fault(&self) -> Option<StopReason> {
         match (&self.network_error, self.checks.health()) {
-            (Some(error), _) => Some(Cause::Network(error.clone())),
-            (None, Health::Failing(error)) => Some(Cause::Failed(error)),
+            (Some(error), _) => Some(StopReason::Network(error.clone())),
+            (None, Health::Failing(error)) => Some(StopReason::Failed(error)),
             (None, _) => None,
         }
     }
@@ -83,31 +83,31 @@ impl Host {
         self.settings.priority.saturating_sub(self.checks.penalty())
     }
 
-    pub(super) fn notify(&mut self, state: State, token: Option<u64>) {
-        self.notifier.notify(&self.settings, state, token);
+    pub(super) fn notify(&mut self, state: CandidateState, fencing_token: Option<u64>) {
+        self.notifier.notify(&self.settings, state, fencing_token);
     }
 
-    /// Waits for an event. `token` is the fencing token, if this host holds the role. Cancel-safe.
-    pub(super) async fn next_event(&mut self, token: Option<u64>) -> Event {
+    /// Waits for an event. `fencing_token` is set if this host holds the role. Cancel-safe.
+    pub(super) async fn next_event(&mut self, fencing_token: Option<u64>) -> HostEvent {
         loop {
             let service = &self.settings.service;
             tokio::select! {
                 biased;
                 signal = self.signals.next() => return self.on_signal(signal),
                 () = sleep_until(self.next_poll), if !service.vips.is_empty() => {
-                    if self.poll_network(token) {
-                        return Event::Changed;
+                    if self.poll_network(fencing_token) {
+                        return HostEvent::Changed;
                     }
                 }
-                () = self.checks.changed(service, token) => return Event::Changed,
+                () = self.checks.changed(service, fencing_token) => return HostEvent::Changed,
             }
         }
     }
 
     /// Returns whether the network's state has changed.
-    pub(super) fn poll_network(&mut self, token: Option<u64>) -> bool {
+    pub(super) fn poll_network(&mut self, fencing_token: Option<u64>) -> bool {
         self.next_poll = Instant::now() + NETWORK_POLL_INTERVAL;
-        let error = check_network(&self.settings.service, token.is_some()).err();
+        let error = check_network(&self.settings.service, fencing_token.is_some()).err();
         if error == self.network_error {
             return false;
         }
@@ -119,41 +119,40 @@ impl Host {
         true
     }
 
-    fn on_signal(&mut self, signal: i32) -> Event {
+    fn on_signal(&mut self, signal: i32) -> HostEvent {
         if is_terminating(signal) {
             self.is_exiting = true;
-            return Event::Terminate(signal);
+            return HostEvent::Terminate(signal);
         }
         let Some(reload) = self.reload.as_ref().filter(|_| signal == libc::SIGHUP) else {
-            return Event::Forward(signal);
+            return HostEvent::Forward(signal);
         };
         let reloaded = reload().and_then(|settings| self.apply_reloaded(settings));
         reloaded.unwrap_or_else(|error| {
             tracing::error!("keeping the current settings: {error}");
-            Event::Changed
+            HostEvent::Changed
         })
     }
 
-    fn apply_reloaded(&mut self, settings: Settings) -> Result<Event, String> {
+    fn apply_reloaded(&mut self, settings: Settings) -> Result<HostEvent, String> {
         let old = &self.settings;
         let is_same_service =
             (&old.service, old.ttl, old.probe) == (&settings.service, settings.ttl, settings.probe);
-        if is_same_service && self.replacement.is_none() {
+        if is_same_service && self.pending_settings.is_none() {
             self.settings = Rc::new(settings);
             self.update_checks();
             tracing::info!("reloaded the settings");
-            return Ok(Event::Changed);
+            return Ok(HostEvent::Changed);
         }
         preflight::validate(&settings)?;
         tracing::info!("restarting, because the settings of the service have changed");
-        self.replacement = Some(settings);
-        Ok(Event::Terminate(libc::SIGTERM))
+        self.pending_settings = Some(settings);
+        Ok(HostEvent::Terminate(libc::SIGTERM))
     }
 
-    /// Switches to the reloaded settings after the service has stopped. Returns false if the supervisor
-    /// should exit.
+    /// Applies the pending settings after the service has stopped. Returns false if the process should exit.
     pub(super) fn restart(&mut self) -> bool {
-        let Some(settings) = self.replacement.take().filter(|_| !self.is_exiting) else {
+        let Some(settings) = self.pending_settings.take().filter(|_| !self.is_exiting) else {
             return false;
         };
         self.settings = Rc::new(settings);
@@ -168,7 +167,7 @@ fn check_network(service: &Service, is_holder: bool) -> Result<(), String> {
         return Ok(());
     }
     let name = &service.interface;
-    if !is_holder && address::remove_strays(service)? {
+    if !is_holder && address::remove_stray_vips(service)? {
         tracing::warn!("removed an address of the role that another program had added to {name}");
     }
     match link::is_running(name) {

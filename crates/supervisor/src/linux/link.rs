@@ -11,8 +11,7 @@ use socket2::{Domain, Socket, Type};
 const IFLA_INET_CONF: u16 = 1;
 const IPV4_DEVCONF_PROMOTE_SECONDARIES: u16 = 20;
 
-/// Whether the interface is up and has a carrier. Uses an ioctl, because /sys/class/net may show another
-/// network namespace.
+/// Whether the interface is up and has a carrier. Avoids /sys/class/net, which may show another namespace.
 #[allow(unsafe_code, reason = "the standard library cannot read an interface's flags")]
 pub(super) fn is_running(name: &str) -> io::Result<bool> {
     let socket = UnixDatagram::unbound()?;
@@ -32,7 +31,7 @@ pub(super) fn is_running(name: &str) -> io::Result<bool> {
     }
 }
 
-/// Turns on the interface's `promote_secondaries`. It uses netlink, because /proc/sys is read-only in a container.
+/// Turns on the interface's `promote_secondaries` by netlink, because /proc/sys is read-only in a container.
 pub(super) fn promote_secondaries(name: &str, index: u32) -> io::Result<()> {
     let setting = fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{name}/promote_secondaries"));
     if setting.is_ok_and(|value| value.trim() == "1") {

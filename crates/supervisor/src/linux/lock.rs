@@ -33,7 +33,7 @@ pub(super) async fn acquire(service: &Service, timeout: Duration) -> Result<Vec<
         .iter()
         .map(|hook| format!("the hook {hook:?} of {candidate} for {role}"));
     let resources: Vec<String> = addresses.chain(hook).collect();
-    let give_up = Instant::now() + timeout;
+    let deadline = Instant::now() + timeout;
     let mut locks = Vec::new();
     for resource in resources {
         loop {
@@ -42,7 +42,7 @@ pub(super) async fn acquire(service: &Service, timeout: Duration) -> Result<Vec<
                 Err(error) if error.kind() != ErrorKind::AddrInUse => {
                     return Err(format!("cannot lock {resource}: {error}"));
                 }
-                Err(_) if Instant::now() >= give_up => {
+                Err(_) if Instant::now() >= deadline => {
                     return Err(format!(
                         "another `quorate run` on this host, or its watchdog, manages {resource}"
                     ));

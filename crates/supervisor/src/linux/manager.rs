@@ -1,4 +1,4 @@
-//! Runs one supervisor process for each role (an elected service) in a configuration file.
+//! Runs one supervisor process for each active/standby service in a configuration file.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -11,17 +11,17 @@ use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep_until};
 
-use super::process::{Children, Group, Status, set_new_group};
+use super::process::{Children, ExitStatus, ProcessGroup, set_new_process_group};
 use super::signals::{Signals, is_terminating};
 use super::title;
-use crate::settings::{Error, Load, Restart, Settings};
+use crate::settings::{Error, Restart, Settings, SettingsLoader};
 
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
 /// Re-executes this program with `--role` for each role, forwards signals, and reloads the file on SIGHUP.
 /// Returns the highest exit code once all supervisors have ended. Fails if the file is invalid at the start.
 /// Must be polled on the main thread.
-pub async fn run_roles(load: Load<Vec<Settings>>) -> Result<u8, Error> {
+pub async fn run_roles(load: SettingsLoader<Vec<Settings>>) -> Result<u8, Error> {
     let failed = |error: io::Error| Error::Setup(format!("cannot supervise processes: {error}"));
     let mut signals = Signals::install().map_err(failed)?;
     let mut exits = unix::signal(SignalKind::child()).map_err(failed)?;
@@ -69,12 +69,12 @@ struct Manager {
     children: Children,
     /// The roles that should run: their restart policy, and the earliest time of their next start.
     wanted: BTreeMap<String, (Restart, Instant)>,
-    running: BTreeMap<String, Process>,
+    running: BTreeMap<String, SupervisorProcess>,
     highest_exit_code: u8,
 }
 
-struct Process {
-    group: Group,
+struct SupervisorProcess {
+    group: ProcessGroup,
     /// Whether its role was removed from the configuration file after the process started.
     is_removed: bool,
 }
@@ -91,7 +91,7 @@ impl Manager {
             let is_removed = signal == libc::SIGHUP && !self.wanted.contains_key(role);
             process.is_removed |= is_removed;
             if let Some(signal) = Signal::from_named_raw(if is_removed { libc::SIGTERM } else { signal }) {
-                process.group.signal_leader(signal);
+                process.group.signal_group_leader(signal);
             }
         }
     }
@@ -102,8 +102,8 @@ impl Manager {
                 return true;
             };
             let is_final = |restart| match status {
-                Status::Exited(code) => code == 0 || restart == Restart::Never,
-                Status::Killed(_) => false,
+                ExitStatus::Exited(code) => code == 0 || restart == Restart::Never,
+                ExitStatus::Killed(_) => false,
             };
             match self.wanted.get_mut(role) {
                 _ if process.is_removed => {}
@@ -137,11 +137,12 @@ impl Manager {
                 .arg0("quorate")
                 .args(&self.arguments)
                 .arg(format!("--role={role}"));
-            set_new_group(&mut command, Signal::TERM);
+            set_new_process_group(&mut command, Signal::TERM);
             match self.children.spawn(&mut command) {
                 Ok(group) => {
                     let is_removed = false;
-                    self.running.insert(role.clone(), Process { group, is_removed });
+                    self.running
+                        .insert(role.clone(), SupervisorProcess { group, is_removed });
                 }
                 Err(error) => {
                     tracing::error!(role, "cannot start the supervisor: {error}");

@@ -1,5 +1,4 @@
-//! Runs the `--on-change` hook whenever this candidate's state in the election changes, in order and without
-//! delaying the supervisor.
+//! Runs the `--on-change` hook for each change of this host's election state, in order and in the background.
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use super::{cleanup, command};
 use crate::settings::Settings;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum CandidateState {
     Active,
     Standby,
     /// The candidate cannot take the role.
@@ -19,7 +18,7 @@ pub(super) enum State {
     Stopped,
 }
 
-impl State {
+impl CandidateState {
     fn name(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -33,7 +32,7 @@ impl State {
 #[derive(Debug)]
 pub(super) struct Notifier {
     hooks: UnboundedSender<(Command, Duration)>,
-    state: Option<State>,
+    state: Option<CandidateState>,
 }
 
 impl Notifier {
@@ -50,11 +49,11 @@ impl Notifier {
         (Self { hooks, state: None }, running)
     }
 
-    pub(super) fn notify(&mut self, settings: &Settings, state: State, token: Option<u64>) {
+    pub(super) fn notify(&mut self, settings: &Settings, state: CandidateState, fencing_token: Option<u64>) {
         if self.state.replace(state) != Some(state)
             && let Some(script) = &settings.on_change
         {
-            let mut hook = command::shell(&settings.service, script, token);
+            let mut hook = command::shell(&settings.service, script, fencing_token);
             hook.arg(state.name());
             // The receiver lives as long as this sender.
             let _ = self.hooks.send((hook, settings.service.hook_timeout));

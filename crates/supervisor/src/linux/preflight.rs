@@ -17,7 +17,7 @@ pub(super) fn validate(settings: &Settings) -> Result<(), String> {
     Announcer::open(service).map(drop)
 }
 
-pub(super) fn warn(settings: &Settings) {
+pub(super) fn log_warnings(settings: &Settings) {
     let service = &settings.service;
     // The stop margin is the time from the start of a stop until the lease expires. Stopping the program may
     // take half of it, and the `--on-standby` hook runs only afterwards.

@@ -21,16 +21,16 @@ use super::clock::BootTime;
 /// The connection limit, which protects the file descriptors. Further connections wait in the backlog.
 const CONNECTIONS_MAX: usize = 128;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The HTTP server of the probe. Dropping it closes the port.
+/// Dropping the probe closes its port.
 #[derive(Debug)]
-pub(super) struct Probe {
+pub(super) struct HttpProbe {
     active_until: watch::Sender<Option<BootTime>>,
     _server: JoinSet<()>,
 }
 
-impl Probe {
+impl HttpProbe {
     pub(super) async fn start(address: Option<SocketAddr>) -> io::Result<Self> {
         let (active_until, receiver) = watch::channel(None);
         let mut server = JoinSet::new();
@@ -59,7 +59,7 @@ async fn serve(listener: TcpListener, active_until: watch::Receiver<Option<BootT
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((socket, _)) => drop(connections.spawn(respond(socket, active_until.clone()))),
-                Err(_) => sleep(ACCEPT_RETRY).await,
+                Err(_) => sleep(ACCEPT_RETRY_DELAY).await,
             },
             Some(_) = connections.join_next() => {}
         }

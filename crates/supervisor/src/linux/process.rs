@@ -23,12 +23,12 @@ use tokio::signal::unix::{self, SignalKind};
 const F_SETSIG: libc::c_int = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Status {
+pub(super) enum ExitStatus {
     Exited(u8),
     Killed(u8),
 }
 
-impl Status {
+impl ExitStatus {
     pub(super) const SUCCESS: Self = Self::Exited(0);
 
     pub(super) fn code(self) -> u8 {
@@ -39,7 +39,7 @@ impl Status {
     }
 }
 
-impl fmt::Display for Status {
+impl fmt::Display for ExitStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exited(code) => write!(f, "exited with code {code}"),
@@ -50,14 +50,14 @@ impl fmt::Display for Status {
 
 /// The children of this process. Create only one instance per process, and clone it.
 #[derive(Debug, Clone)]
-pub(super) struct Children(Rc<RefCell<Table>>);
+pub(super) struct Children(Rc<RefCell<ChildTable>>);
 
 #[derive(Debug, Default)]
-struct Table {
-    /// The leaders of [`Group`]s. They are not reaped, which reserves the group's id.
-    leaders: Vec<Pid>,
+struct ChildTable {
+    /// The leaders of [`ProcessGroup`]s. They are not reaped, which reserves the group's id.
+    group_leaders: Vec<Pid>,
     /// Children that are neither killed nor waited for, such as daemons that a hook script started.
-    exempt: Vec<Pid>,
+    excluded: Vec<Pid>,
 }
 
 impl Children {
@@ -71,37 +71,37 @@ impl Children {
         Ok(Self(Rc::default()))
     }
 
-    /// Starts a command that [`set_new_group`] or [`set_new_session`] has prepared.
-    pub(super) fn spawn(&self, command: &mut Command) -> io::Result<Group> {
+    /// Starts a command that [`set_new_process_group`] or [`set_new_session`] has prepared.
+    pub(super) fn spawn(&self, command: &mut Command) -> io::Result<ProcessGroup> {
         // Reaps the zombies that earlier commands left.
         self.running()?;
         let exits = unix::signal(SignalKind::child())?;
         #[allow(clippy::zombie_processes, reason = "`running` reaps it")]
         let leader = Pid::from_child(&command.spawn()?);
-        self.0.borrow_mut().leaders.push(leader);
-        Ok(Group {
+        self.0.borrow_mut().group_leaders.push(leader);
+        Ok(ProcessGroup {
             leader,
             exits,
             children: self.clone(),
         })
     }
 
-    pub(super) fn exempt_existing(&self) -> io::Result<()> {
-        self.0.borrow_mut().exempt = list_children()?;
+    pub(super) fn exclude_current_children_from_kill(&self) -> io::Result<()> {
+        self.0.borrow_mut().excluded = list_children()?;
         Ok(())
     }
 
-    /// Reaps zombies, and returns the running children that are not exempt. If there are none, only exempt
-    /// children and their descendants still run.
+    /// Reaps zombies, and returns the running children that are not excluded. If there are none, only
+    /// excluded children and their descendants still run.
     pub(super) fn running(&self) -> io::Result<Vec<Pid>> {
         let mut table = self.0.borrow_mut();
         let mut listed = list_children()?;
         loop {
             let mut running = Vec::new();
             for &pid in &listed {
-                if status(pid, !table.leaders.contains(&pid))?.is_some() {
-                    table.exempt.retain(|exempt| *exempt != pid);
-                } else if !table.exempt.contains(&pid) {
+                if status(pid, !table.group_leaders.contains(&pid))?.is_some() {
+                    table.excluded.retain(|excluded| *excluded != pid);
+                } else if !table.excluded.contains(&pid) {
                     running.push(pid);
                 }
             }
@@ -114,7 +114,7 @@ impl Children {
         }
     }
 
-    /// Reaps orphans as they exit. A hook that waits for a daemon to disappear would otherwise wait for a zombie.
+    /// Reaps orphans as they exit, so that a hook that waits for a daemon's exit does not see a zombie.
     pub(super) async fn reap(&self) -> Infallible {
         if let Ok(mut exits) = unix::signal(SignalKind::child()) {
             while exits.recv().await.is_some() {
@@ -125,16 +125,15 @@ impl Children {
         pending().await
     }
 
-    /// Sends SIGKILL to every child that is not exempt, and to its process group. Returns whether any was running.
-    pub(super) fn kill(&self) -> io::Result<bool> {
+    /// Sends SIGKILL to each child that is not excluded, and to its group. Returns whether any was running.
+    pub(super) fn kill_all(&self) -> io::Result<bool> {
         // Kill the known groups first, because that works even if /proc cannot be read.
-        for &leader in &self.0.borrow().leaders {
+        for &leader in &self.0.borrow().group_leaders {
             let _ = kill_process_group(leader, Signal::KILL);
         }
         let running = self.running()?;
         for &pid in &running {
-            // Most children lead no group. A child that may not be signalled keeps running, and the caller
-            // times out.
+            // Most children lead no group. If a child may not be signalled, the caller times out.
             let _ = kill_process_group(pid, Signal::KILL);
             let _ = kill_process(pid, Signal::KILL);
         }
@@ -143,7 +142,7 @@ impl Children {
 
     pub(super) async fn kill_and_wait(&self) -> io::Result<()> {
         let mut exits = unix::signal(SignalKind::child())?;
-        while self.kill()? {
+        while self.kill_all()? {
             exits.recv().await;
         }
         Ok(())
@@ -157,31 +156,31 @@ fn list_children() -> io::Result<Vec<Pid>> {
     Ok(pids.filter_map(Pid::from_raw).collect())
 }
 
-fn status(child: Pid, reap: bool) -> io::Result<Option<Status>> {
+fn status(child: Pid, reap: bool) -> io::Result<Option<ExitStatus>> {
     let mut options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
     options.set(WaitIdOptions::NOWAIT, !reap);
     let status = waitid(WaitId::Pid(child), options)?;
     Ok(status.map(|status| match status.exit_status() {
-        Some(code) => Status::Exited(code as u8),
-        None => Status::Killed(status.terminating_signal().unwrap_or_default() as u8),
+        Some(code) => ExitStatus::Exited(code as u8),
+        None => ExitStatus::Killed(status.terminating_signal().unwrap_or_default() as u8),
     }))
 }
 
 /// A child and the process group that it leads. Dropping it leaves them running.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct ProcessGroup {
     leader: Pid,
     exits: unix::Signal,
     children: Children,
 }
 
-impl Group {
-    pub(super) fn status(&self) -> Option<Status> {
-        status(self.leader, false).expect("a leader is not reaped")
+impl ProcessGroup {
+    pub(super) fn status(&self) -> Option<ExitStatus> {
+        status(self.leader, false).expect("a group leader is not reaped")
     }
 
-    /// Waits for the leader to end. Cancel-safe.
-    pub(super) async fn exited(&mut self) -> Status {
+    /// Waits for the group leader to end. Cancel-safe.
+    pub(super) async fn exited(&mut self) -> ExitStatus {
         loop {
             if let Some(status) = self.status() {
                 return status;
@@ -198,21 +197,21 @@ impl Group {
         let _ = kill_process_group(self.leader, signal);
     }
 
-    pub(super) fn signal_leader(&self, signal: Signal) {
+    pub(super) fn signal_group_leader(&self, signal: Signal) {
         let _ = kill_process(self.leader, signal);
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         let mut table = self.children.0.borrow_mut();
-        table.leaders.retain(|leader| *leader != self.leader);
+        table.group_leaders.retain(|leader| *leader != self.leader);
     }
 }
 
 /// The command will lead a process group, and get `death_signal` if this process dies.
 #[allow(unsafe_code, reason = "the standard library cannot set a parent-death signal")]
-pub(super) fn set_new_group(command: &mut Command, death_signal: Signal) {
+pub(super) fn set_new_process_group(command: &mut Command, death_signal: Signal) {
     let parent = getpid();
     let die_with_parent = move || {
         set_parent_process_death_signal(Some(death_signal))?;
@@ -243,7 +242,7 @@ pub(super) fn set_new_session(command: &mut Command, fds: Vec<RawFd>) {
 /// Both ends of a pipe. When one end closes, the kernel sends SIGKILL to the process group that is registered
 /// (`F_SETOWN`) on the other end.
 #[derive(Debug)]
-pub(super) struct Lifeline {
+pub(super) struct KillPipe {
     _ends: [OwnedFd; 2],
 }
 
@@ -251,7 +250,7 @@ pub(super) struct Lifeline {
 /// The command inherits neither end of the pipe, so it cannot disable this. A parent-death signal is not
 /// enough: it reaches only the leader, and a change of user clears it.
 #[allow(unsafe_code, reason = "the standard library cannot configure a pipe's signal")]
-pub(super) fn kill_group_on_close(command: &mut Command) -> io::Result<Lifeline> {
+pub(super) fn kill_group_on_close(command: &mut Command) -> io::Result<KillPipe> {
     let (reader, writer) = io::pipe()?;
     let fds = [reader.as_raw_fd(), writer.as_raw_fd()];
     let arm = move || {
@@ -263,7 +262,7 @@ pub(super) fn kill_group_on_close(command: &mut Command) -> io::Result<Lifeline>
     };
     // Safety: the closure only makes system calls.
     unsafe { command.pre_exec(arm) };
-    Ok(Lifeline {
+    Ok(KillPipe {
         _ends: [reader.into(), writer.into()],
     })
 }

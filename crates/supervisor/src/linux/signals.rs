@@ -17,8 +17,7 @@ pub(super) fn is_terminating(signal: i32) -> bool {
 }
 
 impl Signals {
-    /// Installs the handlers. From now on these signals no longer end the process, even after the result is
-    /// dropped.
+    /// Installs the handlers. These signals then no longer end the process, even after the result is dropped.
     pub(super) fn install() -> io::Result<Self> {
         let numbers = TERMINATING.into_iter().chain(FORWARDED);
         let streams = numbers.map(|number| Ok((number, signal(SignalKind::from_raw(number))?)));

@@ -17,7 +17,7 @@ pub(super) fn set_name(name: &str) -> io::Result<()> {
 }
 
 /// Replaces the command line, so that a `pgrep -f NAME` or `pkill -f NAME` in a health check or hook does not
-/// match this process. Even the role's name is left out, because it is often the name of the service.
+/// match this process. Even `--role` is left out, because its value is often the name of the service.
 /// `std::env::args` no longer returns the real arguments afterwards.
 #[allow(
     unsafe_code,
@@ -32,11 +32,7 @@ pub(super) fn hide_arguments() -> io::Result<()> {
         .map(str::parse::<usize>);
     let (start, length) = match (fields.next(), fields.next()) {
         (Some(Ok(start)), Some(Ok(end))) if start != 0 && end > start + TITLE.len() => (start, end - start),
-        _ => {
-            return Err(io::Error::other(
-                "/proc/self/stat does not locate the command line",
-            ));
-        }
+        _ => return Err(io::Error::other("invalid arg_start or arg_end in /proc")),
     };
     // Safety: the kernel reports this range of the stack, which is writable and which nothing borrows.
     let arguments =

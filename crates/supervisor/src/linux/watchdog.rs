@@ -1,6 +1,7 @@
-//! The watchdog process. When its parent, the supervisor, is granted a role, the watchdog starts the role's
-//! service. It stops the service before the deadline of the role's lease, even if the supervisor dies or
-//! hangs. It does not log while the service runs, because a write to standard error can block.
+//! The watchdog process. When its parent, the supervisor, wins the election for an active/standby service,
+//! the watchdog starts the service: its virtual IP addresses, `--on-active` hook and program. It stops the
+//! service before the supervisor's lease expires, even if the supervisor dies or hangs. It does not log while
+//! the service runs, because a write to standard error can block.
 
 use std::env;
 use std::io;
@@ -14,9 +15,9 @@ use tokio::signal::unix::{self, SignalKind};
 
 use super::announce::Announcer;
 use super::cgroup::Cgroup;
-use super::channel::{Cause, Channel, Order, Report, WATCHDOG_NAME};
+use super::channel::{Channel, StopReason, SupervisorCommand, WATCHDOG_NAME, WatchdogEvent};
 use super::clock::{BootTime, Timer};
-use super::process::{self, Children, Group, Lifeline, Status};
+use super::process::{self, Children, ExitStatus, KillPipe, ProcessGroup};
 use super::signals::Signals;
 use super::{address, cleanup, command, title};
 use crate::settings::Service;
@@ -43,7 +44,8 @@ pub fn run_if_watchdog() -> Option<ExitCode> {
 
 fn run() -> io::Result<()> {
     title::set_name(WATCHDOG_NAME)?;
-    // The first descriptor is the socket to the supervisor. The others are locks, held until exit.
+    // The first descriptor is the socket to the supervisor. The others stay open until exit: they are locks
+    // that keep a second supervisor from managing the same addresses and `--on-standby` hook.
     let mut inherited = inherited_fds()?.into_iter();
     let socket = inherited
         .next()
@@ -83,22 +85,22 @@ struct Watchdog {
     child_exits: unix::Signal,
     timer: Timer,
     announcer: Option<Announcer>,
-    token: u64,
+    fencing_token: u64,
     deadline: BootTime,
     /// The process group of the `--on-active` hook while it runs, and then of the program.
-    group: Option<Group>,
+    group: Option<ProcessGroup>,
     /// A pipe whose closing kills the program's process group. Set once the program runs.
-    lifeline: Option<Lifeline>,
+    kill_pipe: Option<KillPipe>,
     cgroup: Option<Cgroup>,
     /// While the addresses are assigned: the time of the next announcement, and the interval before it.
     announcement: Option<(BootTime, Duration)>,
-    cause: Option<Cause>,
+    stop_reason: Option<StopReason>,
     stop_signal: Signal,
     is_supervisor_gone: bool,
 }
 
 impl Watchdog {
-    /// Returns `None` if the supervisor exits without winning the role.
+    /// Returns `None` if the supervisor exits without winning the election.
     async fn wait_for_start(mut channel: Channel) -> io::Result<Option<Self>> {
         let Some(service) = channel.receive::<Service>().await else {
             return Ok(None);
@@ -112,13 +114,13 @@ impl Watchdog {
             Ok(cgroup) => (cgroup, None),
             Err(error) => (None, Some(error.to_string())),
         };
-        // `Cgroup::create` moves this process into the cgroup before the election is won, because the move is
-        // slow. Leave the cgroup again if there is a hook, whose processes must stay outside.
+        // `Cgroup::create` moves this process into the cgroup before the election is won, because the move
+        // would delay a failover. Leave the cgroup again if there is a hook, whose processes stay outside.
         if let (Some(cgroup), Some(_)) = (&mut cgroup, &service.on_active) {
             cgroup.leave()?;
         }
-        channel.send(&Report::Ready { cgroup_error });
-        let Some(Order::Start { token, deadline }) = channel.receive::<Order>().await else {
+        channel.send(&WatchdogEvent::Ready { cgroup_error });
+        let Some(SupervisorCommand::Start { token, deadline }) = channel.receive().await else {
             return Ok(None);
         };
         Ok(Some(Self {
@@ -128,44 +130,45 @@ impl Watchdog {
             child_exits,
             timer,
             announcer,
-            token,
+            fencing_token: token,
             deadline,
             group: None,
-            lifeline: None,
+            kill_pipe: None,
             cgroup,
             announcement: None,
-            cause: None,
+            stop_reason: None,
             stop_signal: Signal::TERM,
             is_supervisor_gone: false,
         }))
     }
 
     async fn run(mut self) -> io::Result<()> {
-        let cause = match self.start().await {
+        let reason = match self.start().await {
             Ok(()) => {
-                self.channel.send(&Report::Started);
+                self.channel.send(&WatchdogEvent::Started);
                 self.wait_for_exit(None)
                     .await
-                    .map_or_else(|cause| cause, Cause::Exited)
+                    .map_or_else(|reason| reason, StopReason::Exited)
             }
-            Err(cause) => cause,
+            Err(reason) => reason,
         };
-        self.channel.send(&Report::Stopping(cause.clone()));
+        self.channel.send(&WatchdogEvent::Stopping(reason.clone()));
         if self.group.is_none() {
-            // No program was started, so any child is a hook's daemon. Do not kill it: `--on-standby` stops it.
-            let _ = self.children.exempt_existing();
-        } else if !matches!(cause, Cause::Exited(_)) {
+            // No program was started, so any child is a daemon of `--on-active`. `--on-standby` stops it.
+            let _ = self.children.exclude_current_children_from_kill();
+        } else if !matches!(reason, StopReason::Exited(_)) {
             self.stop_gracefully().await;
         }
         if let Some(cgroup) = &mut self.cgroup {
             cgroup.kill();
         }
-        let fenced = cleanup::fence(&self.service, &self.children);
-        self.channel.send(&Report::Fenced);
-        let finished = cleanup::finish(&self.service, &self.children, Some(self.token)).await;
+        let fenced = cleanup::kill_and_remove_vips(&self.service, &self.children);
+        self.channel.send(&WatchdogEvent::Fenced);
+        let finished =
+            cleanup::wait_and_run_standby_hook(&self.service, &self.children, Some(self.fencing_token)).await;
         let result = fenced.and(finished);
-        self.channel.send(&Report::Stopped {
-            program: self.program().and_then(Group::status),
+        self.channel.send(&WatchdogEvent::Stopped {
+            program: self.program_group().and_then(ProcessGroup::status),
             result: result.clone(),
         });
         match result {
@@ -174,8 +177,9 @@ impl Watchdog {
         }
     }
 
-    fn program(&self) -> Option<&Group> {
-        self.lifeline.as_ref().and(self.group.as_ref())
+    /// The program's process group, or `None` while only the hook runs.
+    fn program_group(&self) -> Option<&ProcessGroup> {
+        self.kill_pipe.as_ref().and(self.group.as_ref())
     }
 
     /// When the stop begins, unless the lease is renewed.
@@ -188,42 +192,42 @@ impl Watchdog {
         self.deadline - self.service.stop_margin / 2
     }
 
-    fn may_run(&self) -> Result<(), Cause> {
-        match &self.cause {
-            Some(cause) => Err(cause.clone()),
-            None if self.stop_time().has_passed() => Err(Cause::Expired),
+    fn may_run(&self) -> Result<(), StopReason> {
+        match &self.stop_reason {
+            Some(reason) => Err(reason.clone()),
+            None if self.stop_time().has_passed() => Err(StopReason::Expired),
             None => Ok(()),
         }
     }
 
-    async fn start(&mut self) -> Result<(), Cause> {
+    async fn start(&mut self) -> Result<(), StopReason> {
         self.may_run()?;
         if let Some(announcer) = &self.announcer {
-            address::add(&self.service, self.deadline.remaining()).map_err(Cause::Failed)?;
+            address::add(&self.service, self.deadline.remaining()).map_err(StopReason::Failed)?;
             announcer
                 .announce(&self.service)
                 .map_err(failed("announce the address"))?;
             self.announcement = Some((BootTime::now() + ANNOUNCE_INTERVAL_MIN, ANNOUNCE_INTERVAL_MIN));
         }
         if let Some(script) = &self.service.on_active {
-            let hook = command::shell(&self.service, script, Some(self.token));
+            let hook = command::shell(&self.service, script, Some(self.fencing_token));
             self.spawn(hook, "run --on-active")?;
             let limit = BootTime::now() + self.service.hook_timeout;
             match self.wait_for_exit(Some(limit)).await? {
-                Status::SUCCESS => self.group = None,
-                status => return Err(Cause::Failed(format!("--on-active {status}"))),
+                ExitStatus::SUCCESS => self.group = None,
+                status => return Err(StopReason::Failed(format!("--on-active {status}"))),
             }
             self.children
-                .exempt_existing()
+                .exclude_current_children_from_kill()
                 .map_err(failed("list processes"))?;
         }
-        if let Some(mut program) = command::program(&self.service, self.token) {
-            let lifeline = process::kill_group_on_close(&mut program).map_err(failed("create a pipe"))?;
+        if let Some(mut program) = command::program(&self.service, self.fencing_token) {
+            let kill_pipe = process::kill_group_on_close(&mut program).map_err(failed("create a pipe"))?;
             if let Some(cgroup) = &mut self.cgroup {
                 cgroup.enter().map_err(failed("enter the program's cgroup"))?;
             }
             self.spawn(program, "start the program")?;
-            self.lifeline = Some(lifeline);
+            self.kill_pipe = Some(kill_pipe);
             if let Some(cgroup) = &mut self.cgroup {
                 cgroup.leave().map_err(failed("leave the program's cgroup"))?;
             }
@@ -231,26 +235,26 @@ impl Watchdog {
         Ok(())
     }
 
-    fn spawn(&mut self, mut command: Command, action: &'static str) -> Result<(), Cause> {
+    fn spawn(&mut self, mut command: Command, action: &'static str) -> Result<(), StopReason> {
         self.may_run()?;
         self.group = Some(self.children.spawn(&mut command).map_err(failed(action))?);
         Ok(())
     }
 
-    async fn wait_for_exit(&mut self, hook_limit: Option<BootTime>) -> Result<Status, Cause> {
+    async fn wait_for_exit(&mut self, hook_limit: Option<BootTime>) -> Result<ExitStatus, StopReason> {
         loop {
             self.may_run()?;
-            if let Some(status) = self.group.as_ref().and_then(Group::status) {
+            if let Some(status) = self.group.as_ref().and_then(ProcessGroup::status) {
                 return Ok(status);
             }
             if hook_limit.is_some_and(BootTime::has_passed) {
                 let timeout = self.service.hook_timeout;
-                return Err(Cause::Failed(format!(
+                return Err(StopReason::Failed(format!(
                     "--on-active did not finish in {timeout:?}"
                 )));
             }
             let stop_time = self.stop_time();
-            self.step(hook_limit.map_or(stop_time, |limit| limit.min(stop_time)))
+            self.handle_next_event(hook_limit.map_or(stop_time, |limit| limit.min(stop_time)))
                 .await;
         }
     }
@@ -283,16 +287,16 @@ impl Watchdog {
                     }
                 }
             }
-            self.step(limit).await;
+            self.handle_next_event(limit).await;
         }
     }
 
-    /// Handles one event, or returns at `limit`.
-    async fn step(&mut self, limit: BootTime) {
+    /// Returns at `limit` if no event occurs.
+    async fn handle_next_event(&mut self, limit: BootTime) {
         let wake = self.announcement.map_or(limit, |(time, _)| time.min(limit));
         tokio::select! {
             biased;
-            order = self.channel.receive::<Order>(), if !self.is_supervisor_gone => self.handle_order(order),
+            command = self.channel.receive(), if !self.is_supervisor_gone => self.handle_command(command),
             _ = self.child_exits.recv() => {}
             () = self.timer.sleep_until(wake) => {}
         }
@@ -311,11 +315,11 @@ impl Watchdog {
 
     /// Extends the lifetime of the addresses, and restores any that another program has removed.
     fn renew_addresses(&mut self) -> Result<(), String> {
-        // If no announcement is scheduled, the addresses were never added or the stop is overdue.
+        // If no announcement is scheduled, the addresses were never added or `stop_time` has passed.
         let was_assigned = self.announcement.is_some();
         let missing = address::add(&self.service, self.deadline.remaining())?;
         match missing.filter(|_| was_assigned) {
-            // The kernel removed the routes and rules that depend on the address, and only the hook can restore them.
+            // The kernel also removed the address's routes and rules, which only the hook can restore.
             Some(vip) if self.service.on_active.is_some() => {
                 return Err(format!(
                     "another program removed {vip} from {}",
@@ -328,35 +332,37 @@ impl Watchdog {
         Ok(())
     }
 
-    fn handle_order(&mut self, order: Option<Order>) {
-        match order {
-            Some(Order::Extend { deadline }) => {
+    fn handle_command(&mut self, command: Option<SupervisorCommand>) {
+        match command {
+            Some(SupervisorCommand::Extend { deadline }) => {
                 self.deadline = self.deadline.max(deadline);
-                self.channel.send(&Report::Extended { deadline });
+                self.channel.send(&WatchdogEvent::Extended { deadline });
                 if !self.kill_time().has_passed()
                     && let Err(error) = self.renew_addresses()
                 {
-                    self.cause.get_or_insert(Cause::Failed(error));
+                    self.stop_reason.get_or_insert(StopReason::Failed(error));
                 }
             }
-            Some(Order::Reset { deadline }) => self.deadline = deadline,
-            Some(Order::Forward { signal }) => {
-                if let (Some(program), Some(signal)) = (self.program(), Signal::from_named_raw(signal)) {
-                    program.signal_leader(signal);
+            Some(SupervisorCommand::Reset { deadline }) => self.deadline = deadline,
+            Some(SupervisorCommand::Forward { signal }) => {
+                if let (Some(program), Some(signal)) = (self.program_group(), Signal::from_named_raw(signal))
+                {
+                    program.signal_group_leader(signal);
                 }
             }
-            Some(Order::Stop { signal }) => {
+            Some(SupervisorCommand::Stop { signal }) => {
                 self.stop_signal = Signal::from_named_raw(signal).unwrap_or(Signal::TERM);
-                self.cause.get_or_insert(Cause::Requested);
+                self.stop_reason.get_or_insert(StopReason::Requested);
             }
-            Some(Order::Start { .. }) | None => {
+            // A working supervisor never sends a second `Start`, so it is treated like a closed channel.
+            Some(SupervisorCommand::Start { .. }) | None => {
                 self.is_supervisor_gone = true;
-                self.cause.get_or_insert(Cause::Requested);
+                self.stop_reason.get_or_insert(StopReason::Requested);
             }
         }
     }
 }
 
-fn failed(action: &'static str) -> impl Fn(io::Error) -> Cause {
-    move |error| Cause::Failed(format!("cannot {action}: {error}"))
+fn failed(action: &'static str) -> impl Fn(io::Error) -> StopReason {
+    move |error| StopReason::Failed(format!("cannot {action}: {error}"))
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::timeout;
 
-use super::channel::{Channel, Report, WATCHDOG_NAME};
+use super::channel::{Channel, WATCHDOG_NAME, WatchdogEvent};
 use super::command;
-use super::process::{Children, Group, set_new_session};
+use super::process::{Children, ProcessGroup, set_new_session};
 use crate::settings::Service;
 
 /// How long a watchdog may take to start, or to exit once it has nothing to do.
@@ -22,7 +22,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct WatchdogHandle {
     pub(super) channel: Channel,
     pub(super) cgroup_error: Option<String>,
-    process: Group,
+    process: ProcessGroup,
 }
 
 impl WatchdogHandle {
@@ -34,9 +34,9 @@ impl WatchdogHandle {
         let mut watchdog = Self::spawn(children, locks)?;
         let handshake = async {
             watchdog.channel.send_large(service).await.ok()?;
-            watchdog.channel.receive::<Report>().await
+            watchdog.channel.receive::<WatchdogEvent>().await
         };
-        if let Ok(Some(Report::Ready { cgroup_error })) = timeout(RESPONSE_TIMEOUT, handshake).await {
+        if let Ok(Some(WatchdogEvent::Ready { cgroup_error })) = timeout(RESPONSE_TIMEOUT, handshake).await {
             watchdog.cgroup_error = cgroup_error;
             return Ok(watchdog);
         }
@@ -53,7 +53,7 @@ impl WatchdogHandle {
         let mut command = command::without_credentials("/proc/self/exe");
         command.arg0(WATCHDOG_NAME).args(fds.iter().map(RawFd::to_string));
         set_new_session(&mut command, fds);
-        children.exempt_existing()?;
+        children.exclude_current_children_from_kill()?;
         let process = children.spawn(&mut command)?;
         Ok(Self {
             channel,

@@ -7,8 +7,7 @@
 //!
 //! A *lost* call is one whose outcome is unknown. Three things keep the search small:
 //!
-//! - All configurations agree on the calls that have returned, so they track only those in flight, one bit
-//!   each.
+//! - All configurations agree on the calls that have returned, so they track only those in flight, as bits.
 //! - A read is linearized as soon as it is possible.
 //! - If two configurations differ only in the lost calls they have used, one that used a subset subsumes the
 //!   other.
@@ -126,8 +125,7 @@ struct Transition {
     writes: Option<u32>,
 }
 
-/// Converts operations to transitions. A lost write whose value no call observed can be ignored, and is
-/// `None`.
+/// Converts operations to transitions. A lost write whose value no call observed is ignored, as `None`.
 fn transitions(operations: &[Operation]) -> Vec<Option<Transition>> {
     let mut numbers: BTreeMap<&Value, u32> = BTreeMap::from([(&None, 0)]);
     let mut number = |value| {
@@ -234,7 +232,7 @@ impl Search {
         let mut pending = self.configurations.take();
         while let Some(configuration) = pending.pop() {
             self.steps_left = self.steps_left.checked_sub(1)?;
-            let configuration = self.with_reads(configuration);
+            let configuration = self.linearize_reads(configuration);
             if configuration.done & bit != 0 {
                 let done = configuration.done & !bit;
                 surviving.add(
@@ -279,8 +277,7 @@ impl Search {
         unused & (1 << slot) != 0 && below.any(is_duplicate)
     }
 
-    /// Linearizes every read that matches the current value.
-    fn with_reads(&self, mut configuration: Configuration) -> Configuration {
+    fn linearize_reads(&self, mut configuration: Configuration) -> Configuration {
         for slot in slots_in(self.in_flight & !configuration.done) {
             let transition = self.transitions[slot as usize];
             if transition.writes.is_none() && transition.requires == Some(configuration.state) {

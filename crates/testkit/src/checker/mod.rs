@@ -20,7 +20,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::record::{Change, Record, WriteOutcome};
-use order::{Point, too_early};
+use order::{CallRevision, real_time_violations};
 
 /// A violation of the cluster's consistency guarantees.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -154,24 +154,24 @@ pub fn check(record: &Record, history: &[Change], end: &BTreeMap<String, String>
             violations.push(Violation::HistoryGoesBack { revision, before });
         }
     }
-    let effects = Effects::new(history);
-    check_outcomes(record, &effects, &mut violations);
+    let writes = Writes::new(history);
+    check_outcomes(record, &writes, &mut violations);
     check_changes_were_requested(record, history, &mut violations);
-    check_order(record, &effects, &mut violations);
-    check_values(record, &effects, &mut violations);
-    check_final_state(&effects, end, &mut violations);
+    check_order(record, &writes, &mut violations);
+    check_values(record, &writes, &mut violations);
+    check_final_state(&writes, end, &mut violations);
     check_ids(record, &mut violations);
     violations
 }
 
-struct Effects<'a> {
+struct Writes<'a> {
     /// The revisions at which each value was written to each key.
     revisions: BTreeMap<&'a str, BTreeMap<&'a str, Vec<u64>>>,
     /// Each key's values, with the revisions at which they were written.
     values: BTreeMap<&'a str, Vec<(u64, &'a str)>>,
 }
 
-impl<'a> Effects<'a> {
+impl<'a> Writes<'a> {
     fn new(history: &'a [Change]) -> Self {
         let mut revisions: BTreeMap<_, BTreeMap<_, Vec<u64>>> = BTreeMap::new();
         let mut values: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -200,10 +200,10 @@ impl<'a> Effects<'a> {
     }
 }
 
-fn check_outcomes(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
+fn check_outcomes(record: &Record, writes: &Writes<'_>, violations: &mut Vec<Violation>) {
     for write in &record.writes {
         let (key, value) = (write.key.clone(), write.value.clone());
-        let revisions = effects.revisions_of(&key, &value);
+        let revisions = writes.revisions_of(&key, &value);
         if revisions.len() > 1 {
             let (key, value, times) = (key.clone(), value.clone(), revisions.len());
             violations.push(Violation::Doubled { key, value, times });
@@ -242,33 +242,33 @@ fn check_changes_were_requested(record: &Record, history: &[Change], violations:
 }
 
 /// Checks that no call is ordered before a revision that a client had seen before the call started.
-fn check_order(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
+fn check_order(record: &Record, writes: &Writes<'_>, violations: &mut Vec<Violation>) {
     // Each call's key, and its value if it is a write.
     let mut calls: Vec<(&str, Option<&str>)> = Vec::new();
     let mut points = Vec::new();
     for write in &record.writes {
-        if let Some(revision) = effects.revisions_of(&write.key, &write.value).first() {
+        if let Some(revision) = writes.revisions_of(&write.key, &write.value).first() {
             calls.push((&write.key, Some(&write.value)));
-            points.push(Point {
+            points.push(CallRevision {
                 span: write.span,
                 revision: *revision,
                 wrote: true,
                 has_response: write.fate == WriteOutcome::Acknowledged,
-                stale: false,
+                is_serializable: false,
             });
         }
     }
     for read in &record.reads {
         calls.push((&read.key, None));
-        points.push(Point {
+        points.push(CallRevision {
             span: read.span,
             revision: read.revision,
             wrote: false,
             has_response: true,
-            stale: false,
+            is_serializable: false,
         });
     }
-    for (index, floor) in too_early(&points) {
+    for (index, floor) in real_time_violations(&points) {
         let (key, value) = calls[index];
         let (key, revision) = (key.to_owned(), points[index].revision);
         violations.push(match value {
@@ -283,9 +283,9 @@ fn check_order(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Viol
     }
 }
 
-fn check_values(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
+fn check_values(record: &Record, writes: &Writes<'_>, violations: &mut Vec<Violation>) {
     for read in &record.reads {
-        let has = effects.value_at(&read.key, read.revision);
+        let has = writes.value_at(&read.key, read.revision);
         if has != read.value.as_deref() {
             violations.push(Violation::WrongValue {
                 key: read.key.clone(),
@@ -297,12 +297,12 @@ fn check_values(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Vio
     }
 }
 
-fn check_final_state(effects: &Effects<'_>, end: &BTreeMap<String, String>, violations: &mut Vec<Violation>) {
+fn check_final_state(writes: &Writes<'_>, end: &BTreeMap<String, String>, violations: &mut Vec<Violation>) {
     let mut keys: BTreeSet<&str> = end.keys().map(String::as_str).collect();
-    keys.extend(effects.values.keys());
+    keys.extend(writes.values.keys());
     for key in keys {
         let has = end.get(key).map(String::as_str);
-        let want = effects.value_at(key, u64::MAX);
+        let want = writes.value_at(key, u64::MAX);
         if has != want {
             violations.push(Violation::EndDiffers {
                 key: key.to_owned(),

@@ -4,9 +4,8 @@
 
 use crate::record::Span;
 
-/// A call, and the revision at which it took effect.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Point {
+pub(super) struct CallRevision {
     pub(super) span: Span,
     pub(super) revision: u64,
     /// Whether the call created this revision, as opposed to reading it.
@@ -14,15 +13,15 @@ pub(super) struct Point {
     /// Whether the client got a response, and so knew the revision when the call returned.
     pub(super) has_response: bool,
     /// Whether the call is a serializable read, which may return an old state.
-    pub(super) stale: bool,
+    pub(super) is_serializable: bool,
 }
 
 /// Finds the calls that are ordered too early. Returns the index of each in `points`, and the highest
 /// revision that a client had seen before the call started.
-pub(super) fn too_early(points: &[Point]) -> Vec<(usize, u64)> {
+pub(super) fn real_time_violations(points: &[CallRevision]) -> Vec<(usize, u64)> {
     let mut by_call: Vec<usize> = (0..points.len()).collect();
     by_call.sort_by_key(|index| points[*index].span.called_ns);
-    let mut by_return: Vec<&Point> = points.iter().filter(|point| point.has_response).collect();
+    let mut by_return: Vec<&CallRevision> = points.iter().filter(|point| point.has_response).collect();
     by_return.sort_by_key(|point| point.span.returned_ns);
     let mut returned = by_return.into_iter().peekable();
     let mut highest_seen = 0;
@@ -38,7 +37,7 @@ pub(super) fn too_early(points: &[Point]) -> Vec<(usize, u64)> {
         } else {
             point.revision < highest_seen
         };
-        if is_early && !point.stale {
+        if is_early && !point.is_serializable {
             early.push((index, highest_seen));
         }
     }

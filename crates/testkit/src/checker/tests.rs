@@ -43,7 +43,7 @@ struct Scenario {
     end: BTreeMap<String, String>,
 }
 
-fn good() -> Scenario {
+fn correct_scenario() -> Scenario {
     let unknown = WriteOutcome::Unknown("timed out".to_owned());
     let not_executed = WriteOutcome::NotExecuted("timed out".to_owned());
     let record = Record {
@@ -84,12 +84,12 @@ fn violations(scenario: &Scenario) -> Vec<String> {
 
 #[test]
 fn a_good_history_passes() {
-    assert_eq!(violations(&good()), Vec::<String>::new());
+    assert_eq!(violations(&correct_scenario()), Vec::<String>::new());
 }
 
 #[test]
 fn write_with_unknown_outcome_may_take_effect_late() {
-    let mut scenario = good();
+    let mut scenario = correct_scenario();
     // No client has seen a revision after 14.
     scenario.history.push(change(15, "y", "y2"));
     scenario.end.insert("y".to_owned(), "y2".to_owned());
@@ -98,8 +98,8 @@ fn write_with_unknown_outcome_may_take_effect_late() {
 
 #[test]
 fn every_broken_history_is_caught() {
-    type Break = fn(&mut Scenario);
-    let cases: &[(&str, Break, &[&str])] = &[
+    type InjectFault = fn(&mut Scenario);
+    let cases: &[(&str, InjectFault, &[&str])] = &[
         (
             "an acknowledged write is missing from the history and the final state",
             |scenario| {
@@ -204,9 +204,9 @@ fn every_broken_history_is_caught() {
             &["the ids 29..31 overlap"],
         ),
     ];
-    for (name, break_it, want) in cases {
-        let mut scenario = good();
-        break_it(&mut scenario);
+    for (name, inject_fault, want) in cases {
+        let mut scenario = correct_scenario();
+        inject_fault(&mut scenario);
         let got = violations(&scenario);
         assert_eq!(got.len(), want.len(), "{name}: {got:?}");
         for (got, want) in got.iter().zip(*want) {
@@ -217,7 +217,7 @@ fn every_broken_history_is_caught() {
 
 #[test]
 fn failed_calls_are_listed() {
-    let mut record = good().record;
+    let mut record = correct_scenario().record;
     record.unanswered.push("read of x: no response".to_owned());
     assert_eq!(record.acknowledged(), 3);
     assert_eq!(

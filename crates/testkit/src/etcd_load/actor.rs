@@ -28,7 +28,7 @@ pub(super) struct Actor {
     pub(super) generator: RequestGenerator,
     pub(super) began: Instant,
     pub(super) pause: Duration,
-    pub(super) compact: Option<i64>, // The revision to compact to, once.
+    pub(super) compact_to: Option<i64>, // A revision, which is compacted once.
     pub(super) succeeded: Arc<AtomicU64>,
 }
 
@@ -42,7 +42,7 @@ impl Actor {
                 continue;
             };
             let mut client = KvClient::new(channel);
-            if let Some(revision) = self.compact.take_if(|_| iteration == CALLS_BEFORE_COMPACTION) {
+            if let Some(revision) = self.compact_to.take_if(|_| iteration == CALLS_BEFORE_COMPACTION) {
                 let request = CompactionRequest {
                     revision,
                     physical: false,

@@ -13,7 +13,6 @@ use tonic::transport::Channel;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const REDIAL_DELAY: Duration = Duration::from_millis(20);
 
-/// The replicas' addresses, and the network that reaches them.
 #[derive(Clone)]
 pub(super) struct Seeds {
     pub(super) addresses: Vec<String>,
@@ -22,26 +21,26 @@ pub(super) struct Seeds {
 
 pub(super) struct Connection {
     seeds: Seeds,
-    next: usize,
+    replica_index: usize,
     channel: Option<Channel>,
 }
 
 impl Connection {
-    /// Starts with the replica at index `next`, modulo the number of replicas.
-    pub(super) fn new(seeds: &Seeds, next: usize) -> Self {
+    /// Starts with the replica at `replica_index`, modulo the number of replicas.
+    pub(super) fn new(seeds: &Seeds, replica_index: usize) -> Self {
         Self {
             seeds: seeds.clone(),
-            next,
+            replica_index,
             channel: None,
         }
     }
 
-    /// Returns the current channel, connecting if necessary. Returns `None` if the current replica is
-    /// unreachable.
+    /// Returns the channel, connecting if necessary, or `None` if the current replica is unreachable.
     pub(super) async fn channel(&mut self) -> Option<Channel> {
         if self.channel.is_none() {
             let addresses = &self.seeds.addresses;
-            let endpoint = channel_endpoint(&addresses[self.next % addresses.len()], CONNECT_TIMEOUT).ok()?;
+            let endpoint =
+                channel_endpoint(&addresses[self.replica_index % addresses.len()], CONNECT_TIMEOUT).ok()?;
             match connect(&endpoint, Arc::clone(&self.seeds.network)).await {
                 Ok(channel) => self.channel = Some(channel),
                 Err(_) => {
@@ -56,6 +55,6 @@ impl Connection {
     /// Drops the connection, so that the next call goes to the next replica.
     pub(super) fn switch_replica(&mut self) {
         self.channel = None;
-        self.next += 1;
+        self.replica_index += 1;
     }
 }

@@ -26,7 +26,7 @@ const RANGE_KEYS: usize = 12;
 pub(super) struct RequestGenerator {
     prefix: String,
     client_number: usize,
-    written: usize,
+    values_written: usize,
     rng: StdRng,
     /// The last observed state of each key.
     seen: BTreeMap<Bytes, KeyValue>,
@@ -34,7 +34,7 @@ pub(super) struct RequestGenerator {
     newest_revision: i64,
 }
 
-pub(super) fn register(prefix: &str, number: usize) -> Bytes {
+pub(super) fn register_key(prefix: &str, number: usize) -> Bytes {
     format!("{prefix}/r{number}").into()
 }
 
@@ -48,7 +48,7 @@ impl RequestGenerator {
         Self {
             prefix: prefix.to_owned(),
             client_number: number,
-            written: 0,
+            values_written: 0,
             rng: StdRng::seed_from_u64(seed.wrapping_mul(1_000).wrapping_add(number as u64)),
             seen: BTreeMap::new(),
             oldest_revision,
@@ -57,7 +57,7 @@ impl RequestGenerator {
     }
 
     pub(super) fn next(&mut self) -> Request {
-        let register = register(&self.prefix, self.rng.random_range(0..REGISTERS));
+        let register = register_key(&self.prefix, self.rng.random_range(0..REGISTERS));
         let key_index = self.rng.random_range(0..RANGE_KEYS);
         let range = (
             range_key(&self.prefix, key_index),
@@ -68,7 +68,7 @@ impl RequestGenerator {
             0..25 => read((register, Bytes::new())),
             25..40 => self.put(register),
             40..55 => {
-                let compare = self.is_unchanged(&register, true);
+                let compare = self.compare_unchanged(&register, true);
                 let (put, get) = (self.put(register.clone()), read((register, Bytes::new())));
                 txn(vec![compare], vec![put], vec![get])
             }
@@ -125,10 +125,10 @@ impl RequestGenerator {
     }
 
     fn put(&mut self, key: Bytes) -> Request {
-        self.written += 1;
+        self.values_written += 1;
         Request::RequestPut(PutRequest {
             key,
-            value: format!("{}:{}", self.client_number, self.written).into(),
+            value: format!("{}:{}", self.client_number, self.values_written).into(),
             prev_kv: self.rng.random_range(0..2) == 0,
             ..Default::default()
         })
@@ -143,7 +143,7 @@ impl RequestGenerator {
     }
 
     /// Returns a comparison that holds if `key` is as last seen, or is absent if it was never seen.
-    fn is_unchanged(&self, key: &Bytes, by_value: bool) -> Compare {
+    fn compare_unchanged(&self, key: &Bytes, by_value: bool) -> Compare {
         let seen = self.seen.get(key);
         let (target, operand) = match seen {
             None => (CompareTarget::Create, TargetUnion::CreateRevision(0)),
@@ -158,8 +158,7 @@ impl RequestGenerator {
         }
     }
 
-    /// Writes two keys if the first is unchanged. The failure branch randomly puts and deletes, deletes, or
-    /// only reads.
+    /// Writes two keys if the first is unchanged. Otherwise it randomly puts and deletes, deletes, or reads.
     fn transaction(&mut self, key_index: usize) -> Request {
         let (key, other) = (
             range_key(&self.prefix, key_index),
@@ -167,7 +166,7 @@ impl RequestGenerator {
         );
         let all = || (range_key(&self.prefix, 0), range_key(&self.prefix, RANGE_KEYS));
         let (before, after) = (read(all()), read(all()));
-        let compare = self.is_unchanged(&key, false);
+        let compare = self.compare_unchanged(&key, false);
         let success = vec![
             before,
             self.put(key.clone()),

@@ -3,8 +3,7 @@
 //! A task grants a lease and attaches a key to it. The key must exist until the TTL has passed, counted from
 //! just before the grant or the last keepalive was sent. A lease that ends earlier is reported.
 //!
-//! Eventual expiry is not checked: a new leader restarts every lease's timer, and leaders change often in
-//! these tests.
+//! Eventual expiry is not checked, because each of the frequent leader changes restarts every lease's timer.
 
 use std::time::Duration;
 
@@ -100,11 +99,11 @@ impl LeaseHolder {
     }
 
     /// Checks one lease until its TTL has passed, it is gone, or `stop` is cancelled.
-    async fn hold(&mut self, lease: i64, mut until: Instant, stop: &CancellationToken) {
+    async fn hold(&mut self, lease: i64, mut expires_at: Instant, stop: &CancellationToken) {
         let key = format!("{}/{lease}", self.key_prefix);
         let mut has_key = false;
         let mut renewals = self.rng.random_range(0..=RENEWALS_MAX);
-        while !stop.is_cancelled() && Instant::now() < until {
+        while !stop.is_cancelled() && Instant::now() < expires_at {
             let sent_at = Instant::now();
             let (action, state) = if !has_key {
                 ("attached to a key", self.attach(&key, lease).await)
@@ -120,10 +119,10 @@ impl LeaseHolder {
                     self.leases.held += u64::from(!has_key);
                     self.leases.seen += u64::from(has_key);
                     has_key = true;
-                    until = ttl.map_or(until, |ttl| until.max(sent_at + ttl));
+                    expires_at = ttl.map_or(expires_at, |ttl| expires_at.max(sent_at + ttl));
                 }
-                LeaseState::Gone if now < until => {
-                    let left = until - now;
+                LeaseState::Gone if now < expires_at => {
+                    let left = expires_at - now;
                     let lost = format!(
                         "lease {lease} was gone when it was {action}, {left:?} before its TTL had passed"
                     );

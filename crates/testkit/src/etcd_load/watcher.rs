@@ -28,30 +28,30 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn new(connection: Connection, request: WatchCreateRequest, from: i64) -> Self {
+    pub(super) fn new(connection: Connection, request: WatchCreateRequest, start_revision: i64) -> Self {
         Self {
             connection,
             request,
-            next_revision: from,
+            next_revision: start_revision,
             watches: Vec::new(),
         }
     }
 
-    /// Watches until the final revision is published in `until` and every event up to it has arrived.
-    pub(super) async fn run(mut self, until: watch::Receiver<Option<i64>>) -> Vec<RecordedWatch> {
-        while !self.is_done(&until) {
-            self.watch(&until).await;
+    /// Watches until `end_revision` is set and every event up to that revision has arrived.
+    pub(super) async fn run(mut self, end_revision: watch::Receiver<Option<i64>>) -> Vec<RecordedWatch> {
+        while !self.is_done(&end_revision) {
+            self.watch(&end_revision).await;
             self.connection.switch_replica();
         }
         self.watches
     }
 
-    fn is_done(&self, until: &watch::Receiver<Option<i64>>) -> bool {
-        until.borrow().is_some_and(|until| self.next_revision > until)
+    fn is_done(&self, end_revision: &watch::Receiver<Option<i64>>) -> bool {
+        end_revision.borrow().is_some_and(|end| self.next_revision > end)
     }
 
     /// Runs one stream until it ends or every event has arrived.
-    async fn watch(&mut self, until: &watch::Receiver<Option<i64>>) {
+    async fn watch(&mut self, end_revision: &watch::Receiver<Option<i64>>) {
         let Some(channel) = self.connection.channel().await else {
             return;
         };
@@ -71,27 +71,27 @@ impl Watcher {
         let Ok(Ok(stream)) = timeout(PROGRESS_INTERVAL * UNANSWERED_MAX, opening).await else {
             return;
         };
-        let mut watched = RecordedWatch {
+        let mut recorded = RecordedWatch {
             request,
             responses: Vec::new(),
             complete: false,
         };
-        self.listen(stream.into_inner(), &requests, until, &mut watched)
+        self.listen(stream.into_inner(), &requests, end_revision, &mut recorded)
             .await;
-        watched.complete = self.is_done(until);
-        self.watches.push(watched);
+        recorded.complete = self.is_done(end_revision);
+        self.watches.push(recorded);
     }
 
     async fn listen(
         &mut self,
         mut stream: Streaming<WatchResponse>,
         requests: &mpsc::Sender<WatchRequest>,
-        until: &watch::Receiver<Option<i64>>,
-        watched: &mut RecordedWatch,
+        end_revision: &watch::Receiver<Option<i64>>,
+        recorded: &mut RecordedWatch,
     ) {
         let mut unanswered = 0;
         let mut ticker = interval(PROGRESS_INTERVAL);
-        while !self.is_done(until) && unanswered < UNANSWERED_MAX {
+        while !self.is_done(end_revision) && unanswered < UNANSWERED_MAX {
             tokio::select! {
                 response = stream.message() => {
                     let Ok(Some(response)) = response else {
@@ -100,7 +100,7 @@ impl Watcher {
                     unanswered = 0;
                     let is_canceled = response.canceled;
                     self.next_revision = self.next_revision.max(complete_revision(&response) + 1);
-                    watched.responses.push(response);
+                    recorded.responses.push(response);
                     if is_canceled {
                         return;
                     }

@@ -44,25 +44,24 @@ impl<W> Default for Holders<W> {
 }
 
 impl<W: Ord + Clone + Debug> Holders<W> {
-    /// Records that a worker starts to take an assignment. It may do so again when the assignment's content
-    /// changes.
-    pub fn take(&mut self, work: &W, session: Fence) {
-        let holders = self.held.entry(work.clone()).or_default();
+    /// Records that a worker starts to take an assignment, or takes it again because its content changed.
+    pub fn take(&mut self, assignment: &W, session: Fence) {
+        let holders = self.held.entry(assignment.clone()).or_default();
         let others = holders.iter().filter(|holder| **holder != session);
         self.overlaps
-            .extend(others.map(|other| (work.clone(), *other, session)));
+            .extend(others.map(|other| (assignment.clone(), *other, session)));
         holders.insert(session);
     }
 
     /// Records that a worker has released an assignment.
-    pub fn leave(&mut self, work: &W, session: Fence) {
-        if let Some(holders) = self.held.get_mut(work) {
+    pub fn release(&mut self, assignment: &W, session: Fence) {
+        if let Some(holders) = self.held.get_mut(assignment) {
             holders.remove(&session);
         }
     }
 
     /// Records that a worker holds nothing any more: its process has ended, or it knows that it is fenced.
-    pub fn gone(&mut self, session: Fence) {
+    pub fn release_all(&mut self, session: Fence) {
         for holders in self.held.values_mut() {
             holders.remove(&session);
         }
@@ -71,16 +70,16 @@ impl<W: Ord + Clone + Debug> Holders<W> {
     /// Checks the unresolved overlaps against a cluster state. Each violation is returned once.
     pub fn check(&mut self, status: impl Fn(&W, Fence) -> HolderStatus) -> Vec<String> {
         let mut violations = Vec::new();
-        self.overlaps.retain(|(work, former, later)| {
-            if status(work, *former) == HolderStatus::Absent {
+        self.overlaps.retain(|(assignment, former, later)| {
+            if status(assignment, *former) == HolderStatus::Absent {
                 return false;
             }
-            if status(work, *later) != HolderStatus::Holds {
+            if status(assignment, *later) != HolderStatus::Holds {
                 // The state may predate the later holder's assignment.
                 return true;
             }
             violations.push(format!(
-                "{work:?} was taken by {later:?} while {former:?} held it with a live session"
+                "{assignment:?} was taken by {later:?} while {former:?} held it with a live session"
             ));
             false
         });
@@ -100,8 +99,8 @@ mod tests {
         use HolderStatus::{Absent, Holds, Idle};
         type Scenario = fn(&mut Holders<u8>);
         let cases: [(&str, Scenario, [HolderStatus; 2], bool); 7] = [
-            ("released in time", |h| h.leave(&7, A), [Idle, Holds], true),
-            ("the first holder exited", |h| h.gone(A), [Idle, Holds], true),
+            ("released in time", |h| h.release(&7, A), [Idle, Holds], true),
+            ("the holder exited", |h| h.release_all(A), [Idle, Holds], true),
             ("the first session has ended", |_| {}, [Absent, Holds], true),
             ("the state predates the session", |_| {}, [Holds, Absent], true),
             ("the state predates the move", |_| {}, [Holds, Idle], true),

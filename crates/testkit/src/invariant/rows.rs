@@ -28,14 +28,14 @@ impl ReportedRows {
     }
 
     /// Records that the cluster accepted the report.
-    pub fn counted(&mut self, binlog: u64) {
+    pub fn accepted(&mut self, binlog: u64) {
         if let Some((_, outcome)) = self.binlogs.get_mut(&binlog) {
             *outcome = Outcome::Accepted;
         }
     }
 
     /// Records that a binlog is about to be reported under a stale epoch.
-    pub fn forged(&mut self, binlog: u64) {
+    pub fn reported_with_stale_epoch(&mut self, binlog: u64) {
         self.binlogs.insert(binlog, (0, Outcome::Fenced));
     }
 
@@ -106,8 +106,8 @@ mod tests {
         for binlog in 1..=4 {
             rows.reported(binlog, 10 * binlog);
         }
-        (1..=3).for_each(|binlog| rows.counted(binlog));
-        rows.forged(9);
+        (1..=3).for_each(|binlog| rows.accepted(binlog));
+        rows.reported_with_stale_epoch(9);
         rows.merged(20, vec![1, 2]);
         rows.merged(21, vec![20, 3]);
         assert_eq!(rows.count(), 3);

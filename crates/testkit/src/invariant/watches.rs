@@ -10,7 +10,7 @@ use std::fmt::Debug;
 /// The history of events, and the messages that watchers received. `E` identifies an event.
 #[derive(Debug, Clone)]
 pub struct WatchChecker<E> {
-    happened: BTreeMap<u64, Vec<E>>,
+    history: BTreeMap<u64, Vec<E>>,
     received: Vec<Message<E>>,
 }
 
@@ -25,7 +25,7 @@ struct Message<E> {
 impl<E> Default for WatchChecker<E> {
     fn default() -> Self {
         Self {
-            happened: BTreeMap::new(),
+            history: BTreeMap::new(),
             received: Vec::new(),
         }
     }
@@ -34,15 +34,13 @@ impl<E> Default for WatchChecker<E> {
 impl<E: PartialEq + Clone + Debug> WatchChecker<E> {
     /// The last revision whose events are known.
     #[must_use]
-    pub fn known(&self) -> u64 {
-        self.happened
-            .last_key_value()
-            .map_or(0, |(revision, _)| *revision)
+    pub fn known_revision(&self) -> u64 {
+        self.history.last_key_value().map_or(0, |(revision, _)| *revision)
     }
 
     /// Records the events of a revision, which may be none.
-    pub fn happened(&mut self, revision: u64, events: Vec<E>) {
-        self.happened.insert(revision, events);
+    pub fn record_revision(&mut self, revision: u64, events: Vec<E>) {
+        self.history.insert(revision, events);
     }
 
     /// Records that a watcher at revision `after` received `events` as all events up to revision `upto`.
@@ -52,23 +50,23 @@ impl<E: PartialEq + Clone + Debug> WatchChecker<E> {
 
     /// Checks the messages that the history covers by now. Each violation is returned once.
     pub fn check(&mut self) -> Vec<String> {
-        let known = self.known();
+        let known_revision = self.known_revision();
         let (ready, waiting) = std::mem::take(&mut self.received)
             .into_iter()
-            .partition(|message| message.upto <= known);
+            .partition(|message| message.upto <= known_revision);
         self.received = waiting;
         let check = |message: Message<E>| {
             let Message { after, upto, events } = message;
-            let between = self.happened.range(after.saturating_add(1)..);
+            let between = self.history.range(after.saturating_add(1)..);
             let between = between.take_while(|(revision, _)| **revision <= upto);
             let each = |(revision, events): (&u64, &Vec<E>)| {
                 let revision = *revision;
                 events.clone().into_iter().map(move |event| (revision, event))
             };
-            let happened: Vec<(u64, E)> = between.flat_map(each).collect();
-            (events != happened).then(|| {
+            let expected: Vec<(u64, E)> = between.flat_map(each).collect();
+            (events != expected).then(|| {
                 format!(
-                    "from revision {after} to {upto} a watcher received {events:?}; expected {happened:?}"
+                    "from revision {after} to {upto} a watcher received {events:?}; expected {expected:?}"
                 )
             })
         };
@@ -101,9 +99,9 @@ mod tests {
                 Vec::<String>::new(),
                 "{name}: nothing is known yet"
             );
-            checker.happened(1, vec!['a']);
-            checker.happened(2, vec!['b', 'c']);
-            checker.happened(3, vec![]);
+            checker.record_revision(1, vec!['a']);
+            checker.record_revision(2, vec!['b', 'c']);
+            checker.record_revision(3, vec![]);
             assert_eq!(checker.check().is_empty(), want, "{name}");
         }
     }

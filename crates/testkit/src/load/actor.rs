@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::record::{RecordedRead, RecordedWrite, Span, WriteOutcome};
 
 /// The database property that holds the value of a register (a database that all actors share).
-pub(super) const PROPERTY: &str = "v";
+pub(super) const VALUE_PROPERTY: &str = "v";
 const IDS_PER_CALL: u64 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +44,7 @@ pub(super) struct Calls {
 }
 
 impl Actor {
-    /// Makes calls until `stop` is cancelled. A call in flight is completed first, so that its outcome is
-    /// known.
+    /// Makes calls until `stop` is cancelled. A call in flight is completed first, to learn its outcome.
     pub(super) async fn run(self, stop: CancellationToken) -> Calls {
         let mut calls = Calls::default();
         let mut iteration = 0;
@@ -92,7 +91,7 @@ impl Actor {
             _ => {
                 let name = self.registers[(iteration + self.number) % self.registers.len()].clone();
                 let value = format!("{}:{iteration}", self.number);
-                let set = BTreeMap::from([(PROPERTY.to_owned(), value.clone())]);
+                let set = BTreeMap::from([(VALUE_PROPERTY.to_owned(), value.clone())]);
                 let request = v1::AlterDatabaseRequest {
                     name: name.clone(),
                     set,
@@ -155,7 +154,7 @@ impl Actor {
             let observed = response.map(|response| {
                 let value = response
                     .database
-                    .and_then(|mut database| database.properties.remove(PROPERTY));
+                    .and_then(|mut database| database.properties.remove(VALUE_PROPERTY));
                 (value, response.position)
             });
             (name, observed)

@@ -10,20 +10,19 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time;
 
-use super::actor::PROPERTY;
+use super::actor::VALUE_PROPERTY;
 use crate::error::KitError;
 use crate::record::Change;
 
 #[derive(Debug)]
-pub(super) struct Collector {
+pub(super) struct HistoryCollector {
     task: JoinHandle<()>,
     collected: oneshot::Receiver<Result<Vec<Change>, String>>,
 }
 
-impl Collector {
-    /// Collects the changes of resources whose names start with `prefix`, until the database `marker`
-    /// changes.
-    pub(super) fn start(client: &Client, from_revision: u64, prefix: &str, marker: String) -> Self {
+impl HistoryCollector {
+    /// Collects the changes of resources named with `prefix`, until the database `end_marker` changes.
+    pub(super) fn start(client: &Client, from_revision: u64, prefix: &str, end_marker: String) -> Self {
         let kinds = [v1::ResourceKind::Database, v1::ResourceKind::Collection];
         let request = v1::WatchRequest {
             from_revision,
@@ -41,7 +40,7 @@ impl Collector {
                         let changes = events.iter().filter_map(change_of);
                         let ours = changes.filter(|change| change.key.starts_with(&prefix));
                         history.extend(ours);
-                        if let Some(end) = history.iter().position(|change| change.key == marker) {
+                        if let Some(end) = history.iter().position(|change| change.key == end_marker) {
                             history.truncate(end);
                             break Ok(history);
                         }
@@ -70,7 +69,7 @@ impl Collector {
     }
 }
 
-impl Drop for Collector {
+impl Drop for HistoryCollector {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -83,9 +82,9 @@ fn change_of(event: &v1::Event) -> Option<Change> {
     let revision = event.revision;
     match (kind(&event.before), kind(&event.after)?) {
         (before, Kind::Database(after)) => {
-            let value = after.properties.get(PROPERTY)?.clone();
+            let value = after.properties.get(VALUE_PROPERTY)?.clone();
             let old = match before {
-                Some(Kind::Database(before)) => before.properties.get(PROPERTY).cloned(),
+                Some(Kind::Database(before)) => before.properties.get(VALUE_PROPERTY).cloned(),
                 _ => None,
             };
             (old.as_ref() != Some(&value)).then_some(Change {

@@ -12,7 +12,6 @@ pub(super) fn ip(arguments: &[&str]) -> Result<(), KitError> {
     run("ip", arguments)
 }
 
-/// Runs a command to completion and returns its standard output.
 pub(super) fn output(program: &str, arguments: &[&str]) -> Result<String, KitError> {
     let failed = |message: String| KitError::Command {
         command: format!("{program} {}", arguments.join(" ")),

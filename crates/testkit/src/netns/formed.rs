@@ -1,4 +1,4 @@
-//! Checks that all replicas of a group report the same cluster and leader.
+//! Checks that all replicas report the same cluster and leader.
 //!
 //! Replicas are queried by address, because a replica's node id changes when it is replaced.
 

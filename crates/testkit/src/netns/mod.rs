@@ -9,20 +9,26 @@
 //! from limiting bandwidth with [`Network::limit_bandwidth`], because many kernels lack the module for a
 //! fixed delay.
 //!
-//! This module needs root, `ip` (iproute2), `iptables` and `nsenter`. [`unavailable`] reports what is
-//! missing.
+//! This module needs root, `ip` (iproute2), `iptables` and `nsenter`. [`unavailable`] checks for them.
 
 mod cleanup;
+mod cluster;
 mod command;
 mod formed;
-mod group;
 mod network;
 mod rule;
 
+pub use cluster::{CLIENT_PORT, LIVENESS_PORT, NetnsCluster, NetnsConfig, PEER_PORT};
 pub use formed::FormedCluster;
-pub use group::{CLIENT_PORT, Group, LIVENESS_PORT, PEER_PORT, Plan};
 pub use network::{Network, unavailable};
 pub use rule::{Location, Ports, Rule};
 // Deprecated names.
 #[doc(hidden)]
 pub use {FormedCluster as Whole, Location as Place};
+
+/// The former name of [`NetnsCluster`].
+#[deprecated(since = "0.3.0", note = "renamed to `NetnsCluster`")]
+pub type Group = NetnsCluster;
+/// The former name of [`NetnsConfig`].
+#[deprecated(since = "0.3.0", note = "renamed to `NetnsConfig`")]
+pub type Plan = NetnsConfig;

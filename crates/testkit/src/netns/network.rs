@@ -1,5 +1,4 @@
-//! Creates a network namespace for each host, and a "hub" namespace for the bridge and the test. Injects
-//! network faults between them.
+//! Creates a namespace for each host and one for the bridge and the test, and injects faults between them.
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -49,13 +48,13 @@ impl Network {
             hosts,
             limited: Mutex::default(),
         };
-        let hub = network.namespace(Location::Test);
-        ip(&["netns", "add", &hub])?;
-        ip(&["-n", &hub, "link", "set", "lo", "up"])?;
-        ip(&["-n", &hub, "link", "add", "br0", "type", "bridge"])?;
+        let bridge = network.namespace(Location::Test);
+        ip(&["netns", "add", &bridge])?;
+        ip(&["-n", &bridge, "link", "set", "lo", "up"])?;
+        ip(&["-n", &bridge, "link", "add", "br0", "type", "bridge"])?;
         let address = format!("{}/24", network.address(Location::Test));
-        ip(&["-n", &hub, "addr", "add", &address, "dev", "br0"])?;
-        ip(&["-n", &hub, "link", "set", "br0", "up"])?;
+        ip(&["-n", &bridge, "addr", "add", &address, "dev", "br0"])?;
+        ip(&["-n", &bridge, "link", "set", "br0", "up"])?;
         for host in 0..hosts {
             let name = network.namespace(Location::Host(host));
             let (port, address) = (
@@ -64,9 +63,9 @@ impl Network {
             );
             ip(&["netns", "add", &name])?;
             ip(&[
-                "-n", &hub, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &name,
+                "-n", &bridge, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &name,
             ])?;
-            ip(&["-n", &hub, "link", "set", &port, "master", "br0", "up"])?;
+            ip(&["-n", &bridge, "link", "set", &port, "master", "br0", "up"])?;
             ip(&["-n", &name, "addr", "add", &address, "dev", "eth0"])?;
             ip(&["-n", &name, "link", "set", "lo", "up"])?;
             ip(&["-n", &name, "link", "set", "eth0", "up"])?;
@@ -123,8 +122,7 @@ impl Network {
         Ok(())
     }
 
-    /// Limits a host's bandwidth in both directions. Excess traffic queues for up to a second, and is dropped
-    /// beyond that.
+    /// Limits a host's bandwidth in both directions. Excess traffic is dropped after queueing for a second.
     pub fn limit_bandwidth(&self, host: usize, kbit_per_s: u32) -> Result<(), KitError> {
         let rate = format!("{kbit_per_s}kbit");
         // Record the host first, so that `heal` also undoes a partly applied limit.
@@ -165,8 +163,7 @@ impl Network {
         Ok(())
     }
 
-    /// Runs `test` in the bridge's namespace. Its sockets, and those of the tasks it spawns, are opened
-    /// there.
+    /// Runs `test` in the bridge's namespace, where it and the tasks that it spawns open their sockets.
     pub fn inside<T: Send>(&self, test: impl AsyncFnOnce() -> T + Send) -> Result<T, KitError> {
         let path = self.path(Location::Test);
         let enter = || {

@@ -71,8 +71,7 @@ impl Rule {
         }
     }
 
-    /// Responds to packets with a TCP reset. Connections break, and new ones are refused as if the port were
-    /// closed.
+    /// Responds with a TCP reset. Connections break, and new ones are refused as if the port were closed.
     #[must_use]
     pub fn refuse(from: Location, to: Location, ports: Ports) -> Self {
         Self {

@@ -13,7 +13,7 @@ use rustls::{
 };
 
 use super::*;
-use crate::configs::H2;
+use crate::configs::ALPN_H2;
 use crate::{ClientPortSettings, ClientPortTls};
 
 fn files(paths: &Paths) -> ReplicaFiles {
@@ -93,24 +93,24 @@ fn invalid_file_content_is_reported_in_one_line() {
         (
             "a certificate for another key",
             |paths| &paths.cert,
-            issue(|wanted| wanted),
+            issue(|options| options),
             "private key KEY does not match the certificate CERT",
         ),
         (
             "expired",
             |paths| &paths.cert,
-            issue(|wanted| CertificateOptions {
+            issue(|options| CertificateOptions {
                 until_s: -60,
-                ..wanted
+                ..options
             }),
-            "CERT (a test) expired at 20",
+            "CERT (a test) expired at 20", // The subject, and the start of the year.
         ),
         (
             "not valid yet",
             |paths| &paths.cert,
-            issue(|wanted| CertificateOptions {
+            issue(|options| CertificateOptions {
                 from_s: 86_400,
-                ..wanted
+                ..options
             }),
             "CERT (a test) is not valid before 20",
         ),
@@ -190,22 +190,22 @@ fn bad_path_is_reported_with_the_file_to_fix() {
     let good = files(&authority.write(directory.path(), &CertificateOptions::LOOPBACK));
     let missing = directory.path().join("missing.pem");
     let cases = [
-        (File::Certificate, missing.clone(), "No such file"),
-        (File::Key, missing.clone(), "No such file"),
-        (File::Ca, missing.clone(), "No such file"),
-        (File::ClientCa, missing, "No such file"),
-        (File::Key, directory.path().to_owned(), "is not a file"),
-        (File::Ca, "/dev/zero".into(), "is not a file"),
-        (File::ClientCa, good.key.clone(), "holds no certificate"),
-        (File::Certificate, "".into(), "No such file"),
+        (FileKind::Certificate, missing.clone(), "No such file"),
+        (FileKind::Key, missing.clone(), "No such file"),
+        (FileKind::Ca, missing.clone(), "No such file"),
+        (FileKind::ClientCa, missing, "No such file"),
+        (FileKind::Key, directory.path().to_owned(), "is not a file"),
+        (FileKind::Ca, "/dev/zero".into(), "is not a file"),
+        (FileKind::ClientCa, good.key.clone(), "holds no certificate"),
+        (FileKind::Certificate, "".into(), "No such file"),
     ];
     for (file, path, want) in cases {
         let mut files = good.clone();
         match file {
-            File::Certificate => files.cert = path,
-            File::Key => files.key = path,
-            File::Ca => files.ca = path,
-            File::ClientCa => files.client_ca = Some(path),
+            FileKind::Certificate => files.cert = path,
+            FileKind::Key => files.key = path,
+            FileKind::Ca => files.ca = path,
+            FileKind::ClientCa => files.client_ca = Some(path),
         }
         let error = load(&files).expect_err(want);
         assert_eq!(error.file(), file);
@@ -247,8 +247,8 @@ fn certificate_that_peers_would_reject_fails_to_load() {
             "extendedKeyUsage=serverAuth,clientAuth",
         ),
     ];
-    for (wanted, want) in cases {
-        let error = load(&files(&authority.write(directory.path(), &wanted))).expect_err(want);
+    for (options, want) in cases {
+        let error = load(&files(&authority.write(directory.path(), &options))).expect_err(want);
         assert!(error.line().contains(want), "{}", error.line());
     }
     // A certificate without extended key usages is valid for both server and client authentication.
@@ -332,7 +332,7 @@ fn handshake(
         }
         None => config.with_no_client_auth(),
     };
-    config.alpn_protocols = vec![H2.to_vec()];
+    config.alpn_protocols = vec![ALPN_H2.to_vec()];
     let host = server_name("127.0.0.1").expect("a host");
     let mut client = ClientConnection::new(Arc::new(config), host).expect("a client");
     let mut server = ServerConnection::new(Arc::clone(server)).expect("a server");
@@ -382,46 +382,46 @@ fn clients_may_use_tls_12_but_replicas_may_not() {
     let no_certificate = Err(rustls::Error::NoCertificatesPresented);
     let tls12_rejected = PeerIncompatible::Tls12NotOfferedOrEnabled;
     let cases = [
-        ("a client", &no_client_ca.clients, &TLS13, None, tls13.clone()),
+        ("a client", &no_client_ca.client_port, &TLS13, None, tls13.clone()),
         (
             "a TLS 1.2 client",
-            &no_client_ca.clients,
+            &no_client_ca.client_port,
             &TLS12,
             None,
             tls12.clone(),
         ),
         (
             "a client with a certificate",
-            &mutual.clients,
+            &mutual.client_port,
             &TLS13,
             identity,
             tls13.clone(),
         ),
         (
             "a TLS 1.2 client with a certificate",
-            &mutual.clients,
+            &mutual.client_port,
             &TLS12,
             identity,
             tls12,
         ),
         (
             "a client without a certificate",
-            &mutual.clients,
+            &mutual.client_port,
             &TLS13,
             None,
             no_certificate.clone(),
         ),
         (
             "a TLS 1.2 client without a certificate",
-            &mutual.clients,
+            &mutual.client_port,
             &TLS12,
             None,
             no_certificate,
         ),
-        ("a replica", &no_client_ca.replicas, &TLS13, identity, tls13),
+        ("a replica", &no_client_ca.peer_port, &TLS13, identity, tls13),
         (
             "a TLS 1.2 replica",
-            &no_client_ca.replicas,
+            &no_client_ca.peer_port,
             &TLS12,
             identity,
             Err(tls12_rejected.into()),

@@ -9,9 +9,9 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject;
 
 use super::*;
-use crate::configs::{client_verifier, roots, server_verifier};
-use crate::error::File;
-use crate::pem::Content;
+use crate::configs::{client_verifier, load_roots, server_verifier};
+use crate::error::FileKind;
+use crate::pem::PemFile;
 use crate::provider::provider;
 
 /// A client certificate from `openssl x509 -req` and then its CA, both valid from 2026 to 2126.
@@ -24,17 +24,17 @@ fn marked_as_ca(change: fn(&mut CertificateParams)) -> CertificateParams {
     params
 }
 
-fn ca_file(pem: &str) -> Content {
+fn ca_file(pem: &str) -> PemFile {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, pem).unwrap();
-    Content::read(File::Ca, file.path()).unwrap()
+    PemFile::read(FileKind::Ca, file.path()).unwrap()
 }
 
 /// Whether the certificate passes as the server `a.test`, and as a client.
 fn passes(cert: &CertificateDer<'_>, ca: &str, now: UnixTime) -> [bool; 2] {
     let (ca, name) = (ca_file(ca), ServerName::try_from("a.test").unwrap());
-    let servers = server_verifier(&ca, roots(&ca).unwrap()).unwrap();
-    let clients = client_verifier(&ca, roots(&ca).unwrap()).unwrap();
+    let servers = server_verifier(&ca, load_roots(&ca).unwrap()).unwrap();
+    let clients = client_verifier(&ca, load_roots(&ca).unwrap()).unwrap();
     [
         servers.verify_server_cert(cert, &[], &name, &[], now).is_ok(),
         clients.verify_client_cert(cert, &[], now).is_ok(),
@@ -105,7 +105,7 @@ fn a_version_1_certificate_is_accepted_only_for_a_client_and_if_valid_and_unchan
     assert_eq!(passes(&cert, ca, year(2200)), [false, false]);
 
     let ca = ca_file(ca);
-    let clients = client_verifier(&ca, roots(&ca).unwrap()).unwrap();
+    let clients = client_verifier(&ca, load_roots(&ca).unwrap()).unwrap();
     // Flip a bit in each byte except the first, which is the outermost tag and is not signed.
     for at in 1..cert.len() {
         let mut changed = cert.to_vec();
@@ -115,7 +115,7 @@ fn a_version_1_certificate_is_accepted_only_for_a_client_and_if_valid_and_unchan
     }
     let algorithms = provider().signature_verification_algorithms.all;
     assert!(
-        !version_1(&cert)
+        !parse_if_version_1(&cert)
             .unwrap()
             .has_signed(algorithms, b"message", b"signature")
     );
@@ -138,7 +138,7 @@ fn a_p521_key_signs_certificates_and_handshakes() {
         .unwrap();
     let der = rustls::pki_types::PrivateKeyDer::Sec1(der.to_vec().into());
     let key = provider().key_provider.load_private_key(der).unwrap();
-    let certificate = Certificate::parse(&cert).unwrap();
+    let certificate = LenientCertificate::parse(&cert).unwrap();
     assert_eq!(*key.public_key().unwrap(), *certificate.public_key);
     let scheme = SignatureScheme::ECDSA_NISTP521_SHA512;
     let signature = key.choose_scheme(&[scheme]).unwrap().sign(b"message").unwrap();

@@ -2,49 +2,48 @@
 //!
 //! Control characters are replaced, so a line cannot contain terminal escape sequences.
 
-use crate::dev::event::Tone;
+use crate::dev::event::Style;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::dev) struct Line {
-    pub(in crate::dev) pieces: Vec<(Tone, String)>,
+    pub(in crate::dev) spans: Vec<(Style, String)>,
 }
 
 impl Line {
-    pub(in crate::dev) fn new(tone: Tone, text: impl AsRef<str>) -> Self {
-        Self::default().then(tone, text)
+    pub(in crate::dev) fn new(style: Style, text: impl AsRef<str>) -> Self {
+        Self::default().span(style, text)
     }
 
-    pub(super) fn then(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
+    pub(super) fn span(mut self, style: Style, text: impl AsRef<str>) -> Self {
         // Replace control characters, because the text may come from a replica or a file.
         let text = text
             .as_ref()
             .chars()
             .map(|c| if c.is_control() { '?' } else { c })
             .collect();
-        self.pieces.push((tone, text));
+        self.spans.push((style, text));
         self
     }
 
-    /// Truncates the line to `width` columns.
-    pub(super) fn cut(self, width: usize) -> Self {
+    pub(super) fn truncate(self, width: usize) -> Self {
         let mut remaining = width;
-        let mut pieces = Vec::new();
-        for (tone, text) in self.pieces {
+        let mut spans = Vec::new();
+        for (style, text) in self.spans {
             let text: String = text.chars().take(remaining).collect();
             remaining -= text.chars().count();
             if !text.is_empty() {
-                pieces.push((tone, text));
+                spans.push((style, text));
             }
         }
-        Self { pieces }
+        Self { spans }
     }
 
     pub(super) fn width(&self) -> usize {
-        self.pieces.iter().map(|(_, text)| text.chars().count()).sum()
+        self.spans.iter().map(|(_, text)| text.chars().count()).sum()
     }
 
     pub(in crate::dev) fn plain_text(&self) -> String {
-        let text: String = self.pieces.iter().map(|(_, text)| text.as_str()).collect();
+        let text: String = self.spans.iter().map(|(_, text)| text.as_str()).collect();
         text.trim_end().to_owned()
     }
 }
@@ -69,7 +68,7 @@ mod tests {
 
     #[test]
     fn lines_are_cut_at_their_width() {
-        let line = || Line::new(Tone::Bold, "abc").then(Tone::Plain, "d\u{1b}f");
+        let line = || Line::new(Style::Bold, "abc").span(Style::Plain, "d\u{1b}f");
         for (width, want) in [
             (0, ""),
             (2, "ab"),
@@ -79,7 +78,7 @@ mod tests {
             (6, "abcd?f"),
             (80, "abcd?f"),
         ] {
-            assert_eq!(line().cut(width).plain_text(), want, "{width}");
+            assert_eq!(line().truncate(width).plain_text(), want, "{width}");
         }
         assert_eq!(line().width(), 6);
     }

@@ -6,8 +6,8 @@
 mod line;
 mod table;
 
-use super::event::{Stage, Tone};
-use super::format::{clock, count, short};
+use super::event::{Stage, Style};
+use super::format::{format_clock, format_count, format_duration};
 use super::monotonic_time::MonotonicTime;
 use super::state::{Message, State};
 
@@ -52,9 +52,9 @@ pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     lines.extend(recent);
     lines.extend(std::iter::repeat_n(Line::default(), empty));
     if height > 0 {
-        lines.push(Line::new(Tone::Dim, KEY_HELP));
+        lines.push(Line::new(Style::Dim, KEY_HELP));
     }
-    lines.into_iter().map(|line| line.cut(width)).collect()
+    lines.into_iter().map(|line| line.truncate(width)).collect()
 }
 
 /// Renders the `status` report of `--plain` mode: the state without the messages and the key help.
@@ -70,53 +70,53 @@ pub(super) fn report(state: &State, width: usize) -> Vec<Line> {
 
 /// Renders a message, prefixed with its time in seconds since startup.
 pub(super) fn message_line(state: &State, message: &Message) -> Line {
-    let since = message.at.since(state.settings.started_at).as_secs_f64();
-    Line::new(Tone::Dim, format!("{since:8.3}  ")).then(message.tone, &message.text)
+    let seconds = message.at.since(state.settings.started_at).as_secs_f64();
+    Line::new(Style::Dim, format!("{seconds:8.3}  ")).span(message.style, &message.text)
 }
 
 fn header(state: &State) -> Vec<Line> {
     let settings = &state.settings;
-    let up = clock(state.now.since(settings.started_at));
+    let up = format_clock(state.now.since(settings.started_at));
     let size = match state.replicas.len() {
         0 => String::new(),
         1 => "  1 replica".to_owned(),
         replicas => format!("  {replicas} replicas"),
     };
-    let title = Line::new(Tone::Bold, "quorate dev")
-        .then(
-            Tone::Plain,
+    let title = Line::new(Style::Bold, "quorate dev")
+        .span(
+            Style::Plain,
             format!("{size}  profile {}  up {up}  ", settings.profile),
         )
-        .then(Tone::Dim, &settings.directory);
+        .span(Style::Dim, &settings.directory);
     vec![title, leader(state)]
 }
 
 fn leader(state: &State) -> Line {
     match (&state.stage, state.leader, state.leaderless_since) {
-        (Stage::Stopping, ..) => Line::new(Tone::Warn, "stopping"),
-        (Stage::Starting(what), ..) => Line::new(Tone::Warn, format!("starting: {what}")),
+        (Stage::Stopping, ..) => Line::new(Style::Warn, "stopping"),
+        (Stage::Starting(what), ..) => Line::new(Style::Warn, format!("starting: {what}")),
         (Stage::Running, Some((leader, since)), _) => {
-            let time = clock(state.now.since(since));
+            let time = format_clock(state.now.since(since));
             // The client keeps reporting a dead or paused leader until it learns of a new one.
             let is_responding = state.is_responding(leader.node);
-            let (tone, suffix) = if is_responding {
-                (Tone::Good, "")
+            let (style, suffix) = if is_responding {
+                (Style::Good, "")
             } else {
-                (Tone::Warn, " does not respond")
+                (Style::Warn, " does not respond")
             };
-            Line::new(tone, format!("leader {}{suffix}", state.name(leader.node))).then(
-                Tone::Plain,
+            Line::new(style, format!("leader {}{suffix}", state.name_of(leader.node))).span(
+                Style::Plain,
                 format!(
                     "  term {}  for {time}  failovers {}",
-                    leader.term, state.failovers
+                    leader.term, state.failover_count
                 ),
             )
         }
         (Stage::Running, None, since) => {
             let since: MonotonicTime = since.unwrap_or(state.settings.started_at);
             Line::new(
-                Tone::Bad,
-                format!("no leader for {}", short(state.now.since(since))),
+                Style::Bad,
+                format!("no leader for {}", format_duration(state.now.since(since))),
             )
         }
     }
@@ -135,16 +135,16 @@ fn endpoints(state: &State, width: usize) -> Line {
         }
         text.push_str(next);
     }
-    Line::new(Tone::Dim, "etcd endpoints ").then(Tone::Plain, text)
+    Line::new(Style::Dim, "etcd endpoints ").span(Style::Plain, text)
 }
 
 fn selected(state: &State) -> Option<Line> {
-    let info = &state.replicas.get(state.selected)?.info;
+    let info = &state.replicas.get(state.selected_index)?.info;
     let text = format!(
         "    {}: console http://{}  log {}",
-        info.name, info.http_address, info.log
+        info.name, info.http_address, info.log_path
     );
-    Some(Line::new(Tone::Dim, text))
+    Some(Line::new(Style::Dim, text))
 }
 
 /// The replicas' warnings in one line, which is empty if there are none.
@@ -160,47 +160,56 @@ fn warnings(state: &State) -> Line {
     let texts: Vec<String> = texts.collect();
     match texts.as_slice() {
         [] => Line::default(),
-        texts => Line::new(Tone::Warn, format!("    ! {}", texts.join("; "))),
+        texts => Line::new(Style::Warn, format!("    ! {}", texts.join("; "))),
     }
 }
 
 /// Renders the session, write and read counters. A session in jeopardy is unconfirmed, and may expire.
 fn load(state: &State) -> Vec<Line> {
-    let counts = state.workers.counts();
-    let if_nonzero = |number: usize, tone| if number > 0 { tone } else { Tone::Plain };
-    let workers = Line::new(Tone::Dim, "SESSIONS ")
-        .then(Tone::Good, format!("Ready {}", counts.ready))
-        .then(Tone::Plain, format!(" of {}", state.workers.len()))
-        .then(
-            if_nonzero(counts.jeopardy, Tone::Warn),
+    let (counts, fenced_total) = (state.workers.counts(), state.workers.fenced_total);
+    let if_nonzero = |number: usize, style| if number > 0 { style } else { Style::Plain };
+    let workers = Line::new(Style::Dim, "SESSIONS ")
+        .span(Style::Good, format!("Ready {}", counts.ready))
+        .span(Style::Plain, format!(" of {}", state.workers.len()))
+        .span(
+            if_nonzero(counts.jeopardy, Style::Warn),
             format!("  Jeopardy {}", counts.jeopardy),
         )
-        .then(
-            if_nonzero(counts.fenced, Tone::Bad),
+        .span(
+            if_nonzero(counts.fenced, Style::Bad),
             format!("  Fenced {}", counts.fenced),
         )
-        .then(Tone::Plain, format!("  Connecting {}", counts.connecting))
-        .then(Tone::Dim, format!("  (fenced so far {})", state.workers.fenced));
+        .span(Style::Plain, format!("  Connecting {}", counts.connecting))
+        .span(Style::Dim, format!("  (fenced so far {fenced_total})"));
     let load = &state.load;
     let write_age = load.last_acknowledged.map(|last| state.now.since(last));
-    let write_age_tone = write_age
+    let write_age_style = write_age
         .filter(|age| age.as_millis() > WRITE_STALL_MS)
-        .map_or(Tone::Plain, |_| Tone::Bad);
-    let write_age = write_age.map_or_else(String::new, |age| format!("  last {} ago", short(age)));
-    let failed = |number: u64| if number > 0 { Tone::Bad } else { Tone::Plain };
-    let writes = Line::new(Tone::Dim, "WRITES   ")
-        .then(Tone::Plain, format!("acknowledged {}", count(load.acknowledged)))
-        .then(failed(load.failed), format!("  failed {}", count(load.failed)))
-        .then(
-            Tone::Plain,
-            format!("  waiting {}  {:.0}/s", load.waiting(), load.rate(state.now)),
+        .map_or(Style::Plain, |_| Style::Bad);
+    let write_age = write_age.map_or_else(String::new, |age| format!("  last {} ago", format_duration(age)));
+    let failed = |number: u64| if number > 0 { Style::Bad } else { Style::Plain };
+    let writes = Line::new(Style::Dim, "WRITES   ")
+        .span(
+            Style::Plain,
+            format!("acknowledged {}", format_count(load.acknowledged)),
         )
-        .then(write_age_tone, write_age);
-    let reads = Line::new(Tone::Dim, "READS    ")
-        .then(Tone::Plain, format!("completed {}", count(load.reads)))
-        .then(
+        .span(
+            failed(load.failed),
+            format!("  failed {}", format_count(load.failed)),
+        )
+        .span(
+            Style::Plain,
+            format!("  waiting {}  {:.0}/s", load.in_flight(), load.rate(state.now)),
+        )
+        .span(write_age_style, write_age);
+    let reads = Line::new(Style::Dim, "READS    ")
+        .span(
+            Style::Plain,
+            format!("completed {}", format_count(load.reads_completed)),
+        )
+        .span(
             failed(load.reads_failed),
-            format!("  failed {}", count(load.reads_failed)),
+            format!("  failed {}", format_count(load.reads_failed)),
         );
     vec![workers, writes, reads]
 }
@@ -214,39 +223,42 @@ fn assignments(state: &State, width: usize) -> Line {
             0 => String::new(),
             segments => format!("+{segments}"),
         };
-        let next = format!("{name} {}{segments}  ", held.channels + held.tasks);
+        let next = format!("{name} {}{segments}  ", held.channels + held.index_tasks);
         if "WORK     ".len() + text.len() + next.trim_end().len() > width {
             break;
         }
         text.push_str(&next);
     }
-    Line::new(Tone::Dim, "WORK     ").then(Tone::Plain, text)
+    Line::new(Style::Dim, "WORK     ").span(Style::Plain, text)
 }
 
 /// Renders the last failover, always in three lines, so that the layout does not shift.
 fn failover(state: &State, width: usize) -> Vec<Line> {
-    let heading = Line::new(Tone::Dim, "LAST FAILOVER ");
+    let heading = Line::new(Style::Dim, "LAST FAILOVER ");
     let Some(failover) = &state.failover else {
-        let none = heading.then(Tone::Dim, "none yet: kill the leader (K) and watch");
+        let none = heading.span(Style::Dim, "none yet: kill the leader (K) and watch");
         return vec![none, Line::default(), Line::default()];
     };
-    let ago = short(state.now.since(failover.leader_seen_at));
-    let (from, to) = (state.name(failover.from), state.name(failover.to.node));
-    let took = failover
+    let ago = format_duration(state.now.since(failover.leader_seen_at));
+    let (from, to) = (
+        state.name_of(failover.old_leader_id),
+        state.name_of(failover.to.node),
+    );
+    let duration = failover
         .election
         .as_ref()
-        .map(|election| format!(", election {}", short(election.took)));
+        .map(|election| format!(", election {}", format_duration(election.duration)));
     let summary = format!(
         "{from} -> {to}  term {}  {}{}  {ago} ago",
         failover.to.term,
         failover.reason(),
-        took.unwrap_or_default()
+        duration.unwrap_or_default()
     );
-    let fenced = format!("; sessions lost {}", failover.fenced);
-    let waited = Line::new(Tone::Bold, format!("  {}", failover.client_wait())).then(Tone::Plain, fenced);
-    let steps = Line::new(Tone::Plain, format!("  {}", failover.steps()));
+    let fenced = format!("; sessions lost {}", failover.sessions_lost);
+    let waited = Line::new(Style::Bold, format!("  {}", failover.outage_text())).span(Style::Plain, fenced);
+    let steps = Line::new(Style::Plain, format!("  {}", failover.steps_text()));
     vec![
-        heading.then(Tone::Plain, summary),
+        heading.span(Style::Plain, summary),
         waited,
         abbreviate_to_fit(steps, width),
     ]
@@ -260,7 +272,7 @@ fn abbreviate_to_fit(steps: Line, width: usize) -> Line {
     for (long, brief) in ABBREVIATIONS {
         text = text.replace(long, brief);
     }
-    Line::new(Tone::Plain, text)
+    Line::new(Style::Plain, text)
 }
 
 #[cfg(test)]

@@ -3,23 +3,22 @@
 use std::time::Duration;
 
 use super::line::{Line, left, right};
-use crate::dev::event::{RunState, Tone};
-use crate::dev::format::clock;
+use crate::dev::event::{RunState, Style};
+use crate::dev::format::format_clock;
 use crate::dev::state::{Replica, State};
 
-/// A screen of at least this width gets the table with additional fields.
-const WIDE_TABLE_WIDTH: usize = 116;
+const WIDE_TABLE_WIDTH_MIN: usize = 116;
 
 /// The heading and one line per replica. If `mark_selected`, the selected replica is marked.
 pub(super) fn table(state: &State, width: usize, mark_selected: bool) -> Vec<Line> {
-    let wide = width >= WIDE_TABLE_WIDTH;
+    let wide = width >= WIDE_TABLE_WIDTH_MIN;
     let mut lines = vec![column_headings(wide)];
     for (index, replica) in state.replicas.iter().enumerate() {
         lines.push(row(
             state,
             replica,
             index,
-            mark_selected && index == state.selected,
+            mark_selected && index == state.selected_index,
             wide,
         ));
     }
@@ -42,7 +41,7 @@ fn column_headings(wide: bool) -> Line {
             right("APPLIED", 10),
             right("SNAPSHOT", 10),
             right("BEHIND", 8),
-            right("FLUSH p50/p99 ms", 17),
+            right("FSYNC p50/p99 ms", 17),
             right("UP", 8),
             right("BOOT", 5),
         );
@@ -53,33 +52,33 @@ fn column_headings(wide: bool) -> Line {
             right("COMMITTED", 10),
             right("APPLIED", 9),
             right("SNAPSHOT", 9),
-            right("FLUSH ms", 8),
+            right("FSYNC ms", 8),
         );
     }
-    Line::new(Tone::Dim, text)
+    Line::new(Style::Dim, text)
 }
 
 fn row(state: &State, replica: &Replica, index: usize, selected: bool, wide: bool) -> Line {
     let mark = if selected { '>' } else { ' ' };
-    let role = replica.role(state.now);
-    let tone = match (&replica.run_state, role) {
-        (_, "leader") => Tone::Good,
-        (RunState::Running, "no reply" | "fault") | (RunState::Exited(_), _) => Tone::Bad,
-        (RunState::Paused, _) => Tone::Warn,
-        _ => Tone::Plain,
+    let role = replica.role_text(state.now);
+    let style = match (&replica.run_state, role) {
+        (_, "leader") => Style::Good,
+        (RunState::Running, "no reply" | "fault") | (RunState::Exited(_), _) => Style::Bad,
+        (RunState::Paused, _) => Style::Warn,
+        _ => Style::Plain,
     };
     let name = format!("{mark} {} {}", index + 1, left(&replica.info.name, 8));
-    let line = Line::new(if selected { Tone::Bold } else { Tone::Plain }, name)
-        .then(Tone::Plain, format!(" {}", left(&replica.process(), 11)))
-        .then(tone, format!(" {}", left(role, 9)));
+    let line = Line::new(if selected { Style::Bold } else { Style::Plain }, name)
+        .span(Style::Plain, format!(" {}", left(&replica.process_text(), 11)))
+        .span(style, format!(" {}", left(role, 9)));
     // A stale status still shows the last known log indexes, so it is dimmed instead of hidden.
     let Some((_, status)) = &replica.status else {
         return line;
     };
-    let tone = if replica.fresh_status(state.now).is_some() {
-        Tone::Plain
+    let style = if replica.fresh_status(state.now).is_some() {
+        Style::Plain
     } else {
-        Tone::Dim
+        Style::Dim
     };
     let number = |number: u64, width| right(&number.to_string(), width);
     let ms = |us: u64| format!("{:.1}", us as f64 / 1e3);
@@ -91,7 +90,7 @@ fn row(state: &State, replica: &Replica, index: usize, selected: bool, wide: boo
             number(status.snapshot_index, 9),
             right(&format!(" {}", ms(status.flush_p50_us)), 9),
         ];
-        return line.then(tone, cells.concat());
+        return line.span(style, cells.concat());
     }
     let term = status.topology.as_ref().map_or(0, |topology| topology.term);
     let highest_commit = state
@@ -115,8 +114,8 @@ fn row(state: &State, replica: &Replica, index: usize, selected: bool, wide: boo
             &format!("{}/{}", ms(status.flush_p50_us), ms(status.flush_p99_us)),
             17,
         ),
-        right(&clock(Duration::from_millis(status.uptime_ms)), 8),
+        right(&format_clock(Duration::from_millis(status.uptime_ms)), 8),
         number(status.boot_count, 5),
     ];
-    line.then(tone, cells.concat())
+    line.span(style, cells.concat())
 }

@@ -3,9 +3,9 @@
 use quorate_client::v1;
 
 use super::*;
-use crate::dev::event::{Action, AssignmentCounts, Event, RunState, Session};
-use crate::dev::example::{action_event, leader_event, ms, process_event, status_event, worker_event};
+use crate::dev::event::{Action, AssignmentCounts, Event, RunState, SessionState};
 use crate::dev::state::{ReplicaInfo, Settings};
+use crate::dev::test_support::{action_event, leader_event, ms, process_event, status_event, worker_event};
 
 fn state(replicas: usize) -> State {
     let mut state = State::new(Settings {
@@ -20,7 +20,7 @@ fn state(replicas: usize) -> State {
         name: (*name).to_owned(),
         client_address: format!("127.0.0.1:{}", 15_000 + 4 * node),
         http_address: format!("127.0.0.1:{}", 15_003 + 4 * node),
-        log: format!("/tmp/quorate-dev-Abc123/{name}/log"),
+        log_path: format!("/tmp/quorate-dev-Abc123/{name}/log"),
     }));
     state
 }
@@ -78,14 +78,14 @@ fn after_failover(replicas: usize) -> State {
     state.apply(ms(500), leader_event(1, 1));
     state.apply(ms(600), Event::Stage(Stage::Running));
     for number in 0..4 {
-        state.apply(ms(700), worker_event(number, Session::Ready { epoch: 1 }));
+        state.apply(ms(700), worker_event(number, SessionState::Ready { epoch: 1 }));
     }
     // Worker 0 is a proxy, and has no assignments.
-    for (number, channels, segments, tasks) in [(1, 7, 24, 0), (2, 7, 0, 0), (3, 0, 0, 2)] {
+    for (number, channels, segments, index_tasks) in [(1, 7, 24, 0), (2, 7, 0, 0), (3, 0, 0, 2)] {
         let held = AssignmentCounts {
             channels,
             segments,
-            tasks,
+            index_tasks,
         };
         state.apply(ms(750), Event::Assignments { number, held });
     }
@@ -99,7 +99,7 @@ fn after_failover(replicas: usize) -> State {
     state.apply(ms(61_001), process_event(0, None, ended));
     state.apply(ms(61_011), leader_event(2, 2));
     state.apply(ms(61_013), Event::WriteAcknowledged);
-    state.apply(ms(61_014), worker_event(3, Session::Jeopardy));
+    state.apply(ms(61_014), worker_event(3, SessionState::Jeopardy));
     state.apply(ms(61_990), status(2, v1::Role::Leader, 12_345));
     for node in 3..=replicas {
         let node = u64::try_from(node).expect("the node id is small");
@@ -124,7 +124,7 @@ fn a_screen_of_three_replicas_at_80_columns() {
         "leader b  term 2  for 0:00  failovers 1",
         "etcd endpoints 127.0.0.1:15004,127.0.0.1:15008,127.0.0.1:15012",
         "",
-        "    REPLICA  PROCESS     ROLE          LAST COMMITTED  APPLIED SNAPSHOT FLUSH ms",
+        "    REPLICA  PROCESS     ROLE          LAST COMMITTED  APPLIED SNAPSHOT FSYNC ms",
         "> 1 a        signal 9    -            11900     11899    11899    10000      1.2",
         "  2 b        pid 4001    leader       12345     12344    12344    10000      1.2",
         "  3 c        paused      silent       12340     12339    12339    10000      1.2",
@@ -151,7 +151,7 @@ fn a_screen_of_three_replicas_at_80_columns() {
 #[test]
 fn a_wide_screen_shows_more_of_each_replica() {
     let want = [
-        "    REPLICA  PROCESS     ROLE       TERM      LAST  COMMITTED   APPLIED  SNAPSHOT  BEHIND  FLUSH p50/p99 ms      UP BOOT",
+        "    REPLICA  PROCESS     ROLE       TERM      LAST  COMMITTED   APPLIED  SNAPSHOT  BEHIND  FSYNC p50/p99 ms      UP BOOT",
         "> 1 a        signal 9    -             2     11900      11899     11899     10000     445           1.2/5.7    1:02    1",
         "  2 b        pid 4001    leader        2     12345      12344     12344     10000       0           1.2/5.7    1:02    1",
     ];
@@ -270,7 +270,7 @@ fn control_characters_in_messages_are_replaced() {
     let mut state = after_failover(3);
     state.apply(
         ms(62_000),
-        Event::Message(Tone::Bad, "evil \u{1b}[2J\n".to_owned()),
+        Event::Message(Style::Bad, "evil \u{1b}[2J\n".to_owned()),
     );
     let lines = rendered(&state, 80, 24);
     assert!(

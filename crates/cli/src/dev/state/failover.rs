@@ -1,50 +1,46 @@
 //! Measures one leader change for `quorate dev`: its reason, its steps, and how long clients waited.
 //!
-//! The steps are the election's phases and the acknowledgement that ends the longest gap. A *gap* is the time
-//! between two acknowledged writes. A failover is *finalized* once its measurements are complete.
+//! The steps are the election's phases and the acknowledgement that ends the write outage. A failover is
+//! *finalized* once its measurements are complete.
 
 use std::time::Duration;
 
 use quorate_client::v1;
 
-use super::load::{Gap, RequestStats};
+use super::load::{AckInterval, RequestStats};
 use crate::dev::event::{Action, LeaderTerm};
-use crate::dev::format::short;
+use crate::dev::format::format_duration;
 use crate::dev::monotonic_time::MonotonicTime;
 
 /// After the new leader is known, wait at least this long for writes to resume before finalizing.
 const FINALIZE_DELAY_MIN: Duration = Duration::from_millis(400);
-/// A gap that begins more than this after the new leader is known does not belong to the failover.
-const GAP_BEGINS_WITHIN: Duration = Duration::from_millis(50);
+/// An outage that begins more than this after the new leader is known does not belong to the failover.
+const OUTAGE_BEGINS_WITHIN: Duration = Duration::from_millis(50);
 /// How long to wait for the new leader to report its election.
 const ELECTION_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A failover is finalized this long after the new leader is known, even if no write is acknowledged.
 const FINALIZE_TIMEOUT: Duration = Duration::from_secs(10);
-/// If no user action caused the failover, gaps that ended more than this long before the new leader was known
-/// are ignored.
+/// If no user action caused the failover, outages that ended more than this long before the new leader was
+/// known are ignored.
 const LOOK_BACK: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 pub(in crate::dev) struct Failover {
-    /// The node id of the previous leader.
-    pub(in crate::dev) from: u64,
+    pub(in crate::dev) old_leader_id: u64,
     pub(in crate::dev) to: LeaderTerm,
-    /// When the client learned of the new leader.
     pub(in crate::dev) leader_seen_at: MonotonicTime,
     /// The user's action that caused the change, and its time.
     pub(in crate::dev) cause: Option<(MonotonicTime, Action)>,
     pub(in crate::dev) election: Option<Election>,
-    /// The longest gap between acknowledged writes. Set when the failover is finalized.
-    pub(in crate::dev) gap: Option<Gap>,
+    /// The longest time between acknowledged writes. Set when the failover is finalized.
+    pub(in crate::dev) outage: Option<AckInterval>,
     pub(in crate::dev) finalized_at: Option<MonotonicTime>,
-    /// How many worker sessions had been fenced (ended by the cluster) before the failover.
-    pub(super) fenced_before: u64,
-    /// How many worker sessions were fenced during the failover.
-    pub(in crate::dev) fenced: u64,
+    pub(super) sessions_lost_before: u64,
+    pub(in crate::dev) sessions_lost: u64,
     /// The leader changed again before this failover was finalized.
     superseded: bool,
-    /// Only gaps that end after this time count.
-    gaps_since: MonotonicTime,
+    /// Only outages that end after this time count.
+    window_start: MonotonicTime,
 }
 
 /// An election, as the new leader's status reports it.
@@ -52,7 +48,7 @@ pub(in crate::dev) struct Failover {
 pub(in crate::dev) struct Election {
     pub(in crate::dev) reason: v1::LeaderChangeReason,
     /// The election's duration, from the new leader's first sign that the old leader was gone.
-    pub(in crate::dev) took: Duration,
+    pub(in crate::dev) duration: Duration,
     /// The name and time of each phase.
     pub(in crate::dev) phases: Vec<(String, MonotonicTime)>,
 }
@@ -62,7 +58,7 @@ impl Election {
         let phase = |phase: &v1::Phase| (phase.name.clone(), MonotonicTime(phase.monotonic_ns));
         Self {
             reason: change.reason(),
-            took: Duration::from_micros(change.took_us),
+            duration: Duration::from_micros(change.took_us),
             phases: change.phases.iter().map(phase).collect(),
         }
     }
@@ -70,25 +66,25 @@ impl Election {
 
 impl Failover {
     pub(super) fn new(
-        from: u64,
+        old_leader_id: u64,
         to: LeaderTerm,
         leader_seen_at: MonotonicTime,
         cause: Option<(MonotonicTime, Action)>,
         previous_finalized_at: Option<MonotonicTime>,
     ) -> Self {
-        let since = cause.map_or(leader_seen_at.before(LOOK_BACK), |(at, _)| at);
+        let earliest = cause.map_or(leader_seen_at.minus(LOOK_BACK), |(at, _)| at);
         Self {
-            from,
+            old_leader_id,
             to,
             leader_seen_at,
             cause,
             election: None,
-            gap: None,
+            outage: None,
             finalized_at: None,
-            fenced_before: 0,
-            fenced: 0,
+            sessions_lost_before: 0,
+            sessions_lost: 0,
             superseded: false,
-            gaps_since: since.max(previous_finalized_at.unwrap_or_default()),
+            window_start: earliest.max(previous_finalized_at.unwrap_or_default()),
         }
     }
 
@@ -116,7 +112,8 @@ impl Failover {
     }
 
     fn finalize(&mut self, now: MonotonicTime, load: &RequestStats) {
-        self.gap = load.longest_gap(self.gaps_since, self.leader_seen_at.after(GAP_BEGINS_WITHIN));
+        self.outage =
+            load.longest_interval(self.window_start, self.leader_seen_at.plus(OUTAGE_BEGINS_WITHIN));
         self.finalized_at = Some(now);
     }
 
@@ -135,11 +132,11 @@ impl Failover {
         }
     }
 
-    pub(in crate::dev) fn client_wait(&self) -> String {
-        match (self.gap, self.finalized_at) {
-            (Some(gap), _) => format!(
+    pub(in crate::dev) fn outage_text(&self) -> String {
+        match (self.outage, self.finalized_at) {
+            (Some(outage), _) => format!(
                 "clients waited {} between two acknowledged writes",
-                short(gap.length)
+                format_duration(outage.length)
             ),
             (None, None) => "measuring how long clients wait".to_owned(),
             (None, Some(_)) if self.superseded => "the leader changed again before writes resumed".to_owned(),
@@ -148,11 +145,11 @@ impl Failover {
     }
 
     /// Lists each step with its delay since the user's action, or else since the first step. May be empty.
-    pub(in crate::dev) fn steps(&self) -> String {
+    pub(in crate::dev) fn steps_text(&self) -> String {
         let phases = self.election.iter().flat_map(|election| &election.phases);
         let mut steps: Vec<(&str, MonotonicTime)> = phases.map(|(name, at)| (name.as_str(), *at)).collect();
-        if let Some(gap) = self.gap {
-            steps.push(("acknowledged", gap.end));
+        if let Some(outage) = self.outage {
+            steps.push(("acknowledged", outage.end));
         }
         let origin = match self.cause {
             Some((at, action)) => Some((action_name(action), at)),
@@ -214,7 +211,7 @@ mod tests {
         ];
         Election {
             reason: v1::LeaderChangeReason::Crash,
-            took: Duration::from_millis(9),
+            duration: Duration::from_millis(9),
             phases: phases.map(|(name, us)| (name.to_owned(), at(us))).to_vec(),
         }
     }
@@ -229,21 +226,21 @@ mod tests {
 
     #[test]
     fn is_finalized_once_writes_resume_and_the_leader_reports_its_election() {
-        let flowing = acknowledged(&[4_995_000, 5_013_000, 5_018_000]);
-        let stuck = acknowledged(&[4_995_000]);
+        let resumed = acknowledged(&[4_995_000, 5_013_000, 5_018_000]);
+        let stalled = acknowledged(&[4_995_000]);
         let cases = [
-            ("too soon to finalize", &flowing, true, 5_100_000, false),
-            ("400 ms after the election", &flowing, true, 5_412_000, true),
+            ("too soon to finalize", &resumed, true, 5_100_000, false),
+            ("400 ms after the election", &resumed, true, 5_412_000, true),
             (
                 "the leader has not reported yet",
-                &flowing,
+                &resumed,
                 false,
                 5_412_000,
                 false,
             ),
-            ("the leader never reports", &flowing, false, 8_012_000, true),
-            ("no write is acknowledged", &stuck, true, 8_012_000, false),
-            ("FINALIZE_TIMEOUT elapsed", &stuck, true, 15_012_000, true),
+            ("the leader never reports", &resumed, false, 8_012_000, true),
+            ("no write is acknowledged", &stalled, true, 8_012_000, false),
+            ("FINALIZE_TIMEOUT elapsed", &stalled, true, 15_012_000, true),
         ];
         for (name, load, is_reported, now, want) in cases {
             let mut failover = failover(Some((at(5_000_000), Action::Kill)));
@@ -255,20 +252,21 @@ mod tests {
     }
 
     #[test]
-    fn reports_the_gap_and_the_steps() {
+    fn reports_the_outage_and_the_steps() {
         let load = acknowledged(&[4_990_000, 4_995_000, 5_013_000, 5_018_000]);
         let mut killed = failover(Some((at(5_000_000), Action::Kill)));
-        assert_eq!((killed.reason(), killed.steps().as_str()), ("reason unknown", ""));
-        assert_eq!(killed.client_wait(), "measuring how long clients wait");
+        assert_eq!(killed.reason(), "reason unknown");
+        assert_eq!(killed.steps_text(), "");
+        assert_eq!(killed.outage_text(), "measuring how long clients wait");
         killed.election = Some(election());
         killed.finalize(at(6_000_000), &load);
         assert_eq!(killed.reason(), "crash");
         assert_eq!(
-            killed.client_wait(),
+            killed.outage_text(),
             "clients waited 18.0 ms between two acknowledged writes"
         );
         assert_eq!(
-            killed.steps(),
+            killed.steps_text(),
             "kill -> detected 1.2, elected 8.0, acknowledged 13.0 ms"
         );
 
@@ -279,17 +277,17 @@ mod tests {
         });
         unexplained.finalize(at(6_000_000), &load);
         assert_eq!(
-            unexplained.steps(),
+            unexplained.steps_text(),
             "detected -> elected 6.8, acknowledged 11.8 ms"
         );
     }
 
     #[test]
-    fn the_gap_of_an_earlier_failover_is_not_counted_again() {
+    fn the_outage_of_an_earlier_failover_is_not_counted_again() {
         let load = acknowledged(&[1_000_000, 4_500_000, 5_013_000]);
         let to = LeaderTerm { node: 2, term: 3 };
         let mut second = Failover::new(1, to, at(5_012_000), None, Some(at(4_900_000)));
         second.finalize(at(6_000_000), &load);
-        assert_eq!(second.gap.map(|gap| gap.length), Some(Duration::from_millis(513)));
+        assert_eq!(second.outage.unwrap().length, Duration::from_millis(513));
     }
 }

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use quorate_client::v1;
 
-use super::command::Target;
-use super::event::{Action, Event, LeaderTerm, RunState, Session, Stage, Tone};
+use super::command::ReplicaRef;
+use super::event::{Action, Event, LeaderTerm, RunState, SessionState, Stage, Style};
 use super::monotonic_time::MonotonicTime;
 
 pub(super) use failover::Failover;
@@ -25,7 +25,6 @@ pub(super) use workers::Workers;
 use failover::Election;
 
 const MESSAGES_MAX: usize = 64;
-/// The shortest time between two messages about failed requests.
 const FAILURE_MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// A user's action counts as the cause of a leader change for this long.
 const CAUSE_WINDOW: Duration = Duration::from_secs(120);
@@ -35,7 +34,7 @@ const TRANSFER_CAUSE_WINDOW: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Message {
     pub(super) at: MonotonicTime,
-    pub(super) tone: Tone,
+    pub(super) style: Style,
     pub(super) text: String,
 }
 
@@ -59,18 +58,16 @@ pub(super) struct State {
     pub(super) load: RequestStats,
     pub(super) workers: Workers,
     pub(super) failover: Option<Failover>,
-    /// The number of leader changes so far.
-    pub(super) failovers: u64,
+    pub(super) failover_count: u64,
     pub(super) stage: Stage,
-    /// The index of the selected replica.
-    pub(super) selected: usize,
+    pub(super) selected_index: usize,
     /// The latest messages, oldest first.
     pub(super) messages: VecDeque<Message>,
     /// The time of the latest event.
     pub(super) now: MonotonicTime,
     last_leader: Option<LeaderTerm>,
     /// The user's last action that may cause a leader change, with its time and the leader's node id.
-    action: Option<(MonotonicTime, u64, Action)>,
+    last_action: Option<(MonotonicTime, u64, Action)>,
     failure_reported_at: Option<MonotonicTime>,
     unprinted: Vec<Message>,
 }
@@ -86,12 +83,12 @@ impl State {
             leaderless_since: None,
             load: RequestStats::default(),
             failover: None,
-            failovers: 0,
+            failover_count: 0,
             stage: Stage::Starting("starting".to_owned()),
-            selected: 0,
+            selected_index: 0,
             messages: VecDeque::new(),
             last_leader: None,
-            action: None,
+            last_action: None,
             failure_reported_at: None,
             unprinted: Vec::new(),
         }
@@ -105,15 +102,15 @@ impl State {
         std::mem::take(&mut self.unprinted)
     }
 
-    pub(super) fn index_of(&self, target: &Target) -> Result<usize, String> {
+    pub(super) fn index_of(&self, target: &ReplicaRef) -> Result<usize, String> {
         match target {
-            Target::Selected => Ok(self.selected),
-            Target::Leader => {
+            ReplicaRef::Selected => Ok(self.selected_index),
+            ReplicaRef::Leader => {
                 let leader = self.leader.ok_or("there is no leader right now")?;
                 self.index_of_node(leader.0.node)
                     .ok_or_else(|| "the leader is not one of these replicas".to_owned())
             }
-            Target::Named(name) => {
+            ReplicaRef::Named(name) => {
                 let found = self
                     .replicas
                     .iter()
@@ -136,14 +133,14 @@ impl State {
 
     pub(super) fn select(&mut self, index: usize) {
         if index < self.replicas.len() {
-            self.selected = index;
+            self.selected_index = index;
         }
     }
 
     /// Moves the selection by `by` rows, and wraps around.
     pub(super) fn move_selection(&mut self, by: isize) {
         let length = self.replicas.len().max(1);
-        self.selected = (self.selected + length).saturating_add_signed(by) % length;
+        self.selected_index = (self.selected_index + length).saturating_add_signed(by) % length;
     }
 
     /// Whether the replica with this node id is running and has a recent status.
@@ -154,7 +151,7 @@ impl State {
         replica.is_some_and(|replica| replica.fresh_status(self.now).is_some())
     }
 
-    pub(super) fn name(&self, node: u64) -> String {
+    pub(super) fn name_of(&self, node: u64) -> String {
         let replica = self
             .index_of_node(node)
             .and_then(|index| self.replicas.get(index));
@@ -177,7 +174,7 @@ impl State {
                 self.load.failed += 1;
                 self.on_failure(at, "a write", why);
             }
-            Event::ReadCompleted => self.load.reads += 1,
+            Event::ReadCompleted => self.load.reads_completed += 1,
             Event::ReadFailed(why) => {
                 self.load.reads_failed += 1;
                 self.on_failure(at, "a read", why);
@@ -185,12 +182,12 @@ impl State {
             Event::Worker { number, session } => self.on_session(at, number, session),
             Event::Assignments { number, held } => self.workers.set_assignments(number, held),
             Event::Action { replica, action } => self.on_action(at, replica, action),
-            Event::Message(tone, text) => self.add_message(at, tone, text),
+            Event::Message(style, text) => self.add_message(at, style, text),
             Event::Stage(stage) => {
                 if let Stage::Starting(text) = &stage
                     && self.stage != stage
                 {
-                    self.add_message(at, Tone::Dim, text.clone());
+                    self.add_message(at, Style::Dim, text.clone());
                 }
                 self.stage = stage;
             }
@@ -199,10 +196,10 @@ impl State {
         self.update_failover();
     }
 
-    fn add_message(&mut self, at: MonotonicTime, tone: Tone, text: impl Into<String>) {
+    fn add_message(&mut self, at: MonotonicTime, style: Style, text: impl Into<String>) {
         let message = Message {
             at,
-            tone,
+            style,
             text: text.into(),
         };
         if self.messages.len() == MESSAGES_MAX {
@@ -227,21 +224,21 @@ impl State {
                 replica.has_joined = false;
                 replica.starts += 1;
                 Some((
-                    Tone::Dim,
+                    Style::Dim,
                     format!("replica {name} started, pid {}", pid.unwrap_or_default()),
                 ))
             }
-            RunState::Exited(status) => Some((Tone::Warn, format!("replica {name} exited: {status}"))),
+            RunState::Exited(status) => Some((Style::Warn, format!("replica {name} exited: {status}"))),
             RunState::Running | RunState::Paused | RunState::NotStarted => None,
         };
         let node = replica.info.node;
         let has_exited = matches!(run_state, RunState::Exited(_));
         replica.run_state = run_state;
         replica.pid = pid;
-        if let Some((tone, text)) = message
+        if let Some((style, text)) = message
             && self.stage != Stage::Stopping
         {
-            self.add_message(at, tone, text);
+            self.add_message(at, style, text);
         }
         // The client keeps reporting a dead leader until it learns of another.
         if has_exited && self.leader.is_some_and(|(leader, _)| leader.node == node) {
@@ -268,7 +265,7 @@ impl State {
             .is_some_and(|(_, known)| !known.fault.is_empty());
         if !status.fault.is_empty() && !known_fault {
             messages.push((
-                Tone::Bad,
+                Style::Bad,
                 format!("replica {name} was stopped by a fault: {}", status.fault),
             ));
         }
@@ -279,8 +276,8 @@ impl State {
         if is_participating && !replica.has_joined && replica.run_state == RunState::Running {
             replica.has_joined = true;
             if replica.starts > 1 {
-                let role = replica::role_name(status.role());
-                messages.push((Tone::Good, format!("replica {name} is back as {role}")));
+                let role = replica::raft_role_name(status.role());
+                messages.push((Style::Good, format!("replica {name} is back as {role}")));
             }
         }
         let node = replica.info.node;
@@ -295,8 +292,8 @@ impl State {
             failover.election = Some(Election::from_proto(change));
         }
         replica.status = Some((at, status));
-        for (tone, text) in messages {
-            self.add_message(at, tone, text);
+        for (style, text) in messages {
+            self.add_message(at, style, text);
         }
         if self.leader.is_none() && claimed.is_some() && claimed == self.last_leader {
             // The leader and its term are unchanged, so the client will not report it again.
@@ -309,7 +306,7 @@ impl State {
             if self.leader.take().is_some() {
                 self.leaderless_since = Some(at);
                 if self.stage != Stage::Stopping {
-                    self.add_message(at, Tone::Warn, "no leader");
+                    self.add_message(at, Style::Warn, "no leader");
                 }
             }
             return;
@@ -320,19 +317,19 @@ impl State {
         }
         self.leader = Some((new, at));
         let Some(last) = self.last_leader.replace(new) else {
-            let name = self.name(new.node);
-            self.add_message(at, Tone::Good, format!("leader {name}, term {}", new.term));
+            let name = self.name_of(new.node);
+            self.add_message(at, Style::Good, format!("leader {name}, term {}", new.term));
             return;
         };
         if last == new {
-            let name = self.name(new.node);
-            self.add_message(at, Tone::Good, format!("leader {name} again, term {}", new.term));
+            let name = self.name_of(new.node);
+            self.add_message(at, Style::Good, format!("leader {name} again, term {}", new.term));
             return;
         }
         if matches!(self.stage, Stage::Starting(_)) {
             // A new cluster may need several elections, which are not failovers because no client saw them.
-            let name = self.name(new.node);
-            self.add_message(at, Tone::Good, format!("leader {name}, term {}", new.term));
+            let name = self.name_of(new.node);
+            self.add_message(at, Style::Good, format!("leader {name}, term {}", new.term));
             return;
         }
         self.on_leader_change(at, last, new);
@@ -356,17 +353,17 @@ impl State {
             at.since(*acted_at) < window && *node == last.node
         };
         let cause = self
-            .action
+            .last_action
             .take_if(|action| is_cause(action))
             .map(|(acted_at, _, action)| (acted_at, action));
         let mut failover = Failover::new(last.node, new, at, cause, previous_finalized_at);
-        failover.fenced_before = self.workers.fenced;
+        failover.sessions_lost_before = self.workers.fenced_total;
         self.failover = Some(failover);
-        self.failovers += 1;
-        let (name, was) = (self.name(new.node), self.name(last.node));
+        self.failover_count += 1;
+        let (name, was) = (self.name_of(new.node), self.name_of(last.node));
         self.add_message(
             at,
-            Tone::Good,
+            Style::Good,
             format!("leader {name}, term {} (was {was})", new.term),
         );
     }
@@ -389,9 +386,9 @@ impl State {
         if action == Action::Transfer
             || (is_leader && matches!(action, Action::Kill | Action::Pause | Action::Terminate))
         {
-            self.action = Some((at, node, action));
+            self.last_action = Some((at, node, action));
         }
-        self.add_message(at, Tone::Bold, text);
+        self.add_message(at, Style::Bold, text);
     }
 
     fn on_failure(&mut self, at: MonotonicTime, what: &str, why: String) {
@@ -401,23 +398,23 @@ impl State {
             .is_none_or(|reported_at| at.since(reported_at) >= FAILURE_MESSAGE_INTERVAL)
         {
             self.failure_reported_at = Some(at);
-            self.add_message(at, Tone::Bad, format!("{what} failed: {why}"));
+            self.add_message(at, Style::Bad, format!("{what} failed: {why}"));
         }
     }
 
-    fn on_session(&mut self, at: MonotonicTime, number: usize, session: Session) {
+    fn on_session(&mut self, at: MonotonicTime, number: usize, session: SessionState) {
         if self.workers.set_session(number, session) {
             let workers = self.workers.len();
             self.add_message(
                 at,
-                Tone::Good,
+                Style::Good,
                 format!("all {workers} workers have their sessions"),
             );
         }
-        if session == Session::Fenced {
+        if session == SessionState::Fenced {
             self.add_message(
                 at,
-                Tone::Warn,
+                Style::Warn,
                 format!("the session of worker {number} was fenced; the worker is opening a new one"),
             );
         }
@@ -432,25 +429,28 @@ impl State {
             self.report_failover(&failover);
         }
         if failover.finalized_at.is_none() {
-            failover.fenced = self.workers.fenced - failover.fenced_before;
+            failover.sessions_lost = self.workers.fenced_total - failover.sessions_lost_before;
         }
         self.failover = Some(failover);
     }
 
     /// Adds a one-line summary of a failover.
     fn report_failover(&mut self, failover: &Failover) {
-        let (from, to) = (self.name(failover.from), self.name(failover.to.node));
+        let (from, to) = (
+            self.name_of(failover.old_leader_id),
+            self.name_of(failover.to.node),
+        );
         let mut text = format!(
             "failover {from} -> {to}, term {}, {}: {}",
             failover.to.term,
             failover.reason(),
-            failover.client_wait()
+            failover.outage_text()
         );
-        let steps = failover.steps();
+        let steps = failover.steps_text();
         if !steps.is_empty() {
             text = format!("{text}; {steps}");
         }
-        self.add_message(self.now, Tone::Bold, text);
+        self.add_message(self.now, Style::Bold, text);
     }
 
     fn index_of_node(&self, node: u64) -> Option<usize> {

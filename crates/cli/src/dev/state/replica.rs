@@ -14,12 +14,10 @@ const STATUS_AGE_MAX: Duration = Duration::from_millis(1_500);
 pub(in crate::dev) struct ReplicaInfo {
     pub(in crate::dev) node: u64,
     pub(in crate::dev) name: String,
-    /// `host:port` for clients.
     pub(in crate::dev) client_address: String,
     /// `host:port` of its web console.
     pub(in crate::dev) http_address: String,
-    /// The path of its log file.
-    pub(in crate::dev) log: String,
+    pub(in crate::dev) log_path: String,
 }
 
 #[derive(Debug)]
@@ -52,18 +50,16 @@ impl Replica {
         (now.since(*at) < STATUS_AGE_MAX && matches!(self.run_state, RunState::Running)).then_some(status)
     }
 
-    /// The text of the ROLE column.
-    pub(in crate::dev) fn role(&self, now: MonotonicTime) -> &'static str {
+    pub(in crate::dev) fn role_text(&self, now: MonotonicTime) -> &'static str {
         match (&self.run_state, self.fresh_status(now)) {
             (RunState::NotStarted | RunState::Exited(_), _) => "-",
-            (_, Some(status)) => role_name(status.role()),
+            (_, Some(status)) => raft_role_name(status.role()),
             (RunState::Paused, None) => "silent",
             (RunState::Running, None) => "no reply",
         }
     }
 
-    /// The text of the PROCESS column.
-    pub(in crate::dev) fn process(&self) -> String {
+    pub(in crate::dev) fn process_text(&self) -> String {
         match &self.run_state {
             RunState::NotStarted => "not started".to_owned(),
             RunState::Running => self
@@ -75,7 +71,7 @@ impl Replica {
     }
 }
 
-pub(super) fn role_name(role: v1::Role) -> &'static str {
+pub(super) fn raft_role_name(role: v1::Role) -> &'static str {
     match role {
         v1::Role::Unspecified => "unknown",
         v1::Role::Leader => "leader",
@@ -110,7 +106,7 @@ mod tests {
             name: "a".to_owned(),
             client_address: String::new(),
             http_address: String::new(),
-            log: String::new(),
+            log_path: String::new(),
         };
         let exited = |status: &str| RunState::Exited(status.to_owned());
         let cases = [
@@ -128,7 +124,10 @@ mod tests {
                 ..Replica::new(info.clone())
             };
             assert_eq!(
-                (replica.process().as_str(), replica.role(MonotonicTime(0))),
+                (
+                    replica.process_text().as_str(),
+                    replica.role_text(MonotonicTime(0))
+                ),
                 (process, role)
             );
         }

@@ -1,7 +1,7 @@
 //! Tests how events change the state of `quorate dev`, and which messages they produce.
 
 use super::*;
-use crate::dev::example::{action_event, leader_event, ms, process_event, status_event, worker_event};
+use crate::dev::test_support::{action_event, leader_event, ms, process_event, status_event, worker_event};
 
 fn replica_info(node: u64) -> ReplicaInfo {
     ReplicaInfo {
@@ -9,7 +9,7 @@ fn replica_info(node: u64) -> ReplicaInfo {
         name: char::from(b'a' + u8::try_from(node).expect("the node id is small") - 1).to_string(),
         client_address: format!("127.0.0.1:{}", 20_000 + node * 4),
         http_address: format!("127.0.0.1:{}", 20_003 + node * 4),
-        log: "/tmp/x/log".to_owned(),
+        log_path: "/tmp/x/log".to_owned(),
     }
 }
 
@@ -70,7 +70,7 @@ fn killing_the_leader_reports_each_step_and_the_pause_in_writes() {
         state.apply(ms(at), Event::WriteSent);
         state.apply(ms(at), Event::WriteAcknowledged);
     }
-    let leader = state.index_of(&Target::Leader).expect("there is a leader");
+    let leader = state.index_of(&ReplicaRef::Leader).expect("there is a leader");
     state.apply(ms(1_000), action_event(leader, Action::Kill));
     assert_eq!(new_messages(&mut state), ["kill -9 a (the leader)"]);
     let ended = RunState::Exited("signal: 9 (SIGKILL)".to_owned());
@@ -84,7 +84,7 @@ fn killing_the_leader_reports_each_step_and_the_pause_in_writes() {
         new_messages(&mut state).is_empty(),
         "the loss of the leader was already reported"
     );
-    assert!(state.index_of(&Target::Leader).is_err());
+    assert!(state.index_of(&ReplicaRef::Leader).is_err());
     state.apply(ms(1_010), leader_event(3, 2));
     assert_eq!(new_messages(&mut state), ["leader c, term 2 (was a)"]);
     state.apply(ms(1_012), Event::WriteAcknowledged);
@@ -100,7 +100,7 @@ fn killing_the_leader_reports_each_step_and_the_pause_in_writes() {
         new_messages(&mut state).is_empty(),
         "the failover is reported once"
     );
-    assert_eq!(state.failovers, 1);
+    assert_eq!(state.failover_count, 1);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn unfinished_failover_is_reported_when_the_leader_changes_again() {
             "leader b, term 3 (was c)".to_owned(),
         ];
         assert_eq!(new_messages(&mut state), want);
-        assert_eq!(state.failovers, 2);
+        assert_eq!(state.failover_count, 2);
     }
 }
 
@@ -199,7 +199,7 @@ fn elections_during_startup_are_not_failovers() {
     state.apply(ms(3), Event::Stage(Stage::Starting("waiting".to_owned())));
     state.apply(ms(4), leader_event(1, 2));
     assert_eq!(new_messages(&mut state), ["waiting", "leader a, term 2"]);
-    assert_eq!((state.failovers, state.failover.is_none()), (0, true));
+    assert_eq!((state.failover_count, state.failover.is_none()), (0, true));
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn rediscovering_the_same_leader_is_not_a_failover() {
     state.apply(ms(30), Event::Leader(None));
     state.apply(ms(40), Event::Leader(a));
     assert_eq!(new_messages(&mut state), ["no leader", "leader a again, term 1"]);
-    assert_eq!((state.failovers, state.failover.is_none()), (0, true));
+    assert_eq!((state.failover_count, state.failover.is_none()), (0, true));
 }
 
 #[test]
@@ -283,14 +283,14 @@ fn restarted_replica_is_reported_once() {
 #[test]
 fn sessions_fenced_during_a_failover_are_counted() {
     let mut state = cluster(2);
-    let ready = Session::Ready { epoch: 1 };
+    let ready = SessionState::Ready { epoch: 1 };
     for number in 0..2 {
         state.apply(ms(10), worker_event(number, ready));
     }
-    state.apply(ms(20), worker_event(0, Session::Fenced));
+    state.apply(ms(20), worker_event(0, SessionState::Fenced));
     state.apply(ms(30), leader_event(3, 2));
-    state.apply(ms(40), worker_event(1, Session::Fenced));
-    assert_eq!(state.failover.as_ref().map(|failover| failover.fenced), Some(1));
+    state.apply(ms(40), worker_event(1, SessionState::Fenced));
+    assert_eq!(state.failover.as_ref().unwrap().sessions_lost, 1);
     assert_eq!(new_messages(&mut state)[0], "all 2 workers have their sessions");
 }
 
@@ -313,7 +313,7 @@ fn failure_messages_are_rate_limited() {
 fn only_the_latest_messages_are_kept() {
     let mut state = cluster(0);
     for number in 0..1_000 {
-        state.apply(ms(number), Event::Message(Tone::Plain, number.to_string()));
+        state.apply(ms(number), Event::Message(Style::Plain, number.to_string()));
         state.take_unprinted();
     }
     assert_eq!(state.messages.len(), MESSAGES_MAX);
@@ -326,19 +326,19 @@ fn only_the_latest_messages_are_kept() {
 #[test]
 fn replicas_are_found_and_selected() {
     let mut state = cluster(0);
-    let named = |name: &str| Target::Named(name.to_owned());
+    let named = |name: &str| ReplicaRef::Named(name.to_owned());
     assert_eq!(state.index_of(&named("c")), Ok(2));
-    assert_eq!(state.index_of(&Target::Leader), Ok(0));
+    assert_eq!(state.index_of(&ReplicaRef::Leader), Ok(0));
     let unknown = state
         .index_of(&named("z\u{7}"))
         .expect_err("no replica has this name");
     assert_eq!(unknown, "there is no replica \"z?\"; the replicas are a, b, c");
     for (by, want) in [(1, 1), (1, 2), (1, 0), (-1, 2)] {
         state.move_selection(by);
-        assert_eq!(state.index_of(&Target::Selected), Ok(want));
+        assert_eq!(state.index_of(&ReplicaRef::Selected), Ok(want));
     }
     state.select(9);
-    assert_eq!(state.selected, 2);
+    assert_eq!(state.selected_index, 2);
     state.select(1);
-    assert_eq!(state.selected, 1);
+    assert_eq!(state.selected_index, 1);
 }

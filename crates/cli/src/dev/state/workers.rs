@@ -1,19 +1,19 @@
 //! The workers' session states and assignment counts.
 
-use crate::dev::event::{AssignmentCounts, Session};
-use crate::dev::workload::workers::name;
+use crate::dev::event::{AssignmentCounts, SessionState};
+use crate::dev::workload::workers::worker_name;
 
 #[derive(Debug, Default)]
 pub(in crate::dev) struct Workers {
-    workers: Vec<(Session, AssignmentCounts)>,
-    /// How many sessions have been fenced (ended by the cluster) since the start.
-    pub(in crate::dev) fenced: u64,
+    workers: Vec<(SessionState, AssignmentCounts)>,
+    /// How many sessions the cluster has ended since the start.
+    pub(in crate::dev) fenced_total: u64,
     /// Some worker was not ready after the last session change.
     any_unready: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::dev) struct Counts {
+pub(in crate::dev) struct SessionCounts {
     pub(in crate::dev) connecting: usize,
     pub(in crate::dev) ready: usize,
     /// Sessions that the cluster is not confirming at present, and that may expire.
@@ -24,20 +24,20 @@ pub(in crate::dev) struct Counts {
 impl Workers {
     pub(super) fn new(workers: usize) -> Self {
         Self {
-            workers: vec![(Session::Connecting, AssignmentCounts::default()); workers],
-            fenced: 0,
+            workers: vec![(SessionState::Connecting, AssignmentCounts::default()); workers],
+            fenced_total: 0,
             any_unready: true,
         }
     }
 
     /// Records a session's state. Returns true if this makes all workers ready.
-    pub(super) fn set_session(&mut self, number: usize, session: Session) -> bool {
+    pub(super) fn set_session(&mut self, number: usize, session: SessionState) -> bool {
         let Some((stored, _)) = self.workers.get_mut(number) else {
             return false;
         };
         *stored = session;
-        if session == Session::Fenced {
-            self.fenced += 1;
+        if session == SessionState::Fenced {
+            self.fenced_total += 1;
         }
         let all_ready = self.counts().ready == self.workers.len();
         let became_all_ready = all_ready && self.any_unready;
@@ -51,14 +51,14 @@ impl Workers {
         }
     }
 
-    pub(in crate::dev) fn counts(&self) -> Counts {
-        let mut counts = Counts::default();
+    pub(in crate::dev) fn counts(&self) -> SessionCounts {
+        let mut counts = SessionCounts::default();
         for (session, _) in &self.workers {
             match session {
-                Session::Connecting => counts.connecting += 1,
-                Session::Ready { .. } => counts.ready += 1,
-                Session::Jeopardy => counts.jeopardy += 1,
-                Session::Fenced => counts.fenced += 1,
+                SessionState::Connecting => counts.connecting += 1,
+                SessionState::Ready { .. } => counts.ready += 1,
+                SessionState::Jeopardy => counts.jeopardy += 1,
+                SessionState::Fenced => counts.fenced += 1,
             }
         }
         counts
@@ -68,8 +68,8 @@ impl Workers {
         self.workers.len()
     }
 
-    pub(in crate::dev) fn named(&self, text: &str) -> Option<usize> {
-        (0..self.len()).find(|number| name(*number).to_string() == text)
+    pub(in crate::dev) fn find_by_name(&self, text: &str) -> Option<usize> {
+        (0..self.len()).find(|number| worker_name(*number).to_string() == text)
     }
 
     /// The worker with the most assignments, or `None` if no worker has any.
@@ -87,7 +87,7 @@ impl Workers {
             .workers
             .iter()
             .enumerate()
-            .map(|(number, (_, held))| (name(number), *held))
+            .map(|(number, (_, held))| (worker_name(number), *held))
             .filter(|(name, _)| name.prefix != "proxy")
             .collect();
         names.sort_by(|(a, _), (b, _)| (&a.prefix, a.number).cmp(&(&b.prefix, b.number)));
@@ -104,28 +104,28 @@ mod tests {
 
     #[test]
     fn all_ready_is_reported_once_after_each_interruption() {
-        let ready = Session::Ready { epoch: 1 };
+        let ready = SessionState::Ready { epoch: 1 };
         let mut workers = Workers::new(2);
         let steps = [
             (0, ready, false),
             (1, ready, true),
             (1, ready, false),
-            (0, Session::Jeopardy, false),
+            (0, SessionState::Jeopardy, false),
             (0, ready, true),
-            (0, Session::Fenced, false),
-            (0, Session::Connecting, false),
+            (0, SessionState::Fenced, false),
+            (0, SessionState::Connecting, false),
             (0, ready, true),
             (7, ready, false),
         ];
         for (number, (worker, session, want)) in steps.into_iter().enumerate() {
             assert_eq!(workers.set_session(worker, session), want, "step {number}");
         }
-        assert_eq!(workers.fenced, 1);
+        assert_eq!(workers.fenced_total, 1);
         assert_eq!(
             workers.counts(),
-            Counts {
+            SessionCounts {
                 ready: 2,
-                ..Counts::default()
+                ..SessionCounts::default()
             }
         );
     }
@@ -141,7 +141,8 @@ mod tests {
         workers.set_assignments(2, channels(3));
         workers.set_assignments(6, channels(3));
         workers.set_assignments(9, channels(9));
-        assert_eq!((workers.busiest(), workers.named("data-2")), (Some(2), Some(6)));
+        assert_eq!(workers.busiest(), Some(2));
+        assert_eq!(workers.find_by_name("data-2"), Some(6));
         let names: Vec<_> = workers
             .assignment_counts()
             .into_iter()

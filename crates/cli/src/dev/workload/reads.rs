@@ -7,13 +7,13 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::catalog::{ALIAS, DATABASE};
 use crate::dev::event::Event;
-use crate::dev::poll::{Events, emit};
+use crate::dev::poll::{EventSender, emit};
 
 const INTERVAL: Duration = Duration::from_millis(25);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reads until the event receiver is gone.
-pub(in crate::dev) async fn run(client: Client, events: Events) {
+pub(in crate::dev) async fn run(client: Client, events: EventSender) {
     let root = client.with_deadline(REQUEST_TIMEOUT).root();
     let mut ticker = interval(INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -11,12 +11,11 @@ use quorate_host::entropy;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::catalog::{DATABASE, collections};
-use crate::dev::event::{Event, Tone};
-use crate::dev::poll::{Events, emit};
+use crate::dev::event::{Event, Style};
+use crate::dev::poll::{EventSender, emit};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// One collection is flushed after this many batches.
-const FLUSH_EVERY: usize = 10;
+const FLUSH_EVERY: usize = 10; // Batches between two flushes.
 const ROWS_PER_BATCH: u64 = 20_000;
 /// The most flushed segments per collection. Older ones are dropped.
 const SEGMENTS_MAX: usize = 12;
@@ -29,19 +28,19 @@ struct InsertTarget {
 }
 
 /// Inserts rows until the event receiver is gone.
-pub(in crate::dev) async fn run(client: Client, events: Events) {
+pub(in crate::dev) async fn run(client: Client, events: EventSender) {
     let client = client.with_deadline(REQUEST_TIMEOUT);
     let targets = match prepare(&client).await {
         Ok(targets) => targets,
         Err(error) => {
             let text = format!("cannot index and load the demo collections: {error}");
             // Ignore the result: sending the event fails only during shutdown.
-            emit(&events, Event::Message(Tone::Warn, text)).await;
+            emit(&events, Event::Message(Style::Warn, text)).await;
             return;
         }
     };
     let text = "the demo collections are indexed and loaded; simulated inserts are running".to_owned();
-    if !emit(&events, Event::Message(Tone::Dim, text)).await {
+    if !emit(&events, Event::Message(Style::Dim, text)).await {
         return;
     }
     let mut ticker = interval(INTERVAL);
@@ -56,7 +55,7 @@ pub(in crate::dev) async fn run(client: Client, events: Events) {
         if let Err(error) = result
             && !emit(
                 &events,
-                Event::Message(Tone::Warn, format!("a simulated insert failed: {error}")),
+                Event::Message(Style::Warn, format!("a simulated insert failed: {error}")),
             )
             .await
         {

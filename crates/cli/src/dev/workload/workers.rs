@@ -7,22 +7,18 @@
 use std::time::Duration;
 
 use quorate_client::{Client, Worker, WorkerState, v1};
-use quorate_workers::{Name, Simulation};
+use quorate_workers::{SimulationConfig, WorkerName};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use crate::dev::event::{AssignmentCounts, Event, Session, Tone};
-use crate::dev::poll::{Events, emit};
+use crate::dev::event::{AssignmentCounts, Event, SessionState, Style};
+use crate::dev::poll::{EventSender, emit};
 
-/// The delay before another attempt to open a session.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The delay before a killed worker restarts.
-const RESTART_DELAY: Duration = Duration::from_secs(8);
-/// How long a session may take to open.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const SESSION_RETRY_DELAY: Duration = Duration::from_millis(500);
+const RESTART_DELAY_AFTER_KILL: Duration = Duration::from_secs(8);
+const SESSION_OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a worker's assignments are counted.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const ASSIGNMENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const KINDS: [v1::WorkerKind; 4] = [
     v1::WorkerKind::Proxy,
@@ -31,22 +27,21 @@ const KINDS: [v1::WorkerKind; 4] = [
     v1::WorkerKind::IndexNode,
 ];
 
-pub(in crate::dev) fn name(number: usize) -> Name {
-    Name::with_default_prefix(KINDS[number % KINDS.len()], number / KINDS.len() + 1)
+pub(in crate::dev) fn worker_name(number: usize) -> WorkerName {
+    WorkerName::with_default_prefix(KINDS[number % KINDS.len()], number / KINDS.len() + 1)
 }
 
 /// Tells the workers to shut down or to simulate a crash.
 #[derive(Debug, Clone, Default)]
-pub(in crate::dev) struct Control {
+pub(in crate::dev) struct WorkerControl {
     pub(in crate::dev) is_shutting_down: bool,
-    /// How many times each worker has been killed.
-    pub(in crate::dev) kills: Vec<u64>,
+    pub(in crate::dev) kill_counts: Vec<u64>,
 }
 
 struct ControlReceiver {
     number: usize,
     kills_seen: u64,
-    control: watch::Receiver<Control>,
+    control: watch::Receiver<WorkerControl>,
 }
 
 enum StopReason {
@@ -61,7 +56,7 @@ enum StopReason {
 impl ControlReceiver {
     async fn stop_requested(&mut self) -> StopReason {
         let (number, kills_seen) = (self.number, self.kills_seen);
-        let kills = |control: &Control| control.kills.get(number).copied().unwrap_or_default();
+        let kills = |control: &WorkerControl| control.kill_counts.get(number).copied().unwrap_or_default();
         let current = self
             .control
             .wait_for(|control| control.is_shutting_down || kills(control) > kills_seen)
@@ -83,11 +78,11 @@ impl ControlReceiver {
 pub(in crate::dev) async fn run(
     client: Client,
     number: usize,
-    events: Events,
-    control: watch::Receiver<Control>,
+    events: EventSender,
+    control: watch::Receiver<WorkerControl>,
 ) {
-    let client = client.with_deadline(REQUEST_TIMEOUT);
-    let name = name(number);
+    let client = client.with_deadline(SESSION_OPEN_TIMEOUT);
+    let name = worker_name(number);
     let mut receiver = ControlReceiver {
         number,
         kills_seen: 0,
@@ -97,7 +92,7 @@ pub(in crate::dev) async fn run(
         let starting = quorate_workers::start(
             &client,
             &name,
-            Simulation::default(),
+            SimulationConfig::default(),
             |_| {},
             |worker| worker.resource_group("default"),
         );
@@ -106,7 +101,7 @@ pub(in crate::dev) async fn run(
                 Ok(worker) => monitor(worker, &mut receiver, &events).await,
                 Err(error) => {
                     let text = format!("worker {name} cannot open a session: {error}");
-                    let is_sent = emit(&events, Event::Message(Tone::Warn, text)).await;
+                    let is_sent = emit(&events, Event::Message(Style::Warn, text)).await;
                     if is_sent { StopReason::Fenced } else { StopReason::EventsClosed }
                 }
             },
@@ -114,10 +109,10 @@ pub(in crate::dev) async fn run(
         };
         let delay = match reason {
             StopReason::Shutdown | StopReason::EventsClosed => return,
-            StopReason::Killed => RESTART_DELAY,
-            StopReason::Fenced => RETRY_DELAY,
+            StopReason::Killed => RESTART_DELAY_AFTER_KILL,
+            StopReason::Fenced => SESSION_RETRY_DELAY,
         };
-        let session = Session::Connecting;
+        let session = SessionState::Connecting;
         let held = AssignmentCounts::default();
         let is_sent = emit(&events, Event::Worker { number, session }).await
             && emit(&events, Event::Assignments { number, held }).await;
@@ -132,12 +127,12 @@ pub(in crate::dev) async fn run(
 }
 
 /// Reports a worker's session state and assignment counts until it stops.
-async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &Events) -> StopReason {
+async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &EventSender) -> StopReason {
     let number = receiver.number;
     let epoch = worker.session().epoch().0;
     let mut states = worker.state();
     let mut last_reported = AssignmentCounts::default();
-    let mut ticker = interval(POLL_INTERVAL);
+    let mut ticker = interval(ASSIGNMENT_POLL_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     states.mark_changed();
     loop {
@@ -145,10 +140,10 @@ async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &Events
             changed = states.changed() => {
                 let state = if changed.is_ok() { *states.borrow_and_update() } else { WorkerState::Closed };
                 let session = match state {
-                    WorkerState::Connecting => Session::Connecting,
-                    WorkerState::Ready | WorkerState::Draining => Session::Ready { epoch },
-                    WorkerState::Jeopardy { .. } => Session::Jeopardy,
-                    WorkerState::Fenced | WorkerState::Closed => Session::Fenced,
+                    WorkerState::Connecting => SessionState::Connecting,
+                    WorkerState::Ready | WorkerState::Draining => SessionState::Ready { epoch },
+                    WorkerState::Jeopardy { .. } => SessionState::Jeopardy,
+                    WorkerState::Fenced | WorkerState::Closed => SessionState::Fenced,
                 };
                 Event::Worker { number, session }
             }
@@ -172,7 +167,7 @@ async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &Events
         let is_fenced = matches!(
             event,
             Event::Worker {
-                session: Session::Fenced,
+                session: SessionState::Fenced,
                 ..
             }
         );
@@ -191,7 +186,7 @@ fn count_assignments(worker: &Worker) -> AssignmentCounts {
         match assignment.work.map(|work| work.kind()) {
             Some(v1::WorkKind::DataChannel | v1::WorkKind::QueryChannel) => held.channels += 1,
             Some(v1::WorkKind::QuerySegment) => held.segments += 1,
-            Some(v1::WorkKind::IndexTask) => held.tasks += 1,
+            Some(v1::WorkKind::IndexTask) => held.index_tasks += 1,
             Some(v1::WorkKind::Unspecified) | None => {}
         }
     }
@@ -206,12 +201,12 @@ mod tests {
 
     #[test]
     fn worker_names_cycle_through_the_kinds_and_are_unique() {
-        let names: Vec<String> = (0..6).map(|number| name(number).to_string()).collect();
+        let names: Vec<String> = (0..6).map(|number| worker_name(number).to_string()).collect();
         assert_eq!(
             names,
             ["proxy-1", "query-1", "data-1", "index-1", "proxy-2", "query-2"]
         );
-        let all: BTreeSet<String> = (0..1_000).map(|number| name(number).to_string()).collect();
+        let all: BTreeSet<String> = (0..1_000).map(|number| worker_name(number).to_string()).collect();
         assert_eq!(all.len(), 1_000);
     }
 }

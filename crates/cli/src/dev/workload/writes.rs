@@ -1,5 +1,5 @@
 //! The write workload of `quorate dev`: one write every few milliseconds, without waiting for earlier
-//! responses. A failover then shows as a gap without acknowledgements, followed by a burst.
+//! responses. A failover then shows as an outage, followed by a burst of acknowledgements.
 
 use std::time::Duration;
 
@@ -11,18 +11,16 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::catalog::{ALIAS, COLLECTION, DATABASE, ignore_already_exists};
 use crate::dev::event::Event;
 use crate::dev::monotonic_time::MonotonicTime;
-use crate::dev::poll::{Events, emit};
+use crate::dev::poll::{EventSender, emit};
 
-/// 200 writes a second. This is also the resolution of the measured gaps.
+/// 200 writes a second. This is also the resolution of the measured outages.
 const INTERVAL: Duration = Duration::from_millis(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// No write is sent while this many are in flight.
 const IN_FLIGHT_MAX: usize = 512;
-/// How many partitions are created and dropped in rotation.
-const PARTITIONS: u64 = 8;
+const ROTATED_PARTITIONS: u64 = 8;
 
 /// Writes until the event receiver is gone.
-pub(in crate::dev) async fn run(client: Client, events: Events) {
+pub(in crate::dev) async fn run(client: Client, events: EventSender) {
     let client = client.with_deadline(REQUEST_TIMEOUT);
     let mut ticker = interval(INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -48,7 +46,7 @@ pub(in crate::dev) async fn run(client: Client, events: Events) {
 
 /// Sends one write. Returns its result with the time at which the response arrived.
 async fn write(client: Client, number: u64) -> (MonotonicTime, Event) {
-    let event = match Kind::for_write(number).send(&client).await {
+    let event = match WriteKind::for_write(number).send(&client).await {
         Ok(()) => Event::WriteAcknowledged,
         Err(error) => Event::WriteFailed(error.to_string()),
     };
@@ -57,19 +55,19 @@ async fn write(client: Client, number: u64) -> (MonotonicTime, Event) {
 
 /// The kinds of write. None makes the state grow, so the workload can run for days.
 #[derive(Debug, PartialEq, Eq)]
-enum Kind {
+enum WriteKind {
     AllocId,
     SetProperty(u64),
     CreatePartition(u64),
     DropPartition(u64),
 }
 
-impl Kind {
+impl WriteKind {
     fn for_write(number: u64) -> Self {
-        let partition = number / 8 % PARTITIONS;
+        let partition = number / 8 % ROTATED_PARTITIONS;
         match number % 8 {
             0 => Self::CreatePartition(partition),
-            4 => Self::DropPartition((partition + PARTITIONS / 2) % PARTITIONS),
+            4 => Self::DropPartition((partition + ROTATED_PARTITIONS / 2) % ROTATED_PARTITIONS),
             2 | 6 => Self::SetProperty(number),
             _ => Self::AllocId,
         }
@@ -121,10 +119,10 @@ mod tests {
     fn every_created_partition_is_also_dropped() {
         let (mut created, mut dropped) = (BTreeSet::new(), BTreeSet::new());
         for number in 0..1_000 {
-            match Kind::for_write(number) {
-                Kind::CreatePartition(partition) => drop(created.insert(partition)),
-                Kind::DropPartition(partition) => drop(dropped.insert(partition)),
-                Kind::AllocId | Kind::SetProperty(_) => {}
+            match WriteKind::for_write(number) {
+                WriteKind::CreatePartition(partition) => drop(created.insert(partition)),
+                WriteKind::DropPartition(partition) => drop(dropped.insert(partition)),
+                WriteKind::AllocId | WriteKind::SetProperty(_) => {}
             }
         }
         assert_eq!(created.len(), 8);

@@ -10,11 +10,11 @@ use std::path::Path;
 
 use quorate_supervisor::Vip;
 
-use self::role::{HealthCheck, Role};
+use self::role::{ElectedRole, HealthCheck};
 use self::syntax::Statement;
 use super::file;
 use crate::exit::Failure;
-use crate::output::{self, text::plain};
+use crate::output::{self, text::escape_control_chars};
 
 const DAY_SECONDS: f64 = 86_400.0;
 /// keepalived's states, and the keyword of the hook for each.
@@ -25,15 +25,15 @@ const STATES: [(&str, &str); 4] = [
     ("STOP", "notify_stop"),
 ];
 
-pub(super) fn print(path: &Path) -> Result<(), Failure> {
+pub(super) fn print_translation(path: &Path) -> Result<(), Failure> {
     let text = fs::read(path).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
     let statements = syntax::parse(&String::from_utf8_lossy(&text));
     let mut translator = Translator::default();
     let tables = translator.translate(&statements);
     let mut comments = String::new();
-    for (line, note) in &translator.notes {
-        output::note(&format!("{}:{line}: {note}", path.display()));
-        comments += &format!("# Line {line}: {}\n", plain(note));
+    for (line, note) in &translator.warnings {
+        output::print_note(&format!("{}:{line}: {note}", path.display()));
+        comments += &format!("# Line {line}: {}\n", escape_control_chars(note));
     }
     if tables.is_empty() {
         let error = format!("{} has no vrrp_instance that can be translated", path.display());
@@ -45,8 +45,8 @@ pub(super) fn print(path: &Path) -> Result<(), Failure> {
 #[derive(Default)]
 struct Translator {
     scripts: BTreeMap<String, HealthCheck>,
-    /// Warnings, by line number. A skipped statement is named only by its keyword: it may contain a password.
-    notes: BTreeSet<(usize, String)>,
+    /// By line number. A skipped statement is named only by its keyword: it may contain a password.
+    warnings: BTreeSet<(usize, String)>,
 }
 
 impl Translator {
@@ -58,17 +58,17 @@ impl Translator {
         };
         for statement in statements {
             match statement.words()[..] {
-                ["vrrp_script", name] => self.script(name, statement),
+                ["vrrp_script", name] => self.add_script(name, statement),
                 ["vrrp_instance" | "vrrp_sync_group", ..] => {}
                 ["global_defs"] => statement.block.iter().for_each(|statement| self.skip(statement)),
                 _ => self.skip(statement),
             }
         }
-        let mut roles: Vec<Role> = with_keyword("vrrp_instance")
-            .map(|statement| self.instance(statement))
+        let mut roles: Vec<ElectedRole> = with_keyword("vrrp_instance")
+            .map(|statement| self.parse_instance(statement))
             .collect();
         for group in with_keyword("vrrp_sync_group") {
-            self.sync_group(group, &mut roles);
+            self.merge_sync_group(group, &mut roles);
         }
         let mut tables = String::new();
         for role in roles {
@@ -81,56 +81,56 @@ impl Translator {
                 file::parse(&format!("{tables}\n{table}"), None).err()
             };
             match problem {
-                Some(problem) => self.note(role.line, format!("vrrp_instance is left out: {problem}")),
+                Some(problem) => self.warn(role.line, format!("vrrp_instance is left out: {problem}")),
                 None => tables += &format!("\n{table}"),
             }
         }
         tables
     }
 
-    fn note(&mut self, line: usize, text: String) {
-        self.notes.insert((line, text));
+    fn warn(&mut self, line: usize, text: String) {
+        self.warnings.insert((line, text));
     }
 
     fn skip(&mut self, statement: &Statement) {
         let keyword = statement.keyword();
-        self.note(statement.line, format!("{keyword} {}", skip_reason(keyword)));
+        self.warn(statement.line, format!("{keyword} {}", skip_reason(keyword)));
     }
 
-    fn script(&mut self, name: &str, script: &Statement) {
-        let mut tracked = HealthCheck::new(String::new());
+    fn add_script(&mut self, name: &str, script: &Statement) {
+        let mut check = HealthCheck::new(String::new());
         let count = |text: &str| text.parse().ok().filter(|count: &u32| *count > 0);
-        let period = |text: &str| millis(text).filter(|millis| *millis > 0);
+        let period = |text: &str| seconds_to_ms(text).filter(|millis| *millis > 0);
         for statement in &script.block {
             let translated = match statement.words()[..] {
                 ["script", ref command @ ..] => {
-                    tracked.command = command.join(" ");
+                    check.command = command.join(" ");
                     Some(())
                 }
-                ["interval", value] => period(value).map(|value| tracked.interval_ms = value),
-                ["timeout", value] => period(value).map(|value| tracked.timeout_ms = Some(value)),
-                ["fall", value] => count(value).map(|value| tracked.fall = value),
-                ["rise", value] => count(value).map(|value| tracked.rise = value),
-                ["weight", value] => value.parse().ok().map(|value| tracked.weight = value),
+                ["interval", value] => period(value).map(|value| check.interval_ms = value),
+                ["timeout", value] => period(value).map(|value| check.timeout_ms = Some(value)),
+                ["fall", value] => count(value).map(|value| check.fall = value),
+                ["rise", value] => count(value).map(|value| check.rise = value),
+                ["weight", value] => value.parse().ok().map(|value| check.weight = value),
                 _ => None,
             };
             if translated.is_none() {
                 self.skip(statement);
             }
         }
-        if !tracked.command.is_empty() {
-            self.scripts.insert(name.to_owned(), tracked);
+        if !check.command.is_empty() {
+            self.scripts.insert(name.to_owned(), check);
         }
     }
 
-    fn instance(&mut self, instance: &Statement) -> Role {
-        let mut role = Role {
+    fn parse_instance(&mut self, instance: &Statement) -> ElectedRole {
+        let mut role = ElectedRole {
             line: instance.line,
             instances: vec![instance.words[1..].join(" ")],
             priority: 100,
             is_preempting: true,
             ttl_ms: 3_000,
-            ..Role::default()
+            ..ElectedRole::default()
         };
         let mut deferred = Vec::new();
         for statement in &instance.block {
@@ -145,9 +145,9 @@ impl Translator {
                 }
                 ["priority", value] => value.parse().ok().map(|value| role.priority = value),
                 ["virtual_router_id", value] => value.parse().ok().map(|value| role.router_id = value),
-                ["preempt_delay", value] => millis(value).map(|value| role.preempt_delay_ms = value),
+                ["preempt_delay", value] => seconds_to_ms(value).map(|value| role.preempt_delay_ms = value),
                 ["advert_int", value] => {
-                    millis(value).map(|value| role.ttl_ms = (3 * value).clamp(1_000, 30_000))
+                    seconds_to_ms(value).map(|value| role.ttl_ms = (3 * value).clamp(1_000, 30_000))
                 }
                 _ => None,
             };
@@ -168,17 +168,20 @@ impl Translator {
 
     /// Translates a statement about addresses, tracking or hooks. `owner` is `INSTANCE name` or `GROUP name`,
     /// which keepalived passes to a `notify` script as its first two arguments.
-    fn translate_clause(&mut self, statement: &Statement, owner: &str, role: &mut Role) {
+    fn translate_clause(&mut self, statement: &Statement, owner: &str, role: &mut ElectedRole) {
         let state = STATES.iter().find(|(_, keyword)| *keyword == statement.keyword());
         match (&statement.words()[..], state) {
             (["virtual_ipaddress" | "virtual_ipaddress_excluded"], _) => {
-                statement.block.iter().for_each(|entry| self.address(entry, role));
+                statement
+                    .block
+                    .iter()
+                    .for_each(|entry| self.add_address(entry, role));
             }
             ([keyword @ ("track_script" | "track_interface")], _) => {
                 statement
                     .block
                     .iter()
-                    .for_each(|entry| self.track(keyword, entry, role));
+                    .for_each(|entry| self.add_check(keyword, entry, role));
             }
             ([keyword, command, user @ ..], state) if state.is_some() || *keyword == "notify" => {
                 match state {
@@ -191,7 +194,7 @@ impl Translator {
                     }
                 }
                 if !user.is_empty() {
-                    self.note(
+                    self.warn(
                         statement.line,
                         format!("the user of {keyword} {}", skip_reason("user")),
                     );
@@ -201,11 +204,11 @@ impl Translator {
         }
     }
 
-    fn address(&mut self, entry: &Statement, role: &mut Role) {
+    fn add_address(&mut self, entry: &Statement, role: &mut ElectedRole) {
         let address = entry.keyword();
         let vip = match address.parse::<Vip>() {
             Ok(vip) => vip,
-            Err(error) => return self.note(entry.line, format!("{address} is left out: {error}")),
+            Err(error) => return self.warn(entry.line, format!("{address} is left out: {error}")),
         };
         for option in entry.words()[1..].chunks(2) {
             match *option {
@@ -213,12 +216,12 @@ impl Translator {
                 // The addresses need not be on the interface that carries VRRP.
                 ["dev", name] if role.vips.is_empty() => name.clone_into(&mut role.interface),
                 ["dev", _] => {
-                    return self.note(
+                    return self.warn(
                         entry.line,
                         format!("{address} is left out: a role has one interface"),
                     );
                 }
-                _ => self.note(
+                _ => self.warn(
                     entry.line,
                     format!("the address option {} is not supported", option[0]),
                 ),
@@ -227,61 +230,61 @@ impl Translator {
         role.vips.push(vip);
     }
 
-    fn track(&mut self, keyword: &str, entry: &Statement, role: &mut Role) {
+    fn add_check(&mut self, keyword: &str, entry: &Statement, role: &mut ElectedRole) {
         let name = entry.keyword();
-        let tracked = match keyword {
+        let check = match keyword {
             "track_script" => self.scripts.get(name).cloned(),
             _ => Some(HealthCheck::new(format!(
                 "grep -qsx 1 /sys/class/net/{name}/carrier"
             ))),
         };
-        let Some(mut tracked) = tracked else {
-            return self.note(
+        let Some(mut check) = check else {
+            return self.warn(
                 entry.line,
                 format!("{name} is left out: no vrrp_script defines it"),
             );
         };
         let weight = match entry.words()[1..] {
-            [] => Some(tracked.weight),
+            [] => Some(check.weight),
             ["weight", weight] => weight.parse().ok(),
             _ => None,
         };
         let Some(weight) = weight else {
-            return self.note(
+            return self.warn(
                 entry.line,
                 format!("{name} is left out: only the option `weight NUMBER` is supported"),
             );
         };
-        tracked.weight = weight;
-        role.tracked.push(tracked);
+        check.weight = weight;
+        role.checks.push(check);
     }
 
     /// Merges the group's instances into one role, with the first one's priority.
-    fn sync_group(&mut self, group: &Statement, roles: &mut Vec<Role>) {
+    fn merge_sync_group(&mut self, group: &Statement, roles: &mut Vec<ElectedRole>) {
         let (lists, others): (Vec<&Statement>, Vec<&Statement>) = group
             .block
             .iter()
             .partition(|statement| statement.keyword() == "group");
         let entries = lists.iter().flat_map(|list| &list.block);
         let names: Vec<&String> = entries.flat_map(|entry| &entry.words).collect();
-        let is_member = |role: &Role| names.contains(&&role.instances[0]);
+        let is_member = |role: &ElectedRole| names.contains(&&role.instances[0]);
         let interfaces = roles
             .iter()
             .filter(|role| is_member(role))
             .map(|role| &role.interface);
         if interfaces.collect::<BTreeSet<_>>().len() != 1 {
             let text = "vrrp_sync_group is left out, so its roles move separately: it needs instances on one interface";
-            return self.note(group.line, text.to_owned());
+            return self.warn(group.line, text.to_owned());
         }
-        let mut members: Vec<Role> = roles.extract_if(.., |role| is_member(role)).collect();
+        let mut members: Vec<ElectedRole> = roles.extract_if(.., |role| is_member(role)).collect();
         let mut merged = members.remove(0);
         for member in members {
             merged.instances.extend(member.instances);
             merged.vips.extend(member.vips);
             merged.hooks.extend(member.hooks);
-            for tracked in member.tracked {
-                if !merged.tracked.contains(&tracked) {
-                    merged.tracked.push(tracked);
+            for check in member.checks {
+                if !merged.checks.contains(&check) {
+                    merged.checks.push(check);
                 }
             }
         }
@@ -296,15 +299,13 @@ impl Translator {
     }
 }
 
-/// Converts a keepalived time, in possibly fractional seconds, to milliseconds.
-fn millis(seconds: &str) -> Option<u64> {
+fn seconds_to_ms(seconds: &str) -> Option<u64> {
     let seconds: f64 = seconds.parse().ok()?;
     (0.0..=DAY_SECONDS)
         .contains(&seconds)
         .then(|| (seconds * 1_000.0).round() as u64)
 }
 
-/// Why a statement with this keyword was not translated.
 fn skip_reason(keyword: &str) -> &'static str {
     let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| keyword.starts_with(prefix));
     match keyword {

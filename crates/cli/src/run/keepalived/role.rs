@@ -29,7 +29,7 @@ impl HealthCheck {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Role {
+pub(super) struct ElectedRole {
     pub(super) line: usize,
     /// The names of the `vrrp_instance`s. A sync group has several.
     pub(super) instances: Vec<String>,
@@ -40,12 +40,12 @@ pub(super) struct Role {
     pub(super) is_preempting: bool,
     pub(super) preempt_delay_ms: u64,
     pub(super) ttl_ms: u64,
-    pub(super) tracked: Vec<HealthCheck>,
+    pub(super) checks: Vec<HealthCheck>,
     /// Shell commands, each with the keepalived state that it runs in.
     pub(super) hooks: Vec<(&'static str, String)>,
 }
 
-impl Role {
+impl ElectedRole {
     /// Names the role after its address, because instance names can differ between hosts, or be reused.
     pub(super) fn name(&self) -> String {
         match self.vips.iter().map(|vip| vip.ip).min() {
@@ -58,7 +58,7 @@ impl Role {
         let table = format!("roles.{}", quoted(&self.name()));
         // Quorate's weights only lower the priority on failure, so add the positive weights in advance.
         let bonus: i64 = self
-            .tracked
+            .checks
             .iter()
             .map(|check| i64::from(check.weight.max(0)))
             .sum();
@@ -77,17 +77,17 @@ impl Role {
             lines.push(format!("vip = [{}]", vips.join(", ")));
         }
         let states = [("fault", "FAULT"), ("stopped", "STOP")];
-        let cases = states.map(|(state, vrrp)| Some(format!("{state}) {};; ", self.script(vrrp)?)));
+        let cases = states.map(|(state, vrrp)| Some(format!("{state}) {};; ", self.hook_script(vrrp)?)));
         let cases = Some(cases.into_iter().flatten().collect::<String>()).filter(|cases| !cases.is_empty());
         let hooks = [
-            ("on_active", self.script("MASTER")),
-            ("on_standby", self.script("BACKUP")),
+            ("on_active", self.hook_script("MASTER")),
+            ("on_standby", self.hook_script("BACKUP")),
             ("on_change", cases.map(|cases| format!("case $1 in {cases}esac"))),
         ];
         for (key, script) in hooks {
             lines.extend(script.map(|script| format!("{key} = {}", quoted(&script))));
         }
-        for check in &self.tracked {
+        for check in &self.checks {
             lines.extend([
                 format!("\n[[{table}.host_check]]"),
                 format!("command = {}", quoted(&check.command)),
@@ -105,7 +105,7 @@ impl Role {
     }
 
     /// Joins the hooks of one state into a script that ignores their exit codes, as keepalived does.
-    fn script(&self, state: &str) -> Option<String> {
+    fn hook_script(&self, state: &str) -> Option<String> {
         let hooks = self.hooks.iter().filter(|(when, _)| *when == state);
         let commands: Vec<String> = hooks
             .map(|(_, command)| format!("( {command} ) || true"))

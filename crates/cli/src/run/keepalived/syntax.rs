@@ -33,8 +33,8 @@ impl Statement {
 
 enum Token {
     Word(String),
-    Open,
-    Close,
+    OpenBrace,
+    CloseBrace,
     EndOfLine,
 }
 
@@ -42,10 +42,10 @@ pub(super) fn parse(text: &str) -> Vec<Statement> {
     let lines = text.trim_start_matches('\u{feff}').lines().zip(1..);
     let mut tokens =
         lines.flat_map(|(text, line)| tokenize(text).into_iter().map(move |token| (line, token)));
-    block(&mut tokens, 0)
+    parse_block(&mut tokens, 0)
 }
 
-fn block(tokens: &mut impl Iterator<Item = (usize, Token)>, depth: usize) -> Vec<Statement> {
+fn parse_block(tokens: &mut impl Iterator<Item = (usize, Token)>, depth: usize) -> Vec<Statement> {
     let mut statements: Vec<Statement> = Vec::new();
     let mut is_new_statement = true;
     while let Some((line, token)) = tokens.next() {
@@ -58,16 +58,16 @@ fn block(tokens: &mut impl Iterator<Item = (usize, Token)>, depth: usize) -> Vec
                 }
             },
             // The brace may be on the line after its keyword.
-            Token::Open if depth < DEPTH_MAX => {
+            Token::OpenBrace if depth < DEPTH_MAX => {
                 if statements.is_empty() {
                     statements.push(Statement::new(line, "{".to_owned()));
                 }
                 let last = statements.len() - 1;
-                statements[last].block.extend(block(tokens, depth + 1));
+                statements[last].block.extend(parse_block(tokens, depth + 1));
                 is_new_statement = true;
             }
-            Token::Close if depth > 0 => break,
-            Token::Open | Token::Close | Token::EndOfLine => is_new_statement = true,
+            Token::CloseBrace if depth > 0 => break,
+            Token::OpenBrace | Token::CloseBrace | Token::EndOfLine => is_new_statement = true,
         }
     }
     statements
@@ -92,8 +92,8 @@ fn tokenize(line: &str) -> Vec<Token> {
         } else if is_comment || character.is_whitespace() || matches!(character, '{' | '}') {
             tokens.extend((!word.is_empty()).then(|| Token::Word(mem::take(&mut word))));
             match character {
-                '{' => tokens.push(Token::Open),
-                '}' => tokens.push(Token::Close),
+                '{' => tokens.push(Token::OpenBrace),
+                '}' => tokens.push(Token::CloseBrace),
                 _ if is_comment => break,
                 _ => {}
             }

@@ -1,10 +1,10 @@
 //! Tests of the commands that a user types into `quorate dev`, and of the messages that they cause.
 
-use super::process::{DevProcess, leader};
+use super::process::{DevProcess, parse_leader};
 
 #[test]
 fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
-    let mut dev = DevProcess::running(&[]);
+    let mut dev = DevProcess::start_ready(&[]);
     dev.wait_for("all 8 workers have their sessions");
     dev.send_line("kill leader");
     let killed = dev.wait_for("kill -9 ");
@@ -17,7 +17,7 @@ fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
         .next()
         .unwrap()
         .to_string();
-    let second = leader(&dev.wait_for("(was "));
+    let second = parse_leader(&dev.wait_for("(was "));
     assert_ne!(first, second);
     let summary = dev.wait_for(&format!("failover {first} -> {second}"));
     assert!(
@@ -33,11 +33,11 @@ fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
     // A replica that has just restarted may not take over before the transfer times out, and then another
     // replica becomes the leader. Repeat the transfer until it succeeds.
     let current_leader =
-        |dev: &DevProcess| leader(dev.output.iter().rfind(|line| line.contains("(was ")).unwrap());
+        |dev: &DevProcess| parse_leader(dev.output.iter().rfind(|line| line.contains("(was ")).unwrap());
     while current_leader(&dev) != first {
         let old_leader = current_leader(&dev);
         dev.send_line(&format!("transfer {first}"));
-        let next = leader(&dev.wait_for("(was "));
+        let next = parse_leader(&dev.wait_for("(was "));
         let summary = dev.wait_for(&format!("failover {old_leader} -> {next}"));
         assert!(
             summary.contains(" transfer: clients waited "),
@@ -59,7 +59,7 @@ fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
 
 #[test]
 fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
-    let mut dev = DevProcess::running(&["--profile", "lan", "--workers", "1"]);
+    let mut dev = DevProcess::start_ready(&["--profile", "lan", "--workers", "1"]);
     dev.send_line("pause leader");
     let old_leader = dev.wait_for("pause ");
     let (_, old_leader) = old_leader.split_once("pause ").unwrap();
@@ -74,7 +74,7 @@ fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
 
 #[test]
 fn a_stopped_replica_can_be_started_at_once() {
-    let mut dev = DevProcess::running(&["--workers", "0"]);
+    let mut dev = DevProcess::start_ready(&["--workers", "0"]);
     dev.send_line("stop b\nstart b");
     dev.wait_for("replica b exited: exit status: 0");
     dev.wait_for("replica b is back as ");
@@ -84,7 +84,7 @@ fn a_stopped_replica_can_be_started_at_once() {
 
 #[test]
 fn invalid_commands_are_reported_and_do_not_stop_the_cluster() {
-    let mut dev = DevProcess::running(&["--replicas", "1", "--workers", "0"]);
+    let mut dev = DevProcess::start_ready(&["--replicas", "1", "--workers", "0"]);
     let cases = [
         ("explode", "unknown command \"explode\"; the commands are: kill"),
         ("kill", "kill needs a target"),

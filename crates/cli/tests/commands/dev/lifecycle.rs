@@ -2,11 +2,11 @@
 
 use rustix::process::Signal;
 
-use super::process::{DevProcess, alive, entries};
+use super::process::{DevProcess, dir_entries, running_pids};
 
 #[test]
 fn quit_leaves_no_process_and_no_directory() {
-    let mut dev = DevProcess::running(&[]);
+    let mut dev = DevProcess::start_ready(&[]);
     let text = dev.output.join("\n");
     for want in [
         "starting 3 replicas in ",
@@ -20,7 +20,7 @@ fn quit_leaves_no_process_and_no_directory() {
         assert!(text.contains(want), "{want} is missing in\n{text}");
     }
     dev.wait_for("all 8 workers have their sessions");
-    assert_eq!(entries(dev.temporary.path()).len(), 1);
+    assert_eq!(dir_entries(dev.temp_dir.path()).len(), 1);
     dev.send_line("quit");
     dev.assert_clean_exit();
 }
@@ -28,7 +28,7 @@ fn quit_leaves_no_process_and_no_directory() {
 #[test]
 fn signals_leave_no_process_and_no_directory() {
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
-        let mut dev = DevProcess::running(&["--replicas", "1", "--workers", "1"]);
+        let mut dev = DevProcess::start_ready(&["--replicas", "1", "--workers", "1"]);
         dev.signal(signal);
         dev.assert_clean_exit();
     }
@@ -44,7 +44,7 @@ fn a_signal_during_startup_leaves_no_process_and_no_directory() {
 
 #[test]
 fn a_paused_replica_is_not_left_behind() {
-    let mut dev = DevProcess::running(&["--workers", "0"]);
+    let mut dev = DevProcess::start_ready(&["--workers", "0"]);
     dev.send_line("pause leader");
     dev.wait_for("pause ");
     dev.signal(Signal::TERM);
@@ -53,12 +53,12 @@ fn a_paused_replica_is_not_left_behind() {
 
 #[test]
 fn replicas_exit_when_the_command_is_killed() {
-    let mut dev = DevProcess::running(&["--replicas", "1", "--workers", "0"]);
-    let pids = dev.pids();
+    let mut dev = DevProcess::start_ready(&["--replicas", "1", "--workers", "0"]);
+    let pids = dev.replica_pids();
     dev.signal(Signal::KILL);
     assert_eq!(dev.wait_for_exit().code(), None);
     let started_at = std::time::Instant::now();
-    while !alive(&pids).is_empty() {
+    while !running_pids(&pids).is_empty() {
         assert!(started_at.elapsed().as_secs() < 60, "{pids:?} are still running");
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
@@ -75,7 +75,7 @@ fn end_of_input_does_not_stop_the_cluster() {
 
 #[test]
 fn closed_output_stops_the_command() {
-    let mut dev = DevProcess::running(&["--replicas", "1", "--workers", "0"]);
+    let mut dev = DevProcess::start_ready(&["--replicas", "1", "--workers", "0"]);
     dev.close_stdout();
     dev.assert_clean_exit();
 }
@@ -85,9 +85,9 @@ fn a_cluster_in_a_named_directory_is_kept_and_can_be_restarted() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("cluster");
     let flags = ["--workers", "2", "--dir", path.to_str().unwrap()];
-    let mut dev = DevProcess::running(&flags);
+    let mut dev = DevProcess::start_ready(&flags);
     let mut second = DevProcess::start(&flags);
-    assert_eq!(second.wait_for_exit().code(), Some(1), "the directory is in use");
+    assert_eq!(second.wait_for_exit().code(), Some(1)); // It must refuse a directory that is in use.
     dev.send_line("quit");
     dev.assert_clean_exit();
     assert!(
@@ -98,28 +98,28 @@ fn a_cluster_in_a_named_directory_is_kept_and_can_be_restarted() {
         dev.output
     );
 
-    let mut again = DevProcess::running(&flags);
+    let mut restarted = DevProcess::start_ready(&flags);
     let seeds = |dev: &DevProcess| {
         dev.output
             .iter()
             .find_map(|line| line.split_once("seeds ").map(|(_, s)| s.to_owned()))
     };
-    assert_eq!(seeds(&dev), seeds(&again));
-    again.wait_for("all 2 workers have their sessions");
-    again.send_line("quit");
-    again.assert_clean_exit();
+    assert_eq!(seeds(&dev), seeds(&restarted));
+    restarted.wait_for("all 2 workers have their sessions");
+    restarted.send_line("quit");
+    restarted.assert_clean_exit();
     assert!(path.join("a/data").exists());
 
-    let mut other_size = DevProcess::start(&["--replicas", "5", "--dir", path.to_str().unwrap()]);
-    assert_eq!(other_size.wait_for_exit().code(), Some(2));
+    let mut resized = DevProcess::start(&["--replicas", "5", "--dir", path.to_str().unwrap()]);
+    assert_eq!(resized.wait_for_exit().code(), Some(2));
 }
 
 #[test]
 fn a_temporary_directory_can_be_kept() {
-    let mut dev = DevProcess::running(&["--replicas", "1", "--workers", "0", "--keep"]);
+    let mut dev = DevProcess::start_ready(&["--replicas", "1", "--workers", "0", "--keep"]);
     dev.send_line("quit");
-    let pids = dev.pids();
+    let pids = dev.replica_pids();
     assert_eq!(dev.wait_for_exit().code(), Some(0));
-    assert_eq!(alive(&pids), Vec::<u32>::new());
-    assert_eq!(entries(dev.temporary.path()).len(), 1);
+    assert_eq!(running_pids(&pids), Vec::<u32>::new());
+    assert_eq!(dir_entries(dev.temp_dir.path()).len(), 1);
 }

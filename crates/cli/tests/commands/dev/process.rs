@@ -17,17 +17,17 @@ pub struct DevProcess {
     lines: Receiver<String>,
     pub output: Vec<String>,
     /// The command's `TMPDIR`.
-    pub temporary: tempfile::TempDir,
+    pub temp_dir: tempfile::TempDir,
 }
 
 impl DevProcess {
     pub fn start(flags: &[&str]) -> Self {
-        let temporary = tempfile::tempdir().unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
         let mut child = Command::new(env!("CARGO_BIN_EXE_quorate"))
             // Tests run in parallel, so they must not compete for port 2379.
             .args(["dev", "--plain", "--port", "0"])
             .args(flags)
-            .env("TMPDIR", temporary.path())
+            .env("TMPDIR", temp_dir.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::inherit())
@@ -49,12 +49,12 @@ impl DevProcess {
             stdin,
             lines,
             output: Vec::new(),
-            temporary,
+            temp_dir,
         }
     }
 
     /// Starts the command, and waits until the cluster and its demo workload are running.
-    pub fn running(flags: &[&str]) -> Self {
+    pub fn start_ready(flags: &[&str]) -> Self {
         let mut dev = Self::start(flags);
         dev.wait_for("running; try");
         dev
@@ -128,22 +128,21 @@ impl DevProcess {
 
     /// Asserts that the command exits with code 0, and leaves no process or file behind.
     pub fn assert_clean_exit(&mut self) {
-        let pids = self.pids();
+        let pids = self.replica_pids();
         assert!(!pids.is_empty());
         let status = self.wait_for_exit();
         assert_eq!(status.code(), Some(0), "{status}\n{}", self.output.join("\n"));
         assert_eq!(
-            alive(&pids),
+            running_pids(&pids),
             Vec::<u32>::new(),
             "processes are left\n{}",
             self.output.join("\n")
         );
-        let left: Vec<PathBuf> = entries(self.temporary.path());
+        let left: Vec<PathBuf> = dir_entries(self.temp_dir.path());
         assert_eq!(left, Vec::<PathBuf>::new(), "files are left");
     }
 
-    /// The process ids of the replicas that the output has reported so far.
-    pub fn pids(&self) -> Vec<u32> {
+    pub fn replica_pids(&self) -> Vec<u32> {
         let started = self
             .output
             .iter()
@@ -165,7 +164,7 @@ impl Drop for DevProcess {
 }
 
 /// Returns the `pids` that still belong to `quorate` processes. Another program may have reused an id.
-pub fn alive(pids: &[u32]) -> Vec<u32> {
+pub fn running_pids(pids: &[u32]) -> Vec<u32> {
     let is_ours = |pid: &&u32| {
         let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let command = String::from_utf8_lossy(&command).replace('\0', " ");
@@ -174,7 +173,7 @@ pub fn alive(pids: &[u32]) -> Vec<u32> {
     pids.iter().filter(is_ours).copied().collect()
 }
 
-pub fn entries(path: &Path) -> Vec<PathBuf> {
+pub fn dir_entries(path: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(path)
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -182,7 +181,7 @@ pub fn entries(path: &Path) -> Vec<PathBuf> {
 }
 
 /// The name after `leader ` in a line such as `leader b, term 2 (was a)`.
-pub fn leader(line: &str) -> String {
+pub fn parse_leader(line: &str) -> String {
     let (_, rest) = line.split_once("leader ").unwrap();
     rest.chars().take_while(|c| c.is_ascii_alphanumeric()).collect()
 }

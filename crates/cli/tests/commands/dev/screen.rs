@@ -11,23 +11,23 @@ use std::time::{Duration, Instant};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
-use super::process::entries;
+use super::process::dir_entries;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-struct Screen {
+struct DevTerminal {
     child: Child,
-    keys: File, // The master side of the pseudo-terminal.
+    pty_master: File,
     /// Kept open, so that the terminal outlives the command.
     terminal: File,
     bytes: Receiver<Vec<u8>>,
     unread: String,
-    temporary: tempfile::TempDir,
+    temp_dir: tempfile::TempDir,
 }
 
-impl Screen {
+impl DevTerminal {
     fn start(flags: &[&str]) -> Self {
-        let temporary = tempfile::tempdir().unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
         let master: OwnedFd = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
         grantpt(&master).unwrap();
         unlockpt(&master).unwrap();
@@ -48,19 +48,19 @@ impl Screen {
         let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(["dev", "--port", "0"])
             .args(flags)
-            .env("TMPDIR", temporary.path())
+            .env("TMPDIR", temp_dir.path())
             .env("TERM", "xterm-256color")
             .stdin(io())
             .stdout(io())
             .stderr(io())
             .spawn()
             .unwrap();
-        let keys = File::from(master);
-        let mut reads = keys.try_clone().unwrap();
+        let pty_master = File::from(master);
+        let mut reader = pty_master.try_clone().unwrap();
         let (sender, bytes) = channel();
         std::thread::spawn(move || {
             let mut buffer = [0; 4_096];
-            while let Ok(read @ 1..) = reads.read(&mut buffer) {
+            while let Ok(read @ 1..) = reader.read(&mut buffer) {
                 if sender.send(buffer[..read].to_vec()).is_err() {
                     return;
                 }
@@ -68,11 +68,11 @@ impl Screen {
         });
         Self {
             child,
-            keys,
+            pty_master,
             terminal,
             bytes,
             unread: String::new(),
-            temporary,
+            temp_dir,
         }
     }
 
@@ -117,7 +117,7 @@ impl Screen {
     }
 
     /// Waits until `is_expected` accepts the screen's WORK line, parsed as channels or tasks per worker.
-    fn wait_for_work(&mut self, is_expected: impl Fn(&BTreeMap<String, usize>) -> bool) {
+    fn wait_for_assignments(&mut self, is_expected: impl Fn(&BTreeMap<String, usize>) -> bool) {
         let started_at = Instant::now();
         loop {
             let line = self.text_after("WORK     ");
@@ -138,7 +138,7 @@ impl Screen {
     }
 
     fn press(&mut self, keys: &str) {
-        self.keys.write_all(keys.as_bytes()).unwrap();
+        self.pty_master.write_all(keys.as_bytes()).unwrap();
     }
 
     fn assert_clean_exit(mut self) {
@@ -152,12 +152,12 @@ impl Screen {
         };
         assert_eq!(status.code(), Some(0));
         self.wait_for("\u{1b}[?1049l"); // Leaves the alternate screen.
-        assert!(echoes(&self.terminal), "the terminal is still raw");
-        assert_eq!(entries(self.temporary.path()).len(), 0);
+        assert!(is_cooked_mode(&self.terminal), "the terminal is still raw");
+        assert_eq!(dir_entries(self.temp_dir.path()).len(), 0);
     }
 }
 
-impl Drop for Screen {
+impl Drop for DevTerminal {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -175,18 +175,17 @@ fn first_text_run(output: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// Whether the terminal is in its normal mode, with echo and line editing.
-fn echoes(terminal: &File) -> bool {
+fn is_cooked_mode(terminal: &File) -> bool {
     let modes = tcgetattr(terminal).unwrap().local_modes;
     modes.contains(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG)
 }
 
 #[test]
-fn keys_drive_the_screen_and_the_terminal_is_restored() {
-    let mut screen = Screen::start(&["--workers", "4"]);
+fn key_presses_drive_the_screen_and_the_terminal_is_restored() {
+    let mut screen = DevTerminal::start(&["--workers", "4"]);
     screen.wait_for("\u{1b}[?1049h"); // Enters the alternate screen.
     screen.wait_for("Ready 4");
-    assert!(!echoes(&screen.terminal));
+    assert!(!is_cooked_mode(&screen.terminal));
     screen.press("K"); // Kills the leader.
     screen.wait_for("(the leader)");
     screen.wait_for("LAST FAILOVER");
@@ -198,7 +197,7 @@ fn keys_drive_the_screen_and_the_terminal_is_restored() {
 
 #[test]
 fn assignments_of_a_killed_worker_move_and_return_under_another_leader() {
-    let mut screen = Screen::start(&[]);
+    let mut screen = DevTerminal::start(&[]);
     // The demo collections have seven channels in all. Each is assigned to one data node and one query node.
     let is_fully_assigned = |work: &BTreeMap<String, usize>| {
         ["data-", "query-"].iter().all(|kind| {
@@ -206,21 +205,21 @@ fn assignments_of_a_killed_worker_move_and_return_under_another_leader() {
             of_kind.map(|(_, assigned)| assigned).sum::<usize>() == 7
         })
     };
-    screen.wait_for_work(is_fully_assigned);
+    screen.wait_for_assignments(is_fully_assigned);
     screen.press("w"); // Kills a worker.
     let killed = screen.text_after("kill -9 worker ");
     // The cluster notices the crash after a second, and the worker restarts after eight.
-    screen.wait_for_work(|work| work[&killed] == 0 && is_fully_assigned(work));
+    screen.wait_for_assignments(|work| work[&killed] == 0 && is_fully_assigned(work));
     screen.press("K"); // Kills the leader.
     screen.wait_for("(the leader)");
-    screen.wait_for_work(|work| work[&killed] > 0 && is_fully_assigned(work));
+    screen.wait_for_assignments(|work| work[&killed] > 0 && is_fully_assigned(work));
     screen.press("q");
     screen.assert_clean_exit();
 }
 
 #[test]
 fn control_c_restores_the_terminal() {
-    let mut screen = Screen::start(&["--replicas", "1", "--workers", "0"]);
+    let mut screen = DevTerminal::start(&["--replicas", "1", "--workers", "0"]);
     screen.wait_for("starting");
     screen.press("\u{3}");
     screen.assert_clean_exit();

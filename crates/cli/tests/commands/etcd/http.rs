@@ -20,9 +20,9 @@ fn status(response: &str) -> &str {
 
 #[tokio::test]
 async fn the_gateway_accepts_alternative_json_encodings_and_large_headers() {
-    let [clients, peers] = ports();
-    let host = Host::new();
-    let _member = host.start(&urls(clients, peers)).ready();
+    let [clients, peers] = unused_ports();
+    let host = EtcdHost::new();
+    let _member = host.start(&url_flags(clients, peers)).ready();
     put(clients, "v").await;
     let many: String = (0..500).map(|number| format!("X{number}: a\r\n")).collect();
     let large = format!("X: {}\r\n", "a".repeat(1_000_000));
@@ -47,9 +47,13 @@ async fn the_gateway_accepts_alternative_json_encodings_and_large_headers() {
 
 #[tokio::test]
 async fn the_metrics_port_honors_the_accept_header_and_serves_etcd_health_probes() {
-    let [clients, peers, metrics] = ports();
-    let host = Host::new();
-    let line = format!("{} --listen-metrics-urls {}", urls(clients, peers), url(metrics));
+    let [clients, peers, metrics] = unused_ports();
+    let host = EtcdHost::new();
+    let line = format!(
+        "{} --listen-metrics-urls {}",
+        url_flags(clients, peers),
+        url(metrics)
+    );
     let _member = host.start(&line).ready();
     put(clients, "first").await;
     put(clients, "second").await;
@@ -107,11 +111,11 @@ async fn the_metrics_port_honors_the_accept_header_and_serves_etcd_health_probes
 
 #[tokio::test]
 async fn listing_members_without_a_login_needs_a_setting_that_the_log_suggests() {
-    let [clients, peers] = ports();
-    let host = Host::new();
+    let [clients, peers] = unused_ports();
+    let host = EtcdHost::new();
     let post = |path, body| status(&request(clients, &format!("POST /v3/{path}"), "", body)).to_owned();
     let lists = || ["{}", r#"{"linearizable":true}"#].map(|body| post("cluster/member/list", body));
-    let default_member = host.start(&urls(clients, peers)).ready();
+    let default_member = host.start(&url_flags(clients, peers)).ready();
     enable_auth(&format!("127.0.0.1:{clients}")).await;
     assert_eq!(lists(), ["400", "400"]);
     wait_until("the log suggests the setting", async || {
@@ -122,7 +126,7 @@ async fn listing_members_without_a_login_needs_a_setting_that_the_log_suggests()
     let _member_with_setting = host
         .start(&format!(
             "QUORATE_AUTH_OPEN_MEMBER_LIST=true {}",
-            urls(clients, peers)
+            url_flags(clients, peers)
         ))
         .ready();
     assert_eq!(lists(), ["200", "200"]);

@@ -6,10 +6,9 @@ use super::*;
 
 const ETCD_SNAPSHOT: &[u8] = include_bytes!("../../../../import/tests/snapshots/etcd-3.5.db");
 
-/// Adds a member with the peer port `peers`, and returns its id.
-pub(super) async fn add(port: u16, peers: u16, is_learner: bool) -> u64 {
+pub(super) async fn add_member(port: u16, peer_port: u16, is_learner: bool) -> u64 {
     let request = MemberAddRequest {
-        peer_ur_ls: vec![url(peers)],
+        peer_ur_ls: vec![url(peer_port)],
         is_learner,
     };
     let mut cluster = ClusterClient::connect(url(port)).await.unwrap();
@@ -30,17 +29,17 @@ async fn wait_until_listed(port: u16, name: &str, peers: u16, clients: u16) {
 
 #[tokio::test]
 async fn a_joining_member_fails_before_member_add_and_starts_as_a_learner_after_it() {
-    let host = Host::new();
-    let [a_clients, a_peers, b_clients, b_peers] = ports();
+    let host = EtcdHost::new();
+    let [a_clients, a_peers, b_clients, b_peers] = unused_ports();
     let _a = host
-        .start(&format!("--name a {}", urls(a_clients, a_peers)))
+        .start(&format!("--name a {}", url_flags(a_clients, a_peers)))
         .ready();
     put(a_clients, "shared").await;
     let line = format!(
         "--name b --initial-cluster any={},b={} --initial-cluster-state existing {}",
         url(a_peers),
         url(b_peers),
-        urls(b_clients, b_peers)
+        url_flags(b_clients, b_peers)
     );
     let not_added = run(host.etcd(&line));
     assert!(
@@ -48,7 +47,7 @@ async fn a_joining_member_fails_before_member_add_and_starts_as_a_learner_after_
         "{not_added:?}"
     );
 
-    let id = add(a_clients, b_peers, true).await;
+    let id = add_member(a_clients, b_peers, true).await;
     let _b = host.start(&line).ready();
     assert_eq!(voters(a_clients).await.len(), 1);
     let mut cluster = ClusterClient::connect(url(a_clients)).await.unwrap();
@@ -61,10 +60,10 @@ async fn a_joining_member_fails_before_member_add_and_starts_as_a_learner_after_
 
 #[tokio::test]
 async fn a_lone_member_changes_its_name_and_both_urls() {
-    let host = Host::new();
-    let [clients, peers, new_clients, new_peers] = ports();
+    let host = EtcdHost::new();
+    let [clients, peers, new_clients, new_peers] = unused_ports();
     let old = host
-        .start(&format!("--data-dir d {}", urls(clients, peers)))
+        .start(&format!("--data-dir d {}", url_flags(clients, peers)))
         .ready();
     put(clients, "kept").await;
     let request = MemberUpdateRequest {
@@ -76,7 +75,7 @@ async fn a_lone_member_changes_its_name_and_both_urls() {
     drop(old);
 
     // A copied data directory, started as a second member, must fail instead of forming a second cluster.
-    let line = format!("--data-dir d --name new {}", urls(new_clients, new_peers));
+    let line = format!("--data-dir d --name new {}", url_flags(new_clients, new_peers));
     let clone = run(host.etcd(&format!(
         "{line} --initial-cluster a={},new={}",
         url(peers),
@@ -96,16 +95,16 @@ async fn a_lone_member_changes_its_name_and_both_urls() {
 
 #[tokio::test]
 async fn two_members_form_a_cluster_and_publish_changed_settings() {
-    let host = Host::new();
-    let [a_clients, a_peers, b_clients, b_peers, new_clients] = ports();
+    let host = EtcdHost::new();
+    let [a_clients, a_peers, b_clients, b_peers, new_clients] = unused_ports();
     let list = format!("--initial-cluster a={},b={}", url(a_peers), url(b_peers));
-    let a = host.start(&format!("--name a {list} {}", urls(a_clients, a_peers)));
+    let a = host.start(&format!("--name a {list} {}", url_flags(a_clients, a_peers)));
     wait_until("the log message about the missing member", async || {
         a.log().contains("forms only when all of its members")
     })
     .await;
     let b = host
-        .start(&format!("--name b {list} {}", urls(b_clients, b_peers)))
+        .start(&format!("--name b {list} {}", url_flags(b_clients, b_peers)))
         .ready();
     let _a = a.ready();
     put(b_clients, "kept").await;
@@ -113,7 +112,7 @@ async fn two_members_form_a_cluster_and_publish_changed_settings() {
     let _b = host
         .start(&format!(
             "--name c --data-dir b.etcd {list} {}",
-            urls(new_clients, b_peers)
+            url_flags(new_clients, b_peers)
         ))
         .ready();
     wait_until_listed(a_clients, "c", b_peers, new_clients).await;
@@ -122,16 +121,16 @@ async fn two_members_form_a_cluster_and_publish_changed_settings() {
 
 #[tokio::test]
 async fn a_restored_member_needs_only_its_two_ports() {
-    let host = Host::new();
-    let [clients, peers, liveness] = ports();
+    let host = EtcdHost::new();
+    let [clients, peers, liveness] = unused_ports();
     let old = host
-        .start(&format!("--name old {}", urls(clients, peers)))
+        .start(&format!("--name old {}", url_flags(clients, peers)))
         .ready();
     put(clients, "restored").await;
     let seeds = format!("--seeds {} --deadline-ms 60000 -o json", url(clients));
-    json(&host.quorate(&format!("snapshot save b.snap {seeds}")));
+    parse_json(&host.quorate(&format!("snapshot save b.snap {seeds}")));
     drop(old);
-    json(&host.quorate("snapshot export b.snap etcd.db -o json"));
+    parse_json(&host.quorate("snapshot export b.snap etcd.db -o json"));
     for (name, flags) in [
         (
             "a",
@@ -145,31 +144,31 @@ async fn a_restored_member_needs_only_its_two_ports() {
             ),
         ),
     ] {
-        json(&host.quorate(&format!("snapshot restore {flags} --name {name} -o json")));
+        parse_json(&host.quorate(&format!("snapshot restore {flags} --name {name} -o json")));
         let _new = host
-            .start(&format!("--name {name} {}", urls(clients, peers)))
+            .start(&format!("--name {name} {}", url_flags(clients, peers)))
             .ready();
         assert_eq!(get(clients).await, "restored");
         wait_until_listed(clients, name, peers, clients).await;
-        // Quorate's crash-detection (liveness) connections share the peer port, so no third port is needed.
+        // Quorate's crash-detection connections share the peer port, so no third port is needed.
         let shared = format!("\"liveness_address\":\"127.0.0.1:{peers}\"");
-        let members = || json(&host.quorate(&format!("member list {seeds}"))).to_string();
+        let members = || parse_json(&host.quorate(&format!("member list {seeds}"))).to_string();
         wait_until("the shared port", async || members().contains(&shared)).await;
     }
 }
 
 #[tokio::test]
 async fn an_export_names_what_it_leaves_out_and_overwrites_nothing() {
-    let host = Host::new();
-    let [clients, peers] = ports();
-    let _member = host.start(&urls(clients, peers)).ready();
+    let host = EtcdHost::new();
+    let [clients, peers] = unused_ports();
+    let _member = host.start(&url_flags(clients, peers)).ready();
     put(clients, "exported").await;
     let seeds = format!("--seeds {} --deadline-ms 60000 -o json", url(clients));
-    json(&host.quorate(&format!("catalog database create books {seeds}")));
-    json(&host.quorate(&format!("snapshot save b.snap {seeds}")));
+    parse_json(&host.quorate(&format!("catalog database create books {seeds}")));
+    parse_json(&host.quorate(&format!("snapshot save b.snap {seeds}")));
     let exported = host.quorate("snapshot export b.snap out.db -o json");
     assert!(exported.err.contains("not exported: databases"), "{exported:?}");
-    assert_eq!(json(&exported)["keys"], 1);
+    assert_eq!(parse_json(&exported)["keys"], 1);
 
     let backup = fs::read(host.path("b.snap")).unwrap();
     fs::write(host.path("cut.snap"), &backup[..backup.len() / 2]).unwrap();

@@ -23,7 +23,7 @@ use tempfile::TempDir;
 use crate::test_cluster::quorate;
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct MockState {
     pub(super) replicas: usize,
     /// Each pod's `controller-revision-hash`. The pod template's revision is `new`.
     pub(super) revisions: Vec<&'static str>,
@@ -35,11 +35,11 @@ pub(super) struct State {
     /// The metadata of the PersistentVolumeClaims. The uid of a claim is its name.
     pub(super) claims: BTreeMap<String, Value>,
     /// Every deletion and eviction, as `METHOD resource/name`.
-    pub(super) changes: Vec<String>,
+    pub(super) deletions: Vec<String>,
 }
 
 pub(super) struct ApiServer {
-    pub(super) state: Arc<Mutex<State>>,
+    pub(super) state: Arc<Mutex<MockState>>,
     port: String,
     account: TempDir,
 }
@@ -52,7 +52,7 @@ impl ApiServer {
         fs::write(account.path().join("token"), "secret\n").unwrap();
         fs::write(account.path().join("namespace"), "test").unwrap();
         let tls = ClientPortTls::load(&ClientPortSettings::new(files.cert, files.key)).unwrap();
-        let mut listener = tls.clients(Tcp.listen("127.0.0.1:0").await.unwrap());
+        let mut listener = tls.client_listener(Tcp.listen("127.0.0.1:0").await.unwrap());
         let port = listener
             .local_address()
             .unwrap()
@@ -60,7 +60,7 @@ impl ApiServer {
             .next()
             .unwrap()
             .to_owned();
-        let state = Arc::new(Mutex::new(State::default()));
+        let state = Arc::new(Mutex::new(MockState::default()));
         let shared = Arc::clone(&state);
         tokio::spawn(async move {
             while let Ok(stream) = listener.accept().await {
@@ -86,15 +86,14 @@ impl ApiServer {
         Self { state, port, account }
     }
 
-    /// Sets the StatefulSet's size, and gives each pod this revision.
-    pub(super) fn apply(&self, replicas: usize, revision: &'static str) {
+    pub(super) fn set_pods(&self, replicas: usize, revision: &'static str) {
         let mut state = self.state.lock().unwrap();
         state.replicas = replicas;
         state.revisions = vec![revision; replicas];
     }
 
-    pub(super) fn changes(&self) -> Vec<String> {
-        self.state.lock().unwrap().changes.clone()
+    pub(super) fn deletions(&self) -> Vec<String> {
+        self.state.lock().unwrap().deletions.clone()
     }
 
     /// `quorate kubernetes ARGUMENTS`, as in a pod of this cluster.
@@ -111,7 +110,7 @@ impl ApiServer {
     }
 }
 
-impl State {
+impl MockState {
     fn respond(&mut self, request: &Parts, body: &Value) -> (u16, Value) {
         if request.headers["authorization"] != "Bearer secret" {
             return (401, json!({}));
@@ -119,7 +118,7 @@ impl State {
         let (_, path) = request.uri.path().split_once("/namespaces/test/").unwrap();
         let method = request.method.as_str();
         if matches!(method, "DELETE" | "POST") {
-            self.changes.push(format!("{method} {path}"));
+            self.deletions.push(format!("{method} {path}"));
         }
         match path.split_once('/').unwrap() {
             ("statefulsets", "q") => (200, self.stateful_set()),

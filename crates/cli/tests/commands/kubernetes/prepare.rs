@@ -29,8 +29,7 @@ fn prepare_with(volume: &Path, key: &str, pod: &str, mut progress: Value, flags:
     run(command)
 }
 
-/// Saves a backup of an empty cluster.
-async fn back_up(file: &Path) {
+async fn save_empty_backup(file: &Path) {
     let saved = TestCluster::start(1)
         .await
         .run(&["snapshot", "save", file.to_str().unwrap()]);
@@ -139,7 +138,7 @@ async fn a_restore_that_failed_for_a_missing_backup_is_not_retried_once_the_file
     let first = prepare(volume, "k", "q-0", &all, &restore);
     assert_eq!(first.code, Some(1));
 
-    back_up(&file).await;
+    save_empty_backup(&file).await;
     let retry = prepare(volume, "k", "q-0", &all, &restore);
     assert_eq!(
         (retry.code, retry.err.lines().last()),
@@ -166,7 +165,7 @@ async fn a_restore_that_failed_for_a_missing_backup_is_not_retried_once_the_file
 async fn a_later_restore_starts_at_a_higher_revision() {
     let volume = tempfile::tempdir().unwrap();
     let file = volume.path().join("backup.snap");
-    back_up(&file).await;
+    save_empty_backup(&file).await;
     for (key, started_us, bump, want) in [
         ("a", 5_000_000, "1000", "5001000"),
         ("b", 7_000_000, "1000", "7001000"),
@@ -187,7 +186,7 @@ async fn a_copied_volume_is_recovered_at_its_own_address_despite_its_done_marker
     let volumes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let [survivor, other] = volumes.each_ref().map(|volume| volume.path());
     let file = survivor.join("backup.snap");
-    back_up(&file).await;
+    save_empty_backup(&file).await;
     for (volume, pod) in [(survivor, "q-0"), (other, "q-1")] {
         let restored = prepare(volume, "a", pod, &[pod], &["--restore", file.to_str().unwrap()]);
         assert_eq!(restored.code, Some(0), "{restored:?}");

@@ -1,24 +1,23 @@
-//! Tests of when the Kubernetes reconciler starts, continues or cancels a restore from a backup (a
-//! *rebuild*). `preflight` runs before a Helm upgrade. A restore's progress record lists the pods that are
-//! still `pending`.
+//! Tests of when the Kubernetes reconciler starts, continues or cancels a restore from a backup, which
+//! `--rebuild` names. `preflight` runs before a Helm upgrade. A progress record lists the `pending` pods.
 
 use std::path::Path;
 
 use serde_json::{Value, json};
 
 use super::api_server::ApiServer;
-use super::replicas::{Replicas, Running, finish};
+use super::replicas::{BackgroundCommand, Replicas, expect_exit};
 use crate::test_cluster::{quorate, run};
 
-const NAME: &str = "restore-k.test";
+const RESTORE: &str = "restore-k.test";
 const PODS: [&str; 3] = ["q-0", "q-1", "q-2"];
 
 /// Mocks a StatefulSet whose pod template asks for a restore. Its pods are up to date if `revision` is `new`.
-async fn with_restore(revision: &'static str) -> ApiServer {
+async fn restoring_api(revision: &'static str) -> ApiServer {
     let api = ApiServer::start().await;
-    api.apply(3, revision);
+    api.set_pods(3, revision);
     api.state.lock().unwrap().template_annotations =
-        json!({"quorate/rebuild": "restore-k", "quorate/rebuild-name": NAME});
+        json!({"quorate/rebuild": "restore-k", "quorate/rebuild-name": RESTORE});
     api
 }
 
@@ -41,49 +40,56 @@ fn record_progress(api: &ApiServer, name: &str, set_uid: &str, pending: &[&str])
 }
 
 fn with_restore_flags<'a>(command: &[&'a str], file: &'a Path) -> Vec<&'a str> {
-    [command, &["--rebuild", NAME, "--restore", file.to_str().unwrap()]].concat()
+    [
+        command,
+        &["--rebuild", RESTORE, "--restore", file.to_str().unwrap()],
+    ]
+    .concat()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_without_its_file_touches_no_pod_and_stays_failed() {
-    let api = with_restore("old").await;
+    let api = restoring_api("old").await;
     let replicas = Replicas::start(3);
     let file = replicas.directory.path().join("late.snap");
     let preflight = with_restore_flags(&["preflight", "--replicas", "3"], &file);
     let reconcile = with_restore_flags(&["reconcile"], &file);
     for arguments in [&preflight, &reconcile] {
-        let log = finish(api.command(arguments), 1).await;
+        let log = expect_exit(api.command(arguments), 1).await;
         assert!(log.contains("No such file"), "{log}");
     }
 
-    let saved = run(replicas.connect(quorate(&["snapshot", "save", file.to_str().unwrap()])));
+    let saved = run(replicas.add_seeds(quorate(&["snapshot", "save", file.to_str().unwrap()])));
     assert_eq!(saved.code, Some(0), "{saved:?}");
     for arguments in [&preflight, &reconcile] {
-        let log = finish(api.command(arguments), 1).await;
+        let log = expect_exit(api.command(arguments), 1).await;
         assert!(log.contains("will not run again"), "{log}");
     }
-    assert!(has_failed(&api, NAME) && api.changes().is_empty());
+    assert!(has_failed(&api, RESTORE) && api.deletions().is_empty());
 
     // Without the record of the failure, as with a new restore id, the same file starts a restore.
     api.state.lock().unwrap().records.clear();
-    finish(api.command(&preflight), 0).await;
+    expect_exit(api.command(&preflight), 0).await;
     assert!(api.state.lock().unwrap().records.is_empty());
-    Running::start(api.command(&reconcile))
+    BackgroundCommand::start(api.command(&reconcile))
         .wait_for_log("restarting q-0")
         .await;
-    assert_eq!(api.changes(), ["DELETE pods/q-0"]);
+    assert_eq!(api.deletions(), ["DELETE pods/q-0"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_neither_starts_a_restore_nor_continues_one() {
     let replicas = Replicas::start(3);
     for pending in [None, Some(&PODS[..]), Some(&PODS[1..])] {
-        let api = with_restore("new").await;
+        let api = restoring_api("new").await;
         if let Some(pending) = pending {
-            record_progress(&api, NAME, "uid", pending);
+            record_progress(&api, RESTORE, "uid", pending);
         }
-        finish(replicas.connect(api.command(&["reconcile", "--rollback"])), 0).await;
-        assert!(has_failed(&api, NAME) && api.changes().is_empty(), "{pending:?}");
+        expect_exit(replicas.add_seeds(api.command(&["reconcile", "--rollback"])), 0).await;
+        assert!(
+            has_failed(&api, RESTORE) && api.deletions().is_empty(),
+            "{pending:?}"
+        );
     }
 }
 
@@ -91,27 +97,27 @@ async fn a_rollback_neither_starts_a_restore_nor_continues_one() {
 async fn only_an_upgrade_that_repeats_a_running_restore_lets_it_continue() {
     let invalid = r#"{"QUORATE_DRAIN_MS": "soon"}"#;
     let cases: [(&[&str], i32, bool); 5] = [
-        (&["--rebuild", NAME], 0, false),
-        (&["--rebuild", NAME, "--replica-settings", invalid], 2, true),
+        (&["--rebuild", RESTORE], 0, false),
+        (&["--rebuild", RESTORE, "--replica-settings", invalid], 2, true),
         (&["--rebuild", "restore-other.test"], 0, true),
         (&["--rollback"], 0, true),
         (&[], 0, true),
     ];
     for (flags, code, is_cancelled) in cases {
-        let api = with_restore("old").await;
-        record_progress(&api, NAME, "uid", &PODS);
+        let api = restoring_api("old").await;
+        record_progress(&api, RESTORE, "uid", &PODS);
         let preflight = [&["preflight", "--replicas", "3"], flags].concat();
-        finish(api.command(&preflight), code).await;
-        assert_eq!(has_failed(&api, NAME), is_cancelled, "{flags:?}");
+        expect_exit(api.command(&preflight), code).await;
+        assert_eq!(has_failed(&api, RESTORE), is_cancelled, "{flags:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reconciler_with_outdated_helm_values_does_not_start_a_restore() {
-    let api = with_restore("old").await;
-    let mut reconciler = Running::start(api.command(&["reconcile", "--watch"]));
+    let api = restoring_api("old").await;
+    let mut reconciler = BackgroundCommand::start(api.command(&["reconcile", "--watch"]));
     reconciler.wait_for_log("a newer reconciler must start").await;
-    assert!(api.changes().is_empty() && api.state.lock().unwrap().records.is_empty());
+    assert!(api.deletions().is_empty() && api.state.lock().unwrap().records.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,9 +129,9 @@ async fn a_progress_record_of_an_older_helm_chart_is_used_only_if_its_stateful_s
         ("another StatefulSet", &[][..], 1, "No such file"),
     ];
     for (set_uid, pending, code, want) in cases {
-        let api = with_restore("old").await;
+        let api = restoring_api("old").await;
         record_progress(&api, "restore-k", set_uid, pending);
-        let log = finish(api.command(&preflight), code).await;
+        let log = expect_exit(api.command(&preflight), code).await;
         assert!(log.contains(want), "{log}");
         assert_eq!(progress(&api, "restore-k")["pending"], json!([]));
     }

@@ -10,13 +10,13 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::api_server::ApiServer;
-use super::replicas::{Replicas, Running, finish};
+use super::replicas::{BackgroundCommand, Replicas, expect_exit};
 use crate::test_cluster::{TIMEOUT, quorate, run};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn voters_scale_with_the_stateful_set_from_three_to_five_and_back_under_authentication() {
     let api = ApiServer::start().await;
-    api.apply(3, "new");
+    api.set_pods(3, "new");
     let mut replicas = Replicas::start(3);
     let password = replicas.directory.path().join("password");
     let as_root = |arguments: &[&str]| {
@@ -26,52 +26,51 @@ async fn voters_scale_with_the_stateful_set_from_three_to_five_and_back_under_au
     };
     let reconcile = ["reconcile", "--enable-auth"];
     fs::write(&password, "right\n").unwrap();
-    finish(replicas.connect(as_root(&reconcile)), 0).await;
+    expect_exit(replicas.add_seeds(as_root(&reconcile)), 0).await;
 
-    api.apply(5, "new");
+    api.set_pods(5, "new");
     replicas.grow(5);
-    finish(replicas.connect(api.command(&["reconcile", "--check"])), 1).await;
-    let log = finish(replicas.connect(api.command(&["reconcile"])), 1).await;
+    expect_exit(replicas.add_seeds(api.command(&["reconcile", "--check"])), 1).await;
+    let log = expect_exit(replicas.add_seeds(api.command(&["reconcile"])), 1).await;
     assert!(log.contains("needs a login"), "{log}");
     fs::write(&password, "wrong").unwrap();
-    let log = finish(replicas.connect(as_root(&reconcile)), 1).await;
+    let log = expect_exit(replicas.add_seeds(as_root(&reconcile)), 1).await;
     assert!(log.contains("root has another password"), "{log}");
     fs::write(&password, "right").unwrap();
-    finish(replicas.connect(as_root(&reconcile)), 0).await;
+    expect_exit(replicas.add_seeds(as_root(&reconcile)), 0).await;
     assert_eq!(replicas.voters(), ["q-0", "q-1", "q-2", "q-3", "q-4"]);
-    assert!(api.changes().is_empty());
+    assert!(api.deletions().is_empty());
 
     for _ in 0..2 {
-        finish(replicas.connect(as_root(&["preflight", "--replicas", "3"])), 0).await;
+        expect_exit(replicas.add_seeds(as_root(&["preflight", "--replicas", "3"])), 0).await;
         assert_eq!(replicas.voters(), ["q-0", "q-1", "q-2"]);
         let claims = ["data-q-3", "data-q-4"].map(|claim| format!("DELETE persistentvolumeclaims/{claim}"));
-        assert_eq!(api.changes(), claims);
+        assert_eq!(api.deletions(), claims);
     }
 
-    // The StatefulSet still has five pods, as if the scale-down was rejected, so the removed pods must
-    // rejoin.
-    let mut reconciler = Running::start(replicas.connect(as_root(&["reconcile"])));
+    // The StatefulSet still has five pods, as if the scale-down was rejected, so q-3 and q-4 must rejoin.
+    let mut reconciler = BackgroundCommand::start(replicas.add_seeds(as_root(&["reconcile"])));
     reconciler.wait_for_log("q-3 and q-4 must join").await;
     reconciler.process.kill().await.unwrap();
-    assert_eq!(api.changes()[2..], ["DELETE pods/q-3", "DELETE pods/q-4"]);
+    assert_eq!(api.deletions()[2..], ["DELETE pods/q-3", "DELETE pods/q-4"]);
 
-    api.apply(3, "new");
-    finish(replicas.connect(as_root(&["reconcile"])), 0).await;
-    finish(replicas.connect(api.command(&["reconcile", "--check"])), 0).await;
+    api.set_pods(3, "new");
+    expect_exit(replicas.add_seeds(as_root(&["reconcile"])), 0).await;
+    expect_exit(replicas.add_seeds(api.command(&["reconcile", "--check"])), 0).await;
     let recover = ["preflight", "--replicas", "3", "--recovery", "k"];
-    let log = finish(replicas.connect(api.command(&recover)), 1).await;
+    let log = expect_exit(replicas.add_seeds(api.command(&recover)), 1).await;
     assert!(log.contains("needs no recovery"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_waits_for_a_pod_that_is_down_and_then_evicts_each_pod_once() {
     let api = ApiServer::start().await;
-    api.apply(3, "old");
+    api.set_pods(3, "old");
     api.state.lock().unwrap().terminating = Some(0);
     let replicas = Replicas::start(3);
-    let mut reconciler = Running::start(replicas.connect(api.command(&["reconcile"])));
+    let mut reconciler = BackgroundCommand::start(replicas.add_seeds(api.command(&["reconcile"])));
     reconciler.wait_for_log("q-0 is not ready").await;
-    assert!(api.changes().is_empty());
+    assert!(api.deletions().is_empty());
 
     api.state.lock().unwrap().terminating = None;
     assert!(
@@ -81,32 +80,32 @@ async fn an_update_waits_for_a_pod_that_is_down_and_then_evicts_each_pod_once() 
             .unwrap()
             .success()
     );
-    let mut changes = api.changes();
-    changes.sort();
-    assert_eq!(changes, [0, 1, 2].map(|n| format!("POST pods/q-{n}/eviction")));
+    let mut deletions = api.deletions();
+    deletions.sort();
+    assert_eq!(deletions, [0, 1, 2].map(|n| format!("POST pods/q-{n}/eviction")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_continuous_reconciler_enables_authentication_in_each_new_cluster() {
     let api = ApiServer::start().await;
-    api.apply(3, "new");
+    api.set_pods(3, "new");
     let mut replicas = Replicas::start(3);
     let password = tempfile::NamedTempFile::new().unwrap();
     fs::write(&password, "right").unwrap();
     let mut command = api.command(&["reconcile", "--watch", "--enable-auth", "--user", "root"]);
     command.arg("--password-file").arg(password.path());
-    let mut reconciler = Running::start(replicas.connect(command));
+    let mut reconciler = BackgroundCommand::start(replicas.add_seeds(command));
     reconciler.wait_for_log("enabled authentication").await;
     reconciler.wait_for_log("every pod is").await;
-    replicas.replace().await;
+    replicas.wipe_and_restart().await;
     reconciler.wait_for_log("enabled authentication").await;
 
     // A Helm release without the password, as after a rollback.
-    let anonymous = |arguments| replicas.connect(api.command(arguments));
-    finish(anonymous(&["reconcile"]), 0).await;
+    let anonymous = |arguments| replicas.add_seeds(api.command(arguments));
+    expect_exit(anonymous(&["reconcile"]), 0).await;
     api.state.lock().unwrap().set_annotations = json!({"quorate/backups": "enabled"});
     for arguments in [&["reconcile"][..], &["reconcile", "--check"]] {
-        let log = finish(anonymous(arguments), 1).await;
+        let log = expect_exit(anonymous(arguments), 1).await;
         assert!(log.contains("every backup will fail"), "{log}");
     }
 }
@@ -114,7 +113,7 @@ async fn the_continuous_reconciler_enables_authentication_in_each_new_cluster() 
 #[tokio::test(flavor = "multi_thread")]
 async fn volume_claims_are_annotated_against_pruning_and_survive_a_stale_member_removal_record() {
     let api = ApiServer::start().await;
-    api.apply(3, "new");
+    api.set_pods(3, "new");
     let options = "argocd.argoproj.io/sync-options";
     {
         let mut state = api.state.lock().unwrap();
@@ -124,9 +123,9 @@ async fn volume_claims_are_annotated_against_pruning_and_survive_a_stale_member_
         state.claims.insert("data-q-1".to_owned(), existing_metadata);
     }
     let replicas = Replicas::start(3);
-    finish(replicas.connect(api.command(&["reconcile"])), 0).await;
+    expect_exit(replicas.add_seeds(api.command(&["reconcile"])), 0).await;
     let state = api.state.lock().unwrap();
-    assert!(state.changes.is_empty() && state.records.is_empty());
+    assert!(state.deletions.is_empty() && state.records.is_empty());
     let annotation = |claim: &str| &state.claims[claim]["annotations"][options];
     assert_eq!(annotation("data-q-0"), "Prune=false,Delete=false");
     assert_eq!(annotation("data-q-1"), "Validate=false,Prune=false,Delete=false");
@@ -135,7 +134,7 @@ async fn volume_claims_are_annotated_against_pruning_and_survive_a_stale_member_
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_settings_are_rejected_before_a_pod_is_replaced() {
     let api = ApiServer::start().await;
-    api.apply(3, "old");
+    api.set_pods(3, "old");
     for (settings, want) in [
         (
             json!({"QUORATE_DRAIN_MS": "soon"}),
@@ -150,7 +149,7 @@ async fn invalid_settings_are_rejected_before_a_pod_is_replaced() {
         for arguments in [&["preflight", "--replicas", "3"][..], &["reconcile", "--watch"]] {
             let mut command = api.command(arguments);
             command.env("QUORATE_REPLICA_SETTINGS", settings.to_string());
-            let log = finish(command, 2).await;
+            let log = expect_exit(command, 2).await;
             assert!(log.contains(want), "{log}");
         }
     }
@@ -162,18 +161,18 @@ async fn invalid_settings_are_rejected_before_a_pod_is_replaced() {
         "--replica-settings",
         &valid.to_string(),
     ];
-    finish(api.command(&preflight), 0).await;
-    assert!(api.changes().is_empty());
+    expect_exit(api.command(&preflight), 0).await;
+    assert!(api.deletions().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_quota_fails_the_check_and_shows_in_the_status() {
     let api = ApiServer::start().await;
-    api.apply(3, "new");
+    api.set_pods(3, "new");
     let replicas = Replicas::with_flags(3, &["--quota-backend-bytes", "100000"]);
-    finish(replicas.connect(api.command(&["reconcile"])), 0).await;
-    let check = || replicas.connect(api.command(&["reconcile", "--check"]));
-    finish(check(), 0).await;
+    expect_exit(replicas.add_seeds(api.command(&["reconcile"])), 0).await;
+    let check = || replicas.add_seeds(api.command(&["reconcile", "--check"]));
+    expect_exit(check(), 0).await;
 
     let endpoint = channel_endpoint(&replicas.client_address(), TIMEOUT).unwrap();
     let put = PutRequest {
@@ -183,19 +182,19 @@ async fn a_full_quota_fails_the_check_and_shows_in_the_status() {
     };
     let mut kv = KvClient::new(connect_lazy(&endpoint, Arc::new(Tcp)));
     kv.put(put).await.unwrap();
-    let log = finish(check(), 1).await;
+    let log = expect_exit(check(), 1).await;
     assert!(log.contains("reached the quota of 100000 bytes"), "{log}");
-    let status = run(replicas.connect(quorate(&["status"])));
+    let status = run(replicas.add_seeds(quorate(&["status"])));
     assert!(status.out.contains("puts are rejected"), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scale_down_without_a_leader_gives_up_and_deletes_nothing() {
     let api = ApiServer::start().await;
-    api.apply(5, "new");
+    api.set_pods(5, "new");
     let lone = Replicas::start(1);
     let mut command = api.command(&["preflight", "--replicas", "3", "--give-up-after-ms", "1s"]);
     command.args(["--seeds", &lone.client_address(), "--deadline-ms", "200"]);
-    let log = finish(command, 1).await;
-    assert!(log.contains("gave up") && api.changes().is_empty(), "{log}");
+    let log = expect_exit(command, 1).await;
+    assert!(log.contains("gave up") && api.deletions().is_empty(), "{log}");
 }

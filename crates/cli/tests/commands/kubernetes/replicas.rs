@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::test_cluster::{TIMEOUT, quorate, run};
 
-/// The replicas `q-0` and so on. The first three form the cluster.
+/// Replica processes named `q-0`, `q-1`, ... The first three form the cluster, and the others join it.
 pub(super) struct Replicas {
     pub(super) directory: TempDir,
     ports: Vec<u16>,
@@ -54,8 +54,7 @@ impl Replicas {
         }
     }
 
-    /// Replaces the cluster with an empty one at the same addresses.
-    pub(super) async fn replace(&mut self) {
+    pub(super) async fn wipe_and_restart(&mut self) {
         for mut process in self.processes.drain(..) {
             process.kill().await.unwrap();
         }
@@ -67,14 +66,13 @@ impl Replicas {
         format!("127.0.0.1:{}", self.ports[0])
     }
 
-    /// Adds the flags that make `command` connect to these replicas.
-    pub(super) fn connect(&self, mut command: Command) -> Command {
+    pub(super) fn add_seeds(&self, mut command: Command) -> Command {
         command.args(["--seeds", &self.client_address(), "--deadline-ms", "60000"]);
         command
     }
 
     pub(super) fn voters(&self) -> Vec<String> {
-        let listed = run(self.connect(quorate(&["member", "list", "--output", "json"])));
+        let listed = run(self.add_seeds(quorate(&["member", "list", "--output", "json"])));
         let members = listed
             .out
             .lines()
@@ -94,7 +92,7 @@ fn spawn(command: Command) -> Child {
 }
 
 /// Runs a command until it exits, checks its exit code, and returns its log.
-pub(super) async fn finish(command: Command, code: i32) -> String {
+pub(super) async fn expect_exit(command: Command, code: i32) -> String {
     let output = timeout(TIMEOUT, spawn(command).wait_with_output())
         .await
         .unwrap()
@@ -104,12 +102,12 @@ pub(super) async fn finish(command: Command, code: i32) -> String {
     log
 }
 
-pub(super) struct Running {
+pub(super) struct BackgroundCommand {
     pub(super) process: Child,
     log: Lines<BufReader<ChildStderr>>,
 }
 
-impl Running {
+impl BackgroundCommand {
     pub(super) fn start(command: Command) -> Self {
         let mut process = spawn(command);
         let log = BufReader::new(process.stderr.take().unwrap()).lines();

@@ -20,7 +20,7 @@ async fn a_reload_restarts_only_the_roles_that_changed() {
 }
 
 /// The TOML table of a role whose hooks record its starts and stops, and its supervisor's process id.
-fn table(role: &str, more: &str) -> String {
+fn role_table(role: &str, more: &str) -> String {
     format!(
         "[roles.{role}]
         on_active = 'echo on $QUORATE_ROLE >>events'
@@ -48,16 +48,16 @@ fn reload_on_sighup(scenario: &Scenario<'_>) {
     };
     let wait_for_count = |event: &str, expected| wait_for(event, || (count(event) == expected).then_some(()));
     write(&[
-        table("kept", "ttl = 8"),
-        table("changed", ""),
-        table("removed", ""),
+        role_table("kept", "ttl = 8"),
+        role_table("changed", ""),
+        role_table("removed", ""),
     ]);
     let mut a = start(scenario, &[]);
     for event in ["on kept", "on changed", "on removed"] {
         scenario.wait_for_event(event);
     }
 
-    for mistake in [String::new(), table("kept", "priorty = 1")] {
+    for mistake in [String::new(), role_table("kept", "priorty = 1")] {
         let errors = a.log().matches("keeping the current settings").count();
         write(&[mistake]);
         a.signal(Signal::HUP);
@@ -68,9 +68,9 @@ fn reload_on_sighup(scenario: &Scenario<'_>) {
     let check =
         "ttl = 8\npriority = 7\n[[roles.kept.check]]\ncommand = 'echo checked >>events'\ninterval = '1h'";
     write(&[
-        table("kept", check),
-        table("changed", "program = ['sleep', 600]"),
-        table("added", ""),
+        role_table("kept", check),
+        role_table("changed", "program = ['sleep', 600]"),
+        role_table("added", ""),
     ]);
     a.signal(Signal::HUP);
     for event in ["on added", "off removed", "checked"] {
@@ -101,14 +101,14 @@ fn reload_on_sighup(scenario: &Scenario<'_>) {
 /// The config file is replaced by a FIFO, so that the reload blocks the supervisor's loop.
 fn a_blocked_supervisor_stops_renewing(scenario: &Scenario<'_>) {
     let file = scenario.path("roles.toml");
-    fs::write(&file, table(scenario.role, "")).unwrap();
+    fs::write(&file, role_table(scenario.role, "")).unwrap();
     let a = start(scenario, &["--role", scenario.role]);
     scenario.wait_for_event("on blocked");
-    let _b = scenario.with_program("b", &[], "");
+    let _b = scenario.run_program("b", &[], "");
     fs::remove_file(&file).unwrap();
     assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
     a.signal(Signal::HUP);
-    scenario.wait_for_start("b", 0);
+    scenario.wait_for_first_start("b");
     scenario.wait_for_event("off blocked");
 }
 

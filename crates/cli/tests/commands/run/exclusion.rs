@@ -1,4 +1,4 @@
-//! Tests that `quorate run` never runs the program of a role (a service with one elected host) on two
+//! Tests that `quorate run` never runs the program of an active/standby service on two
 //! candidate hosts, whatever is killed or frozen. Each candidate has a supervisor process, and a watchdog
 //! process that starts and stops the program. `wait_for_start` fails if an earlier holder's process exists.
 
@@ -35,21 +35,21 @@ async fn the_old_holder_is_gone_before_the_next_one_starts() {
 }
 
 fn program_killed(scenario: &Scenario<'_>) {
-    let (a, first, _b) = scenario.pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
+    let (a, first, _b) = scenario.run_pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
     kill_process(first.program, Signal::KILL).unwrap();
     scenario.wait_for_start("b", first.token);
     a.wait_for_log("released the role");
 }
 
 fn supervisor_killed(scenario: &Scenario<'_>) {
-    let (a, first, _b) = scenario.pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
+    let (a, first, _b) = scenario.run_pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
     kill_process_group(first.program, Signal::STOP).unwrap();
     kill_process_group(a.pid(), Signal::KILL).unwrap();
     scenario.wait_for_start("b", first.token);
 }
 
 fn supervisor_frozen(scenario: &Scenario<'_>) {
-    let (a, first, b) = scenario.pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
+    let (a, first, b) = scenario.run_pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
     kill_process_group(a.pid(), Signal::STOP).unwrap();
     let second = scenario.wait_for_start("b", first.token);
     kill_process_group(a.pid(), Signal::CONT).unwrap();
@@ -60,7 +60,7 @@ fn supervisor_frozen(scenario: &Scenario<'_>) {
 
 /// Candidate b freezes between winning the role and starting its program, and thaws after c has taken over.
 fn frozen_before_the_start(scenario: &Scenario<'_>) {
-    let (a, first, b) = scenario.pair(&["--restart", "never"], "");
+    let (a, first, b) = scenario.run_pair(&["--restart", "never"], "");
     let pid = b.pid().as_raw_pid();
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
     let watchdog = Pid::from_raw(children.trim().parse().unwrap()).unwrap();
@@ -68,7 +68,7 @@ fn frozen_before_the_start(scenario: &Scenario<'_>) {
     a.signal(Signal::TERM);
     b.wait_for_log("acquired the role");
     b.signal(Signal::STOP);
-    let _c = scenario.with_program("c", &[], "");
+    let _c = scenario.run_program("c", &[], "");
     scenario.wait_for_start("c", first.token);
 
     // Ignore the error: if this thread was slow, the supervisor has already killed the frozen watchdog.
@@ -82,12 +82,17 @@ fn frozen_before_the_start(scenario: &Scenario<'_>) {
     b.signal(Signal::CONT);
     b.wait_for_log("released the role");
     assert!(!b.log().contains("INFO active"));
-    assert!(scenario.starts().iter().all(|start| start.candidate != "b"));
+    assert!(
+        scenario
+            .program_starts()
+            .iter()
+            .all(|start| start.candidate != "b")
+    );
 }
 
 fn watchdog_fails(scenario: &Scenario<'_>, signal: Signal) {
     let hook = ["--on-standby", "echo standby $QUORATE_FENCING_TOKEN >>events"];
-    let (mut a, first, _b) = scenario.pair(&[NO_STOP_TIMEOUT, &hook[..]].concat(), IGNORES_SIGTERM);
+    let (mut a, first, _b) = scenario.run_pair(&[NO_STOP_TIMEOUT, &hook[..]].concat(), IGNORES_SIGTERM);
     kill_process(first.watchdog, signal).unwrap();
     scenario.wait_for_start("b", first.token);
     assert!(
@@ -98,7 +103,7 @@ fn watchdog_fails(scenario: &Scenario<'_>, signal: Signal) {
 }
 
 fn both_killed(scenario: &Scenario<'_>) {
-    let (a, first, _b) = scenario.pair(NO_STOP_TIMEOUT, "trap '' TERM HUP; sleep 600 &");
+    let (a, first, _b) = scenario.run_pair(NO_STOP_TIMEOUT, "trap '' TERM HUP; sleep 600 &");
     // Freeze the supervisor first, so that neither it nor the watchdog can react to the other's death.
     a.signal(Signal::STOP);
     kill_process(first.watchdog, Signal::KILL).unwrap();
@@ -116,7 +121,7 @@ fn both_killed_under_a_daemon(scenario: &Scenario<'_>) {
         exec 9>>lock; flock 9; echo $PPID >watchdog.pid
         [ $UID = 0 ] && user='setpriv --reuid=65534'
         exec $user sh -c 'echo started; sleep 600 & wait' >>events"#;
-    let a = scenario.candidate("a", &["--", "bash", "-c", script]);
+    let a = scenario.run_candidate("a", &["--", "bash", "-c", script]);
     scenario.wait_for_event("escaped");
     scenario.wait_for_event("started");
     let pid = |file| Pid::from_raw(scenario.read(file).trim().parse().unwrap()).unwrap();
@@ -134,7 +139,7 @@ fn both_killed_under_a_daemon(scenario: &Scenario<'_>) {
 }
 
 fn revoked(scenario: &Scenario<'_>) {
-    let (_a, first, _b) = scenario.pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
+    let (_a, first, _b) = scenario.run_pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let client = scenario.cluster.local.client().unwrap();
@@ -147,8 +152,8 @@ fn revoked(scenario: &Scenario<'_>) {
 async fn the_program_stops_while_the_cluster_is_frozen_and_restarts_afterwards() {
     let cluster = TestCluster::start(1).await;
     let scenario = Scenario::new(&cluster, "silent");
-    let _a = scenario.with_program("a", NO_STOP_TIMEOUT, IGNORES_SIGTERM);
-    let first = scenario.wait_for_start("a", 0);
+    let _a = scenario.run_program("a", NO_STOP_TIMEOUT, IGNORES_SIGTERM);
+    let first = scenario.wait_for_first_start("a");
     let replica = &cluster.local.processes()[0];
     replica.pause().unwrap();
     wait_for("the program to end", || {

@@ -1,4 +1,4 @@
-//! Tests that `quorate run` gives a role (a service with one elected host) to a healthy candidate host.
+//! Tests that `quorate run` elects a healthy candidate host to hold a role, and so to run its service.
 
 use std::fs;
 use std::io::{self, Write};
@@ -36,9 +36,9 @@ fn host_check(scenario: &Scenario<'_>) {
         on_change,
     ];
     let flags = [&flags[..], &FAST_CHECKS, &["--preempt", "--preempt-delay", "0s"]].concat();
-    let mut a = scenario.with_program("a", &[&flags[..], &["--priority", "110"]].concat(), "");
-    let first = scenario.wait_for_start("a", 0);
-    let _b = scenario.with_program("b", &flags, "");
+    let mut a = scenario.run_program("a", &[&flags[..], &["--priority", "110"]].concat(), "");
+    let first = scenario.wait_for_first_start("a");
+    let _b = scenario.run_program("b", &flags, "");
     scenario.wait_for_event("a active");
     scenario.touch("down-a");
     let second = scenario.wait_for_start("b", first.token);
@@ -79,9 +79,9 @@ fn weight(scenario: &Scenario<'_>) {
         "0s",
     ];
     let flags = [&flags[..], &FAST_CHECKS].concat();
-    let _a = scenario.with_program("a", &[&flags[..], &["--priority", "110"]].concat(), "");
-    let first = scenario.wait_for_start("a", 0);
-    let _b = scenario.with_program("b", &flags, "");
+    let _a = scenario.run_program("a", &[&flags[..], &["--priority", "110"]].concat(), "");
+    let first = scenario.wait_for_first_start("a");
+    let _b = scenario.run_program("b", &flags, "");
     scenario.touch("down-a");
     let second = scenario.wait_for_start("b", first.token);
     scenario.touch("down-b");
@@ -107,28 +107,28 @@ fn failing_candidates_do_not_starve_a_healthy_one(scenario: &Scenario<'_>) {
             "-c",
             program,
         ];
-        let candidate = scenario.candidate(name, &flags);
+        let candidate = scenario.run_candidate(name, &flags);
         wait_for("a holder", || {
             let role = scenario.cluster.json(&["role", "show", scenario.role]);
             role["holder"].is_object().then_some(())
         });
         candidate
     });
-    let _c = scenario.with_program("c", &[], "");
+    let _c = scenario.run_program("c", &[], "");
     scenario.wait_for_standbys(2);
     scenario.touch("go");
-    scenario.wait_for_start("c", 0);
+    scenario.wait_for_first_start("c");
 }
 
 fn a_failing_preemptor_gives_the_role_back(scenario: &Scenario<'_>) {
     let flags = [&["--check", IS_UP, "--start-period", "1h"][..], &FAST_CHECKS].concat();
     let preempt = ["--priority", "110", "--preempt", "--preempt-delay", "0s"];
-    let a = scenario.with_program("a", &[&flags[..], &preempt].concat(), "");
+    let a = scenario.run_program("a", &[&flags[..], &preempt].concat(), "");
     a.wait_for_log("INFO active");
-    let _b = scenario.with_program("b", &flags, "");
+    let _b = scenario.run_program("b", &flags, "");
     scenario.wait_for_standbys(1);
     scenario.touch("down-a");
-    let second = scenario.wait_for_start("b", 0);
+    let second = scenario.wait_for_first_start("b");
     let third = scenario.wait_for_start("a", second.token);
     scenario.wait_for_start("b", third.token);
 }
@@ -150,16 +150,16 @@ fn stalled_log(scenario: &Scenario<'_>) {
     let mut command = scenario.command("a", &[&flags[..], &["--", "sleep", "600"]].concat());
     let mut a = KillOnDrop(command.stderr(writer).spawn().unwrap());
     scenario.wait_for_event("active");
-    let _b = scenario.with_program("b", &[], "");
+    let _b = scenario.run_program("b", &[], "");
     scenario.touch("down-a");
-    scenario.wait_for_start("b", 0);
+    scenario.wait_for_first_start("b");
     assert_eq!(wait_for("the exit", || a.0.try_wait().unwrap()).code(), Some(1));
 }
 
 /// The check's command must not be visible in `/proc/PID/cmdline` of `quorate run` or of the check's shell.
 fn command_lines(scenario: &Scenario<'_>) {
     let check = "cat /proc/$$/cmdline /proc/$PPID/cmdline >tmp && mv tmp lines # needle";
-    let a = scenario.candidate("a", &["--check", check, "--on-change", "true"]);
+    let a = scenario.run_candidate("a", &["--check", check, "--on-change", "true"]);
     a.wait_for_log("the check passes");
     let lines = scenario.read("lines");
     assert!(lines.contains("quorate run"), "{lines}");

@@ -1,6 +1,5 @@
-//! Tests of the hooks, the health check (`--check`) and the HTTP probe of `quorate run`. It elects one
-//! candidate host to hold a role, and runs `--on-active` when the host gains the role and `--on-standby` when
-//! it loses it.
+//! Tests of the hooks, health checks and HTTP probe of `quorate run`, which elects one candidate host to hold
+//! a role. A host runs `--on-active` when it gains the role, and `--on-standby` when it loses the role.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -10,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::scenario::{Candidate, Scenario, run_scenarios, wait_for};
-use crate::test_cluster::{args, run};
+use crate::test_cluster::{run, words};
 
 const ON_ACTIVE: &str = "echo active $QUORATE_CANDIDATE >>events";
 /// Records nothing at startup, when there is no fencing token yet.
@@ -44,7 +43,7 @@ async fn checks_decide_which_candidates_are_eligible() {
 fn slow_hook(scenario: &Scenario<'_>) {
     let on_standby = format!(r#"[ -z "$QUORATE_FENCING_TOKEN" ] || sleep 5; {ON_STANDBY}"#);
     let flags = ["--on-active", ON_ACTIVE, "--on-standby", &on_standby];
-    let (mut a, first, _b) = scenario.pair(&flags, "trap 'echo term >>events; exit' TERM");
+    let (mut a, first, _b) = scenario.run_pair(&flags, "trap 'echo term >>events; exit' TERM");
     a.signal(Signal::TERM);
     scenario.wait_for_start("b", first.token);
     let order = ["active a", "start a", "term", "standby a", "active b", "start b"];
@@ -57,7 +56,7 @@ fn slow_hook(scenario: &Scenario<'_>) {
 fn orphaned_hook(scenario: &Scenario<'_>) {
     let on_active = "sleep 600 & echo $! >daemon";
     let on_standby = "[ ! -e daemon ] || { kill $(cat daemon) && echo stopped the daemon >>events; }";
-    let a = scenario.candidate("a", &["--on-active", on_active, "--on-standby", on_standby]);
+    let a = scenario.run_candidate("a", &["--on-active", on_active, "--on-standby", on_standby]);
     a.wait_for_log("INFO active");
     a.signal(Signal::KILL);
     scenario.wait_for_event("stopped the daemon");
@@ -68,7 +67,7 @@ fn hooks_wait_for_daemons(scenario: &Scenario<'_>) {
     let hook =
         "if [ -e daemon ]; then kill $(cat daemon); while kill -0 $(cat daemon); do sleep 0.1; done; fi
         sleep 600 & echo $! >daemon";
-    let mut a = scenario.candidate(
+    let mut a = scenario.run_candidate(
         "a",
         &["--on-active", hook, "--on-standby", hook, "--restart", "never"],
     );
@@ -81,14 +80,14 @@ fn hooks_wait_for_daemons(scenario: &Scenario<'_>) {
 
 /// `quorate run` warns if stopping may take longer than `--stop-margin`, the time before the lease expires.
 fn margin_warning(scenario: &Scenario<'_>) {
-    let flags = args("--on-standby true --ttl 9s --stop-margin 6s --hook-timeout");
+    let flags = words("--on-standby true --ttl 9s --stop-margin 6s --hook-timeout");
     let cases: [(&str, &[&str], bool); 3] = [
         ("a", &["6s"], false),
         ("b", &["7s"], true),
         ("c", &["6s", "--", "sleep", "600"], true),
     ];
     for (name, more, is_warned) in cases {
-        let candidate = scenario.candidate(name, &[&flags[..], more].concat());
+        let candidate = scenario.run_candidate(name, &[&flags[..], more].concat());
         assert_eq!(
             candidate.log().contains("could run on two hosts"),
             is_warned,
@@ -98,7 +97,7 @@ fn margin_warning(scenario: &Scenario<'_>) {
 }
 
 fn failing_standby_hook(scenario: &Scenario<'_>) {
-    let (a, first, mut b) = scenario.pair(&["--on-standby", "test ! -e fail"], "");
+    let (a, first, mut b) = scenario.run_pair(&["--on-standby", "test ! -e fail"], "");
     scenario.touch("fail");
     let crashed = Instant::now();
     kill_process_group(first.program, Signal::KILL).unwrap();
@@ -123,10 +122,10 @@ fn hanging_active_hook(scenario: &Scenario<'_>) {
         "--restart",
         "never",
     ];
-    let mut a = scenario.with_program("a", &flags, "");
+    let mut a = scenario.run_program("a", &flags, "");
     assert_eq!(a.exit_code(), Some(1));
     assert!(a.log().contains("--on-active did not finish in 4s"));
-    assert!(scenario.starts().is_empty());
+    assert!(scenario.program_starts().is_empty());
 }
 
 fn startup(scenario: &Scenario<'_>) {
@@ -136,7 +135,7 @@ fn startup(scenario: &Scenario<'_>) {
 
     // A second `quorate run` with the same name must not run the standby hook, which would stop the service.
     let flags = ["--on-standby", "echo standby $QUORATE_FENCING_TOKEN. >>events"];
-    let _a = scenario.candidate("a", &flags);
+    let _a = scenario.run_candidate("a", &flags);
     let second = run(scenario.command("a", &flags));
     second.assert_failed(1, &flags);
     assert!(second.err.contains("another `quorate run`"), "{second:?}");
@@ -153,7 +152,7 @@ fn frozen_program(scenario: &Scenario<'_>) {
         "--check-failures",
         "1",
     ];
-    let (a, first, _b) = scenario.pair(&flags, "");
+    let (a, first, _b) = scenario.run_pair(&flags, "");
     a.wait_for_log("INFO active");
     kill_process_group(first.program, Signal::STOP).unwrap();
     scenario.touch("hang-a");
@@ -173,14 +172,14 @@ fn start_period(scenario: &Scenario<'_>) {
         "--restart",
         "never",
     ];
-    let (mut a, first, b) = scenario.pair(&flags, "");
+    let (mut a, first, b) = scenario.run_pair(&flags, "");
     wait_for("failed checks", || {
         (scenario.read("checks").len() > 5).then_some(())
     });
-    assert_eq!((probe(&a), probe(&b)), (503, 503));
+    assert_eq!((probe_status(&a), probe_status(&b)), (503, 503));
     scenario.touch("healthy");
-    wait_for("the probe to pass", || (probe(&a) == 200).then_some(()));
-    assert_eq!((scenario.starts().len(), probe(&b)), (1, 503));
+    wait_for("the probe to pass", || (probe_status(&a) == 200).then_some(()));
+    assert_eq!((scenario.program_starts().len(), probe_status(&b)), (1, 503));
 
     // The first success ended the start period.
     fs::remove_file(scenario.path("healthy")).unwrap();
@@ -197,18 +196,17 @@ fn standby_runs_the_check_too(scenario: &Scenario<'_>) {
         "100ms",
     ];
     let flags = [&check[..], &["--probe", "127.0.0.1:0"][..]].concat();
-    let a = scenario.candidate("a", &[&flags[..], &["--priority", "200"][..]].concat());
-    let b = scenario.candidate("b", &flags);
+    let a = scenario.run_candidate("a", &[&flags[..], &["--priority", "200"][..]].concat());
+    let b = scenario.run_candidate("b", &flags);
     scenario.touch("up-b");
-    wait_for("b to be active", || (probe(&b) == 200).then_some(()));
+    wait_for("b to be active", || (probe_status(&b) == 200).then_some(()));
     assert!(!a.log().contains("acquired the role"));
     fs::rename(scenario.path("up-b"), scenario.path("up-a")).unwrap();
-    wait_for("a to be active", || (probe(&a) == 200).then_some(()));
-    assert_eq!(probe(&b), 503);
+    wait_for("a to be active", || (probe_status(&a) == 200).then_some(()));
+    assert_eq!(probe_status(&b), 503);
 }
 
-/// The HTTP status of a candidate's probe.
-fn probe(candidate: &Candidate) -> u16 {
+fn probe_status(candidate: &Candidate) -> u16 {
     let log = candidate.log();
     let address = log
         .lines()

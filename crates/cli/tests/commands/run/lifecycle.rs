@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use super::scenario::{Scenario, run_scenarios, wait_for};
 use crate::auth::enable_auth;
-use crate::test_cluster::{TIMEOUT, TestCluster, args, run, run_quorate};
+use crate::test_cluster::{TIMEOUT, TestCluster, run, run_quorate, words};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signals_and_exit_codes_pass_through() {
@@ -42,7 +42,7 @@ fn exit_codes(scenario: &Scenario<'_>) {
 fn signals(scenario: &Scenario<'_>) {
     let traps = "trap 'echo reload >>events' HUP; trap 'exit 42' INT";
     // The shell's background children ignore SIGINT, and last until the timeout.
-    let (mut a, _, mut b) = scenario.pair(&["--stop-timeout", "3s"], traps);
+    let (mut a, _, mut b) = scenario.run_pair(&["--stop-timeout", "3s"], traps);
     b.signal(Signal::HUP);
     b.signal(Signal::TERM);
     assert_eq!(b.exit_code(), Some(0));
@@ -56,7 +56,7 @@ fn signals(scenario: &Scenario<'_>) {
 fn stop_timeout(scenario: &Scenario<'_>) {
     let child =
         "(trap 'sleep 0.2; echo flushed >>events' TERM; echo ready >>events; while :; do sleep 1; done) &";
-    let (mut a, first, _b) = scenario.pair(&["--stop-timeout", "5s"], child);
+    let (mut a, first, _b) = scenario.run_pair(&["--stop-timeout", "5s"], child);
     scenario.wait_for_event("ready");
     a.signal(Signal::TERM);
     scenario.wait_for_start("b", first.token);
@@ -66,7 +66,7 @@ fn stop_timeout(scenario: &Scenario<'_>) {
 
 fn backoff(scenario: &Scenario<'_>) {
     for (name, restart, program) in [("a", "on-failure", "false"), ("b", "always", "true")] {
-        let mut candidate = scenario.candidate(
+        let mut candidate = scenario.run_candidate(
             name,
             &["--restart", restart, "--backoff-max", "300ms", "--", program],
         );
@@ -85,9 +85,9 @@ fn backoff(scenario: &Scenario<'_>) {
 
 fn preemption(scenario: &Scenario<'_>) {
     let trap = "trap 'sleep 0.2; echo flushed >>events; exit' TERM";
-    let _a = scenario.with_program("a", &[], trap);
-    let first = scenario.wait_for_start("a", 0);
-    let b = scenario.with_program(
+    let _a = scenario.run_program("a", &[], trap);
+    let first = scenario.wait_for_first_start("a");
+    let b = scenario.run_program(
         "b",
         &["--priority", "110", "--preempt", "--preempt-delay", "1s"],
         "",
@@ -115,9 +115,9 @@ fn transfer(scenario: &Scenario<'_>) {
         assert_eq!(output.code, Some(0), "{output:?}");
         output.err
     };
-    let _a = scenario.with_program("a", &preempt("110"), "");
-    let first = scenario.wait_for_start("a", 0);
-    let _b = scenario.with_program("b", &preempt("90"), "");
+    let _a = scenario.run_program("a", &preempt("110"), "");
+    let first = scenario.wait_for_first_start("a");
+    let _b = scenario.run_program("b", &preempt("90"), "");
     scenario.wait_for_standbys(1);
     assert_eq!(transfer("b"), "");
     let second = scenario.wait_for_start("b", first.token);
@@ -126,7 +126,7 @@ fn transfer(scenario: &Scenario<'_>) {
     assert_eq!(role["holder"]["token"], second.token);
     assert!(role["candidates"][0]["preempt_after_ms"].is_null(), "{role}");
 
-    let _c = scenario.with_program(
+    let _c = scenario.run_program(
         "c",
         &["--priority", "120", "--preempt", "--preempt-delay", "1h"],
         "",
@@ -136,9 +136,9 @@ fn transfer(scenario: &Scenario<'_>) {
 }
 
 fn failing_preemptor_backs_off(scenario: &Scenario<'_>) {
-    let _a = scenario.with_program("a", &[], "");
-    scenario.wait_for_start("a", 0);
-    let b = scenario.candidate(
+    let _a = scenario.run_program("a", &[], "");
+    scenario.wait_for_first_start("a");
+    let b = scenario.run_candidate(
         "b",
         &[
             "--priority",
@@ -210,12 +210,12 @@ async fn a_new_password_in_the_file_does_not_stop_the_program() {
     let scenario = Scenario::new(&cluster, "password");
     fs::write(scenario.path("password"), "se:cret").unwrap();
     let login = ["--user", "root", "--password-file", "password"];
-    let _a = scenario.with_program(
+    let _a = scenario.run_program(
         "a",
         &[&login[..], &["--check", "echo >>checks", "--ttl", "8s"]].concat(),
         "",
     );
-    scenario.wait_for_start("a", 0);
+    scenario.wait_for_first_start("a");
 
     fs::write(scenario.path("password"), "new").unwrap();
     let mut auth = AuthClient::connect(format!("http://{address}")).await.unwrap();
@@ -236,22 +236,23 @@ async fn a_new_password_in_the_file_does_not_stop_the_program() {
     wait_for("more checks", || {
         (scenario.read("checks").len() > before + 10).then_some(())
     });
-    assert_eq!(scenario.starts().len(), 1);
+    assert_eq!(scenario.program_starts().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_leader_does_not_move_the_role() {
     let cluster = TestCluster::start(3).await;
     let scenario = Scenario::new(&cluster, "leader");
-    let (a, first, _b) = scenario.pair(&["--check", "echo >>checks", "--ttl", "8s"], "");
+    let (a, first, _b) = scenario.run_pair(&["--check", "echo >>checks", "--ttl", "8s"], "");
     let leader = cluster.local.ready(TIMEOUT).await.unwrap();
-    cluster.local.process_of(leader.node).unwrap().kill().unwrap();
+    let leader_process = cluster.local.process_by_node(leader.node).unwrap();
+    leader_process.kill().unwrap();
     // Ten checks take longer than the TTL, which is long so that a slow machine does not lose the role.
     let before = scenario.read("checks").len();
     wait_for("more checks", || {
         (scenario.read("checks").len() > before + 10).then_some(())
     });
-    assert_eq!(scenario.starts().len(), 1);
+    assert_eq!(scenario.program_starts().len(), 1);
     a.signal(Signal::TERM);
     scenario.wait_for_start("b", first.token);
 }
@@ -267,7 +268,7 @@ fn invalid_settings_are_reported_at_startup() {
             "prefix length from 1 to 32",
         ),
         (
-            &args("--vip 192.0.2.10 --vip 192.0.2.10/24 --interface x"),
+            &words("--vip 192.0.2.10 --vip 192.0.2.10/24 --interface x"),
             "given twice",
         ),
         (

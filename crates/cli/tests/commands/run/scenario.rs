@@ -16,7 +16,7 @@ use crate::test_cluster::{TIMEOUT, TestCluster, quorate};
 
 /// The first line of a test program. Child processes inherit the file lock, so the program logs `overlap` if
 /// any process of an earlier holder still exists, even a frozen one.
-const LOCK: &str = "exec 9>>lock; flock -n 9 || echo overlap >>events";
+const DETECT_OVERLAP: &str = "exec 9>>lock; flock -n 9 || echo overlap >>events";
 const RECORD_START: &str = r#"echo "start $QUORATE_CANDIDATE $QUORATE_FENCING_TOKEN $$ $PPID" >>events"#;
 
 /// A scenario's name, which is also the name of its role, and its test function.
@@ -54,9 +54,8 @@ pub(super) struct Scenario<'a> {
     directory: TempDir,
 }
 
-/// One start of a test program.
 #[derive(Debug, Clone)]
-pub(super) struct Start {
+pub(super) struct ProgramStart {
     pub(super) candidate: String,
     pub(super) token: u64,
     pub(super) program: Pid,
@@ -115,31 +114,32 @@ impl<'a> Scenario<'a> {
     }
 
     /// Starts a candidate, and waits until it has registered.
-    pub(super) fn candidate(&self, name: &str, arguments: &[&str]) -> Candidate {
+    pub(super) fn run_candidate(&self, name: &str, arguments: &[&str]) -> Candidate {
         let candidate = self.spawn(name, self.command(name, arguments));
         candidate.wait_for_log("registered as a candidate");
         candidate
     }
 
-    /// A candidate whose program runs `setup`, records its start, and idles.
-    pub(super) fn with_program(&self, name: &str, flags: &[&str], setup: &str) -> Candidate {
-        let script = format!("{LOCK}\n{setup}\n{RECORD_START}\nwhile :; do sleep 600 & wait $!; done");
-        self.candidate(name, &[flags, &["--", "sh", "-c", &script][..]].concat())
+    /// Starts a candidate whose program runs `setup`, records its start, and idles.
+    pub(super) fn run_program(&self, name: &str, flags: &[&str], setup: &str) -> Candidate {
+        let script =
+            format!("{DETECT_OVERLAP}\n{setup}\n{RECORD_START}\nwhile :; do sleep 600 & wait $!; done");
+        self.run_candidate(name, &[flags, &["--", "sh", "-c", &script][..]].concat())
     }
 
     /// Starts two candidates. Returns the holder `a`, the start of its program, and the standby `b`.
-    pub(super) fn pair(&self, flags: &[&str], setup: &str) -> (Candidate, Start, Candidate) {
-        let holder = self.with_program("a", flags, setup);
-        let start = self.wait_for_start("a", 0);
-        (holder, start, self.with_program("b", flags, setup))
+    pub(super) fn run_pair(&self, flags: &[&str], setup: &str) -> (Candidate, ProgramStart, Candidate) {
+        let holder = self.run_program("a", flags, setup);
+        let start = self.wait_for_first_start("a");
+        (holder, start, self.run_program("b", flags, setup))
     }
 
-    pub(super) fn starts(&self) -> Vec<Start> {
+    pub(super) fn program_starts(&self) -> Vec<ProgramStart> {
         let events = self.read("events");
         assert!(!events.contains("overlap"), "two holders at once");
         let pid = |text: &str| Pid::from_raw(text.parse().unwrap()).unwrap();
         let parse = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
-            ["start", candidate, token, program, watchdog] => Some(Start {
+            ["start", candidate, token, program, watchdog] => Some(ProgramStart {
                 candidate: candidate.to_owned(),
                 token: token.parse().unwrap(),
                 program: pid(program),
@@ -150,11 +150,15 @@ impl<'a> Scenario<'a> {
         events.lines().filter_map(parse).collect()
     }
 
-    /// Waits until `candidate` starts its program with a fencing token above `after`.
-    pub(super) fn wait_for_start(&self, candidate: &str, after: u64) -> Start {
+    pub(super) fn wait_for_first_start(&self, candidate: &str) -> ProgramStart {
+        self.wait_for_start(candidate, 0)
+    }
+
+    /// Waits until `candidate` starts its program with a fencing token above `old_token`.
+    pub(super) fn wait_for_start(&self, candidate: &str, old_token: u64) -> ProgramStart {
         wait_for(&format!("the start of {candidate}"), || {
-            let mut starts = self.starts().into_iter();
-            starts.find(|start| start.candidate == candidate && start.token > after)
+            let mut starts = self.program_starts().into_iter();
+            starts.find(|start| start.candidate == candidate && start.token > old_token)
         })
     }
 
@@ -178,7 +182,7 @@ impl Drop for Scenario<'_> {
     }
 }
 
-/// A `quorate run` process (the supervisor), killed on drop. Its child, the watchdog, then stops the program.
+/// A `quorate run` process, killed on drop. Its child process, the watchdog, then stops the program.
 pub(super) struct Candidate {
     child: Child,
     log: PathBuf,

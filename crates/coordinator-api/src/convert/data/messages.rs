@@ -6,15 +6,15 @@ use quorate_coordinator::{
 };
 
 use crate::convert::Malformed;
-use crate::convert::proto::{IntoProto, enums, messages};
+use crate::convert::proto::{IntoProto, proto_enums, proto_messages};
 
-enums! {
+proto_enums! {
     SegmentState <=> v1::SegmentState { Growing, Sealed, Flushing, Flushed, Dropped }
     BinlogKind <=> v1::BinlogKind { Insert, Delete, Statistics }
     ChannelState <=> v1::ChannelState { ToWatch, Watched, ToRelease }
 }
 
-messages! {
+proto_messages! {
     self; // Names the converted value. Fields before a `;` are copied under the same name.
 
     Segment => v1::Segment {
@@ -23,13 +23,12 @@ messages! {
         partition_id: self.partition,
         deleted_rows: self.deleted_rows(),
         created_at_ms: self.created_at,
-        since_ms: self.since,
+        since_ms: self.state_changed_at,
         assigned_until_ms: self.assigned_until,
         binlogs: binlogs(&self),
     }
     Segment => v1::SegmentDetails { shard, rows, bytes; partition_id: self.partition }
-    // Rows reserved in a segment. `wanted` is the index of the entry in the request that asked for them.
-    AssignedRows => v1::AssignedRows { wanted, rows; segment_id: self.segment }
+    AssignedRows => v1::AssignedRows { rows; wanted: self.request_index, segment_id: self.segment }
     Checkpoint => v1::Checkpoint {
         timestamp;
         message_id: self.message_id.to_vec(), moved_at_ms: self.moved_at,

@@ -8,14 +8,14 @@ use quorate_machine::Rejection;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use crate::convert::proto::{IntoProto, ProtoEnum};
-use crate::convert::read::reads;
-use crate::convert::{Malformed, count, page};
+use crate::convert::read::impl_reads;
+use crate::convert::{Malformed, check_count, page};
 
-reads! {
+impl_reads! {
     self, image; // Names the request and the read-only view of the state for the handlers below.
 
     GetFlushStateRequest -> GetFlushStateResponse {
-        check count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_COMMAND_MAX);
+        check check_count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_COMMAND_MAX);
         check check_flush_target(self);
         let collection = (self.collection_id != 0).then_some(CollectionId(self.collection_id));
         let segments = self.segment_ids.iter().copied().map(SegmentId).collect::<Vec<_>>();
@@ -23,7 +23,7 @@ reads! {
     }
 
     GetSegmentInfoRequest -> GetSegmentInfoResponse {
-        check count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_COMMAND_MAX);
+        check check_count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_COMMAND_MAX);
         let collection = CollectionId(self.collection_id);
         let find = |segment| {
             let found = image.segment(collection, segment).map(Segment::into_proto);
@@ -67,7 +67,7 @@ reads! {
         let channel = image.channel(collection, shard)?.into_proto();
         let is_first_page = self.page.as_ref().is_none_or(|page| page.token.is_empty());
         let unflushed = if is_first_page {
-            image.open_segments(collection, shard).map(Segment::into_proto).collect()
+            image.unflushed_segments(collection, shard).map(Segment::into_proto).collect()
         } else {
             Vec::new()
         };
@@ -95,7 +95,7 @@ fn check_flush_target(request: &v1::GetFlushStateRequest) -> Result<(), Malforme
 }
 
 fn states(numbers: &[i32]) -> Result<Vec<SegmentState>, Malformed> {
-    count("states", numbers.len(), SegmentState::ALL.len())?;
+    check_count("states", numbers.len(), SegmentState::ALL.len())?;
     let state = |number: &i32| {
         let state = SegmentState::optional("states", *number)?;
         state.ok_or_else(|| Malformed::new("states", "contains an unspecified state"))

@@ -1,9 +1,13 @@
-//! Tests schema validation. A `..Stray` rule rejects a parameter that does not apply to the field's type.
+//! Tests schema validation.
 
 use super::*;
 
 /// A test case: its name, the fields, and the expected invalid field and rule.
-type Case = (&'static str, Vec<Field>, Result<(), (&'static str, SchemaRule)>);
+type Case = (
+    &'static str,
+    Vec<Field>,
+    Result<(), (&'static str, SchemaViolation)>,
+);
 
 fn id() -> Field {
     let mut field = Field::new("id", DataType::Int64);
@@ -23,7 +27,7 @@ fn field(data_type: DataType, change: impl Fn(&mut Field)) -> Field {
     field
 }
 
-fn check(fields: Vec<Field>) -> Result<(), (String, SchemaRule)> {
+fn check(fields: Vec<Field>) -> Result<(), (String, SchemaViolation)> {
     let schema = Schema {
         fields,
         dynamic_fields: false,
@@ -36,7 +40,7 @@ fn check(fields: Vec<Field>) -> Result<(), (String, SchemaRule)> {
 
 #[test]
 fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
-    use SchemaRule as Rule;
+    use SchemaViolation as Rule;
     let vectors = |count: usize| (0..count).map(|n| vector(&format!("v{n}")));
     let many = (0..FIELDS_MAX).map(|n| Field::new(format!("f{n}"), DataType::Bool));
     let cases: Vec<Case> = vec![
@@ -120,7 +124,7 @@ fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
 
 #[test]
 fn a_partition_key_is_one_int64_or_varchar_other_than_the_primary_key() {
-    use SchemaRule as Rule;
+    use SchemaViolation as Rule;
     let cases: Vec<Case> = vec![
         (
             "int64 partition key",
@@ -176,7 +180,7 @@ fn a_partition_key_is_one_int64_or_varchar_other_than_the_primary_key() {
 #[test]
 fn fields_have_exactly_the_parameters_that_their_type_needs() {
     use DataType as T;
-    use SchemaRule as Rule;
+    use SchemaViolation as Rule;
     let cases: Vec<(&str, Field, Option<Rule>)> = vec![
         (
             "smallest vector",
@@ -223,12 +227,12 @@ fn fields_have_exactly_the_parameters_that_their_type_needs() {
         (
             "sparse with dimension",
             field(T::SparseFloatVector, |f| f.dimension = 8),
-            Some(Rule::DimensionStray),
+            Some(Rule::DimensionNotAllowed),
         ),
         (
             "bool with dimension",
             field(T::Bool, |f| f.dimension = 8),
-            Some(Rule::DimensionStray),
+            Some(Rule::DimensionNotAllowed),
         ),
         (
             "nullable vector",
@@ -249,7 +253,7 @@ fn fields_have_exactly_the_parameters_that_their_type_needs() {
         (
             "int with length",
             field(T::Int32, |f| f.max_length = 1),
-            Some(Rule::MaxLengthStray),
+            Some(Rule::MaxLengthNotAllowed),
         ),
         ("json may be null", field(T::Json, |f| f.nullable = true), None),
         (
@@ -307,12 +311,12 @@ fn fields_have_exactly_the_parameters_that_their_type_needs() {
         (
             "bool with elements",
             field(T::Bool, |f| f.element_type = Some(T::Bool)),
-            Some(Rule::ElementTypeStray),
+            Some(Rule::ElementTypeNotAllowed),
         ),
         (
             "bool with capacity",
             field(T::Bool, |f| f.max_capacity = 1),
-            Some(Rule::MaxCapacityStray),
+            Some(Rule::MaxCapacityNotAllowed),
         ),
         (
             "long description",
@@ -330,7 +334,7 @@ fn fields_have_exactly_the_parameters_that_their_type_needs() {
 fn default_values_fit_their_field() {
     use DataType as T;
     use DefaultValue as D;
-    use SchemaRule as Rule;
+    use SchemaViolation as Rule;
     let cases = [
         (T::Bool, D::Bool(true), None),
         (T::Int8, D::Int(-128), None),

@@ -1,11 +1,11 @@
 //! Tests single segment commands. A case has a name, setup commands, the command and the expected outcome.
 //! `setup()` creates collection 2 with two shards and segments of 8,192 rows, and a data node (session 4)
 //! that is assigned shard 0. `A` and `B` are the segment ids 5 and 6. `report` takes a segment, a checkpoint,
-//! binlogs and a new state; `gone` lists the reported segments that the shard does not have.
+//! binlogs and a new state; `missing` lists the reported segments that the shard does not have.
 
 use super::*;
-use crate::fixture::check_with_assignments as check;
-use crate::fixture::{drop_named, format_outcome};
+use crate::fixture::check_cases_with_assignments as check_cases;
+use crate::fixture::{drop_collection, format_outcome};
 
 #[test]
 fn space_is_reserved_for_rows() {
@@ -16,23 +16,23 @@ fn space_is_reserved_for_rows() {
         rows: 1,
     };
     let many = |count| vec![row_request(0, 1); count];
-    check(vec![
+    check_cases(vec![
         (
             "each shard's first reservation creates a segment",
             setup(),
             reserve([row_request(0, 10), row_request(1, 5), row_request(0, 1)]),
-            "Data(Assigned { until: LogTime(2004), rows: [\
-             AssignedRows { wanted: 0, segment: SegmentId(5), rows: 10 }, \
-             AssignedRows { wanted: 1, segment: SegmentId(6), rows: 5 }, \
-             AssignedRows { wanted: 2, segment: SegmentId(5), rows: 1 }] })",
+            "Data(Assigned { expires_at: LogTime(2004), rows: [\
+             AssignedRows { request_index: 0, segment: SegmentId(5), rows: 10 }, \
+             AssignedRows { request_index: 1, segment: SegmentId(6), rows: 5 }, \
+             AssignedRows { request_index: 2, segment: SegmentId(5), rows: 1 }] })",
         ),
         (
             "rows that do not fit go into a new segment",
             setup_then([reserve([row_request(0, 8_000)])]),
             reserve([row_request(0, 200)]),
-            "Data(Assigned { until: LogTime(2005), rows: [\
-             AssignedRows { wanted: 0, segment: SegmentId(5), rows: 192 }, \
-             AssignedRows { wanted: 0, segment: SegmentId(6), rows: 8 }] })",
+            "Data(Assigned { expires_at: LogTime(2005), rows: [\
+             AssignedRows { request_index: 0, segment: SegmentId(5), rows: 192 }, \
+             AssignedRows { request_index: 0, segment: SegmentId(6), rows: 8 }] })",
         ),
         (
             "unknown collections, partitions and shards get nothing",
@@ -43,8 +43,8 @@ fn space_is_reserved_for_rows() {
                 row_in(2, 3, 2),
                 row_request(0, 1),
             ]),
-            "Data(Assigned { until: LogTime(2004), rows: [\
-             AssignedRows { wanted: 3, segment: SegmentId(5), rows: 1 }] })",
+            "Data(Assigned { expires_at: LogTime(2004), rows: [\
+             AssignedRows { request_index: 3, segment: SegmentId(5), rows: 1 }] })",
         ),
         (
             "no rows",
@@ -69,18 +69,18 @@ fn space_is_reserved_for_rows() {
 
 #[test]
 fn flush_seals_segments() {
-    check(vec![
+    check_cases(vec![
         (
             "all segments of a collection",
             setup_then([reserve([row_request(0, 1), row_request(1, 1)])]),
             flush(&[]),
-            "Data(Flushing { until: SegmentId(6) })",
+            "Data(Flushing { max_segment_id: SegmentId(6) })",
         ),
         (
             "an already sealed segment",
             setup_then([reserve([row_request(0, 1)]), flush(&[A])]),
             flush(&[A]),
-            "Data(Flushing { until: SegmentId(5) })",
+            "Data(Flushing { max_segment_id: SegmentId(5) })",
         ),
         (
             "a missing segment",
@@ -90,7 +90,7 @@ fn flush_seals_segments() {
         ),
         (
             "a dropped collection",
-            setup_then([drop_named("books")]),
+            setup_then([drop_collection("books")]),
             flush(&[]),
             "there is no collection with id 2",
         ),
@@ -104,7 +104,7 @@ fn flush_seals_segments() {
             "all collections",
             setup(),
             Command::Data(DataCommand::FlushAll),
-            "Data(Flushing { until: SegmentId(4) })",
+            "Data(Flushing { max_segment_id: SegmentId(4) })",
         ),
     ]);
 }
@@ -121,12 +121,12 @@ fn only_the_channel_holder_can_report_on_its_segments() {
     without_id.binlogs[0].id = 0;
     let mut too_wide = rows();
     too_wide.binlogs[0].files = vec![too_wide.binlogs[0].files[0]; 73];
-    check(vec![
+    check_cases(vec![
         (
             "the channel's holder",
             growing(),
             save(rows()),
-            "Data(Saved { gone: [] })",
+            "Data(Saved { missing: [] })",
         ),
         (
             "a channel that the worker does not hold",
@@ -138,7 +138,7 @@ fn only_the_channel_holder_can_report_on_its_segments() {
             "a segment of another shard",
             growing(),
             save(report(B, 9, &[binlog(50, 10)], None)),
-            "Data(Saved { gone: [SegmentId(6)] })",
+            "Data(Saved { missing: [SegmentId(6)] })",
         ),
         (
             "the wrong session epoch",
@@ -156,17 +156,17 @@ fn only_the_channel_holder_can_report_on_its_segments() {
             "a restarted worker's new session",
             concat(growing(), vec![data_node("d")]),
             save_as(LeaseId(7), Epoch(2), 0, rows()),
-            "Data(Saved { gone: [] })",
+            "Data(Saved { missing: [] })",
         ),
         (
             "a dropped segment",
             concat(growing(), vec![drop_segments(&[A])]),
             save(rows()),
-            "Data(Saved { gone: [SegmentId(5)] })",
+            "Data(Saved { missing: [SegmentId(5)] })",
         ),
         (
             "a segment of a dropped collection",
-            concat(growing(), vec![drop_named("books")]),
+            concat(growing(), vec![drop_collection("books")]),
             save(rows()),
             "there is no collection with id 2",
         ),

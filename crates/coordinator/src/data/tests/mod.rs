@@ -17,7 +17,7 @@ use crate::object_id::{CollectionId, LeaseId, PartitionId, SegmentId, WorkerId};
 use crate::segment_state::SegmentState;
 use crate::session::WorkerKind;
 use crate::work::command::{WorkCommand, WorkMove};
-use crate::work::item::Work;
+use crate::work::item::WorkItemId;
 use crate::work::job::Job;
 
 /// The collection, its partition and the worker's session that [`setup`] creates.
@@ -29,7 +29,7 @@ const EPOCH: Epoch = Epoch(1);
 const A: SegmentId = SegmentId(5);
 const B: SegmentId = SegmentId(6);
 /// A log time at which the reservations of the first entries have expired.
-const LATER: u64 = 5_000;
+const AFTER_EXPIRY_MS: u64 = 5_000;
 
 fn data_node(name: &str) -> Command {
     let mut worker = worker(name);
@@ -42,7 +42,7 @@ fn data_node(name: &str) -> Command {
 
 fn assign_channel(shard: u32, to: u64) -> Command {
     let collection = BOOKS;
-    let work = Work::DataChannel { collection, shard };
+    let work = WorkItemId::DataChannel { collection, shard };
     let (from, to) = (None, WorkerId(to));
     let moves = vec![WorkMove { work, from, to }];
     Command::Work(WorkCommand::Assign { moves })
@@ -150,7 +150,7 @@ fn allocate(count: u64) -> Command {
 
 /// The state after applying the setup and `commands`.
 fn state_after(commands: impl IntoIterator<Item = Command>) -> TestState {
-    let mut state = TestState::at_level(feature::WORK);
+    let mut state = TestState::at_feature_level(feature::WORK);
     for command in setup_then(commands) {
         state.apply(&command).expect("accepted");
     }
@@ -165,7 +165,7 @@ fn flushed_state() -> TestState {
         for (log_time, command) in [
             (0, reserve([row_request(0, 10)])),
             (0, flush(&[])),
-            (LATER * id.0, save(written)),
+            (AFTER_EXPIRY_MS * id.0, save(written)),
         ] {
             state.apply_at(log_time, &command).expect("accepted");
         }

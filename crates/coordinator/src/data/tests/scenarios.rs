@@ -5,13 +5,13 @@
 use bytes::Bytes;
 use quorate_state::Value;
 use quorate_types::LogTime;
-use quorate_types::limits::{DROPPED_SEGMENT_MS, SEGMENT_AGE_MS_MAX};
+use quorate_types::limits::{DROPPED_SEGMENT_TTL_MS, SEGMENT_AGE_MS_MAX};
 
 use super::*;
 use crate::command::{DropCollection, DropPartition};
 use crate::data::command::{CheckpointUpdate, DataReply};
 use crate::data::segment::Segment;
-use crate::fixture::{create_partition, drop_named, format_outcome};
+use crate::fixture::{create_partition, drop_collection, format_outcome};
 use crate::reply::CoordinatorReply as Reply;
 
 #[test]
@@ -25,7 +25,7 @@ fn rows_are_counted_once_however_often_they_are_reported() {
     assert_eq!(segments(&state), ["5 growing 15"]);
     state.apply(&flush(&[])).expect("sealed");
     let last = save(report(A, 20, &[binlog(52, 1)], Some(SegmentState::Flushed)));
-    for log_time in [LATER, LATER + 1] {
+    for log_time in [AFTER_EXPIRY_MS, AFTER_EXPIRY_MS + 1] {
         state
             .apply_at(log_time, &last)
             .expect("a repeated flush is accepted");
@@ -71,7 +71,7 @@ fn sealing_increments_the_generation_of_the_channel_assignment() {
 fn empty_segment_is_dropped_when_it_is_flushed() {
     let mut state = state_after([reserve([row_request(0, 30)]), flush(&[])]);
     let done = save(report(A, 9, &[], Some(SegmentState::Flushed)));
-    state.apply_at(LATER, &done).expect("flushed");
+    state.apply_at(AFTER_EXPIRY_MS, &done).expect("flushed");
     assert_eq!(segments(&state), ["5 dropped 0"]);
 }
 
@@ -137,7 +137,7 @@ fn checkpoints_only_move_forward() {
     );
     let rejection = format_outcome(state.apply(&update(vec![checkpoint_at(0, 9, ""); 257])));
     assert_eq!(rejection, "the parameter channels has more than 256 entries");
-    state.apply(&drop_named("books")).expect("dropped");
+    state.apply(&drop_collection("books")).expect("dropped");
 }
 
 #[test]
@@ -158,7 +158,10 @@ fn dropped_segments_are_purged_after_their_retention_time() {
     );
     let purge = Command::Data(DataCommand::PurgeSegments);
     let now = state.image().log_time().0;
-    for (at, want) in [(now + DROPPED_SEGMENT_MS - 1, 0), (now + DROPPED_SEGMENT_MS, 1)] {
+    for (at, want) in [
+        (now + DROPPED_SEGMENT_TTL_MS - 1, 0),
+        (now + DROPPED_SEGMENT_TTL_MS, 1),
+    ] {
         let has_any = state.image().has_segments_to_purge(LogTime(at));
         assert_eq!(has_any, want == 1);
         let outcome = state.apply_at(at, &purge);
@@ -186,13 +189,13 @@ fn segments_of_a_dropped_partition_or_collection_are_dropped_by_a_background_job
         ..DropPartition::default()
     });
     state.apply(&dropped).expect("dropped");
-    let no_reservation = "Data(Assigned { until: LogTime(42000), rows: [] })";
+    let no_reservation = "Data(Assigned { expires_at: LogTime(42000), rows: [] })";
     assert_eq!(format_outcome(state.apply(&reserve([rows]))), no_reservation);
     run_jobs(&mut state);
     assert_eq!(segments(&state), ["7 flushed 10", "8 flushed 10", "10 dropped 0"]);
 
     state.apply(&reserve([row_request(0, 5)])).expect("a reservation");
-    state.apply(&drop_named("books")).expect("dropped");
+    state.apply(&drop_collection("books")).expect("dropped");
     run_jobs(&mut state);
     let image = state.image();
     for id in [7, 8, 10, 11] {
@@ -241,14 +244,14 @@ fn large_flush_seals_its_segments_by_a_background_job() {
     };
     for command in [flush(&[]), Command::Data(DataCommand::FlushAll)] {
         assert_eq!(growing(&state), 260);
-        let Ok(Reply::Data(DataReply::Flushing { until: max_id })) = state.apply(&command) else {
+        let Ok(Reply::Data(DataReply::Flushing { max_segment_id })) = state.apply(&command) else {
             panic!("the flush was not accepted");
         };
         run_jobs(&mut state);
         assert_eq!(growing(&state), 0);
         let image = state.image();
-        assert_eq!(image.is_flushed(Some(BOOKS), &[], max_id), Ok(false));
-        assert_eq!(image.is_flushed(None, &[], max_id), Ok(false));
+        assert_eq!(image.is_flushed(Some(BOOKS), &[], max_segment_id), Ok(false));
+        assert_eq!(image.is_flushed(None, &[], max_segment_id), Ok(false));
         assert_eq!(image.is_flushed(None, &[], SegmentId(10)), Ok(true));
         for wanted in wanted.chunks(100) {
             state.apply(&reserve(wanted.to_vec())).expect("a reservation");
@@ -291,7 +294,10 @@ fn channels_and_segments_can_be_listed_and_filtered() {
             .is_err()
     );
 
-    let open: Vec<_> = image.open_segments(BOOKS, 1).map(|segment| segment.id).collect();
+    let open: Vec<_> = image
+        .unflushed_segments(BOOKS, 1)
+        .map(|segment| segment.id)
+        .collect();
     assert_eq!(open, [B]);
     let rejection = image.channel(BOOKS, 2).expect_err("no such shard");
     assert_eq!(rejection.to_string(), "collection 2 has no shard 2");

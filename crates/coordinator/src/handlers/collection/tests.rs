@@ -1,5 +1,5 @@
-//! Tests of creating, altering, renaming and dropping collections. `check` runs cases of (label, setup
-//! commands, command under test, expected reply or error). `keyed_schema` has a partition key.
+//! Tests of creating, altering, renaming and dropping collections. A case is (label, setup commands, command
+//! under test, expected reply or error).
 
 use quorate_state::PageRequest;
 
@@ -7,8 +7,8 @@ use super::*;
 use crate::catalog::collection::ConsistencyLevel;
 use crate::command::{CoordinatorCommand as Command, CreateAlias};
 use crate::fixture::{
-    TestState, check, create, create_alias, create_database, create_partition, create_with, drop_named,
-    format_outcome, keyed_schema,
+    TestState, check_cases, create, create_alias, create_database, create_partition, create_with,
+    drop_collection, format_outcome, partition_key_schema,
 };
 
 fn rename(from: (&str, &str), to: (&str, &str)) -> Command {
@@ -27,7 +27,7 @@ fn repeated_create_succeeds_only_with_the_same_definition() {
     let exists = "collection \"books\" already exists in database \"default\" with a different definition";
     let books = || vec![create("books")];
     let books_with = |change: fn(&mut CreateCollection)| create_with("books", change);
-    check(vec![
+    check_cases(vec![
         ("new", vec![], create("books"), created),
         ("identical create", books(), create("books"), created),
         (
@@ -85,11 +85,11 @@ fn repeated_create_succeeds_only_with_the_same_definition() {
 fn sizes_are_checked() {
     let keyed = |partitions| {
         create_with("k", move |create| {
-            create.schema = keyed_schema();
+            create.schema = partition_key_schema();
             create.partitions = partitions;
         })
     };
-    check(vec![
+    check_cases(vec![
         (
             "too many shards",
             vec![],
@@ -113,13 +113,13 @@ fn sizes_are_checked() {
             (0..15)
                 .map(|n| {
                     create_with(&format!("c{n}"), |create| {
-                        create.schema = keyed_schema();
+                        create.schema = partition_key_schema();
                         create.partitions = 4096;
                     })
                 })
                 .collect(),
             create_with("c", |create| {
-                create.schema = keyed_schema();
+                create.schema = partition_key_schema();
                 (create.partitions, create.shards) = (4096, 2);
             }),
             "the sum of shards times partitions over all collections would exceed the limit of 65536; drop some first or use fewer",
@@ -138,14 +138,14 @@ fn a_full_catalog_rejects_collections_and_partitions_until_a_drop() {
         state.apply(&create_partition("c0", "p")),
         Err(Rejection::CapacityLimit)
     );
-    assert!(state.apply(&drop_named("c1")).is_ok());
+    assert!(state.apply(&drop_collection("c1")).is_ok());
     assert!(state.apply(&create("more")).is_ok());
 }
 
 #[test]
 fn a_partition_key_creates_16_partitions_by_default() {
     let mut state = TestState::new();
-    let keyed = create_with("k", |create| create.schema = keyed_schema());
+    let keyed = create_with("k", |create| create.schema = partition_key_schema());
     assert!(state.apply(&keyed).is_ok());
     let image = state.image();
     let partitions = image
@@ -162,7 +162,7 @@ fn a_partition_key_creates_16_partitions_by_default() {
     );
     assert!(state.apply(&keyed).is_ok(), "an identical create succeeds");
     let fewer = create_with("k", |create| {
-        create.schema = keyed_schema();
+        create.schema = partition_key_schema();
         create.partitions = 8;
     });
     assert!(
@@ -174,17 +174,17 @@ fn a_partition_key_creates_16_partitions_by_default() {
 #[test]
 fn drop_is_rejected_through_an_alias_or_while_aliases_exist() {
     let aliased = || vec![create("books"), create_alias("b", "books")];
-    check(vec![
+    check_cases(vec![
         (
             "an existing collection",
             vec![create("books"), create_partition("books", "p")],
-            drop_named("books"),
+            drop_collection("books"),
             "CollectionDropped { existed: true }",
         ),
         (
             "a missing collection",
             vec![],
-            drop_named("books"),
+            drop_collection("books"),
             "CollectionDropped { existed: false }",
         ),
         (
@@ -199,13 +199,13 @@ fn drop_is_rejected_through_an_alias_or_while_aliases_exist() {
         (
             "the collection is named by its alias",
             aliased(),
-            drop_named("b"),
+            drop_collection("b"),
             "collection \"b\" in database \"default\": the name is an alias; use the collection's own name",
         ),
         (
             "the collection has aliases",
             aliased(),
-            drop_named("books"),
+            drop_collection("books"),
             "collection \"books\" in database \"default\": aliases point at the collection; drop or alter them \
              first",
         ),
@@ -218,7 +218,7 @@ fn a_collection_that_is_created_again_has_a_new_id_and_no_leftovers() {
     for command in [
         create("books"),
         create_partition("books", "p"),
-        drop_named("books"),
+        drop_collection("books"),
         create("books"),
     ] {
         assert!(state.apply(&command).is_ok());
@@ -237,7 +237,7 @@ fn a_collection_that_is_created_again_has_a_new_id_and_no_leftovers() {
 fn rename_needs_a_valid_unused_name_and_respects_aliases() {
     let setup = || vec![create("books"), create("films"), create_database("db")];
     let aliased = || vec![create("books"), create_alias("b", "books"), create_database("db")];
-    check(vec![
+    check_cases(vec![
         (
             "another name",
             setup(),
@@ -319,7 +319,7 @@ fn altering_changes_properties_and_description() {
         Command::AlterCollection(alter)
     };
     let books = || vec![create("books")];
-    check(vec![
+    check_cases(vec![
         ("no change", books(), alter(|_| ()), "CollectionAltered"),
         (
             "a description",

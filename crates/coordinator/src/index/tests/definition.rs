@@ -1,8 +1,8 @@
-//! Table tests of creating, altering and dropping indexes. `check` runs cases of (label, setup commands,
-//! command under test, expected reply or error). The indexed field is called `vector`.
+//! Table-driven tests of creating, altering and dropping indexes. A case is (label, setup commands, command
+//! under test, expected reply or error). The indexed field is called `vector`.
 
 use super::*;
-use crate::fixture::check_with_assignments as check;
+use crate::fixture::check_cases_with_assignments as check_cases;
 use crate::fixture::create_alias;
 use crate::index::rules::MetricType;
 
@@ -20,7 +20,7 @@ fn field_has_one_index_and_create_is_idempotent() {
     let no_index = "there is no index \"v\" in collection \"books\"";
     let needs_rebuild =
         "only mmap.enabled and indexoffsetcache.enabled can change; drop the index and create it again";
-    check(vec![
+    check_cases(vec![
         ("a new index", books(), create_index("v", |_| ()), created),
         (
             "create through a collection alias",
@@ -87,7 +87,7 @@ fn field_has_one_index_and_create_is_idempotent() {
             no_collection,
         ),
         (
-            "altering a serving parameter",
+            "altering a parameter that needs no rebuild",
             indexed(),
             alter_index("vector", &[("mmap.enabled", "true")]),
             "Index(Altered)",

@@ -1,5 +1,5 @@
-//! A property test: after any sequence of events, every segment is eventually indexed. `Scenario::log` is the
-//! test's state machine, and a *job* is background work that advances one step per command.
+//! A property test: after any sequence of events, every segment is eventually indexed. A *job* is
+//! background work that advances one step per command.
 
 use proptest::prelude::*;
 use quorate_state::PageRequest;
@@ -39,7 +39,7 @@ fn event() -> impl Strategy<Value = Event> {
 
 impl Scenario {
     fn flushed(&self) -> Vec<Segment> {
-        let image = self.log.image();
+        let image = self.state.image();
         let page = PageRequest::default();
         let all = image.list_segment_indexes(("", "books", "vector"), &[], &page);
         let all = all.map_or_else(|_| Vec::new(), |page| page.items);
@@ -50,7 +50,7 @@ impl Scenario {
     fn replace(&mut self, mut old: Segment, output_rows: Option<u64>) {
         old.state = SegmentState::Dropped;
         let collection = self.collection;
-        self.log.change(|txn| {
+        self.state.change(|txn| {
             data::segment_tables::put(txn, &old);
             match output_rows {
                 None => segment_event::publish(txn, SegmentEvent::Dropped(&old)),
@@ -65,7 +65,7 @@ impl Scenario {
     }
 
     fn apply_event(&mut self, event: Event) {
-        let image = self.log.image();
+        let image = self.state.image();
         let worker = WorkerId(self.session.0);
         let nth = |at: usize, count: usize| (count > 0).then(|| at % count);
         match event {
@@ -77,13 +77,14 @@ impl Scenario {
                     self.replace(all[at].clone(), output_rows);
                 }
             }
-            Event::CreateIndex => assert!(self.log.apply(&create_index("", |_| ())).is_ok()),
-            Event::AlterIndex => drop(self.log.apply(&alter_index("vector", &[("mmap.enabled", "1")]))),
-            Event::DropIndex => assert!(self.log.apply(&drop_index("vector")).is_ok()),
+            Event::CreateIndex => assert!(self.state.apply(&create_index("", |_| ())).is_ok()),
+            Event::AlterIndex => drop(self.state.apply(&alter_index("vector", &[("mmap.enabled", "1")]))),
+            Event::DropIndex => assert!(self.state.apply(&drop_index("vector")).is_ok()),
             Event::StepJob(at) => {
                 let all: Vec<_> = image.jobs().collect();
                 if let Some(at) = nth(at, all.len()) {
-                    assert!(self.log.apply(&Command::Work(WorkCommand::Step(all[at]))).is_ok());
+                    let step = Command::Work(WorkCommand::Step(all[at]));
+                    assert!(self.state.apply(&step).is_ok());
                 }
             }
             Event::Assign(at) => {
@@ -99,23 +100,23 @@ impl Scenario {
                         0 => WorkStatus::Held { generation: 0 },
                         1 => WorkStatus::Released,
                         2 => WorkStatus::Failed { why: "no".into() },
-                        _ => WorkStatus::Built(files(1)),
+                        _ => WorkStatus::Built(built_index(1)),
                     };
                     self.report_status(all[at].work, status);
                 }
             }
             Event::WorkerDies => {
                 let ids = vec![self.session];
-                assert!(self.log.apply(&Command::ExpireLeases { ids }).is_ok());
+                assert!(self.state.apply(&Command::ExpireLeases { ids }).is_ok());
                 assert!(
-                    self.log
+                    self.state
                         .apply(&Command::Work(WorkCommand::Reclaim { worker }))
                         .is_ok()
                 );
-                (self.session, self.epoch) = open_index_node(&mut self.log);
+                (self.session, self.epoch) = open_index_node(&mut self.state);
             }
         }
-        self.log.audit();
+        self.state.audit();
     }
 }
 
@@ -132,12 +133,12 @@ proptest! {
         scenario.apply_event(Event::AlterIndex);
         scenario.run_jobs();
         // Finish the assigned tasks, including obsolete ones, and then the unassigned ones.
-        while let Some(assignment) = scenario.log.image().assignments(WorkerId(scenario.session.0)).next() {
-            scenario.report_status(assignment.work, WorkStatus::Built(files(1)));
+        while let Some(assignment) = scenario.state.image().assignments(WorkerId(scenario.session.0)).next() {
+            scenario.report_status(assignment.work, WorkStatus::Built(built_index(1)));
         }
-        while let Some((_, task)) = scenario.log.image().unassigned_work(WorkKind::IndexTask).next() {
+        while let Some((_, task)) = scenario.state.image().unassigned_work(WorkKind::IndexTask).next() {
             scenario.assign_task(task);
-            prop_assert!(scenario.report_status(task, WorkStatus::Built(files(1))));
+            prop_assert!(scenario.report_status(task, WorkStatus::Built(built_index(1))));
         }
         prop_assert_eq!(scenario.tasks(), 0);
         prop_assert!(scenario.progress().starts_with("Finished"), "{}", scenario.progress());

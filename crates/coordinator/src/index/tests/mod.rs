@@ -21,7 +21,7 @@ use crate::reply::CoordinatorReply as Reply;
 use crate::segment_state::SegmentState;
 use crate::session::WorkerKind;
 use crate::work::command::{BuiltIndex, WorkCommand, WorkMove, WorkReply, WorkReport, WorkStatus};
-use crate::work::item::{Work, WorkKind};
+use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::job::Job;
 
 fn create_index(name: &str, change: impl Fn(&mut CreateIndex)) -> Command {
@@ -56,19 +56,19 @@ fn drop_index(name: &str) -> Command {
     }))
 }
 
-fn open_index_node(log: &mut TestState) -> (LeaseId, Epoch) {
+fn open_index_node(state: &mut TestState) -> (LeaseId, Epoch) {
     let mut worker = worker("builder");
     worker.kind = WorkerKind::IndexNode;
     let ttl_ms = 10_000;
-    match log.apply(&Command::OpenSession(OpenSession { worker, ttl_ms })) {
+    match state.apply(&Command::OpenSession(OpenSession { worker, ttl_ms })) {
         Ok(Reply::SessionOpened { session, epoch, .. }) => (session, epoch),
         other => panic!("{other:?}"),
     }
 }
 
-/// A test state machine (the field `log`) with the collection `books` and an index node.
+/// A test state machine with the collection `books` and an index node.
 struct Scenario {
-    log: TestState,
+    state: TestState,
     collection: CollectionId,
     session: LeaseId,
     epoch: Epoch,
@@ -76,13 +76,13 @@ struct Scenario {
 
 impl Scenario {
     fn new() -> Self {
-        let mut log = TestState::at_level(feature::WORK);
-        let Ok(Reply::CollectionCreated { id, .. }) = log.apply(&create("books")) else {
+        let mut state = TestState::at_feature_level(feature::WORK);
+        let Ok(Reply::CollectionCreated { id, .. }) = state.apply(&create("books")) else {
             panic!("no collection");
         };
-        let (session, epoch) = open_index_node(&mut log);
+        let (session, epoch) = open_index_node(&mut state);
         let mut scenario = Self {
-            log,
+            state,
             collection: id,
             session,
             epoch,
@@ -91,14 +91,14 @@ impl Scenario {
         scenario
     }
 
-    fn indexed() -> (Self, IndexId) {
+    fn with_index() -> (Self, IndexId) {
         let mut scenario = Self::new();
-        let index = scenario.create("");
+        let index = scenario.add_index("");
         (scenario, index)
     }
 
-    fn create(&mut self, name: &str) -> IndexId {
-        match self.log.apply(&create_index(name, |_| ())) {
+    fn add_index(&mut self, name: &str) -> IndexId {
+        match self.state.apply(&create_index(name, |_| ())) {
             Ok(Reply::Index(IndexReply::Created { id })) => {
                 self.run_jobs();
                 id
@@ -110,7 +110,7 @@ impl Scenario {
     /// Writes a segment as if a data node had flushed it.
     fn flush(&mut self, rows: u64) -> SegmentId {
         let collection = self.collection;
-        self.log.change(|txn| {
+        self.state.change(|txn| {
             let flushed = new_segment(collection, SegmentId(txn.next_id()), rows);
             data::segment_tables::put(txn, &flushed);
             segment_event::publish(txn, SegmentEvent::Flushed(&flushed));
@@ -125,34 +125,34 @@ impl Scenario {
     fn run_jobs(&mut self) -> usize {
         let mut steps = 0;
         while let Some(job) = self.job() {
-            assert!(self.log.apply(&Command::Work(WorkCommand::Step(job))).is_ok());
+            assert!(self.state.apply(&Command::Work(WorkCommand::Step(job))).is_ok());
             steps += 1;
         }
         steps
     }
 
     fn job(&self) -> Option<Job> {
-        self.log.image().jobs().next()
+        self.state.image().jobs().next()
     }
 
-    fn task(&self, segment: SegmentId, index: IndexId) -> Work {
+    fn task(&self, segment: SegmentId, index: IndexId) -> WorkItemId {
         let collection = self.collection;
-        Work::IndexTask {
+        WorkItemId::IndexTask {
             collection,
             segment,
             index,
         }
     }
 
-    fn assign_task(&mut self, work: Work) {
+    fn assign_task(&mut self, work: WorkItemId) {
         let (from, to) = (None, WorkerId(self.session.0));
         let moves = vec![WorkMove { work, from, to }];
-        let outcome = self.log.apply(&Command::Work(WorkCommand::Assign { moves }));
+        let outcome = self.state.apply(&Command::Work(WorkCommand::Assign { moves }));
         assert_eq!(format_outcome(outcome), "Work(Assigned { done: 1, rejected: 0 })");
     }
 
     /// Sends a report, and returns whether it was applied.
-    fn report_status(&mut self, work: Work, status: WorkStatus) -> bool {
+    fn report_status(&mut self, work: WorkItemId, status: WorkStatus) -> bool {
         let (session, epoch) = (self.session, self.epoch);
         let reports = vec![WorkReport { work, status }];
         let report = WorkCommand::Report {
@@ -160,7 +160,7 @@ impl Scenario {
             epoch,
             reports,
         };
-        match self.log.apply(&Command::Work(report)) {
+        match self.state.apply(&Command::Work(report)) {
             Ok(Reply::Work(WorkReply::Reported { stale })) => stale.is_empty(),
             other => panic!("{other:?}"),
         }
@@ -168,10 +168,10 @@ impl Scenario {
 
     /// Formats the progress of the index: its state, the indexed and total rows, and the last failure.
     fn progress(&self) -> String {
-        let image = self.log.image();
+        let image = self.state.image();
         let all = image.index_progress("", "books", "").expect("a collection");
         let format_one = |progress: &IndexProgress| {
-            let (indexed, total, why) = (progress.indexed_rows, progress.total_rows, &progress.why);
+            let (indexed, total, why) = (progress.indexed_rows, progress.total_rows, &progress.last_failure);
             format!("{:?} {indexed}/{total} {why}", progress.state)
                 .trim_end()
                 .to_owned()
@@ -180,7 +180,7 @@ impl Scenario {
     }
 
     fn tasks(&self) -> usize {
-        let image = self.log.image();
+        let image = self.state.image();
         image.work_items(WorkKind::IndexTask, self.collection).count()
     }
 }
@@ -191,7 +191,7 @@ fn new_segment(collection: CollectionId, id: SegmentId, rows: u64) -> Segment {
     segment
 }
 
-fn files(count: usize) -> BuiltIndex {
+fn built_index(count: usize) -> BuiltIndex {
     BuiltIndex {
         files: (0..count).map(|n| n.to_string()).collect(),
         bytes: 7,

@@ -5,7 +5,7 @@ use quorate_state::PageRequest;
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::LogTime;
 
-use super::open_in;
+use super::open_session_in_group;
 use crate::command::CoordinatorCommand as Command;
 use crate::data;
 use crate::data::event::SegmentEvent;
@@ -23,39 +23,38 @@ use crate::work::command::{WorkCommand, WorkMove, WorkReply, WorkReport, WorkSta
 use crate::work::item::WorkKind;
 use crate::work::row::Assignment;
 
-/// `log` is a test state machine that applies commands; its `image()` is a read-only view of the state.
 pub(super) struct Scenario {
-    pub(super) log: TestState,
+    pub(super) state: TestState,
     pub(super) books: CollectionId,
 }
 
 impl Scenario {
-    /// Creates the collection `books` with two shards and a partition `p`, and query nodes that declare the
-    /// given groups.
+    /// Creates the collection `books` with two shards and a partition `p`, and query nodes, each given as
+    /// (name, resource group).
     pub(super) fn new(nodes: &[(&str, &str)]) -> Self {
-        let mut log = TestState::at_level(FEATURE_LEVEL_MAX);
+        let mut state = TestState::at_feature_level(FEATURE_LEVEL_MAX);
         let books = create_with("books", |create| create.shards = 2);
         for command in [books, create_partition("books", "p")] {
-            log.apply(&command).expect("the setup is accepted");
+            state.apply(&command).expect("the setup is accepted");
         }
-        let books = log
+        let books = state
             .image()
             .describe_collection("", "books")
             .expect("the object exists")
             .id;
-        let mut scenario = Self { log, books };
+        let mut scenario = Self { state, books };
         for (node, group) in nodes {
-            scenario.run(&open_in(node, group));
+            scenario.run(&open_session_in_group(node, group));
         }
         scenario
     }
 
     pub(super) fn image(&self) -> CoordinatorState {
-        self.log.image()
+        self.state.image()
     }
 
     pub(super) fn run(&mut self, command: &Command) -> Reply {
-        self.log
+        self.state
             .apply(command)
             .unwrap_or_else(|rejection| panic!("{command:?}: {rejection}"))
     }
@@ -70,14 +69,14 @@ impl Scenario {
     /// Writes a flushed segment and publishes its flush event, which `put_segment` omits.
     pub(super) fn flush(&mut self, partition: &str, rows: u64) -> Segment {
         let segment = self.put_segment(partition, rows);
-        self.log
+        self.state
             .change(|txn| publish(txn, SegmentEvent::Flushed(&segment)));
         segment
     }
 
     pub(super) fn put_segment(&mut self, partition: &str, rows: u64) -> Segment {
         let (collection, partition) = (self.books, self.partition(partition));
-        self.log.change(|txn| {
+        self.state.change(|txn| {
             let id = SegmentId(txn.next_id());
             let segment = flushed_segment(collection, id, partition, rows);
             data::segment_tables::put(txn, &segment);
@@ -94,7 +93,7 @@ impl Scenario {
                 segment
             })
             .collect();
-        self.log.change(|txn| {
+        self.state.change(|txn| {
             dropped
                 .iter()
                 .for_each(|segment| data::segment_tables::put(txn, segment))
@@ -108,8 +107,8 @@ impl Scenario {
             inputs: &inputs,
             outputs,
         };
-        self.log.change(|txn| publish(txn, event));
-        self.log.audit();
+        self.state.change(|txn| publish(txn, event));
+        self.state.audit();
     }
 
     pub(super) fn run_jobs(&mut self) {
@@ -134,10 +133,14 @@ impl Scenario {
                 let group = &replica.resource_group;
                 let mut nodes: Vec<_> = image.workers().collect();
                 nodes.retain(|node| image.resource_group_of(node.id).as_ref() == Some(group));
-                let replica_at = |id| image.replica_at(id, work.collection()).map(|replica| replica.0);
+                let replica_served_by = |id| {
+                    image
+                        .replica_served_by(id, work.collection())
+                        .map(|replica| replica.0)
+                };
                 nodes.sort_by_key(|node| {
                     let count: u64 = node.loads.iter().map(|load| load.count).sum();
-                    (replica_at(node.id) != Some(work.parts().1), count, node.id)
+                    (replica_served_by(node.id) != Some(work.parts().1), count, node.id)
                 });
                 for node in nodes {
                     let (from, to) = (None, node.id);
@@ -161,14 +164,14 @@ impl Scenario {
             }
             let to_report = |assignment: Assignment| WorkReport {
                 work: assignment.work,
-                status: if assignment.release {
+                status: if assignment.must_release {
                     WorkStatus::Released
                 } else {
                     let generation = assignment.generation;
                     WorkStatus::Held { generation }
                 },
             };
-            let worker = node.work_as.expect("`work_as` is the session's worker id");
+            let worker = node.worker_id.expect("the node has a worker id");
             let reports = image.assignments(worker).map(to_report).collect();
             let (session, epoch) = (node.id, node.epoch);
             self.run(&Command::Work(WorkCommand::Report {
@@ -198,7 +201,7 @@ impl Scenario {
             let leaders = image.shard_leaders(load.as_ref().expect("the collection is loaded"));
             let leaders = leaders.iter().filter(|leader| leader.replica == replica.id);
             let page = image.list_served_segments(self.books, replica.id, &PageRequest::default());
-            let segment = |segment: &ServedSegment| match (segment.is_served, segment.is_leaving) {
+            let segment = |segment: &ServedSegment| match (segment.is_served, segment.is_releasing) {
                 (true, false) => format!(" {}", segment.rows),
                 (false, false) => format!(" ({})", segment.rows),
                 (_, true) => format!(" {}x", segment.rows),
@@ -209,10 +212,10 @@ impl Scenario {
         replicas.map(show).collect()
     }
 
-    pub(super) fn percent(&self) -> u32 {
+    pub(super) fn load_percent(&self) -> u32 {
         let image = self.image();
         let load = image.load(self.books).expect("the collection is loaded");
-        image.load_progress(&load).all().percent()
+        image.load_progress(&load).totals().percent()
     }
 }
 

@@ -1,13 +1,12 @@
 //! Tests of what is served while segments, partitions, groups and nodes change. In `served()`, "2: 10 (20)
 //! 30x" is a replica with 2 shard leaders and segments of 10 rows (served), 20 (not loaded yet) and 30 (being
-//! released). `percent()` is the loading progress. A node is given as (name, declared resource group).
-//! `scenario.books` is the collection's id, `load(n)` loads it with n replicas, and `log.change` runs a
-//! closure in a transaction. `report_all` makes query nodes confirm their assignments.
+//! released). A node is given as (name, the resource group that it asks to join). `load(n)` loads the
+//! collection with n replicas, and `report_all` makes query nodes confirm their assignments.
 
 use std::collections::BTreeMap;
 
 use quorate_types::LogTime;
-use quorate_types::limits::{DROPPED_SEGMENT_MS, REPLACED_SEGMENTS_MAX};
+use quorate_types::limits::{DROPPED_SEGMENT_TTL_MS, REPLACED_SEGMENTS_MAX};
 
 use super::harness::{Scenario, nodes};
 use super::*;
@@ -17,7 +16,7 @@ use crate::data::event::SegmentEvent;
 use crate::data::segment::{self, Segment};
 use crate::handlers::segment_event::publish;
 use crate::object_id::SegmentId;
-use crate::query::handoff::index_changed;
+use crate::query::handoff::reload_segment;
 use crate::query::load::QueryReplica;
 use crate::query::read::ServedCount;
 use crate::session::Session;
@@ -33,7 +32,7 @@ fn segment_flushed_during_a_load_is_served_exactly_once() {
     }
     scenario.run(&load(2));
     assert_eq!(
-        (scenario.served(), scenario.percent()),
+        (scenario.served(), scenario.load_percent()),
         (vec!["0:".into(), "0:".into()], 0)
     );
     // Run the first step of each background job, then a flush, then the rest.
@@ -46,17 +45,17 @@ fn segment_flushed_during_a_load_is_served_exactly_once() {
     let image = scenario.image();
     let load = image.load(scenario.books).expect("the collection is loaded");
     let progress = image.load_progress(&load);
-    let (wanted, served) = (2 * (count + 1), 2 * (count + 1));
+    let (total, served) = (2 * (count + 1), 2 * (count + 1));
     assert_eq!(
         progress.partitions,
-        BTreeMap::from([(late.partition, ServedCount { wanted, served })])
+        BTreeMap::from([(late.partition, ServedCount { total, served })])
     );
     assert_eq!(
         (
-            scenario.percent(),
+            scenario.load_percent(),
             image.work_items(WorkKind::QuerySegment, scenario.books).count() as u64
         ),
-        (100, wanted)
+        (100, total)
     );
 }
 
@@ -67,12 +66,12 @@ fn a_node_restart_interrupts_serving_but_a_flush_does_not() {
     scenario.run(&load(2));
     scenario.run_until_idle();
     assert_eq!(
-        (scenario.served(), scenario.percent()),
+        (scenario.served(), scenario.load_percent()),
         (vec!["2: 10".into(), "2: 10".into()], 100)
     );
     scenario.flush("p", 20);
     assert_eq!(
-        (scenario.served(), scenario.percent()),
+        (scenario.served(), scenario.load_percent()),
         (vec!["2: 10 (20)".into(), "2: 10 (20)".into()], 100)
     );
     scenario.run_until_idle();
@@ -80,22 +79,22 @@ fn a_node_restart_interrupts_serving_but_a_flush_does_not() {
     // A restarted node must load everything again.
     scenario.run(&open_session("q1"));
     assert_eq!(
-        (scenario.served(), scenario.percent()),
+        (scenario.served(), scenario.load_percent()),
         (vec!["0: (10) (20)".into(), "2: 10 20".into()], 50)
     );
     scenario.report_all(&[]);
     assert_eq!(
-        (scenario.served(), scenario.percent()),
+        (scenario.served(), scenario.load_percent()),
         (vec!["2: 10 20".into(), "2: 10 20".into()], 100)
     );
     // Only the shard leaders serve the new segment. After a restart, q1 serves it again once it reports.
     scenario.flush("p", 30);
-    assert_eq!(scenario.percent(), 100);
+    assert_eq!(scenario.load_percent(), 100);
     scenario.run(&open_session("q1"));
-    assert!(scenario.percent() < 100);
+    assert!(scenario.load_percent() < 100);
     scenario.report_all(&[]);
     assert_eq!(
-        (scenario.served(), scenario.percent()),
+        (scenario.served(), scenario.load_percent()),
         (vec!["2: 10 20 (30)".to_owned(); 2], 100)
     );
 }
@@ -112,7 +111,7 @@ fn each_replica_serves_compaction_inputs_until_the_outputs_are_loaded() {
     ];
     scenario.compact(&small[..2], &outputs);
     assert_eq!(
-        (scenario.served(), scenario.percent()),
+        (scenario.served(), scenario.load_percent()),
         (vec!["2: 1 2 4 (30) (40)".to_owned(); 2], 100)
     );
     scenario.assign_all();
@@ -128,7 +127,7 @@ fn each_replica_serves_compaction_inputs_until_the_outputs_are_loaded() {
         scenario.served(),
         ["2: 1x 2x 4 30 40 (500)", "2: 1 2 4 30x (40) (500)"]
     );
-    assert_eq!(scenario.percent(), 100);
+    assert_eq!(scenario.load_percent(), 100);
     scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 40 500", "2: 40 500"]);
     // All rows were deleted, so the compaction has no outputs.
@@ -149,7 +148,7 @@ fn dropping_a_compaction_output_retires_its_inputs() {
     assert_eq!(scenario.served(), ["2: 1 (30)"]);
     let dropped = scenario.drop_segments(&[new]);
     scenario
-        .log
+        .state
         .change(|txn| publish(txn, SegmentEvent::Dropped(&dropped[0])));
     assert_eq!(scenario.served(), ["2: 1x"]);
 }
@@ -189,9 +188,9 @@ fn wait_for_compaction_outputs_is_bounded() {
     let purge = Command::Data(DataCommand::PurgeSegments);
     while scenario
         .image()
-        .has_segments_to_purge(LogTime(2 * DROPPED_SEGMENT_MS))
+        .has_segments_to_purge(LogTime(2 * DROPPED_SEGMENT_TTL_MS))
     {
-        let purged = scenario.log.apply_at(2 * DROPPED_SEGMENT_MS, &purge);
+        let purged = scenario.state.apply_at(2 * DROPPED_SEGMENT_TTL_MS, &purge);
         assert!(purged.is_ok());
     }
     assert_eq!(scenario.served(), ["2: 0x 40 (50)"]);
@@ -234,12 +233,12 @@ fn partitions_are_loaded_and_released_separately() {
         .collect();
     for dropped in scenario.drop_segments(&segments) {
         scenario
-            .log
+            .state
             .change(|txn| publish(txn, SegmentEvent::Dropped(&dropped)));
     }
     scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 1 4 5"]);
-    scenario.run(&drop_named("books"));
+    scenario.run(&drop_collection("books"));
     scenario.run_until_idle();
     let image = scenario.image();
     let remaining = [WorkKind::QueryChannel, WorkKind::QuerySegment]
@@ -249,7 +248,7 @@ fn partitions_are_loaded_and_released_separately() {
 
 fn all_segments(scenario: &Scenario) -> Vec<Segment> {
     scenario
-        .log
+        .state
         .clone()
         .change(|txn| segment::of_collection(txn, scenario.books, SegmentId(0)).collect())
 }
@@ -259,8 +258,8 @@ fn replicas_and_nodes_move_between_groups() {
     let mut scenario = Scenario::new(&[("q1", "g"), ("q2", "h"), ("q3", "nowhere")]);
     let groups = |scenario: &Scenario| -> Vec<String> {
         let image = scenario.image();
-        // `work_as` is the node's worker id.
-        let group = |node: &Session| image.resource_group_of(node.work_as.expect("the node has a worker id"));
+        let group =
+            |node: &Session| image.resource_group_of(node.worker_id.expect("the node has a worker id"));
         nodes(&image).iter().filter_map(group).collect()
     };
     let replicas = |scenario: &Scenario| -> Vec<(u64, String)> {
@@ -275,7 +274,7 @@ fn replicas_and_nodes_move_between_groups() {
     assert_eq!(
         groups(&scenario),
         [default; 3],
-        "a declared group counts only once it exists"
+        "a node joins its configured group only once the group exists"
     );
     for group in ["g", "h"] {
         scenario.run(&create_group(group));
@@ -283,7 +282,7 @@ fn replicas_and_nodes_move_between_groups() {
     assert_eq!(groups(&scenario), ["g", "h", default]);
     scenario.run(&transfer_node("q3", "h"));
     scenario.run(&transfer_node("q1", ""));
-    scenario.run(&open_in("q3", "nowhere"));
+    scenario.run(&open_session_in_group("q3", "nowhere"));
     assert_eq!(
         groups(&scenario),
         [default, "h", "h"],
@@ -319,7 +318,7 @@ fn replicas_and_nodes_move_between_groups() {
     assert!(!scenario.image().balance().paused);
     scenario.run(&pause(true));
     let paused = scenario.image().balance();
-    assert!(paused.paused && paused.since > LogTime(0));
+    assert!(paused.paused && paused.changed_at > LogTime(0));
     scenario.run(&pause(true));
     assert_eq!(scenario.image().balance(), paused);
 }
@@ -331,15 +330,15 @@ fn a_segment_stays_served_while_it_is_reloaded_with_a_new_index() {
     scenario.run(&load(1));
     scenario.run_until_idle();
     scenario
-        .log
-        .change(|txn| index_changed(txn, segment.collection, segment.id));
+        .state
+        .change(|txn| reload_segment(txn, segment.collection, segment.id));
     let image = scenario.image();
     let (_, work_state) = image
         .work_items(WorkKind::QuerySegment, scenario.books)
         .next()
         .expect("a work item");
     assert_eq!(
-        (work_state.generation, scenario.percent()),
+        (work_state.generation, scenario.load_percent()),
         (1, 100),
         "the segment is served while it is reloaded"
     );

@@ -19,18 +19,18 @@ type ShardKey = (u32, QueryReplicaId);
 
 /// A client that reads the state at one revision, and then applies the events after it.
 struct Watcher {
-    next: Revision,
+    next_revision: Revision,
     leaderships: BTreeMap<(ShardKey, WorkerId), ShardLeadership>,
-    live: BTreeSet<Epoch>,
+    live_epochs: BTreeSet<Epoch>,
     load: Option<Load>,
 }
 
 impl Watcher {
     fn new(image: &CoordinatorState) -> Self {
         let mut watcher = Self {
-            next: image.revision().next(),
+            next_revision: image.revision().next(),
             leaderships: BTreeMap::new(),
-            live: BTreeSet::new(),
+            live_epochs: BTreeSet::new(),
             load: None,
         };
         for kind in ResourceKind::ALL {
@@ -41,12 +41,15 @@ impl Watcher {
     }
 
     fn catch_up(&mut self, image: &CoordinatorState) {
-        for change_set in image.history(self.next).expect("the history is retained") {
+        for change_set in image
+            .history(self.next_revision)
+            .expect("the history is retained")
+        {
             for change in change_set.changes.iter().filter(|change| change.kind().is_some()) {
                 self.apply_event(change.resource_before(), change.resource_after());
             }
         }
-        self.next = image.revision().next();
+        self.next_revision = image.revision().next();
     }
 
     fn apply_event(&mut self, before: Option<Resource>, after: Option<Resource>) {
@@ -56,7 +59,7 @@ impl Watcher {
             Some(Resource::ShardLeadership(leadership)) => {
                 remove_existing(&mut self.leaderships, &key_of(&leadership))
             }
-            Some(Resource::Session(session)) => assert!(self.live.remove(&session.epoch)),
+            Some(Resource::Session(session)) => assert!(self.live_epochs.remove(&session.epoch)),
             Some(Resource::Load(_)) => self.load = None,
             _ => {}
         }
@@ -64,13 +67,13 @@ impl Watcher {
             Some(Resource::ShardLeadership(leadership)) => {
                 assert_was_absent(self.leaderships.insert(key_of(&leadership), leadership))
             }
-            Some(Resource::Session(session)) => assert!(self.live.insert(session.epoch)),
+            Some(Resource::Session(session)) => assert!(self.live_epochs.insert(session.epoch)),
             Some(Resource::Load(load)) => self.load = Some(load),
             _ => {}
         }
     }
 
-    /// The live leaders of loaded replicas. While a shard moves, its new leader overrides the leaving one.
+    /// The live leaders of loaded replicas. While a shard moves, its new leader overrides the old one.
     fn leaders(&self) -> BTreeMap<ShardKey, WorkerId> {
         let is_loaded = |replica| {
             self.load
@@ -78,8 +81,10 @@ impl Watcher {
                 .is_some_and(|load| load.replica(replica).is_some())
         };
         let mut live: Vec<_> = self.leaderships.values().collect();
-        live.retain(|leadership| self.live.contains(&leadership.epoch) && is_loaded(leadership.replica));
-        live.sort_by_key(|leadership| !leadership.is_leaving);
+        live.retain(|leadership| {
+            self.live_epochs.contains(&leadership.epoch) && is_loaded(leadership.replica)
+        });
+        live.sort_by_key(|leadership| !leadership.is_releasing);
         let leaders = live
             .iter()
             .map(|leadership| ((leadership.shard, leadership.replica), leadership.worker));
@@ -109,7 +114,7 @@ fn move_away(scenario: &mut Scenario, from: &str, to: &str) {
     let image = scenario.image();
     let id = |name: &str| {
         let node = nodes(&image).into_iter().find(|node| node.worker.name == name);
-        node.and_then(|node| node.work_as) // The worker id of the session.
+        node.and_then(|node| node.worker_id)
             .expect("the node has a worker id")
     };
     let (from, to) = (id(from), id(to));
@@ -178,15 +183,15 @@ fn watch_events_and_direct_reads_agree_on_the_shard_leaders() {
         let seen = load.map_or_else(Vec::new, |load| image.shard_leaders(&load));
         let seen: BTreeMap<_, _> = seen
             .into_iter()
-            .map(|leader| ((leader.shard, leader.replica), leader.node.worker_id()))
+            .map(|leader| ((leader.shard, leader.replica), leader.node.worker_or_session_id()))
             .collect();
         assert_eq!(watcher.leaders(), seen, "{name}");
         assert_eq!(seen.len(), want, "{name}");
         let fresh = Watcher::new(&image);
         assert_eq!(fresh.leaderships, watcher.leaderships, "{name}");
         assert_eq!(
-            (fresh.live, fresh.load),
-            (watcher.live.clone(), watcher.load.clone()),
+            (fresh.live_epochs, fresh.load),
+            (watcher.live_epochs.clone(), watcher.load.clone()),
             "{name}"
         );
     }

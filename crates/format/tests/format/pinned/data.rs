@@ -4,7 +4,7 @@ use quorate_format::v1::answer::Outcome;
 use quorate_format::v1::entry::Command;
 use quorate_format::v1::*;
 
-use super::{entry, pin};
+use super::{cached_result, entry, pin};
 
 fn binlog() -> Binlog {
     Binlog {
@@ -84,10 +84,6 @@ fn saved_binlogs_and_segment_assignments() {
     let reply = DataReply {
         reply: Some(data_reply::Reply::Assigned(assigned)),
     };
-    pin(
-        &Answer {
-            outcome: Some(Outcome::Data(reply)),
-        },
-        "01a2020d0a0b08d00f120608011005180a",
-    );
+    let result = cached_result(Outcome::Data(reply));
+    pin(&result, "01a2020d0a0b08d00f120608011005180a");
 }

@@ -4,7 +4,7 @@ use super::*;
 
 /// A transaction with every field of every operation, and its result.
 #[test]
-fn transactions_on_etcds_keys() {
+fn etcd_transactions_and_leases() {
     let range = KvRange {
         key: "a".into(),
         range_end: "b".into(),
@@ -157,9 +157,7 @@ fn users_and_roles() {
     let mut entry_with_caller = entry(Command::RevokeKvLease(RevokeKvLease { lease: 7 }));
     entry_with_caller.by = Some(caller);
     pin(&entry_with_caller, "0108e807100122060a017510ac028202020807");
-    let changed = Answer {
-        outcome: Some(Outcome::KvAuthChanged(Counted { count: 300 })),
-    };
+    let changed = cached_result(Outcome::KvAuthChanged(Counted { count: 300 }));
     pin(&changed, "018a020308ac02");
     let pin_change = |change, want| {
         let change = KvAuthChange { change: Some(change) };

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write};
 
 use prost::Message;
-use quorate_format::raft::{Membership, Small, Vote};
+use quorate_format::raft::{Membership, RaftMetadata, Vote};
 use quorate_format::v1::answer::Outcome;
 use quorate_format::v1::default_value::Kind;
 use quorate_format::v1::entry::Command;
@@ -38,17 +38,17 @@ fn unhex(text: &str) -> Vec<u8> {
 fn pin<M: Message + Default + PartialEq + Debug>(value: &M, want: &str) {
     let name = std::any::type_name::<M>();
     assert_eq!(
-        hex(&envelope::seal(value)),
+        hex(&envelope::encode(value)),
         want,
         "{name} encodes to different bytes"
     );
-    let read: M = envelope::open(&unhex(want)).unwrap();
+    let read: M = envelope::decode(&unhex(want)).unwrap();
     assert_eq!(&read, value, "{name} decodes to a different value");
 }
 
-fn pin_small<S: Small + PartialEq + Debug>(value: &S, want: &str) {
-    assert_eq!(hex(&value.seal()), want);
-    assert_eq!(&S::open(&unhex(want)).unwrap(), value);
+fn pin_metadata<S: RaftMetadata + PartialEq + Debug>(value: &S, want: &str) {
+    assert_eq!(hex(&value.encode()), want);
+    assert_eq!(&S::decode(&unhex(want)).unwrap(), value);
 }
 
 fn map<V: Clone>(pairs: &[(&str, V)]) -> BTreeMap<String, V> {
@@ -112,14 +112,12 @@ fn client() -> bytes::Bytes {
 fn catalog_and_session_records() {
     let properties = map(&[("k", "v".to_owned())]);
     pin(&IdRow { id: 446 }, "0108be03");
-    pin(
-        &DatabaseRow {
-            name: "db".into(),
-            properties: properties.clone(),
-            created_at_ms: 7,
-        },
-        "010a02646212060a016b1201761807",
-    );
+    let row = DatabaseRow {
+        name: "db".into(),
+        properties: properties.clone(),
+        created_at_ms: 7,
+    };
+    pin(&row, "010a02646212060a016b1201761807");
     let collection = CollectionRow {
         database_id: 1,
         name: "books".into(),
@@ -136,26 +134,20 @@ fn catalog_and_session_records() {
         &collection,
         "0108011205626f6f6b731a0164223b0a3708641201661a0164201628153001380140014801520b10ffffffffffffffffff0158086009680a72060a016112013172060a016212013210012a180a0d712d646d6c5f335f34343676301207712d646d6c5f3330033a060a016b12017640074802520161520162",
     );
-    pin(
-        &PartitionRow {
-            name: "p".into(),
-            created_at_ms: 7,
-        },
-        "010a01701007",
-    );
-    pin(
-        &AliasRow {
-            collection_id: 446,
-            collection_name: "books".into(),
-        },
-        "0108be031205626f6f6b73",
-    );
-    pin(
-        &ChannelUseRow {
-            shards: vec![0, 1, 300],
-        },
-        "010a040001ac02",
-    );
+    let row = PartitionRow {
+        name: "p".into(),
+        created_at_ms: 7,
+    };
+    pin(&row, "010a01701007");
+    let row = AliasRow {
+        collection_id: 446,
+        collection_name: "books".into(),
+    };
+    pin(&row, "0108be031205626f6f6b73");
+    let row = ChannelUseRow {
+        shards: vec![0, 1, 300],
+    };
+    pin(&row, "010a040001ac02");
     pin(&LeaseRow { ttl_ms: 10_000 }, "0108904e");
     pin(
         &SessionRow {
@@ -194,6 +186,11 @@ fn messages_nested_in_records() {
     pin(&default(Kind::StringValue("s".into())), "012a0173");
 }
 
+fn cached_result(outcome: Outcome) -> Answer {
+    let outcome = Some(outcome);
+    Answer { outcome }
+}
+
 fn entry(command: Command) -> Entry {
     Entry {
         stamp_ms: 1000,
@@ -214,23 +211,17 @@ fn commands_of_the_catalog() {
         name: name.clone(),
         properties: properties.clone(),
     };
-    pin(
-        &entry(Command::CreateDatabase(create)),
-        "0108e8071001520b0a016e12060a016b120176",
-    );
-    pin(
-        &entry(Command::DropDatabase(v1::DropDatabase { name: name.clone() })),
-        "0108e80710015a030a016e",
-    );
+    let command = Command::CreateDatabase(create);
+    pin(&entry(command), "0108e8071001520b0a016e12060a016b120176");
+    let command = Command::DropDatabase(v1::DropDatabase { name: name.clone() });
+    pin(&entry(command), "0108e80710015a030a016e");
     let alter = v1::AlterDatabase {
         name: name.clone(),
         set: set.clone(),
         remove: remove.clone(),
     };
-    pin(
-        &entry(Command::AlterDatabase(alter)),
-        "0108e8071001620e0a016e12060a016b1201761a0172",
-    );
+    let command = Command::AlterDatabase(alter);
+    pin(&entry(command), "0108e8071001620e0a016e12060a016b1201761a0172");
     let create = v1::CreateCollection {
         database: database.clone(),
         name: name.clone(),
@@ -249,10 +240,8 @@ fn commands_of_the_catalog() {
         database: database.clone(),
         name: name.clone(),
     };
-    pin(
-        &entry(Command::DropCollection(drop)),
-        "0108e807100172070a02646212016e",
-    );
+    let command = Command::DropCollection(drop);
+    pin(&entry(command), "0108e807100172070a02646212016e");
     let alter = v1::AlterCollection {
         database: database.clone(),
         name: name.clone(),
@@ -270,45 +259,35 @@ fn commands_of_the_catalog() {
         new_name: "m".into(),
         new_database: "e".into(),
     };
-    pin(
-        &entry(Command::RenameCollection(rename)),
-        "0108e807100182010d0a02646212016e1a016d220165",
-    );
+    let command = Command::RenameCollection(rename);
+    pin(&entry(command), "0108e807100182010d0a02646212016e1a016d220165");
     let create = v1::CreatePartition {
         database: database.clone(),
         collection: collection.clone(),
         name: name.clone(),
     };
-    pin(
-        &entry(Command::CreatePartition(create)),
-        "0108e80710018a010a0a0264621201631a016e",
-    );
+    let command = Command::CreatePartition(create);
+    pin(&entry(command), "0108e80710018a010a0a0264621201631a016e");
     let drop = v1::DropPartition {
         database: database.clone(),
         collection: collection.clone(),
         name,
     };
-    pin(
-        &entry(Command::DropPartition(drop)),
-        "0108e807100192010a0a0264621201631a016e",
-    );
+    let command = Command::DropPartition(drop);
+    pin(&entry(command), "0108e807100192010a0a0264621201631a016e");
     let create = v1::CreateAlias {
         database: database.clone(),
         collection: collection.clone(),
         alias: alias.clone(),
     };
-    pin(
-        &entry(Command::CreateAlias(create)),
-        "0108e80710019a010a0a0264621201631a0161",
-    );
+    let command = Command::CreateAlias(create);
+    pin(&entry(command), "0108e80710019a010a0a0264621201631a0161");
     let drop = v1::DropAlias {
         database: database.clone(),
         alias: alias.clone(),
     };
-    pin(
-        &entry(Command::DropAlias(drop)),
-        "0108e8071001a201070a026462120161",
-    );
+    let command = Command::DropAlias(drop);
+    pin(&entry(command), "0108e8071001a201070a026462120161");
     pin(
         &entry(Command::AlterAlias(v1::AlterAlias {
             database,
@@ -349,10 +328,8 @@ fn id_session_client_and_feature_level_commands() {
         })),
         "0108e8071001c2010408091003",
     );
-    pin(
-        &entry(Command::ExpireLeases(v1::ExpireLeases { ids: vec![9, 300] })),
-        "0108e8071001ca01050a0309ac02",
-    );
+    let command = Command::ExpireLeases(v1::ExpireLeases { ids: vec![9, 300] });
+    pin(&entry(command), "0108e8071001ca01050a0309ac02");
     pin(
         &entry(Command::RegisterClient(v1::RegisterClient { client: client() })),
         "0108e8071001d201120a10c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1",
@@ -365,46 +342,33 @@ fn id_session_client_and_feature_level_commands() {
         &entry(Command::EvictClients(v1::EvictClients { clients: vec![idle] })),
         "0108e8071001da01160a140a10c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c11007",
     );
-    pin(
-        &entry(Command::RaiseFeatureLevel(v1::RaiseFeatureLevel { level: 2 })),
-        "0108e8071001e201020802",
-    );
+    let command = Command::RaiseFeatureLevel(v1::RaiseFeatureLevel { level: 2 });
+    pin(&entry(command), "0108e8071001e201020802");
 }
 
 #[test]
 fn timestamps() {
     let reserve = v1::ReserveTimestamps { until_ms: 1000 };
-    pin(
-        &entry(Command::ReserveTimestamps(reserve)),
-        "0108e8071001ba020308e807",
-    );
+    let command = Command::ReserveTimestamps(reserve);
+    pin(&entry(command), "0108e8071001ba020308e807");
     let reserved = v1::TimestampsReserved {
         from_ms: 5,
         until_ms: 9,
     };
-    pin(
-        &Answer {
-            outcome: Some(Outcome::TimestampsReserved(reserved)),
-        },
-        "01b2020408051009",
-    );
+    let result = cached_result(Outcome::TimestampsReserved(reserved));
+    pin(&result, "01b2020408051009");
     pin(&v1::TimestampBoundRow { until_ms: 1000 }, "0108e807");
 }
 
 #[test]
 fn alarms_and_pending_members() {
-    let cached_result = |outcome| Answer {
-        outcome: Some(outcome),
-    };
     let alarm = v1::KvAlarm { kind: 2, member: 7 };
     let set = v1::SetKvAlarm {
         alarm: Some(alarm),
         active: true,
     };
-    pin(
-        &entry(Command::SetKvAlarm(set)),
-        "0108e8071001ca02080a04080210071001",
-    );
+    let command = Command::SetKvAlarm(set);
+    pin(&entry(command), "0108e8071001ca02080a04080210071001");
     pin(&v1::KvAlarmsRow { alarms: vec![alarm] }, "010a0408021007");
     pin(
         &cached_result(Outcome::KvAlarmSet(v1::KvAlarmSet { was_active: true })),
@@ -417,23 +381,17 @@ fn alarms_and_pending_members() {
         promote: true,
     };
     pin(&row, "010a01641203643a311801");
-    pin(
-        &entry(Command::AddPendingMember(row)),
-        "0108e8071001d2020a0a01641203643a311801",
-    );
+    let command = Command::AddPendingMember(row);
+    pin(&entry(command), "0108e8071001d2020a0a01641203643a311801");
     let moved = v1::MovePendingMember {
         node: 6,
         peer_address: "d:1".into(),
     };
-    pin(
-        &entry(Command::MovePendingMember(moved)),
-        "0108e8071001da020708061203643a31",
-    );
+    let command = Command::MovePendingMember(moved);
+    pin(&entry(command), "0108e8071001da020708061203643a31");
     let removed = v1::RemovePendingMember { node: 6 };
-    pin(
-        &entry(Command::RemovePendingMember(removed)),
-        "0108e8071001e202020806",
-    );
+    let command = Command::RemovePendingMember(removed);
+    pin(&entry(command), "0108e8071001e202020806");
     let changed = v1::PendingMemberChanged {
         node: 6,
         existed: true,
@@ -446,14 +404,7 @@ fn alarms_and_pending_members() {
 
 #[test]
 fn cached_results() {
-    let pin = |outcome, want| {
-        pin(
-            &Answer {
-                outcome: Some(outcome),
-            },
-            want,
-        )
-    };
+    let pin = |outcome, want| pin(&cached_result(outcome), want);
     pin(Outcome::DatabaseCreated(CreatedId { id: 2 }), "0152020802");
     pin(Outcome::DatabaseDropped(Dropped { existed: true }), "015a020801");
     pin(Outcome::DatabaseAltered(Done {}), "016200");
@@ -518,13 +469,13 @@ fn raft_metadata() {
         node: NodeId(2),
         committed: true,
     };
-    pin_small(&vote, "010300000000000000020000000000000001");
+    pin_metadata(&vote, "010300000000000000020000000000000001");
     let position = Position {
         term: Term(3),
         leader: NodeId(2),
         index: Index(300),
     };
-    pin_small(&position, "01030000000000000002000000000000002c01000000000000");
+    pin_metadata(&position, "01030000000000000002000000000000002c01000000000000");
     let member = Member {
         node: NodeId(1),
         name: MemberName::new("q-0").unwrap(),
@@ -544,7 +495,7 @@ fn raft_metadata() {
             },
         ],
     };
-    pin_small(
+    pin_metadata(
         &membership,
         "01020000000000000002000000000000000100000000000000020000000000000001000000000000000300000000000000020000000000000001000000000000000300000000000000712d300000000000000000000000000000abcd0300000000000000683a310300000000000000683a320300000000000000683a330200000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000",
     );

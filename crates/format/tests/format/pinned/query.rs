@@ -4,7 +4,7 @@ use quorate_format::v1::answer::Outcome;
 use quorate_format::v1::entry::Command;
 use quorate_format::v1::*;
 
-use super::{entry, pin};
+use super::{cached_result, entry, pin};
 
 #[test]
 fn query_records() {
@@ -12,38 +12,30 @@ fn query_records() {
         id: 7,
         resource_group: "g".into(),
     };
-    pin(
-        &LoadRow {
-            all_but: true, // `partitions` lists the partitions that are not loaded.
-            partitions: vec![3, 4],
-            replicas: vec![replica],
-            since_ms: 1000,
-        },
-        "010801120203041a05080712016720e807",
-    );
-    pin(
-        &ArrivalRow {
-            together: vec![300, 301], // Segments to load, which jointly replace the `replaced` segments.
-            replaced: vec![7],
-        },
-        "010a04ac02ad02120107",
-    );
-    pin(
-        &ResourceGroupRow {
-            created_at_ms: 1000,
-            replicas: 2,
-        },
-        "0108e8071002",
-    );
+    let row = LoadRow {
+        all_but: true, // `partitions` lists the partitions that are not loaded.
+        partitions: vec![3, 4],
+        replicas: vec![replica],
+        since_ms: 1000,
+    };
+    pin(&row, "010801120203041a05080712016720e807");
+    let row = ArrivalRow {
+        together: vec![300, 301], // Segments to load, which jointly replace the `replaced` segments.
+        replaced: vec![7],
+    };
+    pin(&row, "010a04ac02ad02120107");
+    let row = ResourceGroupRow {
+        created_at_ms: 1000,
+        replicas: 2,
+    };
+    pin(&row, "0108e8071002");
     let resource_group = "g".into();
     pin(&NodeGroupRow { resource_group }, "010a0167");
-    pin(
-        &BalanceRow {
-            paused: true,
-            since_ms: 1000,
-        },
-        "01080110e807",
-    );
+    let row = BalanceRow {
+        paused: true,
+        since_ms: 1000,
+    };
+    pin(&row, "01080110e807");
 }
 
 #[test]
@@ -77,10 +69,6 @@ fn load_and_transfer_commands() {
     let reply = QueryReply {
         reply: Some(query_reply::Reply::Loaded(2)),
     };
-    pin(
-        &Answer {
-            outcome: Some(Outcome::Query(reply)),
-        },
-        "01aa02020802",
-    );
+    let result = cached_result(Outcome::Query(reply));
+    pin(&result, "01aa02020802");
 }

@@ -1,10 +1,10 @@
-//! Pins the stored bytes of elections, in which external services (candidates) compete for a named role.
+//! Pins the stored bytes of elected roles, for which the hosts of an active/standby service compete.
 
 use quorate_format::v1::answer::Outcome;
 use quorate_format::v1::entry::Command;
 use quorate_format::v1::*;
 
-use super::{entry, pin};
+use super::{cached_result, entry, pin};
 
 #[test]
 fn commands_and_their_result() {
@@ -51,8 +51,7 @@ fn commands_and_their_result() {
         stop_requested: true,
         revoked: true,
     };
-    let outcome = Some(Outcome::Role(status));
-    pin(&Answer { outcome }, "01da02080807100118012001");
+    pin(&cached_result(Outcome::Role(status)), "01da02080807100118012001");
 }
 
 #[test]

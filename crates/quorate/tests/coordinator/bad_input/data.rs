@@ -85,7 +85,7 @@ fn flushes(fixture: &Fixture) -> Vec<Case> {
 }
 
 fn binlog_saves(fixture: &Fixture) -> Vec<Case> {
-    let (books, consumer, query_node) = (fixture.books, &fixture.data_node, &fixture.query_node);
+    let (books, data_node, query_node) = (fixture.books, &fixture.data_node, &fixture.query_node);
     let with_state = |state: SegmentState| {
         vec![v1::SavedSegment {
             segment_id: fixture.growing_segment,
@@ -115,31 +115,31 @@ fn binlog_saves(fixture: &Fixture) -> Vec<Case> {
         "an unknown session" SaveBinlogPathsRequest { session_id: UNKNOWN, epoch: 1, collection_id: books }
             => Aborted, "SESSION_FENCED", "session 999999 with epoch 1 has ended";
         "a wrong session epoch" SaveBinlogPathsRequest {
-            session_id: consumer.session_id, epoch: consumer.epoch + 1, collection_id: books,
+            session_id: data_node.session_id, epoch: data_node.epoch + 1, collection_id: books,
         } => Aborted, "SESSION_FENCED", "has ended";
         "another worker's channel" SaveBinlogPathsRequest {
             session_id: query_node.session_id, epoch: query_node.epoch, collection_id: books,
         } => Aborted, "CHANNEL_NOT_HELD", "is not assigned the channel of shard 0";
         "an unknown collection" SaveBinlogPathsRequest {
-            session_id: consumer.session_id, epoch: consumer.epoch, collection_id: UNKNOWN,
+            session_id: data_node.session_id, epoch: data_node.epoch, collection_id: UNKNOWN,
         } => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "a segment that is not sealed yet" SaveBinlogPathsRequest {
-            session_id: consumer.session_id, epoch: consumer.epoch, collection_id: books,
+            session_id: data_node.session_id, epoch: data_node.epoch, collection_id: books,
             segments: with_state(SegmentState::Flushed),
         } => FailedPrecondition, "SEGMENT_STATE", "is growing, so it cannot become flushed";
         "a state that a data node may not set" SaveBinlogPathsRequest {
-            session_id: consumer.session_id, epoch: consumer.epoch, collection_id: books,
+            session_id: data_node.session_id, epoch: data_node.epoch, collection_id: books,
             segments: with_state(SegmentState::Dropped),
         } => FailedPrecondition, "SEGMENT_STATE", "is growing, so it cannot become dropped";
         "rows that are already saved" SaveBinlogPathsRequest {
-            session_id: consumer.session_id, epoch: consumer.epoch, collection_id: books,
+            session_id: data_node.session_id, epoch: data_node.epoch, collection_id: books,
             segments: with_binlogs(1),
         } => FailedPrecondition, "SEGMENT_BEHIND", "already has all rows up to timestamp 0";
     }
 }
 
 fn checkpoints(fixture: &Fixture) -> Vec<Case> {
-    let consumer = &fixture.data_node;
+    let data_node = &fixture.data_node;
     let long_id = v1::Checkpoint {
         message_id: long().into_bytes(),
         ..Default::default()
@@ -158,7 +158,7 @@ fn checkpoints(fixture: &Fixture) -> Vec<Case> {
         "an unknown session" UpdateChannelCheckpointRequest { session_id: UNKNOWN, epoch: 1 }
             => Aborted, "SESSION_FENCED", "session 999999 with epoch 1 has ended";
         "a wrong session epoch" UpdateChannelCheckpointRequest {
-            session_id: consumer.session_id, epoch: consumer.epoch + 1,
+            session_id: data_node.session_id, epoch: data_node.epoch + 1,
         } => Aborted, "SESSION_FENCED", "has ended";
     }
 }

@@ -3,8 +3,8 @@
 use quorate_api::v1;
 use quorate_coordinator::CollectionId;
 
-use super::n; // Short for `str::to_owned`.
-use crate::cluster::{Cluster, collection, database, until};
+use super::s; // Makes a `String`.
+use crate::cluster::{Cluster, collection, database, wait_for};
 use crate::sessions::{SessionStream, new_session};
 
 /// The default database has two collections. `books` has the alias `novels`, an index on `vector` and a
@@ -28,12 +28,12 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) async fn new(cluster: &Cluster) -> Self {
-        cluster.settled().await;
+        cluster.wait_until_idle().await;
         let client = cluster.client();
         let (root, query) = (client.root(), client.query());
         root.create_database(database("db")).await.unwrap();
         let inner = v1::CreateCollectionRequest {
-            database: n("db"),
+            database: s("db"),
             ..collection("inner")
         };
         root.create_collection(inner).await.unwrap();
@@ -41,38 +41,38 @@ impl Fixture {
         let books = root.create_collection(collection("books")).await.unwrap();
         let books = books.collection_id;
         let alias = v1::CreateAliasRequest {
-            collection: n("books"),
-            alias: n("novels"),
+            collection: s("books"),
+            alias: s("novels"),
             ..Default::default()
         };
         root.create_alias(alias).await.unwrap();
         let index = v1::CreateIndexRequest {
-            collection: n("books"),
-            field: n("vector"),
-            index_type: n("HNSW"),
+            collection: s("books"),
+            field: s("vector"),
+            index_type: s("HNSW"),
             ..Default::default()
         };
         client.indexes().create_index(index).await.unwrap();
         let group = v1::CreateResourceGroupRequest {
-            name: n("rg"),
+            name: s("rg"),
             request: None,
         };
         query.create_resource_group(group).await.unwrap();
         let load = v1::LoadCollectionRequest {
-            collection: n("books"),
-            resource_groups: vec![n("rg")],
+            collection: s("books"),
+            resource_groups: vec![s("rg")],
             ..Default::default()
         };
         query.load_collection(load).await.unwrap();
         let loaded = v1::GetReplicasRequest {
-            collection: n("books"),
+            collection: s("books"),
             ..Default::default()
         };
         let replicas = query.get_replicas(loaded).await.unwrap().replicas;
 
         let partition = v1::DescribePartitionRequest {
-            collection: n("books"),
-            name: n("_default"),
+            collection: s("books"),
+            name: s("_default"),
             ..Default::default()
         };
         let partition = root.describe_partition(partition).await.unwrap().partition;
@@ -95,16 +95,16 @@ impl Fixture {
             SessionStream::open(cluster, 0, consumer).await,
             SessionStream::open(cluster, 0, new_session("q1")).await,
         ];
-        let data_node = streams[0].opened().await;
-        let query_node = streams[1].opened().await;
-        until("the data node is given the channel", || async {
-            let image = cluster.at(0).replica().read_stale().ok()?.image;
+        let data_node = streams[0].expect_opened().await;
+        let query_node = streams[1].expect_opened().await;
+        wait_for("the data node is given the channel", || async {
+            let image = cluster.replica(0).read_stale().ok()?.image;
             image.channel(CollectionId(books), 0).ok()?.worker
         })
         .await;
         client.close().await;
         Self {
-            node: cluster.node(0),
+            node: cluster.node_id(0),
             books,
             growing_segment: assigned[0].segment_id,
             replica: replicas[0].replica_id,

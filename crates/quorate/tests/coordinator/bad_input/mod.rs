@@ -179,8 +179,8 @@ fn methods() -> BTreeMap<String, String> {
     methods
 }
 
-/// Short for `to_owned`, so that a case fits on a line.
-fn n(text: &str) -> String {
+/// Makes a `String`. The name is short so that a case fits on a line.
+fn s(text: &str) -> String {
     text.to_owned()
 }
 
@@ -193,7 +193,7 @@ fn many<T: Clone>(item: T) -> Vec<T> {
 }
 
 fn invalid_token() -> Option<v1::Page> {
-    let (rows, token) = (0, n("made up"));
+    let (rows, token) = (0, s("made up"));
     Some(v1::Page { rows, token })
 }
 

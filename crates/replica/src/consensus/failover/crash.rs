@@ -5,9 +5,6 @@
 //! on behalf of the failed leader: `handle_transfer_leader` ends the leader lease on this replica and, on the
 //! candidate, starts an ordinary election. It does nothing once the vote has changed, so a late decision is
 //! harmless.
-//!
-//! A boot id identifies one run of a process. `timeline` records when each failover step happened;
-//! `Witnessed` is the step at which a majority has confirmed the failure.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -22,12 +19,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::failure_reports::{Decision, FailureReports, Report};
-use super::observations::Observations;
-use super::timeline::Timeline;
-use crate::base::leadership::Step;
+use super::failure_reports::{ElectionDecision, FailureReports, Report};
+use super::observations::LeaderObservations;
+use super::timeline::FailoverTimeline;
+use crate::base::leadership::FailoverStep;
 use crate::base::profile::Timing;
-use crate::consensus::raft::instance::{Raft, current_vote, effective, name_of};
+use crate::consensus::raft::instance::{Raft, current_vote, effective_membership, member_name};
 use crate::consensus::raft::types::{self, leader_term_of};
 use crate::consensus::term::LeaderTerm;
 use crate::consensus::transport::peers::Peers;
@@ -39,10 +36,10 @@ const RESEND_PAUSE: Duration = Duration::from_millis(5);
 
 /// Another replica's report that the leader has failed.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct DownReport {
+pub(crate) struct LeaderDownReport {
     pub(crate) from: NodeId,
     pub(crate) leader_term: LeaderTerm,
-    /// The id of the leader's process run that failed.
+    /// The leader's process that failed.
     pub(crate) boot: BootId,
     /// The reporter's last log position.
     pub(crate) last: Option<Position>,
@@ -56,34 +53,34 @@ pub(crate) struct CrashElection {
     pub(crate) raft: Raft,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) observed: Arc<Observations>,
-    pub(crate) timeline: Arc<Timeline>,
+    pub(crate) observations: Arc<LeaderObservations>,
+    pub(crate) timeline: Arc<FailoverTimeline>,
     pub(crate) timing: Timing,
 }
 
 impl CrashElection {
-    pub(crate) async fn run(self, mut reports: mpsc::Receiver<DownReport>, stop: CancellationToken) {
+    pub(crate) async fn run(self, mut reports: mpsc::Receiver<LeaderDownReport>, stop: CancellationToken) {
         let started = Instant::now();
         let mut tally = FailureReports::new(self.me);
-        let mut changes = self.observed.subscribe();
+        let mut changes = self.observations.subscribe();
         let mut tasks = JoinSet::new();
         loop {
-            let waits_until = tally.waits_until().map(|until| started + until);
+            let next_decision_at = tally.next_decision_at().map(|until| started + until);
             tokio::select! {
                 () = changes.changed() => {}
-                () = sleep_until_some(waits_until) => {}
+                () = sleep_until_or_forever(next_decision_at) => {}
                 Some(received) = reports.recv() => {
                     tracing::debug!(
-                        peer = %name_of(&self.raft, received.from),
-                        leader = %name_of(&self.raft, received.leader_term.leader),
+                        peer = %member_name(&self.raft, received.from),
+                        leader = %member_name(&self.raft, received.leader_term.leader),
                         term = received.leader_term.term.0,
                         "a peer reports that the leader has failed"
                     );
-                    let DownReport { from, leader_term, last, boot, is_suspicion } = received;
+                    let LeaderDownReport { from, leader_term, last, boot, is_suspicion } = received;
                     // Ignore a report about another process run of the leader.
-                    if self.observed.boot_of(leader_term).is_none_or(|known| known == boot) {
+                    if self.observations.leader_boot_id(leader_term).is_none_or(|known| known == boot) {
                         let valid_for = self.valid_for(is_suspicion);
-                        tally.report(started.elapsed(), Report { from, leader_term, last, valid_for });
+                        tally.record(started.elapsed(), Report { from, leader_term, last, valid_for });
                     }
                 }
                 Some(_) = tasks.join_next() => continue,
@@ -101,7 +98,7 @@ impl CrashElection {
             self.report_own_evidence(leader_term, started.elapsed(), &mut tally, &mut tasks);
             let (voter_sets, _) = self.voters();
             if let Some(decision) = tally.decide(started.elapsed(), leader_term, &voter_sets) {
-                self.act(decision, &mut tasks).await;
+                self.apply_decision(decision, &mut tasks).await;
             }
         }
         tasks.shutdown().await;
@@ -125,22 +122,22 @@ impl CrashElection {
         tally: &mut FailureReports,
         tasks: &mut JoinSet<()>,
     ) {
-        let has_crashed = self.observed.leader_is_dead(leader_term);
-        let reported_silent = self.observed.ignored_until(leader_term).is_some();
-        let boot = self.observed.boot_of(leader_term);
-        let Some(boot) = boot.filter(|_| has_crashed || self.observed.is_silent(leader_term)) else {
+        let has_crashed = self.observations.leader_is_dead(leader_term);
+        let reported_silent = self.observations.ignored_until(leader_term).is_some();
+        let boot = self.observations.leader_boot_id(leader_term);
+        let Some(boot) = boot.filter(|_| has_crashed || self.observations.is_silent(leader_term)) else {
             if !reported_silent {
-                tally.withdraw_ours();
+                tally.withdraw_own_report();
             }
             return;
         };
-        let is_new_crash = has_crashed && self.observed.last_crashed() != Some(leader_term);
-        if tally.have_reported(now, leader_term) && !is_new_crash {
+        let is_new_crash = has_crashed && self.observations.last_crashed() != Some(leader_term);
+        if tally.has_own_report(now, leader_term) && !is_new_crash {
             return;
         }
         if is_new_crash || !(has_crashed || reported_silent) {
             tracing::info!(
-                leader = %name_of(&self.raft, leader_term.leader),
+                leader = %member_name(&self.raft, leader_term.leader),
                 leader_node = leader_term.leader.0,
                 term = leader_term.term.0,
                 "{}; notifying the other voters",
@@ -148,15 +145,15 @@ impl CrashElection {
             );
         }
         if has_crashed {
-            self.timeline.mark(Step::Detected);
-            self.observed.record_crash(leader_term);
+            self.timeline.mark(FailoverStep::Detected);
+            self.observations.record_crash(leader_term);
         } else {
-            self.observed
+            self.observations
                 .record_silence_report(leader_term, Instant::now() + self.timing.suspicion_min());
         }
         let valid_for = self.valid_for(!has_crashed);
         let last = self.store.log_state().last;
-        tally.report(
+        tally.record(
             now,
             Report {
                 from: self.me,
@@ -181,57 +178,57 @@ impl CrashElection {
             .into_iter()
             .filter(|member| member.node != self.me && member.node != leader_term.leader)
         {
-            tasks.spawn(notify(Arc::clone(&self.peers), member, report.clone(), valid_for));
+            let peers = Arc::clone(&self.peers);
+            tasks.spawn(send_report(peers, member, report.clone(), valid_for));
         }
     }
 
-    /// Starts an election on this replica, or ends its leader lease so that it can vote for the chosen
-    /// candidate.
-    async fn act(&self, decision: Decision, tasks: &mut JoinSet<()>) {
-        // `best` is the chosen candidate, and `rank` is this replica's place among candidates (0 is best).
-        let Decision {
+    /// Starts an election on this replica, or ends its leader lease so that it can vote for the candidate.
+    async fn apply_decision(&self, decision: ElectionDecision, tasks: &mut JoinSet<()>) {
+        let ElectionDecision {
             leader_term,
-            best,
+            candidate,
             rank,
         } = decision;
         // For a silent leader, mark `Detected` only now: without a majority, a suspicion starts no failover.
-        self.timeline.mark(Step::Detected);
-        self.timeline.mark(Step::Witnessed);
+        self.timeline.mark(FailoverStep::Detected);
+        self.timeline.mark(FailoverStep::MajorityConfirmed);
         tracing::info!(
-            leader = %name_of(&self.raft, leader_term.leader),
+            leader = %member_name(&self.raft, leader_term.leader),
             leader_node = leader_term.leader.0,
             term = leader_term.term.0,
-            candidate = %name_of(&self.raft, best),
+            candidate = %member_name(&self.raft, candidate),
             rank,
             "a majority confirmed the leader's failure"
         );
         if rank == 0 {
-            self.timeline.mark(Step::Candidate);
+            self.timeline.mark(FailoverStep::Candidate);
         }
-        transfer(&self.raft, leader_term, best).await;
+        force_transfer(&self.raft, leader_term, candidate).await;
         if rank > 0 {
             let (raft, me, timeline) = (self.raft.clone(), self.me, Arc::clone(&self.timeline));
-            let observed = Arc::clone(&self.observed);
+            let observations = Arc::clone(&self.observations);
             tasks.spawn(async move {
                 sleep(NEXT_CANDIDATE_DELAY * u32::try_from(rank).unwrap_or(u32::MAX)).await;
                 let vote = current_vote(&raft).await;
-                let still_fails = observed.leader_is_dead(leader_term) || observed.is_silent(leader_term);
+                let still_fails =
+                    observations.leader_is_dead(leader_term) || observations.is_silent(leader_term);
                 if still_fails && vote.is_ok_and(|vote| leader_term_of(&vote) == Some(leader_term)) {
                     tracing::info!(
-                        leader = %name_of(&raft, leader_term.leader),
+                        leader = %member_name(&raft, leader_term.leader),
                         leader_node = leader_term.leader.0,
                         term = leader_term.term.0,
                         "no other replica took over; starting an election"
                     );
-                    timeline.mark(Step::Candidate);
-                    transfer(&raft, leader_term, me).await;
+                    timeline.mark(FailoverStep::Candidate);
+                    force_transfer(&raft, leader_term, me).await;
                 }
             });
         }
     }
 
     fn voters(&self) -> (Vec<BTreeSet<NodeId>>, Vec<Member>) {
-        let membership = effective(&self.raft);
+        let membership = effective_membership(&self.raft);
         let sets = membership.get_joint_config().clone();
         let is_voter = |node: &NodeId| sets.iter().any(|set| set.contains(node));
         let members = membership
@@ -243,7 +240,7 @@ impl CrashElection {
     }
 }
 
-async fn sleep_until_some(time: Option<Instant>) {
+async fn sleep_until_or_forever(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,
         None => pending().await,
@@ -251,7 +248,7 @@ async fn sleep_until_some(time: Option<Instant>) {
 }
 
 /// Runs openraft's leadership transfer to `to`, as if the failed leader had requested it.
-async fn transfer(raft: &Raft, leader_term: LeaderTerm, to: NodeId) {
+async fn force_transfer(raft: &Raft, leader_term: LeaderTerm, to: NodeId) {
     let from = types::vote(leader_term.term, leader_term.leader, true);
     match raft
         .handle_transfer_leader(TransferLeaderRequest::new(from, to, None))
@@ -259,7 +256,7 @@ async fn transfer(raft: &Raft, leader_term: LeaderTerm, to: NodeId) {
     {
         Ok(Ok(())) => {}
         Ok(Err(why)) => tracing::debug!(
-            leader = %name_of(raft, leader_term.leader),
+            leader = %member_name(raft, leader_term.leader),
             leader_node = leader_term.leader.0,
             term = leader_term.term.0,
             %why,
@@ -269,10 +266,11 @@ async fn transfer(raft: &Raft, leader_term: LeaderTerm, to: NodeId) {
     }
 }
 
-async fn notify(peers: Arc<Peers>, member: Member, report: wire::DownReport, valid_for: Duration) {
+async fn send_report(peers: Arc<Peers>, member: Member, report: wire::DownReport, valid_for: Duration) {
     let Ok(peer) = peers.get(&member) else { return };
+    let request = || peer.request(report.clone());
     let deliver = async {
-        while let Err(status) = peer.urgent().report_down(peer.request(report.clone())).await {
+        while let Err(status) = peer.priority_client().report_down(request()).await {
             tracing::debug!(%member, %status, "could not deliver a crash report");
             sleep(RESEND_PAUSE).await;
         }

@@ -1,6 +1,6 @@
 //! The failure detector: decides when a follower suspects a leader that has gone silent.
 //!
-//! The follower probes the leader over a dedicated connection; any echo or append counts as a response. The
+//! The follower probes the leader over a dedicated connection; an append also counts as a response. The
 //! threshold follows the longest recent gap between responses, within the bounds of the configured timing
 //! profile. A suspicion alone changes no leader: see [`super::crash`].
 
@@ -12,10 +12,10 @@ use quorate_types::{BootId, NodeId};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::observations::Observations;
+use super::observations::LeaderObservations;
 use crate::base::profile::Timing;
 use crate::consensus::liveness::peer_table::PeerTable;
-use crate::consensus::raft::instance::{Raft, until_leading_is};
+use crate::consensus::raft::instance::{Raft, wait_for_is_leader};
 use crate::consensus::raft::types::leader_term_of;
 use crate::consensus::term::LeaderTerm;
 
@@ -27,7 +27,7 @@ const GAP_HALF_LIFE: Duration = Duration::from_secs(60);
 
 /// Measures the leader's silence and adapts the threshold. It has no clock of its own.
 #[derive(Debug)]
-pub struct Detector {
+pub struct SilenceDetector {
     timing: Timing,
     longest_gap: Duration,
     last_tick: Instant,
@@ -36,7 +36,7 @@ pub struct Detector {
     silence: Duration,
 }
 
-impl Detector {
+impl SilenceDetector {
     /// A detector that has seen no gap yet.
     #[must_use]
     pub fn new(timing: Timing, now: Instant) -> Self {
@@ -75,9 +75,9 @@ impl Detector {
         elapsed
     }
 
-    /// Returns whether the leader is suspected. `heard` is its last response, or `None` if this replica
+    /// Returns whether the leader is suspected. `heard_at` is its last response, or `None` if this replica
     /// follows no leader.
-    pub fn tick(&mut self, now: Instant, heard: Option<Instant>) -> bool {
+    pub fn tick(&mut self, now: Instant, heard_at: Option<Instant>) -> bool {
         let elapsed = self.advance(now);
 
         // A late tick means that this replica was paused and could not have seen a response. The pause does
@@ -85,20 +85,20 @@ impl Detector {
         let running = elapsed.min(self.timing.probe_interval());
         self.record_gap(elapsed - running);
 
-        let previous = std::mem::replace(&mut self.last_heard, heard);
-        match heard {
+        let previous = std::mem::replace(&mut self.last_heard, heard_at);
+        match heard_at {
             None => self.silence = Duration::ZERO,
-            Some(_) if heard == previous => self.silence += running,
-            Some(heard) => {
+            Some(_) if heard_at == previous => self.silence += running,
+            Some(heard_at) => {
                 self.record_gap(self.silence);
-                self.silence = now.saturating_duration_since(heard).min(running);
+                self.silence = now.saturating_duration_since(heard_at).min(running);
             }
         }
         self.silence >= self.threshold()
     }
 }
 
-/// A leader, the id of its running process (`boot`), and the time of its last response.
+/// A leader, its running process, and the time of its last response.
 #[derive(Debug, Clone, Copy)]
 struct LastResponse {
     leader_term: LeaderTerm,
@@ -106,18 +106,18 @@ struct LastResponse {
     at: Instant,
 }
 
-/// Runs the [`Detector`] on the leader that this replica follows.
+/// Runs the [`SilenceDetector`] on the leader that this replica follows.
 pub(crate) struct FailureDetector {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft,
     pub(crate) peer_table: Arc<PeerTable>,
-    pub(crate) observed: Arc<Observations>,
+    pub(crate) observations: Arc<LeaderObservations>,
     pub(crate) timing: Timing,
 }
 
 impl FailureDetector {
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let mut detector = Detector::new(self.timing, Instant::now());
+        let mut detector = SilenceDetector::new(self.timing, Instant::now());
         let mut ticks = interval(self.timing.probe_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut followed = None;
@@ -129,31 +129,31 @@ impl FailureDetector {
             if is_new {
                 let probed =
                     leader_term.map(|leader_term| (leader_term.leader, self.timing.probe_interval()));
-                self.peer_table.probe_often(probed);
+                self.peer_table.set_fast_probing(probed);
             }
             // Reset the detector for a new leader: the silence before an election must not count as a gap.
-            let heard = leader.filter(|_| !is_new).map(|leader| leader.at);
-            let is_silent = detector.tick(Instant::now(), heard);
-            self.observed.set_silent(leader_term.filter(|_| is_silent));
+            let heard_at = leader.filter(|_| !is_new).map(|leader| leader.at);
+            let is_silent = detector.tick(Instant::now(), heard_at);
+            self.observations.set_silent(leader_term.filter(|_| is_silent));
 
             if is_silent {
                 suspect = leader;
             } else if let Some(old) = suspect
-                && let Some(echo) = self.peer_table.last_echo(old.leader_term.leader, old.boot)
-                && echo > old.at
+                && let Some(responded_at) = self.peer_table.last_response(old.leader_term.leader, old.boot)
+                && responded_at > old.at
             {
                 suspect = None;
-                detector.record_gap(echo - old.at);
+                detector.record_gap(responded_at - old.at);
                 tracing::info!(
                     node = old.leader_term.leader.0,
-                    silent_ms = (echo - old.at).as_millis(),
+                    silent_ms = (responded_at - old.at).as_millis(),
                     threshold_ms = detector.threshold().as_millis(),
                     "a suspected leader responds again"
                 );
             }
-            // A leader has no other to watch, except for a predecessor that may turn out to be alive.
+            // While this replica leads, it watches only a suspected former leader, which may be alive.
             if leader.is_none() && suspect.is_none() {
-                stop.run_until_cancelled(until_leading_is(&self.raft, false))
+                stop.run_until_cancelled(wait_for_is_leader(&self.raft, false))
                     .await;
                 detector.advance(Instant::now());
             }
@@ -164,9 +164,9 @@ impl FailureDetector {
     fn leader(&self) -> Option<LastResponse> {
         let leader_term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote);
         let leader_term = leader_term.filter(|leader_term| leader_term.leader != self.me)?;
-        let boot = self.observed.boot_of(leader_term)?;
-        let echo = self.peer_table.last_echo(leader_term.leader, boot);
-        let at = echo.max(self.observed.last_append(leader_term))?;
+        let boot = self.observations.leader_boot_id(leader_term)?;
+        let responded_at = self.peer_table.last_response(leader_term.leader, boot);
+        let at = responded_at.max(self.observations.last_append(leader_term))?;
         Some(LastResponse {
             leader_term,
             boot,
@@ -186,29 +186,29 @@ mod tests {
 
     /// A follower with the default profile: probes every 20 ms, thresholds from 100 to 500 ms.
     struct Follower {
-        detector: Detector,
+        detector: SilenceDetector,
         now: Instant,
-        heard: Instant,
+        heard_at: Instant,
     }
 
     impl Follower {
         fn new() -> Self {
             let now = Instant::now();
             Self {
-                detector: Detector::new(Profile::Zone.timing(), now),
+                detector: SilenceDetector::new(Profile::Zone.timing(), now),
                 now,
-                heard: now,
+                heard_at: now,
             }
         }
 
         fn tick(&mut self, after: Duration) -> bool {
             self.now += after;
-            self.detector.tick(self.now, Some(self.heard))
+            self.detector.tick(self.now, Some(self.heard_at))
         }
 
         fn hears_for(&mut self, duration: Duration) {
             for _ in 0..duration.as_millis() / 20 {
-                self.heard = self.now + ms(20);
+                self.heard_at = self.now + ms(20);
                 assert!(!self.tick(ms(20)));
             }
         }

@@ -15,27 +15,27 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::transfer::Transfers;
+use super::transfer::LeadershipTransfers;
 use crate::base::leadership::Leadership;
 use crate::base::profile::Timing;
 use crate::consensus::raft::instance::Raft;
-use crate::consensus::raft::workarounds::submit::{Submitted, submit};
+use crate::consensus::raft::workarounds::submit::{SubmitOutcome, submit};
 
 /// How long a transfer may take before the check is repeated.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A write that waits for more than this many election timeouts is stalled. That is well before a client
 /// gives up.
-const STALL_TIMEOUTS: u32 = 4;
+const STALL_ELECTION_TIMEOUTS: u32 = 4;
 /// How many times faster the other voters must be. Even equal disks can appear to differ by a factor of two,
 /// because a write may have to wait for the previous fsync before its own begins.
-const FASTER_BY: u32 = 4;
+const SPEEDUP_MIN: u32 = 4;
 
 pub(crate) struct DiskCheck {
     pub(crate) raft: Raft,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) timing: Timing,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) transfers: Transfers,
+    pub(crate) transfers: LeadershipTransfers,
 }
 
 impl DiskCheck {
@@ -53,13 +53,13 @@ impl DiskCheck {
         let Some(commit) = self.time_a_commit().await else {
             return;
         };
-        let Some(stall) = self.stalled_for().filter(|stall| *stall > commit * FASTER_BY) else {
+        let Some(stall) = self.stalled_for().filter(|stall| *stall > commit * SPEEDUP_MIN) else {
             tracing::warn!(
                 commit_ms = commit.as_millis(),
                 "the disk is slow, but the other voters' disks are not much faster; keeping the leadership"
             );
             // Pause, because the timed entry is a slow write too and must not trigger the next check.
-            return sleep(commit.min(self.stall_limit() * FASTER_BY)).await;
+            return sleep(commit.min(self.stall_limit() * SPEEDUP_MIN)).await;
         };
         tracing::error!(
             "a log write has been stalled on disk for {} ms, and the other voters are faster; transferring \
@@ -73,7 +73,7 @@ impl DiskCheck {
     }
 
     fn stall_limit(&self) -> Duration {
-        self.timing.election_max * STALL_TIMEOUTS
+        self.timing.election_max * STALL_ELECTION_TIMEOUTS
     }
 
     /// The age of the oldest unsynced write, if this replica leads and the write is stalled.
@@ -88,9 +88,9 @@ impl DiskCheck {
     /// Measures how long a no-op takes to commit. `None` if this replica cannot commit, or no longer leads.
     async fn time_a_commit(&self) -> Option<Duration> {
         let began = Instant::now();
-        // Every release applies this command as a no-op, and timestamp 0 does not advance log time.
+        // Every version applies this command as a no-op, and timestamp 0 does not advance log time.
         let entry = Command::EvictClients { clients: Vec::new() }.encode(0, None);
-        let Submitted::Appended(mut results) = submit(&self.raft, vec![entry]).await else {
+        let SubmitOutcome::Appended(mut results) = submit(&self.raft, vec![entry]).await else {
             return None;
         };
         results.next().await?.pop()?.map(|_| began.elapsed())

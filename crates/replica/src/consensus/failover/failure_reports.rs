@@ -34,11 +34,11 @@ pub(crate) struct Report {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Decision {
+pub(crate) struct ElectionDecision {
     pub(crate) leader_term: LeaderTerm,
-    /// The candidate, which starts an election at once.
-    pub(crate) best: NodeId,
-    /// This replica's rank among the reporters; 0 if it is `best`.
+    /// The replica that starts an election at once.
+    pub(crate) candidate: NodeId,
+    /// This replica's rank among the reporters; 0 if it is `candidate`.
     pub(crate) rank: usize,
 }
 
@@ -63,22 +63,22 @@ impl FailureReports {
     }
 
     /// Records a report from any replica. `now` is the time since an arbitrary start.
-    pub(crate) fn report(&mut self, now: Duration, report: Report) {
+    pub(crate) fn record(&mut self, now: Duration, report: Report) {
         self.reports.insert(report.from, (report, now));
     }
 
-    pub(crate) fn withdraw_ours(&mut self) {
+    pub(crate) fn withdraw_own_report(&mut self) {
         self.reports.remove(&self.me);
     }
 
-    pub(crate) fn have_reported(&self, now: Duration, leader_term: LeaderTerm) -> bool {
+    pub(crate) fn has_own_report(&self, now: Duration, leader_term: LeaderTerm) -> bool {
         self.reports
             .get(&self.me)
             .is_some_and(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
     }
 
     /// When to call [`Self::decide`] again, even without a new report.
-    pub(crate) fn waits_until(&self) -> Option<Duration> {
+    pub(crate) fn next_decision_at(&self) -> Option<Duration> {
         self.waiting_since.map(|(_, since)| since + STRAGGLER_TIMEOUT)
     }
 
@@ -93,7 +93,7 @@ impl FailureReports {
         now: Duration,
         leader_term: LeaderTerm,
         voter_sets: &[BTreeSet<NodeId>],
-    ) -> Option<Decision> {
+    ) -> Option<ElectionDecision> {
         let waited = self.waiting_since.take();
         if self
             .decided
@@ -108,7 +108,7 @@ impl FailureReports {
             .map(|(report, _)| (report.from, report.last))
             .collect();
         let has_majority = || {
-            quorate_types::sabotage!(NoWitnesses => return true;); // A bug that only tests can inject.
+            quorate_types::planted_bug!(NoCrashQuorum => return true;); // A bug that only tests can inject.
             is_majority(voter_sets, |voter| reports.contains_key(voter))
         };
         let is_voter = voter_sets.iter().any(|set| set.contains(&self.me));
@@ -130,12 +130,12 @@ impl FailureReports {
             .map(|(node, last)| (last, node))
             .collect();
         ranking.sort_unstable_by(|a, b| b.cmp(a));
-        let best = ranking.first()?.1;
+        let candidate = ranking.first()?.1;
         let rank = ranking.iter().position(|(_, node)| *node == self.me)?;
         self.decided = Some((leader_term, now + self.reports.get(&self.me)?.0.valid_for));
-        Some(Decision {
+        Some(ElectionDecision {
             leader_term,
-            best,
+            candidate,
             rank,
         })
     }
@@ -179,32 +179,32 @@ mod tests {
         }
     }
 
-    quorate_types::when_sabotage! {
+    quorate_types::if_bugs_are_planted! {
         #[test]
         fn skipping_the_majority_check_would_be_noticed() {
-            use quorate_types::sabotage::{Bug, with};
+            use quorate_types::sabotage::{Bug, with_bug};
             let result =
-                std::panic::catch_unwind(|| with(Bug::NoWitnesses, a_majority_picks_the_longest_log));
+                std::panic::catch_unwind(|| with_bug(Bug::NoCrashQuorum, a_majority_picks_the_longest_log));
             assert!(result.is_err());
         }
     }
 
     /// A report: (reporter, leader term, last index, time in ms).
-    type Seen = (u64, LeaderTerm, u64, u64);
+    type TestReport = (u64, LeaderTerm, u64, u64);
 
     #[test]
     fn a_majority_picks_the_longest_log() {
-        let decision = |best, rank| {
-            Some(Decision {
+        let decision = |candidate, rank| {
+            Some(ElectionDecision {
                 leader_term: TERM,
-                best: NodeId(best),
+                candidate: NodeId(candidate),
                 rank,
             })
         };
         let three = [set(&[1, 2, 9])];
         let five = [set(&[1, 2, 3, 4, 9])];
         let joint = [set(&[1, 2, 9]), set(&[1, 3, 4])];
-        let cases: &[(&str, &[BTreeSet<NodeId>], &[Seen], Option<Decision>)] = &[
+        let cases: &[(&str, &[BTreeSet<NodeId>], &[TestReport], Option<ElectionDecision>)] = &[
             ("no reports", &three, &[], None),
             ("only our report", &three, &[(1, TERM, 5, 0)], None),
             ("only a peer's report", &three, &[(2, TERM, 5, 0)], None),
@@ -291,7 +291,7 @@ mod tests {
                     last: at(*last),
                     valid_for: VALID_FOR,
                 };
-                reports.report(Duration::from_millis(*ms), report);
+                reports.record(Duration::from_millis(*ms), report);
             }
             let now = Duration::from_millis(seen.iter().map(|seen| seen.3).max().unwrap_or(0));
             let decided = reports.decide(now, TERM, voters);
@@ -307,23 +307,23 @@ mod tests {
         let three = || {
             let mut reports = FailureReports::new(ME);
             for (from, index) in [(1, 5), (2, 5), (3, 7)] {
-                reports.report(ms(20), report(from, index));
+                reports.record(ms(20), report(from, index));
             }
             assert_eq!(reports.decide(ms(20), TERM, &voters), None);
             reports
         };
         let mut reports = three();
-        reports.report(ms(22), report(4, 8));
+        reports.record(ms(22), report(4, 8));
         let decision = reports.decide(ms(22), TERM, &voters).expect("all reported");
-        assert_eq!((decision.best, decision.rank), (NodeId(4), 3));
+        assert_eq!((decision.candidate, decision.rank), (NodeId(4), 3));
 
         let mut reports = three();
         assert_eq!(reports.decide(ms(25), TERM, &voters), None);
-        let until = reports.waits_until().expect("the decision waits");
+        let until = reports.next_decision_at().expect("the decision waits");
         assert_eq!(until, ms(20) + STRAGGLER_TIMEOUT, "timed from the third report");
         let decision = reports.decide(until, TERM, &voters).expect("the wait ended");
-        assert_eq!((decision.best, decision.rank), (NodeId(3), 2));
-        assert_eq!(reports.waits_until(), None);
+        assert_eq!((decision.candidate, decision.rank), (NodeId(3), 2));
+        assert_eq!(reports.next_decision_at(), None);
     }
 
     #[test]
@@ -333,7 +333,7 @@ mod tests {
         let mut both = |now: u64| {
             let now = Duration::from_millis(now);
             for from in [1, 2] {
-                reports.report(now, report(from, 5));
+                reports.record(now, report(from, 5));
             }
             reports.decide(now, TERM, &voters).is_some()
         };
@@ -348,11 +348,11 @@ mod tests {
         let mut reports = FailureReports::new(ME);
         let now = Duration::ZERO;
         for from in [1, 2] {
-            reports.report(now, report(from, 5));
+            reports.record(now, report(from, 5));
         }
-        assert!(reports.have_reported(now, TERM));
-        reports.withdraw_ours();
-        assert!(!reports.have_reported(now, TERM));
+        assert!(reports.has_own_report(now, TERM));
+        reports.withdraw_own_report();
+        assert!(!reports.has_own_report(now, TERM));
         assert_eq!(reports.decide(now, TERM, &voters), None);
     }
 }

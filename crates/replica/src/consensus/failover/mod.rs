@@ -1,6 +1,6 @@
 //! Failover: the ways in which a cluster changes its leader.
 //!
-//! - **Crash**: a dedicated connection (the liveness link) shows that the leader's process is gone, and the
+//! - **Crash**: a dedicated TCP connection to the leader shows that its process is gone, and the
 //!   followers start an election at once ([`crash`]).
 //! - **Silence**: the failure [`detector`] suspects the leader, which leads to the same election.
 //! - **Timeout**: openraft's own election with pre-vote, as the fallback.

@@ -19,22 +19,21 @@ use crate::consensus::term::LeaderTerm;
 const TRANSFERS_KEPT: usize = 8;
 
 #[derive(Debug)]
-pub(crate) struct Observations {
+pub(crate) struct LeaderObservations {
     peer_table: Arc<PeerTable>,
     state: Mutex<State>,
     version: watch::Sender<u64>,
     /// Until this time after a restart, the replica votes only if it saw the leader fail or transfer.
     no_votes_until: Instant,
     /// The highest commit index that a leader has sent.
-    committed: AtomicU64,
+    leader_commit: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The newest leader term that has sent an append, and the id of its leader's process run (boot).
+    /// The newest leader term that has sent an append, and the process that sent it.
     leader_boot: Option<(LeaderTerm, BootId)>,
-    /// When that leader last sent an append.
-    heard: Option<Instant>,
+    last_append_at: Option<Instant>,
     /// The latest transfers, oldest first: the old leader's term, and the target. A transfer can begin before
     /// the previous one is known to have succeeded.
     transfers: VecDeque<(LeaderTerm, NodeId)>,
@@ -45,7 +44,7 @@ struct State {
     reported_silent: Option<(LeaderTerm, Instant)>,
 }
 
-impl Observations {
+impl LeaderObservations {
     /// `no_votes_for` is the length of a leader lease (a follower's promise not to vote for another node) if
     /// the replica may have made that promise before it restarted, and otherwise zero.
     pub(crate) fn new(peer_table: Arc<PeerTable>, no_votes_for: Duration) -> Arc<Self> {
@@ -55,7 +54,7 @@ impl Observations {
             state: Mutex::default(),
             version: watch::Sender::new(0),
             no_votes_until,
-            committed: AtomicU64::new(0),
+            leader_commit: AtomicU64::new(0),
         })
     }
 
@@ -63,15 +62,14 @@ impl Observations {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a leader's commit index. Call it before [`Self::record_append`]: Raft learns the index
-    /// slightly later, and until then an empty replica would seem to be in contact with the leader and caught
-    /// up.
-    pub(crate) fn leader_committed(&self, index: u64) {
-        self.committed.fetch_max(index, Ordering::AcqRel);
+    /// Call this before [`Self::record_append`]: Raft learns the index slightly later, and until then an
+    /// empty replica would seem to be in contact with the leader and caught up.
+    pub(crate) fn record_leader_commit(&self, index: u64) {
+        self.leader_commit.fetch_max(index, Ordering::AcqRel);
     }
 
-    pub(crate) fn committed(&self) -> u64 {
-        self.committed.load(Ordering::Acquire)
+    pub(crate) fn leader_commit(&self) -> u64 {
+        self.leader_commit.load(Ordering::Acquire)
     }
 
     /// Records an append of `leader_term` from process `boot`. Called for every append, so it is cheap when
@@ -83,7 +81,7 @@ impl Observations {
             Some((known, known_boot)) => leader_term > known || (leader_term == known && known_boot != boot),
         };
         if newer || state.leader_boot.is_some_and(|(known, _)| known == leader_term) {
-            state.heard = Some(Instant::now());
+            state.last_append_at = Some(Instant::now());
         }
         if newer {
             state.leader_boot = Some((leader_term, boot));
@@ -93,7 +91,7 @@ impl Observations {
     }
 
     /// Records a leadership transfer to `to`, which this replica either received from the leader or started.
-    pub(crate) fn transfer_seen(&self, leader_term: LeaderTerm, to: NodeId) {
+    pub(crate) fn record_transfer(&self, leader_term: LeaderTerm, to: NodeId) {
         {
             let mut state = self.state();
             state.transfers.push_back((leader_term, to));
@@ -105,14 +103,14 @@ impl Observations {
     }
 
     /// The target of the latest transfer seen in `leader_term`.
-    pub(crate) fn transfer_of(&self, leader_term: LeaderTerm) -> Option<NodeId> {
+    pub(crate) fn transfer_target(&self, leader_term: LeaderTerm) -> Option<NodeId> {
         let state = self.state();
         let mut newest = state.transfers.iter().rev();
         newest.find(|(from, _)| *from == leader_term).map(|(_, to)| *to)
     }
 
     /// The latest transfer that `leader` started, in any term.
-    pub(crate) fn transfer_by(&self, leader: NodeId) -> Option<(LeaderTerm, NodeId)> {
+    pub(crate) fn last_transfer_by(&self, leader: NodeId) -> Option<(LeaderTerm, NodeId)> {
         let state = self.state();
         let mut newest = state.transfers.iter().rev();
         newest.find(|(from, _)| from.leader == leader).copied()
@@ -155,7 +153,7 @@ impl Observations {
     }
 
     /// The newest leader that crashed, or that this replica still ignores after reporting it as silent.
-    pub(crate) fn failed(&self) -> Option<LeaderTerm> {
+    pub(crate) fn last_failed_leader(&self) -> Option<LeaderTerm> {
         let state = self.state();
         let silent = state.reported_silent.filter(|(_, until)| *until > Instant::now());
         state.last_crashed.max(silent.map(|(leader_term, _)| leader_term))
@@ -169,13 +167,12 @@ impl Observations {
         })
     }
 
-    /// Whether the liveness (crash detection) connection to `node` is up.
-    pub(crate) fn is_linked(&self, node: NodeId) -> bool {
-        self.peer_table.peer(node).linked.is_some()
+    pub(crate) fn is_connected(&self, node: NodeId) -> bool {
+        self.peer_table.peer(node).connected_boot.is_some()
     }
 
-    /// The process id (boot) of the leader of `leader_term`, if the newest appends came from that leader.
-    pub(crate) fn boot_of(&self, leader_term: LeaderTerm) -> Option<BootId> {
+    /// The process of the leader of `leader_term`, if the newest appends came from that leader.
+    pub(crate) fn leader_boot_id(&self, leader_term: LeaderTerm) -> Option<BootId> {
         self.state()
             .leader_boot
             .filter(|(known, _)| *known == leader_term)
@@ -183,36 +180,36 @@ impl Observations {
     }
 
     /// The time since the last append from the newest known leader.
-    pub(crate) fn leader_contact(&self) -> Option<Duration> {
-        self.state().heard.map(|heard| heard.elapsed())
+    pub(crate) fn time_since_append(&self) -> Option<Duration> {
+        self.state().last_append_at.map(|at| at.elapsed())
     }
 
     /// The time since the last append of `leader_term`. `None` if it sent none, or if a newer leader has.
     pub(crate) fn silence_of(&self, leader_term: LeaderTerm) -> Option<Duration> {
-        self.last_append(leader_term).map(|heard| heard.elapsed())
+        self.last_append(leader_term).map(|at| at.elapsed())
     }
 
     /// The time of the last append of `leader_term`. `None` if it sent none, or if a newer leader has.
     pub(crate) fn last_append(&self, leader_term: LeaderTerm) -> Option<Instant> {
         let state = self.state();
         let is_newest = state.leader_boot.is_some_and(|(known, _)| known == leader_term);
-        state.heard.filter(|_| is_newest)
+        state.last_append_at.filter(|_| is_newest)
     }
 
-    /// What [`super::vote_gate`] needs to admit or reject a vote request. `follows` is the current leader.
-    pub(crate) fn voter_state(&self, follows: Option<LeaderTerm>) -> VoterState {
+    /// What [`super::vote_gate`] needs to admit or reject a vote request.
+    pub(crate) fn voter_state(&self, followed_leader: Option<LeaderTerm>) -> VoterState {
         VoterState {
-            follows,
-            leader_has_failed: follows.is_some_and(|leader_term| {
+            followed_leader,
+            leader_has_failed: followed_leader.is_some_and(|leader_term| {
                 self.leader_is_dead(leader_term) || self.ignored_until(leader_term).is_some()
             }),
-            transfer: follows.and_then(|leader_term| self.transfer_of(leader_term)),
+            transfer_target: followed_leader.and_then(|leader_term| self.transfer_target(leader_term)),
             no_votes_for: self.no_votes_until.saturating_duration_since(Instant::now()),
         }
     }
 
-    pub(crate) fn subscribe(&self) -> Changes {
-        let mut changes = Changes {
+    pub(crate) fn subscribe(&self) -> ObservationChanges {
+        let mut changes = ObservationChanges {
             peer_table: self.peer_table.subscribe(),
             own: self.version.subscribe(),
         };
@@ -222,14 +219,14 @@ impl Observations {
     }
 }
 
-/// A subscription to changes of the [`Observations`] and the peer table.
+/// A subscription to changes of the [`LeaderObservations`] and the peer table.
 #[derive(Debug)]
-pub(crate) struct Changes {
+pub(crate) struct ObservationChanges {
     peer_table: watch::Receiver<u64>,
     own: watch::Receiver<u64>,
 }
 
-impl Changes {
+impl ObservationChanges {
     /// Waits for the next change. Cancel-safe. Pends for ever once the replica is gone.
     pub(crate) async fn changed(&mut self) {
         let result = tokio::select! {
@@ -275,76 +272,66 @@ mod tests {
     #[tokio::test]
     async fn a_restarted_leader_is_not_taken_for_its_dead_process() {
         let peer_table = PeerTable::new();
-        let observed = Observations::new(Arc::clone(&peer_table), Duration::ZERO);
-        observed.record_append(OLD, BootId(1));
+        let observations = LeaderObservations::new(Arc::clone(&peer_table), Duration::ZERO);
+        observations.record_append(OLD, BootId(1));
         kill(&peer_table, BootId(1));
-        assert!(observed.leader_is_dead(OLD));
-        observed.record_append(NEW, BootId(2));
-        assert!(!observed.leader_is_dead(NEW));
-        assert!(
-            !observed.leader_is_dead(OLD),
-            "the old leader term is no longer followed"
-        );
+        assert!(observations.leader_is_dead(OLD));
+        observations.record_append(NEW, BootId(2));
+        assert!(!observations.leader_is_dead(NEW));
+        assert!(!observations.leader_is_dead(OLD), "OLD is no longer followed");
     }
 
     #[tokio::test]
     async fn a_late_append_from_an_old_term_is_ignored() {
         let peer_table = PeerTable::new();
-        let observed = Observations::new(Arc::clone(&peer_table), Duration::ZERO);
-        observed.record_append(NEW, BootId(2));
-        observed.record_append(OLD, BootId(1));
-        assert_eq!(observed.boot_of(NEW), Some(BootId(2)));
+        let observations = LeaderObservations::new(Arc::clone(&peer_table), Duration::ZERO);
+        observations.record_append(NEW, BootId(2));
+        observations.record_append(OLD, BootId(1));
+        assert_eq!(observations.leader_boot_id(NEW), Some(BootId(2)));
     }
 
     #[tokio::test]
     async fn a_leader_that_sent_no_append_is_never_considered_dead() {
         let peer_table = PeerTable::new();
-        let observed = Observations::new(Arc::clone(&peer_table), Duration::ZERO);
+        let observations = LeaderObservations::new(Arc::clone(&peer_table), Duration::ZERO);
         kill(&peer_table, BootId(1));
-        assert!(!observed.leader_is_dead(OLD));
+        assert!(!observations.leader_is_dead(OLD));
     }
 
     #[tokio::test(start_paused = true)]
     async fn silence_is_measured_for_the_newest_leader_term() {
-        let observed = Observations::new(PeerTable::new(), Duration::ZERO);
-        assert_eq!(observed.silence_of(OLD), None);
-        observed.record_append(OLD, BootId(1));
+        let observations = LeaderObservations::new(PeerTable::new(), Duration::ZERO);
+        assert_eq!(observations.silence_of(OLD), None);
+        observations.record_append(OLD, BootId(1));
         tokio::time::advance(Duration::from_secs(9)).await;
-        assert_eq!(observed.silence_of(OLD), Some(Duration::from_secs(9)));
-        assert_eq!(observed.silence_of(NEW), None, "the new term sent no append");
+        assert_eq!(observations.silence_of(OLD), Some(Duration::from_secs(9)));
+        assert_eq!(observations.silence_of(NEW), None, "the new term sent no append");
     }
 
     #[tokio::test]
     async fn recent_transfers_are_remembered_per_leader_term() {
-        let observed = Observations::new(PeerTable::new(), Duration::ZERO);
-        observed.transfer_seen(OLD, NodeId(3));
-        observed.transfer_seen(OLD, NodeId(2));
-        assert_eq!(observed.voter_state(Some(OLD)).transfer, Some(NodeId(2)));
-        assert_eq!(
-            observed.voter_state(Some(NEW)).transfer,
-            None,
-            "the transfers were in an earlier term"
-        );
-        observed.transfer_seen(NEW, NodeId(3));
-        assert_eq!(observed.transfer_of(OLD), Some(NodeId(2)));
-        assert_eq!(observed.transfer_by(LEADER), Some((NEW, NodeId(3))));
-        assert_eq!(
-            observed.transfer_by(NodeId(2)),
-            None,
-            "node 2 started no transfer"
-        );
-        (0..TRANSFERS_KEPT).for_each(|_| observed.transfer_seen(NEW, NodeId(3)));
-        assert_eq!(observed.transfer_of(OLD), None, "old transfers are dropped");
+        let observations = LeaderObservations::new(PeerTable::new(), Duration::ZERO);
+        observations.record_transfer(OLD, NodeId(3));
+        observations.record_transfer(OLD, NodeId(2));
+        let target_in = |term| observations.voter_state(Some(term)).transfer_target;
+        assert_eq!(target_in(OLD), Some(NodeId(2)));
+        assert_eq!(target_in(NEW), None, "the transfers were in an earlier term");
+        observations.record_transfer(NEW, NodeId(3));
+        assert_eq!(observations.transfer_target(OLD), Some(NodeId(2)));
+        assert_eq!(observations.last_transfer_by(LEADER), Some((NEW, NodeId(3))));
+        assert_eq!(observations.last_transfer_by(NodeId(2)), None);
+        (0..TRANSFERS_KEPT).for_each(|_| observations.record_transfer(NEW, NodeId(3)));
+        assert_eq!(observations.transfer_target(OLD), None, "dropped by now");
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_period_without_votes_after_a_restart_ends() {
-        let observed = Observations::new(PeerTable::new(), Duration::from_millis(600));
+        let observations = LeaderObservations::new(PeerTable::new(), Duration::from_millis(600));
         assert_eq!(
-            observed.voter_state(None).no_votes_for,
+            observations.voter_state(None).no_votes_for,
             Duration::from_millis(600)
         );
         tokio::time::advance(Duration::from_millis(600)).await;
-        assert_eq!(observed.voter_state(None).no_votes_for, Duration::ZERO);
+        assert_eq!(observations.voter_state(None).no_votes_for, Duration::ZERO);
     }
 }

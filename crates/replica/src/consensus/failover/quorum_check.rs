@@ -13,14 +13,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::observations::Observations;
+use super::observations::LeaderObservations;
 use crate::base::profile::Timing;
-use crate::consensus::raft::instance::{Raft, until_leading_is};
+use crate::consensus::raft::instance::{Raft, wait_for_is_leader};
 use crate::consensus::raft::types::leader_term_of;
 
 pub(crate) struct QuorumCheck {
     pub(crate) raft: Raft,
-    pub(crate) observed: Arc<Observations>,
+    pub(crate) observations: Arc<LeaderObservations>,
     pub(crate) timing: Timing,
     pub(crate) replication_paused: watch::Sender<bool>,
     pub(crate) isolated: watch::Sender<bool>,
@@ -46,7 +46,8 @@ impl QuorumCheck {
                 std::mem::replace(old, isolated) != isolated
             });
             if leading_since.is_none() {
-                stop.run_until_cancelled(until_leading_is(&self.raft, true)).await;
+                stop.run_until_cancelled(wait_for_is_leader(&self.raft, true))
+                    .await;
             }
         }
     }
@@ -68,10 +69,9 @@ impl QuorumCheck {
         }
     }
 
-    /// Replication must not pause during a transfer: heartbeats have stopped, but the target may need
-    /// entries.
+    /// Replication must not pause during a transfer: heartbeats have stopped, but the target may be behind.
     fn is_transferring(&self) -> bool {
         let leader_term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote);
-        leader_term.is_some_and(|leader_term| self.observed.transfer_of(leader_term).is_some())
+        leader_term.is_some_and(|leader_term| self.observations.transfer_target(leader_term).is_some())
     }
 }

@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_host::Clock;
 
-use crate::base::leadership::Step;
+use crate::base::leadership::FailoverStep;
 
-pub(crate) struct Timeline {
+pub(crate) struct FailoverTimeline {
     clock: Arc<dyn Clock>,
-    steps: Mutex<Vec<(Step, u64)>>,
+    steps: Mutex<Vec<(FailoverStep, u64)>>,
 }
 
-impl Timeline {
+impl FailoverTimeline {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(Self {
             clock,
@@ -23,7 +23,7 @@ impl Timeline {
     }
 
     /// Records that `step` happened now, unless it is already recorded.
-    pub(crate) fn mark(&self, step: Step) {
+    pub(crate) fn mark(&self, step: FailoverStep) {
         let now = self.clock.monotonic_ns();
         let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
         if !steps.iter().any(|(known, _)| *known == step) {
@@ -31,7 +31,7 @@ impl Timeline {
         }
     }
 
-    pub(crate) fn steps(&self) -> Vec<(Step, u64)> {
+    pub(crate) fn steps(&self) -> Vec<(FailoverStep, u64)> {
         self.steps.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

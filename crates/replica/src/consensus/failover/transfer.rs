@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use quorate_types::NodeId;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::observations::Observations;
+use super::observations::LeaderObservations;
 use crate::base::leadership::Leadership;
-use crate::consensus::raft::instance::{Raft, current_vote, effective, name_of};
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::consensus::raft::instance::{Raft, current_vote, effective_membership, member_name};
 use crate::consensus::raft::types::leader_term_of;
 use crate::consensus::term::LeaderTerm;
 
@@ -61,9 +62,9 @@ struct Request {
 }
 
 #[derive(Clone)]
-pub(crate) struct Transfers(mpsc::Sender<Request>);
+pub(crate) struct LeadershipTransfers(mpsc::Sender<Request>);
 
-impl Transfers {
+impl LeadershipTransfers {
     /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica leads.
     pub(crate) async fn transfer_leadership(
         &self,
@@ -87,10 +88,10 @@ impl Transfers {
 pub(crate) struct TransferTask {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft,
-    pub(crate) observed: Arc<Observations>,
-    pub(crate) peer_table: Arc<crate::consensus::liveness::peer_table::PeerTable>,
-    pub(crate) leadership: tokio::sync::watch::Receiver<Leadership>,
-    stopping: tokio::sync::watch::Receiver<bool>,
+    pub(crate) observations: Arc<LeaderObservations>,
+    pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    stopping: watch::Receiver<bool>,
     requests: mpsc::Receiver<Request>,
 }
 
@@ -98,24 +99,22 @@ impl TransferTask {
     pub(crate) fn new(
         me: NodeId,
         raft: Raft,
-        observed: Arc<Observations>,
-        peer_table: Arc<crate::consensus::liveness::peer_table::PeerTable>,
-        leadership: tokio::sync::watch::Receiver<Leadership>,
-        stopping: tokio::sync::watch::Receiver<bool>,
-    ) -> (Transfers, Self) {
+        observations: Arc<LeaderObservations>,
+        peer_table: Arc<PeerTable>,
+        leadership: watch::Receiver<Leadership>,
+        stopping: watch::Receiver<bool>,
+    ) -> (LeadershipTransfers, Self) {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
-        (
-            Transfers(sender),
-            Self {
-                me,
-                raft,
-                observed,
-                peer_table,
-                leadership,
-                stopping,
-                requests,
-            },
-        )
+        let task = Self {
+            me,
+            raft,
+            observations,
+            peer_table,
+            leadership,
+            stopping,
+            requests,
+        };
+        (LeadershipTransfers(sender), task)
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
@@ -154,7 +153,7 @@ impl TransferTask {
             None => *self.candidates().first().ok_or(TransferError::NoOtherVoter)?,
         };
         tracing::info!(
-            to = %name_of(&self.raft, first_target),
+            to = %member_name(&self.raft, first_target),
             to_node = first_target.0,
             "transferring leadership"
         );
@@ -177,7 +176,7 @@ impl TransferTask {
             }
             if attempts == 1 {
                 tracing::warn!(
-                    to = %name_of(&self.raft, target),
+                    to = %member_name(&self.raft, target),
                     to_node = target.0,
                     "no replica has taken over yet; retrying the transfer until one does"
                 );
@@ -191,7 +190,7 @@ impl TransferTask {
         leader_term: LeaderTerm,
         target: NodeId,
     ) -> Result<Option<Leadership>, TransferError> {
-        self.observed.transfer_seen(leader_term, target);
+        self.observations.record_transfer(leader_term, target);
         self.raft
             .trigger()
             .transfer_leader(target)
@@ -212,7 +211,7 @@ impl TransferTask {
     }
 
     fn voters(&self) -> Vec<NodeId> {
-        effective(&self.raft)
+        effective_membership(&self.raft)
             .voter_ids()
             .filter(|node| *node != self.me)
             .collect()
@@ -232,9 +231,10 @@ impl TransferTask {
             .map(|node| {
                 let matched = matched(&node).unwrap_or(0);
                 let near = last.saturating_sub(matched) <= LAG_ENTRIES_MAX;
-                (self.peer_table.peer(node).linked.is_some(), near, matched, node)
+                let is_connected = self.peer_table.peer(node).connected_boot.is_some();
+                (is_connected, near, matched, node)
             })
-            .filter(|(linked, ..)| *linked)
+            .filter(|(is_connected, ..)| *is_connected)
             .collect();
         candidates.sort_unstable_by(|a, b| b.cmp(a));
         candidates.into_iter().map(|(.., node)| node).collect()

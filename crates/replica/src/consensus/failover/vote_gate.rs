@@ -1,5 +1,4 @@
-//! The vote gate: decides when a voter may ignore the leader's lease, and when it grants no vote at all. No
-//! I/O.
+//! Decides when a voter may ignore the leader's lease, and when it grants no vote at all. No I/O.
 //!
 //! openraft lets a vote request bypass the voter's lease with a flag in the request. A voter must not trust
 //! that flag by itself. It honours the flag only if:
@@ -8,9 +7,8 @@
 //! - it has received that leader's transfer to this candidate, or
 //! - it is that leader and started the transfer.
 //!
-//! For one lease period after a restart, it grants no vote unless one of these holds. A restarted voter
-//! forgets that it promised its leader not to vote during the lease, because openraft restores a vote with an
-//! expired lease.
+//! For one lease period after a restart, it grants no vote unless one of these holds. openraft restores a
+//! vote with an expired lease, so a restarted voter forgets its promise not to vote during the lease.
 
 use std::time::Duration;
 
@@ -22,11 +20,11 @@ use crate::consensus::term::LeaderTerm;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct VoterState {
     /// The leader term that this voter's vote is for, when it is a committed one.
-    pub(crate) follows: Option<LeaderTerm>,
+    pub(crate) followed_leader: Option<LeaderTerm>,
     /// This voter has seen that leader crash, or has reported it as silent.
     pub(crate) leader_has_failed: bool,
     /// The target of that leader's transfer, if this voter received or started one.
-    pub(crate) transfer: Option<NodeId>,
+    pub(crate) transfer_target: Option<NodeId>,
     /// The rest of the period after a restart in which no vote is granted, or zero.
     pub(crate) no_votes_for: Duration,
 }
@@ -43,7 +41,7 @@ pub(crate) enum VoteDecision {
 /// Decides how to treat a request from `candidate`. `asks_bypass` is the flag in the request.
 pub(crate) fn decide(voter: &VoterState, candidate: NodeId, asks_bypass: bool) -> VoteDecision {
     // A deliberate bug that tests can switch on, to prove that they detect it.
-    quorate_types::sabotage!(BypassFromWire => {
+    quorate_types::planted_bug!(LeaseBypassTrusted => {
         let bypass_lease = asks_bypass;
         return VoteDecision::Pass { bypass_lease };
     });
@@ -58,7 +56,7 @@ pub(crate) fn decide(voter: &VoterState, candidate: NodeId, asks_bypass: bool) -
 
 /// Whether this voter has its own reason to ignore the lease for `candidate`.
 pub(crate) fn may_bypass_lease(voter: &VoterState, candidate: NodeId) -> bool {
-    voter.follows.is_some() && (voter.leader_has_failed || voter.transfer == Some(candidate))
+    voter.followed_leader.is_some() && (voter.leader_has_failed || voter.transfer_target == Some(candidate))
 }
 
 #[cfg(test)]
@@ -73,11 +71,12 @@ mod tests {
         leader: NodeId(1),
     };
 
-    quorate_types::when_sabotage! {
+    quorate_types::if_bugs_are_planted! {
         #[test]
         fn trusting_the_candidate_would_be_noticed() {
-            use quorate_types::sabotage::{Bug, with};
-            let result = std::panic::catch_unwind(|| with(Bug::BypassFromWire, bypass_needs_own_evidence));
+            use quorate_types::sabotage::{Bug, with_bug};
+            let test = || with_bug(Bug::LeaseBypassTrusted, bypass_needs_own_evidence);
+            let result = std::panic::catch_unwind(test);
             assert!(result.is_err());
         }
     }
@@ -85,9 +84,9 @@ mod tests {
     #[test]
     fn bypass_needs_own_evidence() {
         let follower = VoterState {
-            follows: Some(LEADER_TERM),
+            followed_leader: Some(LEADER_TERM),
             leader_has_failed: false,
-            transfer: None,
+            transfer_target: None,
             no_votes_for: Duration::ZERO,
         };
         let rebooted = VoterState {
@@ -99,7 +98,7 @@ mod tests {
             ..base
         };
         let transfer = |base: VoterState, to| VoterState {
-            transfer: Some(NodeId(to)),
+            transfer_target: Some(NodeId(to)),
             ..base
         };
         let pass = |bypass_lease| VoteDecision::Pass { bypass_lease };
@@ -128,7 +127,7 @@ mod tests {
             (
                 "we follow no leader",
                 VoterState {
-                    follows: None,
+                    followed_leader: None,
                     ..follower
                 },
                 true,

@@ -1,4 +1,4 @@
-//! Decides from the events of a liveness link (a crash-detection connection) whether a peer has died. No I/O.
+//! Decides from the events of the crash-detection connection to a peer whether the peer has died. No I/O.
 //!
 //! A process counts as dead only if its established link broke, and then the same address and port either
 //! refused a connection or answered as a new process of that node. A refusal without an earlier link, a
@@ -10,15 +10,15 @@ use std::net::SocketAddr;
 use quorate_types::BootId;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Evidence {
-    link: Link,
+pub(crate) struct CrashEvidence {
+    link: LinkState,
     dead: Option<BootId>,
     /// The last dial timed out or found the host unreachable.
-    lacks_response: bool,
+    last_dial_unanswered: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Link {
+enum LinkState {
     /// No process of the peer has been reached, or the last one is dead.
     #[default]
     None,
@@ -32,7 +32,7 @@ enum Link {
 pub(crate) enum LinkEvent {
     /// A process, identified by its random `BootId`, completed the handshake at this address.
     Hello(BootId, SocketAddr),
-    /// The established link ended: end of file, reset, or no echo.
+    /// The established link ended: end of file, reset, or no response to probes.
     Disconnected,
     Refused(SocketAddr),
     /// A dial or its handshake timed out, or the host is unreachable.
@@ -40,48 +40,48 @@ pub(crate) enum LinkEvent {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum ProcessChange {
     /// This process has certainly ended.
     Died(BootId),
     /// This process counted as dead but has responded, so the evidence is withdrawn.
     Returned(BootId),
 }
 
-impl Evidence {
-    pub(crate) fn observe(&mut self, event: LinkEvent) -> Option<Change> {
-        self.lacks_response = event == LinkEvent::Unanswered;
+impl CrashEvidence {
+    pub(crate) fn observe(&mut self, event: LinkEvent) -> Option<ProcessChange> {
+        self.last_dial_unanswered = event == LinkEvent::Unanswered;
         match event {
             LinkEvent::Unanswered => None,
             LinkEvent::Hello(boot, address) => self.on_hello(boot, address),
             LinkEvent::Disconnected => {
-                if let Link::Up(boot, address) = self.link {
-                    self.link = Link::Broken(boot, address);
+                if let LinkState::Up(boot, address) = self.link {
+                    self.link = LinkState::Broken(boot, address);
                 }
                 None
             }
             LinkEvent::Refused(at) => match self.link {
-                Link::Broken(boot, address) if address == at => {
-                    self.link = Link::None;
+                LinkState::Broken(boot, address) if address == at => {
+                    self.link = LinkState::None;
                     self.dead = Some(boot);
-                    Some(Change::Died(boot))
+                    Some(ProcessChange::Died(boot))
                 }
                 _ => None,
             },
         }
     }
 
-    fn on_hello(&mut self, boot: BootId, address: SocketAddr) -> Option<Change> {
-        let before = std::mem::replace(&mut self.link, Link::Up(boot, address));
+    fn on_hello(&mut self, boot: BootId, address: SocketAddr) -> Option<ProcessChange> {
+        let before = std::mem::replace(&mut self.link, LinkState::Up(boot, address));
         if self.dead == Some(boot) {
             self.dead = None;
-            return Some(Change::Returned(boot));
+            return Some(ProcessChange::Returned(boot));
         }
         match before {
             // Only the same address counts. A hello from elsewhere may come from a second pod while the first
             // still runs.
-            Link::Broken(old, at) | Link::Up(old, at) if old != boot && at == address => {
+            LinkState::Broken(old, at) | LinkState::Up(old, at) if old != boot && at == address => {
                 self.dead = Some(old);
-                Some(Change::Died(old))
+                Some(ProcessChange::Died(old))
             }
             _ => None,
         }
@@ -95,33 +95,33 @@ impl Evidence {
     /// replica started.
     pub(crate) fn is_silent(&self) -> bool {
         match self.link {
-            Link::Broken(..) => true,
-            Link::None => self.lacks_response && self.dead.is_none(),
-            Link::Up(..) => false,
+            LinkState::Broken(..) => true,
+            LinkState::None => self.last_dial_unanswered && self.dead.is_none(),
+            LinkState::Up(..) => false,
         }
     }
 
     /// The process that the link is connected to, if it is up.
-    pub(crate) fn linked(&self) -> Option<BootId> {
+    pub(crate) fn connected_boot(&self) -> Option<BootId> {
         match self.link {
-            Link::Up(boot, _) => Some(boot),
-            Link::None | Link::Broken(..) => None,
+            LinkState::Up(boot, _) => Some(boot),
+            LinkState::None | LinkState::Broken(..) => None,
         }
     }
 
     /// The address of the broken link. It is dialled first, because only that address can prove a crash.
-    pub(crate) fn dial_first(&self) -> Option<SocketAddr> {
+    pub(crate) fn broken_address(&self) -> Option<SocketAddr> {
         match self.link {
-            Link::Broken(_, address) => Some(address),
-            Link::None | Link::Up(..) => None,
+            LinkState::Broken(_, address) => Some(address),
+            LinkState::None | LinkState::Up(..) => None,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Change::{Died, Returned};
     use super::LinkEvent::{Disconnected, Hello, Refused};
+    use super::ProcessChange::{Died, Returned};
     use super::*;
 
     const A: BootId = BootId(0xa);
@@ -147,7 +147,7 @@ mod tests {
             (&[up, Disconnected, refused, unanswered], false),
         ];
         for (events, want) in cases {
-            let mut evidence = Evidence::default();
+            let mut evidence = CrashEvidence::default();
             for event in *events {
                 evidence.observe(*event);
             }
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn each_event_history_gives_the_right_evidence() {
         let (here, elsewhere) = (here(), elsewhere());
-        let cases: &[(&str, &[LinkEvent], &[Option<Change>], Option<BootId>)] = &[
+        let cases: &[(&str, &[LinkEvent], &[Option<ProcessChange>], Option<BootId>)] = &[
             (
                 "a refusal before any link proves nothing",
                 &[Refused(here)],
@@ -240,7 +240,7 @@ mod tests {
             ),
         ];
         for (name, events, want, dead) in cases {
-            let mut evidence = Evidence::default();
+            let mut evidence = CrashEvidence::default();
             let got: Vec<_> = events.iter().map(|event| evidence.observe(*event)).collect();
             assert_eq!(&got, want, "{name}");
             assert_eq!(evidence.dead, *dead, "{name}");

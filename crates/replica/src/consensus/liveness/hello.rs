@@ -1,5 +1,5 @@
 //! The wire format of a liveness link, the connection by which a replica detects a peer's crash: a hello of
-//! 64 bytes in each direction, then probes and echoes of 9 bytes.
+//! 64 bytes in each direction, then probes and their responses of 9 bytes.
 //!
 //! At most 64 bytes are read from an unidentified connection. An invalid hello gives an error that names the
 //! problem.
@@ -10,7 +10,7 @@ use quorate_host::Stream;
 use quorate_types::{BootId, ClusterId, NodeId};
 use tokio::io::AsyncWriteExt;
 
-use super::Identity;
+use super::ProcessIdentity;
 
 pub(super) const MAGIC: [u8; 8] = *b"QUORLIVE";
 const VERSION: u32 = 1;
@@ -31,13 +31,13 @@ pub(crate) enum HelloError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Frame {
     Probe(u64),
-    /// The response to a probe, with the same number.
-    Echo(u64),
+    /// Carries the number of the probe.
+    ProbeResponse(u64),
 }
 
 /// Encodes a hello. Field sizes in bytes: magic 8, version 4, feature level 4, cluster id 16, node id 8, boot
 /// id 16, zeros 4, and a CRC of the preceding bytes 4.
-pub(crate) fn encode_hello(identity: &Identity) -> [u8; HELLO_BYTES] {
+pub(crate) fn encode_hello(identity: &ProcessIdentity) -> [u8; HELLO_BYTES] {
     let mut bytes = [0; HELLO_BYTES];
     bytes[..8].copy_from_slice(&MAGIC);
     bytes[8..12].copy_from_slice(&VERSION.to_be_bytes());
@@ -50,7 +50,7 @@ pub(crate) fn encode_hello(identity: &Identity) -> [u8; HELLO_BYTES] {
     bytes
 }
 
-pub(crate) fn decode_hello(bytes: &[u8; HELLO_BYTES]) -> Result<Identity, HelloError> {
+pub(crate) fn decode_hello(bytes: &[u8; HELLO_BYTES]) -> Result<ProcessIdentity, HelloError> {
     let u32_at = |at: usize| u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
     if bytes[..8] != MAGIC {
         return Err(HelloError::Magic);
@@ -62,7 +62,7 @@ pub(crate) fn decode_hello(bytes: &[u8; HELLO_BYTES]) -> Result<Identity, HelloE
         return Err(HelloError::Checksum);
     }
     let u128_at = |at: usize| u128::from_be_bytes(std::array::from_fn(|i| bytes[at + i]));
-    Ok(Identity {
+    Ok(ProcessIdentity {
         feature_level_max: u32_at(12),
         cluster: ClusterId(u128_at(16)),
         node: NodeId(u64::from_be_bytes(std::array::from_fn(|i| bytes[32 + i]))),
@@ -73,7 +73,7 @@ pub(crate) fn decode_hello(bytes: &[u8; HELLO_BYTES]) -> Result<Identity, HelloE
 pub(crate) fn encode_frame(frame: Frame) -> [u8; FRAME_BYTES] {
     let (kind, number) = match frame {
         Frame::Probe(number) => (1, number),
-        Frame::Echo(number) => (2, number),
+        Frame::ProbeResponse(number) => (2, number),
     };
     let mut bytes = [0; FRAME_BYTES];
     bytes[0] = kind;
@@ -85,7 +85,7 @@ pub(crate) fn decode_frame(bytes: &[u8; FRAME_BYTES]) -> Option<Frame> {
     let number = u64::from_be_bytes(std::array::from_fn(|i| bytes[1 + i]));
     match bytes[0] {
         1 => Some(Frame::Probe(number)),
-        2 => Some(Frame::Echo(number)),
+        2 => Some(Frame::ProbeResponse(number)),
         _ => None,
     }
 }
@@ -99,8 +99,8 @@ pub(crate) async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn identity() -> Identity {
-        Identity {
+    fn identity() -> ProcessIdentity {
+        ProcessIdentity {
             cluster: ClusterId(7),
             node: NodeId(3),
             boot: BootId(u128::MAX - 1),
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn frames_round_trip_and_unknown_kinds_are_rejected() {
-        for frame in [Frame::Probe(0), Frame::Echo(u64::MAX)] {
+        for frame in [Frame::Probe(0), Frame::ProbeResponse(u64::MAX)] {
             assert_eq!(decode_frame(&encode_frame(frame)), Some(frame));
         }
         assert_eq!(decode_frame(&[9; FRAME_BYTES]), None);

@@ -2,8 +2,7 @@
 //!
 //! Every event goes to the [`PeerTable`] in order. After a break, the same address is redialled at once,
 //! and again within milliseconds if it does not respond. Only that address can prove a crash: by refusing the
-//! connection, or by responding with a new boot id (the id of one run of the process).
-//! [`super::evidence`] interprets the events.
+//! connection, or by responding as a new process. [`super::evidence`] interprets the events.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,14 +16,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::Identity;
-use super::evidence::{Change, LinkEvent};
+use super::ProcessIdentity;
+use super::evidence::{LinkEvent, ProcessChange};
 use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, send};
 use super::peer_table::PeerTable;
 
 /// The probe interval for peers other than the leader. Their probes only measure the round trip.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// A link without an echo for this long is closed and redialled. That proves nothing about the peer.
+/// A link without a probe response for this long is closed and redialled. That proves nothing about the peer.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout of the first dial after a break, plus a few round trips. It doubles with each further dial.
@@ -39,15 +38,15 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Maintains the link to `peer` until `stop`. If its address in `members` changes, an established link stays,
 /// and the next one uses the new address.
-pub(crate) async fn keep_link(
+pub(crate) async fn maintain_link(
     peer: Member,
     members: watch::Receiver<Vec<Member>>,
-    me: Identity,
+    me: ProcessIdentity,
     network: Arc<dyn Network>,
     peer_table: Arc<PeerTable>,
     stop: CancellationToken,
 ) {
-    let mut link = Link {
+    let mut link = LivenessLink {
         peer,
         members,
         me,
@@ -61,21 +60,21 @@ pub(crate) async fn keep_link(
     }
 }
 
-struct Link {
+struct LivenessLink {
     peer: Member,
     members: watch::Receiver<Vec<Member>>,
-    me: Identity,
+    me: ProcessIdentity,
     network: Arc<dyn Network>,
     peer_table: Arc<PeerTable>,
     /// The other replica that last responded at the peer's address, so that it is logged only once.
     other_replica: Option<(ClusterId, NodeId)>,
 }
 
-impl Link {
+impl LivenessLink {
     async fn run(&mut self) {
         let (mut pause, mut dial_timeout) = (PAUSE_MIN, DIAL_TIMEOUT);
         loop {
-            if self.round(dial_timeout).await {
+            if self.dial_each_address(dial_timeout).await {
                 // An established link broke. Redial at once to find out why.
                 (pause, dial_timeout) = (PAUSE_MIN, self.first_dial_timeout());
                 continue;
@@ -96,10 +95,9 @@ impl Link {
     }
 
     /// Tries each address once, for at most `dial_timeout`. Returns true if a link was established and has
-    /// ended. Hints (unverified IP addresses of the peer) come last, so that a host name that works is never
-    /// bypassed.
-    async fn round(&mut self, dial_timeout: Duration) -> bool {
-        let broken = self.peer_table.dial_first(self.peer.node);
+    /// ended. Unverified IP addresses of the peer come last, so that a working host name is never bypassed.
+    async fn dial_each_address(&mut self, dial_timeout: Duration) -> bool {
+        let broken = self.peer_table.broken_address(self.peer.node);
         if let Some(address) = broken
             && self.try_address(address, dial_timeout).await
         {
@@ -113,7 +111,7 @@ impl Link {
                 return true;
             }
         }
-        for hint in self.peer_table.locations.hints(&self.peer) {
+        for hint in self.peer_table.peer_ips.hints(&self.peer) {
             if broken != Some(hint) && !resolved.contains(&hint) && self.try_hint(hint, dial_timeout).await {
                 return true;
             }
@@ -139,7 +137,7 @@ impl Link {
         true
     }
 
-    fn is_peer(&self, remote: &Identity) -> bool {
+    fn is_peer(&self, remote: &ProcessIdentity) -> bool {
         remote.cluster == self.me.cluster && remote.node == self.peer.node
     }
 
@@ -189,11 +187,11 @@ impl Link {
         true
     }
 
-    async fn serve(&self, stream: Stream, remote: Identity, address: SocketAddr) {
+    async fn serve(&self, stream: Stream, remote: ProcessIdentity, address: SocketAddr) {
         // Mark the address as verified first, because recording the hello opens the gRPC connections.
-        let _verified = self.peer_table.locations.verify(&self.peer, address);
+        let _verified = self.peer_table.peer_ips.mark_verified(&self.peer, address);
         self.peer_table
-            .feature_level(self.peer.node, remote.feature_level_max);
+            .set_feature_level_max(self.peer.node, remote.feature_level_max);
         self.record(LinkEvent::Hello(remote.boot, address));
         let ended = self.probe_until_closed(stream).await;
         tracing::debug!(peer = %self.peer, %address, %ended, "liveness link ended");
@@ -202,17 +200,17 @@ impl Link {
 
     fn record(&self, event: LinkEvent) {
         match self.peer_table.observe(self.peer.node, event) {
-            Some(Change::Died(boot)) => {
+            Some(ProcessChange::Died(boot)) => {
                 tracing::info!(peer = %self.peer, %boot, "the peer's process is gone")
             }
-            Some(Change::Returned(boot)) => {
+            Some(ProcessChange::Returned(boot)) => {
                 tracing::warn!(peer = %self.peer, %boot, "a peer that appeared to have crashed is responding again");
             }
             None => {}
         }
     }
 
-    async fn handshake(&self, stream: &mut Stream) -> io::Result<Identity> {
+    async fn handshake(&self, stream: &mut Stream) -> io::Result<ProcessIdentity> {
         send(stream, &hello::encode_hello(&self.me)).await?;
         let mut remote = [0; HELLO_BYTES];
         stream.read_exact(&mut remote).await?;
@@ -256,9 +254,9 @@ impl Link {
             if filled == FRAME_BYTES {
                 filled = 0;
                 heard = Instant::now();
-                if let Some(Frame::Echo(sent_ns)) = hello::decode_frame(&frame) {
+                if let Some(Frame::ProbeResponse(sent_ns)) = hello::decode_frame(&frame) {
                     let took = started.elapsed().saturating_sub(Duration::from_nanos(sent_ns));
-                    self.peer_table.round_trip(self.peer.node, took);
+                    self.peer_table.record_round_trip(self.peer.node, took);
                 }
             }
         }

@@ -13,14 +13,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::Identity;
-use super::link::keep_link;
+use super::ProcessIdentity;
+use super::link::maintain_link;
 use super::peer_table::PeerTable;
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::transport::peers::Peers;
 
-pub(crate) struct Links {
-    pub(crate) me: Identity,
+pub(crate) struct LivenessLinks {
+    pub(crate) me: ProcessIdentity,
     pub(crate) raft: Raft,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) peer_table: Arc<PeerTable>,
@@ -28,16 +28,16 @@ pub(crate) struct Links {
     pub(crate) members: watch::Receiver<Vec<Member>>,
 }
 
-impl Links {
+impl LivenessLinks {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut tasks = JoinSet::new();
         let mut links: BTreeMap<NodeId, CancellationToken> = BTreeMap::new();
-        let mut up: BTreeSet<BootId> = BTreeSet::new();
+        let mut connected: BTreeSet<BootId> = BTreeSet::new();
         let mut changes = self.peer_table.subscribe();
         loop {
             let members = self.members.borrow_and_update().clone();
             self.reconcile(&members, &mut links, &mut tasks, &stop);
-            self.connect_new_peers(&members, &mut up, &mut tasks).await;
+            self.connect_new_peers(&members, &mut connected, &mut tasks).await;
             tokio::select! {
                 changed = self.members.changed() => if changed.is_err() { break },
                 changed = changes.changed() => if changed.is_err() { break },
@@ -67,7 +67,7 @@ impl Links {
                 let stop_link = stop.child_token();
                 let (network, peer_table) = (Arc::clone(&self.network), Arc::clone(&self.peer_table));
                 let (peer, members) = (member.clone(), self.members.clone());
-                tasks.spawn(keep_link(
+                tasks.spawn(maintain_link(
                     peer,
                     members,
                     self.me,
@@ -83,17 +83,16 @@ impl Links {
     async fn connect_new_peers(
         &self,
         members: &[Member],
-        up: &mut BTreeSet<BootId>,
+        connected: &mut BTreeSet<BootId>,
         tasks: &mut JoinSet<()>,
     ) {
-        let mut linked_now = BTreeSet::new();
+        let mut connected_now = BTreeSet::new();
         for member in members {
-            // While the link is up, `linked` holds the peer's boot id, which changes at each restart.
-            let Some(boot) = self.peer_table.peer(member.node).linked else {
+            let Some(boot) = self.peer_table.peer(member.node).connected_boot else {
                 continue;
             };
-            linked_now.insert(boot);
-            if up.contains(&boot) {
+            connected_now.insert(boot);
+            if connected.contains(&boot) {
                 continue;
             }
             if self.raft.trigger().reset_backoff([member.node]).await.is_err() {
@@ -102,6 +101,6 @@ impl Links {
             }
             tasks.spawn(Arc::clone(&self.peers).connect(member.clone()));
         }
-        *up = linked_now;
+        *connected = connected_now;
     }
 }

@@ -17,12 +17,11 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::Identity;
+use super::ProcessIdentity;
 use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, send};
 use super::peer_table::PeerTable;
 
-/// The limit on open connections. A cluster of five needs four, and the remainder allows for overlapping
-/// reconnects.
+/// A cluster of five needs four connections. The remainder allows for overlapping reconnects.
 const CONNECTIONS_MAX: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection without a probe for this long is closed, because its other end has gone without closing it.
@@ -30,13 +29,12 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// A callback for each member that connects before this replica has a cluster. It gets the member's identity
 /// and source IP address.
-pub(crate) type OnEarlyDial = Arc<dyn Fn(Identity, Option<IpAddr>) + Send + Sync>;
+pub(crate) type OnEarlyDial = Arc<dyn Fn(ProcessIdentity, Option<IpAddr>) + Send + Sync>;
 
-/// Accepts links until `stop`. While `me` is `None`, because the replica has no cluster yet, handshakes
-/// (hellos) get no response.
+/// Accepts links until `stop`. Handshakes get no response while the replica has no cluster (`me` is `None`).
 pub(crate) async fn serve(
     mut listener: Listener,
-    me: watch::Receiver<Option<Identity>>,
+    me: watch::Receiver<Option<ProcessIdentity>>,
     on_early_dial: OnEarlyDial,
     peer_table: Arc<PeerTable>,
     stop: CancellationToken,
@@ -74,7 +72,7 @@ pub(crate) async fn serve(
 
 async fn serve_link(
     mut stream: Stream,
-    me: watch::Receiver<Option<Identity>>,
+    me: watch::Receiver<Option<ProcessIdentity>>,
     on_early_dial: OnEarlyDial,
     peer_table: Arc<PeerTable>,
     last_warned: Arc<Mutex<Option<(ClusterId, NodeId)>>>,
@@ -107,15 +105,15 @@ async fn serve_link(
         }
         return;
     }
-    let _open = peer_table.open(theirs.boot); // Records that the peer's process is connected.
+    let _open = peer_table.track_connection(theirs.boot);
     let mut frame = [0; FRAME_BYTES];
     while let Ok(Ok(_)) = timeout(SILENCE_MAX, stream.read_exact(&mut frame)).await {
-        // Record the source as a possible address of the peer. Each probe renews this hint.
+        // Each probe renews the hint.
         if let Some(source) = source {
-            peer_table.locations.hint(theirs.node, source);
+            peer_table.peer_ips.add_hint(theirs.node, source);
         }
         if let Some(Frame::Probe(number)) = hello::decode_frame(&frame)
-            && send(&mut stream, &hello::encode_frame(Frame::Echo(number)))
+            && send(&mut stream, &hello::encode_frame(Frame::ProbeResponse(number)))
                 .await
                 .is_err()
         {
@@ -124,7 +122,7 @@ async fn serve_link(
     }
 }
 
-async fn read_hello(stream: &mut Stream) -> io::Result<Identity> {
+async fn read_hello(stream: &mut Stream) -> io::Result<ProcessIdentity> {
     let mut theirs = [0; HELLO_BYTES];
     stream.read_exact(&mut theirs).await?;
     hello::decode_hello(&theirs).map_err(io::Error::other)

@@ -1,7 +1,7 @@
-//! Liveness links, which show which peers are reachable and whose process has certainly ended.
+//! Crash detection: finds out which peers are reachable, and whose process has certainly ended.
 //!
-//! Every replica keeps one raw TCP connection to each other replica's liveness listener. It carries only
-//! hellos, probes and echoes, so when it closes, the kernel has closed the other side's sockets.
+//! Every replica keeps one raw TCP connection, the *liveness link*, to each other replica. It carries only a
+//! handshake and probes, so when it closes, the kernel has closed the other side's sockets.
 //!
 //! - A peer's process counts as dead only on [`evidence`]: the link broke, the same address and port then
 //!   refused a connection or responded as a new process of that node, and the old process has no connection
@@ -13,18 +13,18 @@
 
 pub(crate) mod evidence;
 pub(crate) mod hello;
+pub(crate) mod ip_finder;
 pub(crate) mod latency;
 pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod listener;
-pub(crate) mod locator;
 pub(crate) mod peer_table;
 mod shared_port;
 
 use quorate_types::{BootId, ClusterId, NodeId};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct ProcessIdentity {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     /// A random id of this process.

@@ -13,19 +13,19 @@ use quorate_types::{BootId, NodeId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::evidence::{Change, Evidence, LinkEvent};
-use crate::consensus::transport::locations::Locations;
+use super::evidence::{CrashEvidence, LinkEvent, ProcessChange};
+use crate::consensus::transport::peer_ips::PeerIps;
 use crate::consensus::transport::stored_indexes::StoredIndexes;
 
 /// The number of round-trip samples kept per peer. Their median adapts to a change within a minute.
-const ROUND_TRIPS: usize = 64;
-/// A process counts as live until its last echoed probe is this old, which is two probe intervals.
-pub(crate) const LIVE_FOR: Duration = Duration::from_secs(1);
+const ROUND_TRIP_SAMPLES: usize = 64;
+/// A process counts as live until the last probe that it answered is this old, which is two probe intervals.
+pub(crate) const PROBE_TTL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct PeerTable {
     /// The IP addresses at which the peers were last seen.
-    pub(crate) locations: Arc<Locations>,
+    pub(crate) peer_ips: Arc<PeerIps>,
     /// The last committed index that each peer is known to have synced to disk.
     pub(crate) stored_indexes: Arc<StoredIndexes>,
     state: Mutex<State>,
@@ -43,16 +43,16 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Peer {
-    evidence: Evidence,
+    evidence: CrashEvidence,
     round_trips: Vec<Duration>,
-    last_echo: Option<(BootId, Instant)>,
+    last_response: Option<(BootId, Instant)>,
     feature_level_max: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PeerView {
+pub(crate) struct LinkStatus {
     /// The process that the link is connected to, if it is up.
-    pub(crate) linked: Option<BootId>,
+    pub(crate) connected_boot: Option<BootId>,
     pub(crate) round_trip: Option<Duration>,
     pub(crate) feature_level_max: Option<u32>,
 }
@@ -60,7 +60,7 @@ pub(crate) struct PeerView {
 impl PeerTable {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            locations: Arc::default(),
+            peer_ips: Arc::default(),
             stored_indexes: Arc::default(),
             state: Mutex::default(),
             version: watch::Sender::new(0),
@@ -72,7 +72,7 @@ impl PeerTable {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn changed(&self) {
+    fn notify(&self) {
         self.version.send_modify(|version| *version += 1);
     }
 
@@ -81,7 +81,7 @@ impl PeerTable {
         self.version.subscribe()
     }
 
-    pub(crate) fn observe(&self, peer: NodeId, event: LinkEvent) -> Option<Change> {
+    pub(crate) fn observe(&self, peer: NodeId, event: LinkEvent) -> Option<ProcessChange> {
         let change = self
             .state()
             .peers
@@ -89,44 +89,44 @@ impl PeerTable {
             .or_default()
             .evidence
             .observe(event);
-        self.changed();
+        self.notify();
         change
     }
 
     /// The address of the broken link to `peer`. It is redialled first, because only it can prove a crash.
-    pub(crate) fn dial_first(&self, peer: NodeId) -> Option<std::net::SocketAddr> {
-        self.state().peers.get(&peer)?.evidence.dial_first()
+    pub(crate) fn broken_address(&self, peer: NodeId) -> Option<std::net::SocketAddr> {
+        self.state().peers.get(&peer)?.evidence.broken_address()
     }
 
-    pub(crate) fn round_trip(&self, peer: NodeId, took: Duration) {
+    pub(crate) fn record_round_trip(&self, peer: NodeId, took: Duration) {
         let mut state = self.state();
         let peer = state.peers.entry(peer).or_default();
-        peer.last_echo = peer.evidence.linked().map(|boot| (boot, Instant::now()));
+        peer.last_response = peer.evidence.connected_boot().map(|boot| (boot, Instant::now()));
         let samples = &mut peer.round_trips;
-        if samples.len() == ROUND_TRIPS {
+        if samples.len() == ROUND_TRIP_SAMPLES {
             samples.remove(0);
         }
         samples.push(took);
     }
 
     /// When the process `boot` of `peer` last responded to a probe.
-    pub(crate) fn last_echo(&self, peer: NodeId, boot: BootId) -> Option<Instant> {
-        let (echoed_by, at) = self.state().peers.get(&peer)?.last_echo?;
-        (echoed_by == boot).then_some(at)
+    pub(crate) fn last_response(&self, peer: NodeId, boot: BootId) -> Option<Instant> {
+        let (responder, at) = self.state().peers.get(&peer)?.last_response?;
+        (responder == boot).then_some(at)
     }
 
-    /// The process of `peer` that is linked and responds to probes. It was running at some time within the
-    /// last [`LIVE_FOR`].
+    /// The process of `peer` that is connected and responds to probes. It was running at some time within the
+    /// last [`PROBE_TTL`].
     pub(crate) fn live_boot(&self, peer: NodeId) -> Option<BootId> {
         let state = self.state();
         let peer = state.peers.get(&peer)?;
-        let (boot, received) = peer.last_echo?;
+        let (boot, received) = peer.last_response?;
         let probe_age = received.elapsed() + *peer.round_trips.last()?;
-        (peer.evidence.linked() == Some(boot) && probe_age < LIVE_FOR).then_some(boot)
+        (peer.evidence.connected_boot() == Some(boot) && probe_age < PROBE_TTL).then_some(boot)
     }
 
     /// Makes the link to this peer, and no other, send its probes at this interval.
-    pub(crate) fn probe_often(&self, peer: Option<(NodeId, Duration)>) {
+    pub(crate) fn set_fast_probing(&self, peer: Option<(NodeId, Duration)>) {
         self.fast_peer.send_replace(peer);
     }
 
@@ -134,12 +134,12 @@ impl PeerTable {
         self.fast_peer.subscribe()
     }
 
-    pub(crate) fn feature_level(&self, peer: NodeId, level_max: u32) {
+    pub(crate) fn set_feature_level_max(&self, peer: NodeId, level_max: u32) {
         self.state().peers.entry(peer).or_default().feature_level_max = Some(level_max);
     }
 
     /// Records that process `boot` has a connection open to this replica, until the guard is dropped.
-    pub(crate) fn open(self: &Arc<Self>, boot: BootId) -> OpenConnection {
+    pub(crate) fn track_connection(self: &Arc<Self>, boot: BootId) -> OpenConnection {
         *self.state().open.entry(boot).or_default() += 1;
         OpenConnection {
             peer_table: Arc::clone(self),
@@ -167,26 +167,26 @@ impl PeerTable {
             .is_some_and(|peer| peer.evidence.is_silent())
     }
 
-    pub(crate) fn peer(&self, peer: NodeId) -> PeerView {
+    pub(crate) fn peer(&self, peer: NodeId) -> LinkStatus {
         let state = self.state();
         let Some(peer) = state.peers.get(&peer) else {
-            return PeerView {
-                linked: None,
+            return LinkStatus {
+                connected_boot: None,
                 round_trip: None,
                 feature_level_max: None,
             };
         };
         let mut sorted = peer.round_trips.clone();
         sorted.sort_unstable();
-        PeerView {
-            linked: peer.evidence.linked(),
+        LinkStatus {
+            connected_boot: peer.evidence.connected_boot(),
             round_trip: sorted.get(sorted.len() / 2).copied(),
             feature_level_max: peer.feature_level_max,
         }
     }
 }
 
-/// Counts one incoming connection until it is dropped. See [`PeerTable::open`].
+/// Counts one incoming connection until it is dropped. See [`PeerTable::track_connection`].
 #[derive(Debug)]
 pub(crate) struct OpenConnection {
     peer_table: Arc<PeerTable>,
@@ -203,7 +203,7 @@ impl Drop for OpenConnection {
             }
         }
         drop(state);
-        self.peer_table.changed();
+        self.peer_table.notify();
     }
 }
 
@@ -218,7 +218,7 @@ mod tests {
         let peer_table = PeerTable::new();
         let (peer, boot) = (NodeId(1), BootId(7));
         let here = SocketAddr::from(([127, 0, 0, 1], 1));
-        let (first, second) = (peer_table.open(boot), peer_table.open(boot));
+        let [first, second] = [boot; 2].map(|boot| peer_table.track_connection(boot));
         for event in [
             LinkEvent::Hello(boot, here),
             LinkEvent::Disconnected,
@@ -237,10 +237,7 @@ mod tests {
             "closing the last connection notifies subscribers"
         );
         assert!(peer_table.is_dead(peer, boot));
-        assert!(
-            !peer_table.is_dead(peer, BootId(8)),
-            "another process is unaffected"
-        );
+        assert!(!peer_table.is_dead(peer, BootId(8)), "another process");
         assert!(!peer_table.is_dead(NodeId(2), boot), "another peer is unaffected");
     }
 
@@ -249,7 +246,7 @@ mod tests {
         let peer_table = PeerTable::new();
         assert_eq!(peer_table.peer(NodeId(1)).round_trip, None);
         for ms in 1..=200 {
-            peer_table.round_trip(NodeId(1), Duration::from_millis(ms));
+            peer_table.record_round_trip(NodeId(1), Duration::from_millis(ms));
         }
         assert_eq!(
             peer_table.peer(NodeId(1)).round_trip,

@@ -1,12 +1,11 @@
 //! Decides how a member's name, client address and liveness address follow its configuration. No I/O.
 //!
-//! The peer address never changes this way, because it distinguishes a member from a copy of its data
-//! directory.
+//! The peer address never changes this way, because it tells a member from a copy of its data directory.
 
 use quorate_types::Member;
 
 use super::MemberError;
-use super::plan::View;
+use super::plan::ClusterView;
 use crate::base::config::MemberConfig;
 
 /// Returns the membership record `stored`, updated from the replica's configuration. The client address is
@@ -30,7 +29,7 @@ pub(crate) fn desired(stored: &Member, configured: &MemberConfig, etcd_membershi
 }
 
 /// Validates the record `desired`, and returns whether it differs from the one in the membership `view`.
-pub(crate) fn needs_write(view: &View, desired: &Member) -> Result<bool, MemberError> {
+pub(crate) fn needs_write(view: &ClusterView, desired: &Member) -> Result<bool, MemberError> {
     let stored = view.members.get(&desired.node);
     let stored = stored.ok_or(MemberError::NotMember(desired.node))?;
     // A different peer address or incarnation (data directory id) means that the request is outdated.
@@ -91,9 +90,9 @@ mod tests {
     #[test]
     fn an_update_needs_an_unchanged_peer_address_and_an_unused_name() {
         let members = [member(1, "a a:1 a:1 a:2"), member(2, "b b:1 b:1 b:2")];
-        let view = View {
+        let view = ClusterView {
             members: members.map(|member| (member.node, member)).into(),
-            ..View::default()
+            ..ClusterView::default()
         };
         for (node, text, want) in [
             (1, "a a:1 a:1 a:2", Some(false)),

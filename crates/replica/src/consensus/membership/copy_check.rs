@@ -1,5 +1,4 @@
-//! Detects that this replica's data directory is a copy: another process has its identity, or it was rolled
-//! back.
+//! Detects a copied data directory: another process has this replica's identity, or the log was rolled back.
 //!
 //! Either would break Raft, because the replica could vote twice in a term, or vote after losing entries that
 //! it has acknowledged. Only its peers can detect this. A replica asks them before it starts Raft, and then
@@ -17,8 +16,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::fault::{Fault, Faults};
-use crate::consensus::liveness::Identity;
-use crate::consensus::liveness::peer_table::{LIVE_FOR, PeerTable};
+use crate::consensus::liveness::ProcessIdentity;
+use crate::consensus::liveness::peer_table::{PROBE_TTL, PeerTable};
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::transport::identify::MemberRecord;
 use crate::consensus::transport::peers::Peers;
@@ -26,53 +25,54 @@ use crate::consensus::transport::wire;
 
 /// The pause between two rounds of requests, and their timeout.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Peers consider a process live for [`LIVE_FOR`] after its last response. So after this uptime, another live
-/// process cannot be this replica's previous run. The margin allows for clock drift.
-const PREDECESSOR_GONE_AFTER: Duration = LIVE_FOR.saturating_mul(2);
+/// Peers consider a process live for [`PROBE_TTL`] after its last response. So after this uptime, another
+/// live process cannot be this replica's previous run. The margin allows for clock drift.
+const PREVIOUS_RUN_GONE_AFTER: Duration = PROBE_TTL.saturating_mul(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Copied {
+pub(crate) enum CopyError {
     #[error(
-        "another process is running with this replica's identity, so this one takes no part in the cluster. Stop one of \
-         the two, and restart this one if it is to be the member. To make copied data directories a cluster of their own, \
-         run `quorate fork`"
+        "another process is running with this replica's identity, so this process takes no part in the \
+         cluster. Stop one of the two, and restart this process if it should be the member. To turn copied \
+         data directories into a new, independent cluster, run `quorate fork`"
     )]
     Duplicate,
     #[error(
-        "the data directory is an older copy: its log ends at index {log_end}, but this replica has acknowledged index \
-         {stored_index}, so it takes no part in the cluster. Start it on its current directory, or on an empty one to \
-         rejoin as a new member. To make copied data directories a cluster of their own, run `quorate fork`"
+        "the data directory is an older copy: its log ends at index {log_end}, but this replica has \
+         acknowledged index {stored_index}, so it takes no part in the cluster. Start it on its current \
+         directory, or on an empty one to rejoin as a new member. To turn copied data directories into a \
+         new, independent cluster, run `quorate fork`"
     )]
     RolledBack { log_end: Index, stored_index: Index },
 }
 
-impl From<Copied> for Fault {
-    fn from(copied: Copied) -> Self {
+impl From<CopyError> for Fault {
+    fn from(copied: CopyError) -> Self {
         let why = copied.to_string();
         Self::Formation { why }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Finding {
+pub(crate) enum CopyCheckResult {
     NoCopy,
     /// A peer has just heard from another process, which may be this replica's previous run.
     Undecided,
-    Copy(Copied),
+    Copy(CopyError),
 }
 
 #[derive(Clone)]
-pub(crate) struct CopyCheck {
-    pub(crate) me: Identity,
+pub(crate) struct DataDirCopyCheck {
+    pub(crate) me: ProcessIdentity,
     pub(crate) started: Instant,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) peer_table: Arc<PeerTable>,
 }
 
-impl CopyCheck {
+impl DataDirCopyCheck {
     /// Evaluates what the peers know about each member: its live process (`live_boot`) and its last synced
     /// entry (`stored_index`). The `records` were requested at `requested` or later.
-    pub(crate) fn evaluate(&self, records: &[MemberRecord], requested: Instant) -> Finding {
+    pub(crate) fn evaluate(&self, records: &[MemberRecord], requested: Instant) -> CopyCheckResult {
         for record in records {
             self.peer_table
                 .stored_indexes
@@ -83,23 +83,23 @@ impl CopyCheck {
             .filter_map(|record| record.live_boot)
             .any(|boot| boot != self.me.boot)
         {
-            return match requested - self.started < PREDECESSOR_GONE_AFTER {
-                true => Finding::Undecided,
-                false => Finding::Copy(Copied::Duplicate),
+            return match requested - self.started < PREVIOUS_RUN_GONE_AFTER {
+                true => CopyCheckResult::Undecided,
+                false => CopyCheckResult::Copy(CopyError::Duplicate),
             };
         }
-        let stored_index = self.peer_table.stored_indexes.of(self.me.node);
+        let stored_index = self.peer_table.stored_indexes.get(self.me.node);
         self.rolled_back(stored_index)
-            .map_or(Finding::NoCopy, Finding::Copy)
+            .map_or(CopyCheckResult::NoCopy, CopyCheckResult::Copy)
     }
 
     /// Checks that the log includes `stored_index`, which a peer knows that this replica has synced.
-    pub(crate) fn rolled_back(&self, stored_index: Index) -> Option<Copied> {
+    pub(crate) fn rolled_back(&self, stored_index: Index) -> Option<CopyError> {
         // The snapshot counts too, because a received snapshot is stored before the log is advanced to it.
         let snapshot = self.store.snapshot().and_then(|snapshot| snapshot.meta.last);
         let ends = [self.store.log_state().last, snapshot].into_iter().flatten();
         let log_end = ends.map(|position| position.index).max().unwrap_or(Index(0));
-        (log_end < stored_index).then_some(Copied::RolledBack {
+        (log_end < stored_index).then_some(CopyError::RolledBack {
             log_end,
             stored_index,
         })
@@ -123,7 +123,7 @@ pub(crate) fn record_stored_indexes(raft: &Raft, peer_table: &PeerTable) {
 
 /// Repeats the check while Raft runs, and stops the replica if it fails.
 pub(crate) struct CopyCheckTask {
-    pub(crate) check: CopyCheck,
+    pub(crate) check: DataDirCopyCheck,
     pub(crate) raft: Raft,
     pub(crate) peers: Arc<Peers>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
@@ -143,15 +143,14 @@ impl CopyCheckTask {
             let others = members.iter().filter(|member| member.node != self.check.me.node);
             let responses = join_all(others.map(|member| self.records_of(member))).await;
             let records: Vec<_> = responses.into_iter().flatten().flatten().collect();
-            if let Finding::Copy(copied) = self.check.evaluate(&records, requested) {
+            if let CopyCheckResult::Copy(copied) = self.check.evaluate(&records, requested) {
                 return self.faults.raise(copied.into());
             }
         }
     }
 
-    /// Records the stored indexes whenever a liveness (crash detection) connection changes. That connection
-    /// breaks when its member stops, so the leader has that member's final index by the time the member
-    /// restarts.
+    /// Records the stored indexes whenever a crash-detection connection changes. That connection breaks when
+    /// its member stops, so the leader has the member's final index by the time the member restarts.
     async fn record_on_link_changes(&self) {
         let mut links = self.check.peer_table.subscribe();
         while links.changed().await.is_ok() {
@@ -162,12 +161,9 @@ impl CopyCheckTask {
     async fn records_of(&self, member: &Member) -> Option<Vec<MemberRecord>> {
         let peer = self.peers.get(member).ok()?;
         let name = member.name.to_string();
-        let (mut client, request) = (peer.urgent(), peer.request(wire::IdentifyRequest { name }));
-        let response = timeout(INTERVAL, client.identify(request))
-            .await
-            .ok()?
-            .ok()?
-            .into_inner();
+        let mut client = peer.priority_client();
+        let call = client.identify(peer.request(wire::IdentifyRequest { name }));
+        let response = timeout(INTERVAL, call).await.ok()?.ok()?.into_inner();
         let is_same_cluster = response.cluster_id == self.check.me.cluster.to_bytes()[..];
         is_same_cluster.then(|| response.records.iter().map(MemberRecord::from).collect())
     }

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use quorate_types::{Member, MemberName, NodeId, check_address};
 use tonic::Status;
 
-use super::{FUTURE, MemberChange, MemberError, PRESENT, Relocation};
+use super::{MemberChange, MemberError, NEW_VOTERS, OLD_VOTERS, Relocation};
 use crate::consensus::transport::convert::{from_member, required, to_member};
 use crate::consensus::transport::wire;
 
 /// The limit on node ids in one list. No cluster has this many members.
 const NODES_MAX: usize = 64;
 
-pub(crate) fn to_change(change: &MemberChange) -> wire::ChangeMembersRequest {
+pub(crate) fn to_request(change: &MemberChange) -> wire::ChangeMembersRequest {
     let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
     wire::ChangeMembersRequest {
         promote: ids(&change.promote),
@@ -28,7 +28,7 @@ pub(crate) fn to_change(change: &MemberChange) -> wire::ChangeMembersRequest {
     }
 }
 
-pub(crate) fn from_change(request: wire::ChangeMembersRequest) -> Result<MemberChange, Status> {
+pub(crate) fn from_request(request: wire::ChangeMembersRequest) -> Result<MemberChange, Status> {
     let nodes = |ids: Vec<u64>| {
         if ids.len() > NODES_MAX {
             Err(Status::invalid_argument(format!(
@@ -54,7 +54,7 @@ fn from_relocation(relocation: wire::Relocation) -> Result<Relocation, Status> {
     })
 }
 
-pub(crate) fn to_changed(outcome: Result<Vec<(Member, bool)>, MemberError>) -> wire::ChangeMembersResponse {
+pub(crate) fn to_response(outcome: Result<Vec<(Member, bool)>, MemberError>) -> wire::ChangeMembersResponse {
     use wire::change_members_response::Result as Wire;
     let result = match outcome {
         Ok(members) => Wire::Changed(wire::Members {
@@ -68,7 +68,7 @@ pub(crate) fn to_changed(outcome: Result<Vec<(Member, bool)>, MemberError>) -> w
     wire::ChangeMembersResponse { result: Some(result) }
 }
 
-pub(crate) fn from_changed(
+pub(crate) fn from_response(
     response: wire::ChangeMembersResponse,
 ) -> Result<Result<Vec<(Member, bool)>, MemberError>, Status> {
     use wire::change_members_response::Result as Wire;
@@ -104,8 +104,7 @@ fn to_rejection(error: MemberError) -> wire::MembersRefused {
             reachable,
             needed,
         } => Why::QuorumAtRisk(wire::QuorumAtRisk {
-            // Whether the voters after the change (`FUTURE`) or before it (`PRESENT`) lack a quorum.
-            future: whose == FUTURE,
+            future: whose == NEW_VOTERS,
             voters: voters as u64,
             reachable: reachable as u64,
             needed: needed as u64,
@@ -140,7 +139,7 @@ fn from_rejection(refused: wire::MembersRefused) -> Result<MemberError, Status> 
             voters: count(voters),
         },
         Why::QuorumAtRisk(risk) => MemberError::QuorumAtRisk {
-            whose: if risk.future { FUTURE } else { PRESENT },
+            whose: if risk.future { NEW_VOTERS } else { OLD_VOTERS },
             voters: count(risk.voters),
             reachable: count(risk.reachable),
             needed: count(risk.needed),
@@ -195,8 +194,8 @@ mod tests {
                 why: "it lacks 7 entries".to_owned(),
             }),
             Err(MemberError::Even { voters: 4 }),
-            Err(risk(PRESENT)),
-            Err(risk(FUTURE)),
+            Err(risk(OLD_VOTERS)),
+            Err(risk(NEW_VOTERS)),
             Err(MemberError::LastVoter),
             Err(MemberError::TooMany { voters: 8, max: 7 }),
             Err(MemberError::Address("another listener has a:1".to_owned())),
@@ -204,10 +203,10 @@ mod tests {
             Err(MemberError::OutcomeUnknown),
         ];
         for outcome in cases {
-            let read = from_changed(to_changed(outcome.clone())).expect("decodes");
+            let read = from_response(to_response(outcome.clone())).expect("decodes");
             assert_eq!(read, outcome);
         }
-        let stopping = from_changed(to_changed(Err(MemberError::Stopped))).expect("decodes");
+        let stopping = from_response(to_response(Err(MemberError::Stopped))).expect("decodes");
         assert_eq!(
             stopping,
             Err(MemberError::NotLeader),
@@ -237,7 +236,7 @@ mod tests {
             change(0..64, 0..64),
             move_to("a:1"),
         ] {
-            assert_eq!(from_change(to_change(&good)).expect("a change"), good);
+            assert_eq!(from_request(to_request(&good)).expect("a change"), good);
         }
         for bad in [
             change(0..65, 0..0),
@@ -245,7 +244,7 @@ mod tests {
             move_to(""),
             move_to(&"a:1".repeat(100)),
         ] {
-            assert!(from_change(to_change(&bad)).is_err(), "{bad:?}");
+            assert!(from_request(to_request(&bad)).is_err(), "{bad:?}");
         }
     }
 
@@ -269,7 +268,7 @@ mod tests {
             },
         ];
         for response in cases {
-            assert!(from_changed(response.clone()).is_err(), "{response:?}");
+            assert!(from_response(response.clone()).is_err(), "{response:?}");
         }
     }
 }

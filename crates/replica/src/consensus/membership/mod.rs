@@ -26,20 +26,19 @@ use std::collections::BTreeSet;
 
 use quorate_types::{Incarnation, Member, MemberName, NodeId};
 
-/// Names the current voter set in [`MemberError::QuorumAtRisk`].
-pub(crate) const PRESENT: &str = "present";
-/// Names the voter set after the change in [`MemberError::QuorumAtRisk`].
-pub(crate) const FUTURE: &str = "future";
+/// This and the next constant name a voter set in [`MemberError::QuorumAtRisk`].
+pub(crate) const OLD_VOTERS: &str = "present";
+pub(crate) const NEW_VOTERS: &str = "future";
 
 /// A replica with an empty data directory that asks to join. The leader assigns its node id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Applicant {
+pub(crate) struct JoiningReplica {
     member: Member,
-    /// The applicant may join only if an operator has added it.
+    /// The replica may join only if an operator has added it.
     pub(crate) must_be_added: bool,
 }
 
-impl Applicant {
+impl JoiningReplica {
     /// The node id of `member` is ignored.
     pub(crate) fn new(member: Member) -> Self {
         Self {
@@ -73,7 +72,7 @@ pub(crate) enum JoinError {
     )]
     NotAdded { name: MemberName, peer_address: String },
     #[error("this replica has not been added to the cluster")]
-    Unexpected,
+    NeedsMemberAdd,
     #[error(transparent)]
     Member(#[from] MemberError),
 }
@@ -131,8 +130,8 @@ pub enum MemberError {
     },
     /// The change would leave an even number of voters.
     #[error(
-        "the change would leave {voters} voters, which tolerate no more failures than {}; change two at \
-         once, or use --force",
+        "the change would leave {voters} voters, which tolerate the same number of failures as {} voters; \
+         add or remove two at once, or use --force",
         voters - 1
     )]
     Even {

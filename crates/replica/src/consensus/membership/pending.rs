@@ -6,20 +6,20 @@ use std::collections::BTreeSet;
 use quorate_kv::PendingMember;
 use quorate_types::{Member, NodeId};
 
-use super::plan::{self, Step, View};
-use super::{Applicant, JoinError, MemberChange};
+use super::plan::{self, ChangeStep, ClusterView};
+use super::{JoinError, JoiningReplica, MemberChange};
 
-/// Checks that a replica (the applicant) may join, and returns the node id that is reserved for it, if any.
+/// Checks that a replica may join, and returns the node id that is reserved for it, if any.
 ///
 /// With authentication on, a replica that lost its data directory needs no approval as long as its name and
 /// addresses are the same: the leader then sends data only to an address that is already a member's.
 pub(crate) fn authorize(
-    view: &View,
+    view: &ClusterView,
     pending: &[PendingMember],
-    applicant: &Applicant,
+    applicant: &JoiningReplica,
     auth_is_on: bool,
 ) -> Result<Option<NodeId>, JoinError> {
-    let joiner = applicant.member(NodeId(0));
+    let joiner = applicant.member(NodeId(0)); // It has no node id yet.
     let reserved = pending
         .iter()
         .find(|pending| pending.new.matches(&joiner) && joined_node(view, pending).is_none());
@@ -32,7 +32,7 @@ pub(crate) fn authorize(
     let has_same_peer =
         |member: &Member| member.name == joiner.name && member.peer_address == joiner.peer_address;
     if applicant.must_be_added && reserved.is_none() && !view.members.values().any(has_same_peer) {
-        return Err(JoinError::Unexpected); // etcd's rule: `member add` must come first.
+        return Err(JoinError::NeedsMemberAdd);
     }
     if auth_is_on && reserved.is_none() && !view.members.values().any(is_same) {
         return Err(JoinError::NotAdded {
@@ -45,17 +45,17 @@ pub(crate) fn authorize(
 
 /// The leader's next step for a pending member that has started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum PendingStep {
     Promote(MemberChange),
-    /// The member has the role that it was added for, so delete its pending record.
+    /// The member has become a voter or learner, as requested, so delete its pending record.
     Complete(NodeId),
 }
 
-pub(crate) fn progress(view: &View, pending: &[PendingMember]) -> Option<Progress> {
+pub(crate) fn next_step(view: &ClusterView, pending: &[PendingMember]) -> Option<PendingStep> {
     pending.iter().find_map(|pending| {
         let node = joined_node(view, pending)?;
         if !pending.new.promote || view.voters.contains(&node) {
-            return Some(Progress::Complete(pending.node));
+            return Some(PendingStep::Complete(pending.node));
         }
         let promotion = MemberChange {
             promote: BTreeSet::from([node]),
@@ -63,14 +63,18 @@ pub(crate) fn progress(view: &View, pending: &[PendingMember]) -> Option<Progres
             force: true,
             ..MemberChange::default()
         };
-        let is_safe = matches!(plan::change(view, &promotion), Ok(Step::Change { .. }));
-        is_safe.then_some(Progress::Promote(promotion))
+        let is_safe = matches!(plan::change(view, &promotion), Ok(ChangeStep::Change { .. }));
+        is_safe.then_some(PendingStep::Promote(promotion))
     })
 }
 
 /// The pending records to delete before the members in `leaving` are removed. Otherwise another replica could
 /// join under the same node id.
-pub(crate) fn withdrawn(view: &View, pending: &[PendingMember], leaving: &BTreeSet<NodeId>) -> Vec<NodeId> {
+pub(crate) fn records_to_delete(
+    view: &ClusterView,
+    pending: &[PendingMember],
+    leaving: &BTreeSet<NodeId>,
+) -> Vec<NodeId> {
     let leaves = |pending: &&PendingMember| {
         leaving.contains(&pending.node)
             || joined_node(view, pending).is_some_and(|node| leaving.contains(&node))
@@ -82,7 +86,7 @@ pub(crate) fn withdrawn(view: &View, pending: &[PendingMember], leaving: &BTreeS
         .collect()
 }
 
-fn joined_node(view: &View, pending: &PendingMember) -> Option<NodeId> {
+fn joined_node(view: &ClusterView, pending: &PendingMember) -> Option<NodeId> {
     let mut newest_first = view.members.values().rev();
     newest_first
         .find(|member| pending.started_as(member))
@@ -118,15 +122,15 @@ mod tests {
     }
 
     /// The voter `a`, and the learner `b`, which is node 6 and has caught up.
-    fn view() -> View {
+    fn view() -> ClusterView {
         let members = [member(1, "a", "a:1"), member(6, "b", "b:1")];
-        View {
+        ClusterView {
             me: NodeId(1),
             voters: [NodeId(1)].into(),
             members: members.map(|member| (member.node, member)).into(),
-            last: 9,
+            last_log_index: 9,
             matched: [(NodeId(6), 9)].into(),
-            linked: [NodeId(6)].into(),
+            connected: [NodeId(6)].into(),
         }
     }
 
@@ -152,7 +156,7 @@ mod tests {
             ("x", "e:1", None),
         ];
         for (name, address, want) in cases {
-            let applicant = Applicant::new(member(0, name, address));
+            let applicant = JoiningReplica::new(member(0, name, address));
             let got = |auth_is_on| {
                 let reserved = authorize(&view(), &added, &applicant, auth_is_on).ok()?;
                 Some(reserved.map(|node| node.0))
@@ -167,7 +171,7 @@ mod tests {
             strict.must_be_added = true;
             assert_eq!(
                 authorize(&view(), &added, &strict, false),
-                want.map(|node| node.map(NodeId)).ok_or(JoinError::Unexpected),
+                want.map(|node| node.map(NodeId)).ok_or(JoinError::NeedsMemberAdd),
                 "{name} at {address}, with etcd's rules"
             );
         }
@@ -177,27 +181,27 @@ mod tests {
     fn a_rejoining_replica_cannot_publish_another_address() {
         let mut moved = member(0, "a", "a:1");
         moved.client_address = "x:2".to_owned();
-        assert!(authorize(&view(), &[], &Applicant::new(moved), true).is_err());
+        assert!(authorize(&view(), &[], &JoiningReplica::new(moved), true).is_err());
     }
 
     #[test]
     fn a_started_member_is_promoted_once_it_has_caught_up() {
         let voter = [pending(6, "", "b:1", true)];
-        let promotes_b = |progress| matches!(progress, Some(Progress::Promote(change)) if change.promote == BTreeSet::from([NodeId(6)]));
-        assert!(promotes_b(progress(&view(), &voter)));
+        let promotes_b = |step| matches!(step, Some(PendingStep::Promote(change)) if change.promote == BTreeSet::from([NodeId(6)]));
+        assert!(promotes_b(next_step(&view(), &voter)));
         assert!(
-            promotes_b(progress(&view(), &[pending(7, "", "b:1", true)])),
+            promotes_b(next_step(&view(), &[pending(7, "", "b:1", true)])),
             "b joined under another node id"
         );
-        assert_eq!(progress(&view(), &[pending(7, "", "c:1", true)]), None);
+        assert_eq!(next_step(&view(), &[pending(7, "", "c:1", true)]), None);
 
         let mut changed = view();
         changed.matched.clear();
-        assert_eq!(progress(&changed, &voter), None);
-        let complete = Some(Progress::Complete(NodeId(6)));
-        assert_eq!(progress(&changed, &[pending(6, "", "b:1", false)]), complete);
+        assert_eq!(next_step(&changed, &voter), None);
+        let complete = Some(PendingStep::Complete(NodeId(6)));
+        assert_eq!(next_step(&changed, &[pending(6, "", "b:1", false)]), complete);
         changed.voters.insert(NodeId(6));
-        assert_eq!(progress(&changed, &voter), complete);
+        assert_eq!(next_step(&changed, &voter), complete);
     }
 
     #[test]
@@ -207,7 +211,7 @@ mod tests {
             pending(7, "b", "", true),
             pending(8, "c", "", true),
         ];
-        let after_removing = |node| withdrawn(&view(), &added, &[NodeId(node)].into());
+        let after_removing = |node| records_to_delete(&view(), &added, &[NodeId(node)].into());
         assert_eq!(after_removing(6), [NodeId(6), NodeId(7)]);
         assert_eq!(after_removing(8), [NodeId(8)]);
         assert!(after_removing(1).is_empty());

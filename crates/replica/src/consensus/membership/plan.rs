@@ -1,35 +1,33 @@
-//! Checks a requested membership change against the leader's view, and returns the next step or a rejection.
-//! No I/O.
+//! Checks a requested membership change on the leader, and returns the next step or a rejection. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_types::limits::{GROUP_SIZES, VOTERS_MAX};
+use quorate_types::limits::{CLUSTER_SIZES, VOTERS_MAX};
 use quorate_types::{Incarnation, Member, MemberName, NodeId};
 
-use super::{Applicant, FUTURE, MemberChange, MemberError, PRESENT};
+use super::{JoiningReplica, MemberChange, MemberError, NEW_VOTERS, OLD_VOTERS};
 
 /// A learner that lags by at most this many entries has caught up. It can apply them in less than a second,
 /// so promoting it does not stall the cluster.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
+/// What the leader (`me`) knows about the members.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct View {
-    /// The leader.
+pub(crate) struct ClusterView {
     pub(crate) me: NodeId,
     /// The voters. During joint consensus, the new voters.
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) members: BTreeMap<NodeId, Member>,
-    /// The leader's last log index.
-    pub(crate) last: u64,
+    pub(crate) last_log_index: u64,
     /// The last index that each other member is known to have.
     pub(crate) matched: BTreeMap<NodeId, u64>,
-    /// The other members whose liveness (crash detection) connection is up.
-    pub(crate) linked: BTreeSet<NodeId>,
+    /// The other members whose crash-detection connection is up.
+    pub(crate) connected: BTreeSet<NodeId>,
 }
 
-impl View {
+impl ClusterView {
     fn is_reachable(&self, node: NodeId) -> bool {
-        node == self.me || self.linked.contains(&node)
+        node == self.me || self.connected.contains(&node)
     }
 
     fn why_behind(&self, node: NodeId) -> Option<String> {
@@ -39,7 +37,7 @@ impl View {
         let Some(matched) = self.matched.get(&node) else {
             return Some("it has not received anything yet".to_owned());
         };
-        let lag = self.last.saturating_sub(*matched);
+        let lag = self.last_log_index.saturating_sub(*matched);
         (lag > LAG_ENTRIES_MAX).then(|| format!("it is {lag} entries behind"))
     }
 
@@ -60,16 +58,16 @@ impl View {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Admission {
-    Member(NodeId),
-    /// Add the applicant as a learner under a new id, after removing the learners in `after`, which have its
-    /// name but an older data directory.
-    Admit {
-        after: BTreeSet<NodeId>,
+    AlreadyMember(NodeId),
+    /// Remove the `stale_learners`, which have the replica's name but an older data directory. Then add the
+    /// replica as a learner under a new id.
+    AddLearner {
+        stale_learners: BTreeSet<NodeId>,
     },
 }
 
-pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, MemberError> {
-    let mut after = BTreeSet::new();
+pub(crate) fn admit(view: &ClusterView, applicant: &JoiningReplica) -> Result<Admission, MemberError> {
+    let mut stale_learners = BTreeSet::new();
     for member in view
         .members
         .values()
@@ -77,7 +75,7 @@ pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, Mem
     {
         // An incarnation is the random id of a data directory.
         if member.incarnation == applicant.incarnation() {
-            return Ok(Admission::Member(member.node));
+            return Ok(Admission::AlreadyMember(member.node));
         }
         if view.is_reachable(member.node) {
             return Err(MemberError::RunsAlready {
@@ -85,12 +83,12 @@ pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, Mem
                 node: member.node,
             });
         }
-        // A voter stays until its successor has caught up; see `successor`.
+        // A voter stays until its replacement has caught up; see `voter_replacement`.
         if !view.voters.contains(&member.node) {
-            after.insert(member.node);
+            stale_learners.insert(member.node);
         }
     }
-    Ok(Admission::Admit { after })
+    Ok(Admission::AddLearner { stale_learners })
 }
 
 /// Returns `last`, the last id just allocated from the cluster's counter, as a node id. If it is too small,
@@ -98,8 +96,8 @@ pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, Mem
 ///
 /// The counter never repeats, so no id is reused, not even that of a removed member. The initial members did
 /// not get their ids from the counter, so all ids that they could have are skipped.
-pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
-    let initial_members_max = GROUP_SIZES.iter().max().copied().unwrap_or_default() as u64;
+pub(crate) fn unused_node_id(view: &ClusterView, last: u64) -> Result<NodeId, u64> {
+    let initial_members_max = CLUSTER_SIZES.iter().max().copied().unwrap_or_default() as u64;
     let known = view.members.keys().max().map_or(0, |node| node.0);
     let taken = known.max(initial_members_max);
     match last > taken {
@@ -109,7 +107,7 @@ pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ChangeStep {
     /// The change has already taken effect.
     Nothing,
     /// The leader is being removed, so `to` must take over first. If `to` is a learner, it is promoted first.
@@ -121,7 +119,7 @@ pub(crate) enum Step {
     },
 }
 
-pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, MemberError> {
+pub(crate) fn change(view: &ClusterView, request: &MemberChange) -> Result<ChangeStep, MemberError> {
     for node in &request.promote {
         if !view.members.contains_key(node) || request.remove.contains(node) {
             return Err(MemberError::NotMember(*node));
@@ -141,9 +139,9 @@ pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, Member
         .collect();
     if voters == view.voters {
         return Ok(if remove_learners.is_empty() {
-            Step::Nothing
+            ChangeStep::Nothing
         } else {
-            Step::Change {
+            ChangeStep::Change {
                 voters,
                 remove_learners,
             }
@@ -167,17 +165,17 @@ pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, Member
         }
     }
     // Both the current and the new voters must have a reachable majority.
-    view.check_majority(PRESENT, &view.voters)?;
-    view.check_majority(FUTURE, &voters)?;
+    view.check_majority(OLD_VOTERS, &view.voters)?;
+    view.check_majority(NEW_VOTERS, &voters)?;
     if request.remove.contains(&view.me) {
         // Choose among the voters that stay, because a leaving voter would have to transfer again.
         let staying = voters.iter().copied().filter(|node| view.is_reachable(*node));
         let best = staying.max_by_key(|node| (view.voters.contains(node), view.matched.get(node).copied()));
         return best
-            .map(|to| Step::TransferLeadership { to })
+            .map(|to| ChangeStep::TransferLeadership { to })
             .ok_or(MemberError::LastVoter);
     }
-    Ok(Step::Change {
+    Ok(ChangeStep::Change {
         voters,
         remove_learners,
     })
@@ -185,7 +183,7 @@ pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, Member
 
 /// The change that replaces a voter whose directory is gone with the caught-up learner of the same name, if
 /// there is one. It replaces one voter at a time.
-pub(crate) fn successor(view: &View) -> Option<MemberChange> {
+pub(crate) fn voter_replacement(view: &ClusterView) -> Option<MemberChange> {
     let learners = view
         .members
         .values()
@@ -204,14 +202,14 @@ pub(crate) fn successor(view: &View) -> Option<MemberChange> {
             force: true,
             relocate: None,
         };
-        if matches!(change(view, &request), Ok(Step::Change { .. })) {
+        if matches!(change(view, &request), Ok(ChangeStep::Change { .. })) {
             return Some(request);
         }
     }
     None
 }
 
-fn voter_named(view: &View, name: &MemberName, except: Incarnation) -> Option<NodeId> {
+fn voter_named(view: &ClusterView, name: &MemberName, except: Incarnation) -> Option<NodeId> {
     let mut voters = view.voters.iter().filter_map(|node| view.members.get(node));
     voters
         .find(|voter| voter.name == *name && voter.incarnation != except)

@@ -8,8 +8,8 @@ fn name(name: &str) -> MemberName {
     MemberName::new(name).expect("a good name")
 }
 
-fn applicant(replica: &str, incarnation: u128) -> Applicant {
-    Applicant::new(Member {
+fn applicant(replica: &str, incarnation: u128) -> JoiningReplica {
+    JoiningReplica::new(Member {
         node: NodeId(0),
         name: name(replica),
         incarnation: Incarnation(incarnation),
@@ -23,9 +23,8 @@ fn nodes(nodes: &[u64]) -> BTreeSet<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
 }
 
-/// Members named from `a`, with incarnations (data directory ids) from 1. All followers are connected and
-/// caught up.
-fn view(voters: &[u64], learners: &[u64]) -> View {
+/// Node 1 is named `a` and has data directory id 1, and so on. All followers are connected and caught up.
+fn view(voters: &[u64], learners: &[u64]) -> ClusterView {
     let all: Vec<u64> = voters.iter().chain(learners).copied().collect();
     let member = |node: &u64| {
         let replica = char::from(b'a' + u8::try_from(*node).expect("a small id") - 1).to_string();
@@ -35,38 +34,38 @@ fn view(voters: &[u64], learners: &[u64]) -> View {
         )
     };
     let others = || all.iter().copied().filter(|node| *node != ME).map(NodeId);
-    View {
+    ClusterView {
         me: NodeId(ME),
         voters: nodes(voters),
         members: all.iter().map(member).collect(),
-        last: 5_000,
+        last_log_index: 5_000,
         matched: others().map(|node| (node, 5_000)).collect(),
-        linked: others().collect(),
+        connected: others().collect(),
     }
 }
 
-fn disconnected(mut view: View, gone: &[u64]) -> View {
-    view.linked.retain(|node| !gone.contains(&node.0));
+fn disconnected(mut view: ClusterView, gone: &[u64]) -> ClusterView {
+    view.connected.retain(|node| !gone.contains(&node.0));
     view
 }
 
-fn lagging(mut view: View, node: u64, matched: u64) -> View {
+fn lagging(mut view: ClusterView, node: u64, matched: u64) -> ClusterView {
     view.matched.insert(NodeId(node), matched);
     view
 }
 
-fn unmatched(mut view: View, node: u64) -> View {
+fn unmatched(mut view: ClusterView, node: u64) -> ClusterView {
     view.matched.remove(&NodeId(node));
     view
 }
 
 /// Adds the learner `node`, with the name of member `old` and another directory.
-fn rejoined(mut view: View, node: u64, old: u64) -> View {
+fn rejoined(mut view: ClusterView, node: u64, old: u64) -> ClusterView {
     let name = view.members[&NodeId(old)].name.clone();
     let learner = applicant(name.as_str(), u128::from(node)).member(NodeId(node));
     view.members.insert(NodeId(node), learner);
     view.matched.insert(NodeId(node), 5_000);
-    view.linked.insert(NodeId(node));
+    view.connected.insert(NodeId(node));
     view
 }
 
@@ -80,15 +79,15 @@ fn request(promote: &[u64], remove: &[u64], force: bool) -> MemberChange {
 }
 
 /// Formats a result. A change is shown as "NEW VOTERS | REMOVED LEARNERS".
-fn outcome(result: Result<Step, MemberError>) -> String {
+fn outcome(result: Result<ChangeStep, MemberError>) -> String {
     let list = |nodes: &BTreeSet<NodeId>| {
         let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         ids.join(" ")
     };
     match result {
-        Ok(Step::Nothing) => "nothing".to_owned(),
-        Ok(Step::TransferLeadership { to }) => format!("transfer to {to}"),
-        Ok(Step::Change {
+        Ok(ChangeStep::Nothing) => "nothing".to_owned(),
+        Ok(ChangeStep::TransferLeadership { to }) => format!("transfer to {to}"),
+        Ok(ChangeStep::Change {
             voters,
             remove_learners,
         }) => format!("{} | {}", list(&voters), list(&remove_learners)),
@@ -100,7 +99,7 @@ fn outcome(result: Result<Step, MemberError>) -> String {
 fn changes_are_planned_or_rejected() {
     let three = || view(&[1, 2, 3], &[4, 5]);
     let five = || view(&[1, 2, 3, 4, 5], &[]);
-    let cases: Vec<(&str, View, MemberChange, &str)> = vec![
+    let cases: Vec<(&str, ClusterView, MemberChange, &str)> = vec![
         ("an empty change", three(), request(&[], &[], false), "nothing"),
         (
             "the change is already in effect",
@@ -268,27 +267,27 @@ fn changes_are_planned_or_rejected() {
 fn applicants_are_admitted_unless_their_name_is_running() {
     let three = || view(&[1, 2, 3], &[]);
     let wiped_twice = || disconnected(rejoined(disconnected(three(), &[3]), 6, 3), &[3, 6]);
-    // `after` lists the stale learners that must be removed before the new replica is admitted.
-    let admit_after = |after: &[u64]| Ok(Admission::Admit { after: nodes(after) });
+    // The argument lists the stale learners to remove first.
+    let add_learner = |stale_learners| Ok(Admission::AddLearner { stale_learners });
     let cases = [
-        ("a new name", three(), applicant("d", 9), admit_after(&[])),
+        ("a new name", three(), applicant("d", 9), add_learner(nodes(&[]))),
         (
             "a member repeats its request",
             three(),
             applicant("c", 3),
-            Ok(Admission::Member(NodeId(3))),
+            Ok(Admission::AlreadyMember(NodeId(3))),
         ),
         (
             "a voter returns with an empty directory",
             disconnected(three(), &[3]),
             applicant("c", 9),
-            admit_after(&[]),
+            add_learner(nodes(&[])),
         ),
         (
             "c loses its directory again, as learner 6",
             wiped_twice(),
             applicant("c", 9),
-            admit_after(&[6]),
+            add_learner(nodes(&[6])),
         ),
         (
             "the name of a running follower",
@@ -334,7 +333,7 @@ fn node_ids_are_never_reused() {
         ("below a member's id", view(&[1, 2, 9], &[]), 7, Err(3)),
     ];
     for (case, view, last, want) in cases {
-        assert_eq!(fresh_id(&view, last), want, "{case}");
+        assert_eq!(unused_node_id(&view, last), want, "{case}");
     }
 }
 
@@ -362,6 +361,6 @@ fn a_caught_up_learner_replaces_the_voter_whose_directory_is_gone() {
         ),
     ];
     for (case, view, want) in cases {
-        assert_eq!(successor(&view), want, "{case}");
+        assert_eq!(voter_replacement(&view), want, "{case}");
     }
 }

@@ -15,20 +15,19 @@ use futures_util::future::join_all;
 use quorate_host::{Network, channel_endpoint};
 use quorate_types::{Member, NodeId, check_address};
 
-use super::plan::View;
-use super::{FUTURE, MemberError, Relocation};
+use super::plan::ClusterView;
+use super::{MemberError, NEW_VOTERS, Relocation};
 use crate::consensus::transport::identify::identify_peer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum MoveStep {
     Write,
-    /// The member is the leader and would be unreachable at its new address, so it must transfer leadership
-    /// first.
+    /// The member leads and would be unreachable at its new address, so it must transfer leadership first.
     TransferLeadership,
 }
 
 /// The member with its new addresses, or `None` if it already has them.
-pub(crate) fn moved(view: &View, request: &Relocation) -> Result<Option<Member>, MemberError> {
+pub(crate) fn moved_member(view: &ClusterView, request: &Relocation) -> Result<Option<Member>, MemberError> {
     let old = view.members.get(&request.node);
     let old = old.ok_or(MemberError::NotMember(request.node))?;
     if old.peer_address == request.peer_address {
@@ -49,8 +48,7 @@ pub(crate) fn moved(view: &View, request: &Relocation) -> Result<Option<Member>,
         ..old.clone()
     };
     let others = view.members.values().filter(|other| other.node != new.node);
-    // Unchanged addresses are not checked, because a learner that is about to replace this member has them
-    // too.
+    // Unchanged addresses are not checked: a learner that is about to replace this member has them too.
     let pairs = addresses(&new).into_iter().zip(addresses(old));
     let (unchanged, mut changed): (Vec<_>, Vec<_>) = pairs.partition(|(address, before)| address == before);
     // A port that peers and liveness links share counts once.
@@ -68,9 +66,13 @@ pub(crate) fn moved(view: &View, request: &Relocation) -> Result<Option<Member>,
     Ok(Some(new))
 }
 
-/// The voters that respond at the addresses they will have once `moved` is written. An open liveness link
-/// (crash-detection connection) does not show that, because it survives an address change.
-pub(crate) async fn responding(view: &View, moved: &Member, network: &Arc<dyn Network>) -> BTreeSet<NodeId> {
+/// The voters that respond at the addresses they will have once `moved` is written. An open
+/// crash-detection connection does not show that, because it survives an address change.
+pub(crate) async fn responding_voters(
+    view: &ClusterView,
+    moved: &Member,
+    network: &Arc<dyn Network>,
+) -> BTreeSet<NodeId> {
     let voters = view.voters.iter().filter_map(|node| view.members.get(node));
     let calls = voters.map(|voter| async move {
         let member = if voter.node == moved.node { moved } else { voter };
@@ -83,21 +85,25 @@ pub(crate) async fn responding(view: &View, moved: &Member, network: &Arc<dyn Ne
     join_all(calls).await.into_iter().flatten().collect()
 }
 
-/// Decides the next step for `node`, given the voters that are [`responding`].
-pub(crate) fn step(view: &View, node: NodeId, responding: &BTreeSet<NodeId>) -> Result<Step, MemberError> {
+/// Decides the next step for `node`, given the voters in `responding`.
+pub(crate) fn next_step(
+    view: &ClusterView,
+    node: NodeId,
+    responding: &BTreeSet<NodeId>,
+) -> Result<MoveStep, MemberError> {
     let (voters, reachable) = (view.voters.len(), view.voters.intersection(responding).count());
     let needed = voters / 2 + 1;
     if reachable < needed {
         return Err(MemberError::QuorumAtRisk {
-            whose: FUTURE, // The error is about the voters after the change.
+            whose: NEW_VOTERS,
             voters,
             reachable,
             needed,
         });
     }
     Ok(match node == view.me && !responding.contains(&node) {
-        true => Step::TransferLeadership,
-        false => Step::Write,
+        true => MoveStep::TransferLeadership,
+        false => MoveStep::Write,
     })
 }
 

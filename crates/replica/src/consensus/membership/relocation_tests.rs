@@ -1,5 +1,4 @@
-//! Tests of changing a member's peer address. `moved` computes the member's new addresses. `step` decides,
-//! from the nodes that respond, whether to write the new membership or first transfer leadership.
+//! Tests of changing a member's peer address.
 
 use quorate_types::{Incarnation, MemberName};
 
@@ -10,7 +9,7 @@ fn nodes(nodes: &[u64]) -> BTreeSet<NodeId> {
 }
 
 /// Node 1 leads. Node 4 is a learner whose client address is on another host.
-fn view(voters: &[u64]) -> View {
+fn view(voters: &[u64]) -> ClusterView {
     let member = |node: u64| Member {
         node: NodeId(node),
         name: MemberName::new(format!("r{node}")).expect("a good name"),
@@ -19,11 +18,11 @@ fn view(voters: &[u64]) -> View {
         liveness_address: format!("r{node}:2382"),
         client_address: format!("{}:2379", ["r1", "r2", "r3", "front"][node as usize - 1]),
     };
-    View {
+    ClusterView {
         me: NodeId(1),
         voters: nodes(voters),
         members: (1..=4).map(|node| (NodeId(node), member(node))).collect(),
-        ..View::default()
+        ..ClusterView::default()
     }
 }
 
@@ -34,7 +33,7 @@ fn a_liveness_address_equal_to_the_peer_address_moves_with_it() {
     view.members.get_mut(&node).expect("a member").liveness_address = "r2:2380".to_owned();
     for address in ["new:2380", "r2:7"] {
         let peer_address = address.to_owned();
-        let new = moved(&view, &Relocation { node, peer_address }).expect("a free address");
+        let new = moved_member(&view, &Relocation { node, peer_address }).expect("a free address");
         assert_eq!(new.expect("the address changes").liveness_address, address);
     }
 }
@@ -83,7 +82,7 @@ fn new_addresses_are_derived_and_checked() {
             node: NodeId(node),
             peer_address: peer_address.to_owned(),
         };
-        let got = match moved(&view(&[1, 2, 3]), &request) {
+        let got = match moved_member(&view(&[1, 2, 3]), &request) {
             Ok(None) => "unchanged".to_owned(),
             Ok(Some(member)) => addresses(&member).map(String::as_str).join(" "),
             Err(error) => error.to_string(),
@@ -94,8 +93,8 @@ fn new_addresses_are_derived_and_checked() {
 
 #[test]
 fn a_majority_must_respond_at_the_new_addresses() {
-    let (write, transfer) = (Some(Step::Write), Some(Step::TransferLeadership));
-    let cases: [(&str, &[u64], u64, &[u64], Option<Step>); 9] = [
+    let (write, transfer) = (Some(MoveStep::Write), Some(MoveStep::TransferLeadership));
+    let cases: [(&str, &[u64], u64, &[u64], Option<MoveStep>); 9] = [
         ("all respond", &[1, 2, 3], 2, &[1, 2, 3], write),
         ("moved voter silent", &[1, 2, 3], 2, &[1, 3], write),
         ("two voters silent", &[1, 2, 3], 2, &[1], None),
@@ -107,7 +106,7 @@ fn a_majority_must_respond_at_the_new_addresses() {
         ("sole voter silent", &[1], 1, &[], None),
     ];
     for (case, voters, node, responding, want) in cases {
-        let got = step(&view(voters), NodeId(node), &nodes(responding));
+        let got = next_step(&view(voters), NodeId(node), &nodes(responding));
         assert_eq!(got.ok(), want, "{case}");
     }
 }

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::fault::{Fault, Faults};
 use crate::base::leadership::Leadership;
-use crate::consensus::failover::observations::Observations;
+use crate::consensus::failover::observations::LeaderObservations;
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::types::StoredMembership;
 use crate::consensus::transport::identify::{PeerIdentity, identify_peer};
@@ -28,7 +28,7 @@ pub(crate) struct RemovalCheck {
     pub(crate) me: NodeId,
     pub(crate) cluster: ClusterId,
     pub(crate) raft: Raft,
-    pub(crate) observed: Arc<Observations>,
+    pub(crate) observations: Arc<LeaderObservations>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) faults: Faults,
@@ -48,8 +48,8 @@ impl RemovalCheck {
             // Do not rely on Raft's current leader: a replica that cannot win an election keeps its last
             // leader forever.
             let heard = self
-                .observed
-                .leader_contact()
+                .observations
+                .time_since_append()
                 .is_some_and(|ago| ago < CHECK_INTERVAL);
             if heard || self.leadership.borrow().is_me {
                 continue;
@@ -73,7 +73,7 @@ impl RemovalCheck {
     fn known(&self) -> (KnownMembership, Vec<Member>) {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
-        let known = member_since(
+        let known = known_membership(
             self.me,
             &server.committed_membership_config,
             &server.membership_config,
@@ -89,7 +89,7 @@ struct KnownMembership {
     index: u64,
     /// Whether this replica knows a membership that includes it. If not, it has either received the entry
     /// that removes it, or has just joined and received a state from before it joined.
-    had_me: bool,
+    has_me: bool,
 }
 
 impl KnownMembership {
@@ -97,22 +97,22 @@ impl KnownMembership {
     /// from every peer, because a lagging peer may not know of the admission yet. The admission is committed,
     /// so at least one peer knows of it.
     fn is_proven(&self, confirmations: usize, others: usize) -> bool {
-        confirmations > 0 && (self.had_me || confirmations == others)
+        confirmations > 0 && (self.has_me || confirmations == others)
     }
 }
 
 /// The newest membership that certainly included `me`. The committed membership is preferred: a leader that
 /// was cut off may have an uncommitted membership at a higher index than the entry that removed it, and would
 /// then never accept that entry as evidence.
-fn member_since(me: NodeId, committed: &StoredMembership, newest: &StoredMembership) -> KnownMembership {
-    let has_me = |known: &StoredMembership| known.membership().get_node(&me).is_some();
-    let known = if has_me(committed) { committed } else { newest };
+fn known_membership(me: NodeId, committed: &StoredMembership, newest: &StoredMembership) -> KnownMembership {
+    let includes = |known: &StoredMembership| known.membership().get_node(&me).is_some();
+    let known = if includes(committed) { committed } else { newest };
     let index = known.log_id().as_ref().map_or(0, openraft::LogId::index);
-    let had_me = has_me(known);
+    let has_me = includes(known);
     KnownMembership {
         // Subtract 1, so that a peer with this same membership (without `me`) confirms the removal.
-        index: if had_me { index } else { index.saturating_sub(1) },
-        had_me,
+        index: if has_me { index } else { index.saturating_sub(1) },
+        has_me,
     }
 }
 
@@ -185,11 +185,11 @@ mod tests {
                 (9, true),
             ),
         ];
-        for (case, committed, newest, (index, had_me)) in cases {
-            let want = KnownMembership { index, had_me };
-            assert_eq!(member_since(NodeId(3), &committed, &newest), want, "{case}");
+        for (case, committed, newest, (index, has_me)) in cases {
+            let want = KnownMembership { index, has_me };
+            assert_eq!(known_membership(NodeId(3), &committed, &newest), want, "{case}");
         }
-        let proven = |had_me, confirmations| KnownMembership { index: 5, had_me }.is_proven(confirmations, 2);
+        let proven = |has_me, confirmations| KnownMembership { index: 5, has_me }.is_proven(confirmations, 2);
         assert_eq!(
             [0, 1, 2].map(|confirmations| proven(true, confirmations)),
             [false, true, true]

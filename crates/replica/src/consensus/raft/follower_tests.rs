@@ -21,7 +21,7 @@ use super::config::config;
 use super::instance::Raft;
 use super::suite::{log, state_machine};
 use super::types::{self, Entry, LeaderId, LogId, RpcError, TypeConfig, Vote};
-use super::workarounds::snapshot_install::Installs;
+use super::workarounds::snapshot_install::SnapshotInstallLock;
 use crate::base::config::SnapshotEvery;
 use crate::base::profile::Profile;
 
@@ -136,7 +136,7 @@ async fn assert_applies(raft: &Raft, last: u64) {
 async fn a_snapshot_that_ends_inside_the_log_does_not_stall_applying() {
     let raft = follower(&MemoryDisk::new()).await;
     let leader_store = store(&MemoryDisk::new());
-    let installed = Installs::default()
+    let installed = SnapshotInstallLock::default()
         .install(&raft, vote(1), snapshot(&leader_store, 5).await)
         .await;
     assert_eq!(installed.expect("Raft runs"), vote(1));
@@ -150,7 +150,7 @@ async fn a_snapshot_that_ends_inside_the_log_does_not_stall_applying() {
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_queued_behind_another_is_installed_before_applying_resumes() {
     let disk = MemoryDisk::new();
-    let (raft, installs) = (follower(&disk).await, Installs::default());
+    let (raft, install_lock) = (follower(&disk).await, SnapshotInstallLock::default());
     raft.append_entries(empty_append(2, 0, None))
         .await
         .expect("Raft runs");
@@ -158,13 +158,13 @@ async fn a_snapshot_queued_behind_another_is_installed_before_applying_resumes()
     let leader_store = store(&MemoryDisk::new());
     let mut tasks = Vec::new();
     let mut install = async |last| {
-        let (raft, installs, snapshot) = (
+        let (raft, install_lock, snapshot) = (
             raft.clone(),
-            installs.clone(),
+            install_lock.clone(),
             snapshot(&leader_store, last).await,
         );
         tasks.push(tokio::spawn(async move {
-            installs.install(&raft, vote(2), snapshot).await
+            install_lock.install(&raft, vote(2), snapshot).await
         }));
         sleep(IDLE_WAIT).await;
     };

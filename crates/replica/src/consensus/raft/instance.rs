@@ -18,7 +18,7 @@ pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>>
 }
 
 /// Waits until Raft's state is, or is not, that of a leader. Returns at once if Raft has stopped.
-pub(crate) async fn until_leading_is(raft: &Raft, wanted: bool) {
+pub(crate) async fn wait_for_is_leader(raft: &Raft, wanted: bool) {
     let mut server = raft.server_metrics();
     while (server.borrow_and_update().state == ServerState::Leader) != wanted {
         if server.changed().await.is_err() {
@@ -45,7 +45,7 @@ pub(crate) async fn committed_members(raft: &Raft) -> Result<Vec<(Member, bool)>
 }
 
 /// The name of member `node`, for log lines; its id if it is not a member.
-pub(crate) fn name_of(raft: &Raft, node: NodeId) -> String {
+pub(crate) fn member_name(raft: &Raft, node: NodeId) -> String {
     let server = raft.server_metrics();
     let server = server.borrow_watched();
     match server.membership_config.membership().get_node(&node) {
@@ -54,8 +54,8 @@ pub(crate) fn name_of(raft: &Raft, node: NodeId) -> String {
     }
 }
 
-/// The effective membership: the last one in the log, committed or not.
-pub(crate) fn effective(raft: &Raft) -> Membership {
+/// The last membership in the log, committed or not.
+pub(crate) fn effective_membership(raft: &Raft) -> Membership {
     raft.server_metrics()
         .borrow_watched()
         .membership_config

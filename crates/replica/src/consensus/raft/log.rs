@@ -32,7 +32,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::membership;
 use super::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
-use super::workarounds::disk_waits::DiskWaits;
+use super::workarounds::disk_waits::DiskWaitTracker;
 
 /// Bytes of entries in one append request, unless a single entry is larger. A request is the unit of
 /// progress: it is sent again in full after a broken connection or a mismatch, so it must cross a slow link
@@ -43,28 +43,26 @@ const REQUEST_BYTES_MAX: usize = 512 * 1024;
 pub(crate) struct RaftLog {
     me: NodeId,
     store: Arc<dyn Store>,
-    /// Tracks when Raft is waiting for the disk.
-    disk_waits: DiskWaits,
-    end: watch::Sender<u64>,
+    disk_waits: DiskWaitTracker,
+    last_index: watch::Sender<u64>,
 }
 
 impl RaftLog {
-    pub(crate) fn new(me: NodeId, store: Arc<dyn Store>, disk_waits: DiskWaits) -> Self {
+    pub(crate) fn new(me: NodeId, store: Arc<dyn Store>, disk_waits: DiskWaitTracker) -> Self {
         Self {
             me,
             store,
             disk_waits,
-            end: watch::Sender::default(),
+            last_index: watch::Sender::default(),
         }
     }
 
-    /// Subscribes to the index of the entry that was appended last.
-    pub(crate) fn end(&self) -> watch::Receiver<u64> {
-        self.end.subscribe()
+    pub(crate) fn watch_last_index(&self) -> watch::Receiver<u64> {
+        self.last_index.subscribe()
     }
 
     /// Entries of `[from, to)`, at least one if there is one, and about `bytes_max` of payload at most.
-    async fn page(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    async fn read_page(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let entries = self
             .store
             .read(from, to, bytes_max)
@@ -128,9 +126,9 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-fn completion() -> (quorate_store::Done, impl Future<Output = io::Result<()>>) {
+fn completion_callback() -> (quorate_store::WriteCallback, impl Future<Output = io::Result<()>>) {
     let (sender, receiver) = oneshot::channel::<Result<(), StoreError>>();
-    let done: quorate_store::Done = Box::new(move |result| {
+    let done: quorate_store::WriteCallback = Box::new(move |result| {
         let _ = sender.send(result);
     });
     let wait = async move {
@@ -150,7 +148,7 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         let (mut from, to) = bounds(&range);
         let mut entries = Vec::new();
         while from < to {
-            let page = self.page(from, to, APPEND_BYTES_MAX).await?;
+            let page = self.read_page(from, to, APPEND_BYTES_MAX).await?;
             let Some(last) = page.last() else { break };
             from = last.index() + 1;
             entries.extend(page);
@@ -165,15 +163,14 @@ impl RaftLogReader<TypeConfig> for RaftLog {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // Page by page: a restart may apply a hundred thousand entries, which need not all be in memory at
-        // once.
+        // Read page by page: a restart may apply 100,000 entries, which need not all be in memory at once.
         let (from, to) = bounds(&range);
         let log = self.clone();
         let pages = stream::unfold(Some(from), move |from| {
             let log = log.clone();
             async move {
                 let from = from.filter(|from| *from < to)?;
-                match log.page(from, to, APPEND_BYTES_MAX).await {
+                match log.read_page(from, to, APPEND_BYTES_MAX).await {
                     Ok(page) => {
                         let next = page.last().map(|last| last.index() + 1)?;
                         Some((page.into_iter().map(Ok).collect::<Vec<_>>(), Some(next)))
@@ -190,7 +187,7 @@ impl RaftLogReader<TypeConfig> for RaftLog {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let page = self.page(start, end, REQUEST_BYTES_MAX).await?;
+        let page = self.read_page(start, end, REQUEST_BYTES_MAX).await?;
         // Workaround: an abandoned replication stream may ask for purged entries, and would send later ones
         // in their place.
         let is_purged = page.first().is_some_and(|first| first.index() != start);
@@ -216,14 +213,14 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         // A deliberate bug that tests can switch on, to prove that they detect it.
-        quorate_types::sabotage!(VoteNotPersisted => return Ok(()););
+        quorate_types::planted_bug!(VoteNotPersisted => return Ok(()););
         let vote = to_stored_vote(vote);
         let only_commits = self.store.log_state().vote
             == Some(quorate_store::Vote {
                 committed: false,
                 ..vote
             });
-        let (done, durable) = completion();
+        let (done, durable) = completion_callback();
         self.store.save_vote(vote, done);
         if vote.committed && only_commits {
             // Only the order of this write matters. See the module documentation.
@@ -248,7 +245,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().map(to_stored).collect();
-        // Block Raft until the disk's write queue has `room`. A leader must go on sending heartbeats, so its
+        // Block Raft until the disk's write queue has space. A leader must go on sending heartbeats, so its
         // proposals wait in `Consensus::submit` instead.
         if self
             .store
@@ -256,10 +253,10 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             .vote
             .is_none_or(|vote| vote.node != self.me)
         {
-            self.disk_waits.wait(self.store.room()).await;
+            self.disk_waits.wait(self.store.wait_for_capacity()).await;
         }
         if let Some(last) = entries.last() {
-            self.end.send_replace(last.position.index.0);
+            self.last_index.send_replace(last.position.index.0);
         }
         self.store.append(
             entries,
@@ -269,14 +266,14 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        let (done, durable) = completion();
+        let (done, durable) = completion_callback();
         self.store
             .truncate_after(last.map(|last| types::position(&last)), done);
         self.disk_waits.wait(durable).await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        let (done, _) = completion();
+        let (done, _) = completion_callback();
         self.store.purge_upto(types::position(&upto), done);
         // No need to wait: entries that are still on disk after a crash are purged again.
         Ok(())

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_format::envelope::OpenError;
-use quorate_format::raft::{Membership as Stored, Small as _}; // `seal` encodes, `open` decodes.
+use quorate_format::envelope::DecodeError;
+use quorate_format::raft::{Membership as Stored, RaftMetadata as _};
 use quorate_types::{Member, NodeId};
 
 use super::types::Membership;
@@ -12,7 +12,7 @@ use super::types::Membership;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MembershipError {
     #[error("a membership cannot be read")]
-    Open(#[from] OpenError),
+    Open(#[from] DecodeError),
     #[error("a membership is inconsistent: {0}")]
     Inconsistent(String),
 }
@@ -28,11 +28,11 @@ pub(crate) fn encode(membership: &Membership) -> Bytes {
         configs,
         members: members.collect(),
     }
-    .seal()
+    .encode()
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Membership, MembershipError> {
-    let Stored { configs, members } = Stored::open(bytes)?;
+    let Stored { configs, members } = Stored::decode(bytes)?;
     let nodes = members.into_iter().map(|member| (member.node, member));
     // Undo what `encode` does to a default member.
     let is_default = |member: &Member| {
@@ -119,7 +119,7 @@ mod tests {
             members: Vec::new(),
         };
         assert!(matches!(
-            decode(&stored.seal()),
+            decode(&stored.encode()),
             Err(MembershipError::Inconsistent(_))
         ));
         assert!(matches!(decode(b""), Err(MembershipError::Open(_))));

@@ -9,20 +9,20 @@ use std::ops::RangeInclusive;
 /// A state of at most this size is snapshotted whenever openraft asks.
 const SMALL_BYTES: u64 = 1024 * 1024;
 /// A restart applies one entry in about the time that it reads this much of a snapshot. An estimate: a small
-/// put takes 7 us to apply (`perf`), perhaps 10 us including the log read, and a snapshot loads at about 100
-/// MB/s.
+/// put takes 7 us to apply (`perf`), perhaps 10 us with the log read, and a snapshot loads at about 100 MB/s.
 const BYTES_PER_ENTRY: u64 = 1_000;
 /// Bounds on the number of entries after which a large state is snapshotted. The minimum is etcd's.
 const ENTRIES: RangeInclusive<u64> = 100_000..=200_000;
 
+/// What was applied since the last snapshot.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct SinceSnapshot {
+pub(super) struct LogGrowth {
     pub(super) entries: u64,
     /// The total size of the commands in those entries.
     pub(super) bytes: u64,
 }
 
-impl SinceSnapshot {
+impl LogGrowth {
     /// Whether the next snapshot is due, if the newest one has `snapshot_bytes`.
     pub(super) fn is_worth_a_snapshot(self, snapshot_bytes: u64) -> bool {
         let entries_max = (snapshot_bytes / BYTES_PER_ENTRY).clamp(*ENTRIES.start(), *ENTRIES.end());
@@ -50,8 +50,8 @@ mod tests {
             ("10 GiB, at the entry cap", 200_000, 2_000_000, huge, true),
         ];
         for (name, entries, bytes, snapshot_bytes, want) in cases {
-            let since_snapshot = SinceSnapshot { entries, bytes };
-            assert_eq!(since_snapshot.is_worth_a_snapshot(snapshot_bytes), want, "{name}");
+            let log_growth = LogGrowth { entries, bytes };
+            assert_eq!(log_growth.is_worth_a_snapshot(snapshot_bytes), want, "{name}");
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! After a batch is applied, readers see it, then proposers get their results, then watchers are notified. In
 //! this order no result is visible before its effect. An entry that cannot be applied stops the replica. A
-//! snapshot is written from an `Image` (a read-only view of the state) while further entries are applied.
+//! snapshot is written from an `StateImage` (a read-only view of the state) while further entries are applied.
 
 use std::io;
 use std::sync::Arc;
@@ -11,20 +11,20 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use quorate_machine::{DecodedEntry, Image, RestoreError, Restorer};
+use quorate_machine::{DecodedEntry, RestoreError, Restorer, StateImage};
 use quorate_store::{SnapshotError, SnapshotReader, Store, StoreError};
-use quorate_types::{Index, chain};
+use quorate_types::{Index, format_error_chain};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::config::LOG_CHUNK_BYTES;
-use super::membership;
-use super::snapshot_policy::SinceSnapshot;
+use super::membership::{self, MembershipError};
+use super::snapshot_policy::LogGrowth;
 use super::types::{self, Entry, EntryResult, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::base::fault::{Fault, Faults};
-use crate::consensus::term::{LeaderTerm, Succession};
-use crate::state::applied::{AppliedState, blocking};
+use crate::consensus::term::{LeaderTerm, LeaderTermChange};
+use crate::state::applied::{AppliedState, run_blocking};
 use crate::state::digests::Digests;
 
 /// The most entries that are applied before readers see the new state. A restart applies many thousands;
@@ -47,9 +47,9 @@ pub(crate) struct StateMachine {
     /// The newest leader term whose first entry is applied.
     applied_term: watch::Sender<Option<LeaderTerm>>,
     /// The latest leader change in the applied log: the previous leader term and the next.
-    succession: watch::Sender<Option<Succession>>,
+    last_term_change: watch::Sender<Option<LeaderTermChange>>,
     faults: Faults,
-    since_snapshot: SinceSnapshot,
+    log_growth: LogGrowth,
     /// Bytes of commands in the current log chunk. Each full chunk triggers a snapshot and a purge.
     chunk_bytes: usize,
     chunk_end: watch::Sender<Index>,
@@ -73,9 +73,9 @@ impl StateMachine {
             applied_state,
             digests,
             applied_term,
-            succession: watch::Sender::default(),
+            last_term_change: watch::Sender::default(),
             faults,
-            since_snapshot: SinceSnapshot::default(),
+            log_growth: LogGrowth::default(),
             chunk_bytes: 0,
             chunk_end: watch::Sender::default(),
             busy: Duration::ZERO,
@@ -87,13 +87,13 @@ impl StateMachine {
         self.chunk_end.subscribe()
     }
 
-    pub(crate) fn succession(&self) -> watch::Receiver<Option<Succession>> {
-        self.succession.subscribe()
+    pub(crate) fn last_term_change(&self) -> watch::Receiver<Option<LeaderTermChange>> {
+        self.last_term_change.subscribe()
     }
 
     /// Raises a fault, and returns it as an error for openraft, which then stops.
-    fn stop(&self, fault: Fault) -> io::Error {
-        let text = chain(&fault);
+    fn fail(&self, fault: Fault) -> io::Error {
+        let text = format_error_chain(&fault);
         self.faults.raise(fault);
         io::Error::other(text)
     }
@@ -101,10 +101,10 @@ impl StateMachine {
     async fn apply_entry(&mut self, entry: Entry) -> Result<EntryResult, io::Error> {
         let index = Index(entry.log_id.index);
         let fault = |cause| Fault::Machine { index, cause };
-        self.since_snapshot.entries += 1;
+        self.log_growth.entries += 1;
         let outcome = match entry.payload {
             EntryPayload::Normal(command) => {
-                self.since_snapshot.bytes += command.0.len() as u64;
+                self.log_growth.bytes += command.0.len() as u64;
                 self.chunk_bytes += command.0.len();
                 if self.chunk_bytes >= LOG_CHUNK_BYTES {
                     self.chunk_bytes = 0;
@@ -119,20 +119,21 @@ impl StateMachine {
                         self.applied_state.machine().apply_decoded(entry)
                     }
                 });
-                let applied = applied.map_err(|cause| self.stop(fault(cause)))?;
+                let applied = applied.map_err(|cause| self.fail(fault(cause)))?;
                 // A deliberate bug that only tests can enable.
-                quorate_types::sabotage!(ApplyTwice => if self.applied_term.borrow().is_none() {
+                quorate_types::planted_bug!(ApplyTwice => if self.applied_term.borrow().is_none() {
                     self.applied_state.machine().apply_again(&command.0);
                 });
                 Some(applied.outcome)
             }
             EntryPayload::Blank => {
                 self.skip(index)?;
-                let leader_term = LeaderTerm::of(entry.log_id.committed_leader_id());
-                self.succession.send_replace(self.applied.map(|last| Succession {
-                    previous: LeaderTerm::of(last.committed_leader_id()),
-                    next: leader_term,
-                }));
+                let leader_term = LeaderTerm::from_id(entry.log_id.committed_leader_id());
+                self.last_term_change
+                    .send_replace(self.applied.map(|last| LeaderTermChange {
+                        previous: LeaderTerm::from_id(last.committed_leader_id()),
+                        next: leader_term,
+                    }));
                 self.applied_term.send_replace(Some(leader_term));
                 None
             }
@@ -143,13 +144,14 @@ impl StateMachine {
                     .store
                     .save_membership(position, membership::encode(&membership))
                     .await;
-                saved.map_err(|error| self.stop(Fault::Store(error)))?;
+                saved.map_err(|error| self.fail(Fault::Store(error)))?;
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 None
             }
         };
         self.applied = Some(entry.log_id);
-        self.digests.note(index, || self.applied_state.machine().digest());
+        self.digests
+            .record(index, || self.applied_state.machine().digest());
         Ok(EntryResult {
             outcome,
             revision: self.applied_state.machine().revision(),
@@ -159,7 +161,7 @@ impl StateMachine {
 
     fn skip(&self, index: Index) -> Result<(), io::Error> {
         let skipped = self.applied_state.machine().skip(index);
-        skipped.map_err(|cause| self.stop(Fault::Machine { index, cause }))
+        skipped.map_err(|cause| self.fail(Fault::Machine { index, cause }))
     }
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
@@ -173,7 +175,7 @@ impl StateMachine {
             let applied = self.apply_entry(entry).await?;
             let took = began.elapsed();
             self.busy += took;
-            self.applied_state.counters.entry_applied(took);
+            self.applied_state.counters.record_apply(took);
             responses.extend(responder.map(|responder| (responder, applied)));
         }
         self.applied_state.publish();
@@ -181,7 +183,7 @@ impl StateMachine {
             responder.send(applied);
         }
         self.applied_state.count_puts();
-        self.applied_state.announce();
+        self.applied_state.notify_watchers();
         Ok(())
     }
 
@@ -190,22 +192,25 @@ impl StateMachine {
         meta: &SnapshotMeta,
         mut reader: Box<dyn SnapshotReader>,
     ) -> Result<(), Fault> {
-        let invalid = |error: RestoreError<std::convert::Infallible>| Fault::Snapshot { why: chain(&error) };
+        let invalid = |error: RestoreError<std::convert::Infallible>| Fault::Snapshot {
+            why: format_error_chain(&error),
+        };
         let mut restorer = Restorer::default();
         while let Some(records) = reader.next().await.map_err(Fault::Store)? {
-            blocking(|| records.into_iter().try_for_each(|record| restorer.push(record))).map_err(invalid)?;
+            run_blocking(|| records.into_iter().try_for_each(|record| restorer.push(record)))
+                .map_err(invalid)?;
         }
-        let restored = blocking(|| restorer.finish()).map_err(invalid)?;
+        let restored = run_blocking(|| restorer.finish()).map_err(invalid)?;
         self.applied_state.change_blocking(|machine| *machine = restored);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.since_snapshot = SinceSnapshot::default();
-        self.applied_state.announce();
+        self.log_growth = LogGrowth::default();
+        self.applied_state.notify_watchers();
         Ok(())
     }
 }
 
-pub(crate) fn meta(meta: &quorate_store::SnapshotMeta) -> Result<SnapshotMeta, membership::MembershipError> {
+pub(crate) fn to_raft_meta(meta: &quorate_store::SnapshotMeta) -> Result<SnapshotMeta, MembershipError> {
     let membership = if meta.membership.is_empty() {
         StoredMembership::default()
     } else {
@@ -220,7 +225,7 @@ pub(crate) fn meta(meta: &quorate_store::SnapshotMeta) -> Result<SnapshotMeta, m
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = Box<dyn SnapshotReader>;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         Ok((self.applied, self.membership.clone()))
@@ -238,17 +243,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let newest = self.store.snapshot().map_or(0, |snapshot| snapshot.id.bytes);
-        if !force && !self.since_snapshot.is_worth_a_snapshot(newest) {
+        if !force && !self.log_growth.is_worth_a_snapshot(newest) {
             return None;
         }
         Some(self.get_snapshot_builder().await)
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        self.since_snapshot = SinceSnapshot::default();
-        Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        self.log_growth = LogGrowth::default();
+        SnapshotBuilder {
             image: Some(self.applied_state.image()),
             applied: self.applied,
             membership: self.membership.clone(),
@@ -263,12 +268,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), io::Error> {
         let stored = ensure_stored(&*self.store, snapshot)
             .await
-            .map_err(|error| self.stop(Fault::Store(error)))?;
-        self.restore(meta, stored).await.map_err(|fault| self.stop(fault))
+            .map_err(|error| self.fail(Fault::Store(error)))?;
+        self.restore(meta, stored).await.map_err(|fault| self.fail(fault))
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        current(&*self.store).await
+        current_snapshot(&*self.store).await
     }
 }
 
@@ -291,26 +296,26 @@ async fn ensure_stored(
     Ok(snapshot)
 }
 
-async fn current(store: &dyn Store) -> Result<Option<Snapshot>, io::Error> {
+async fn current_snapshot(store: &dyn Store) -> Result<Option<Snapshot>, io::Error> {
     let Some(reader) = store.open_snapshot().await.map_err(io::Error::other)? else {
         return Ok(None);
     };
-    let meta = meta(&reader.snapshot().meta).map_err(io::Error::other)?;
+    let meta = to_raft_meta(&reader.snapshot().meta).map_err(io::Error::other)?;
     Ok(Some(Snapshot {
         meta,
         snapshot: reader,
     }))
 }
 
-pub(crate) struct Builder {
+pub(crate) struct SnapshotBuilder {
     /// Dropped once the snapshot is written, because it keeps old copy-on-write pages in memory.
-    image: Option<Image>,
+    image: Option<StateImage>,
     applied: Option<LogId>,
     membership: StoredMembership,
     store: Arc<dyn Store>,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = Box<dyn SnapshotReader>;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
@@ -339,7 +344,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             }
             Err(error) => return Err(io::Error::other(error)),
         }
-        let newest = current(&*self.store).await?;
+        let newest = current_snapshot(&*self.store).await?;
         let newest = newest.ok_or_else(|| io::Error::other("the snapshot that was just taken is gone"))?;
         // Report only the position that was requested. If openraft saw the position of a newer snapshot that
         // has just arrived, it would not install that snapshot.
@@ -359,7 +364,7 @@ impl StateMachine {
             .applied_state
             .machine()
             .image()
-            .position()
+            .applied_index()
             .map_or(0, |last| last.0 + 1);
         for skipped in next..index.0 {
             self.applied_state

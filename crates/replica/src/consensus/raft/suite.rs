@@ -15,9 +15,9 @@ use quorate_types::{Index, NodeId, Position, Term};
 use tokio::sync::watch;
 
 use super::log::RaftLog;
-use super::state_machine::{Builder, StateMachine};
+use super::state_machine::{SnapshotBuilder, StateMachine};
 use super::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id};
-use super::workarounds::disk_waits::DiskWaits;
+use super::workarounds::disk_waits::DiskWaitTracker;
 use crate::base::fault::Faults;
 use crate::state::applied::AppliedState;
 use crate::state::digests::Digests;
@@ -27,7 +27,7 @@ use crate::state::digests::Digests;
 pub(super) struct SuiteMachine(pub(super) StateMachine);
 
 pub(super) fn log(store: Arc<dyn Store>) -> RaftLog {
-    RaftLog::new(NodeId(1), store, DiskWaits::new(Duration::ZERO))
+    RaftLog::new(NodeId(1), store, DiskWaitTracker::new(Duration::ZERO))
 }
 
 pub(super) fn state_machine(store: Arc<dyn Store>) -> SuiteMachine {
@@ -45,7 +45,7 @@ pub(super) fn state_machine(store: Arc<dyn Store>) -> SuiteMachine {
 
 impl RaftStateMachine<TypeConfig> for SuiteMachine {
     type SnapshotData = Box<dyn SnapshotReader>;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         self.0.applied_state().await
@@ -62,7 +62,7 @@ impl RaftStateMachine<TypeConfig> for SuiteMachine {
         self.0.apply(stream::iter(entries).map(Ok)).await
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         self.0.get_snapshot_builder().await
     }
 

@@ -79,7 +79,7 @@ pub(crate) fn vote(term: Term, node: NodeId, committed: bool) -> Vote {
 }
 
 impl LeaderTerm {
-    pub(in crate::consensus) fn of(leader: &LeaderId) -> Self {
+    pub(in crate::consensus) fn from_id(leader: &LeaderId) -> Self {
         Self {
             term: Term(leader.term),
             leader: leader.node_id,
@@ -89,5 +89,5 @@ impl LeaderTerm {
 
 /// The leader that `vote` is for, if that candidate has won.
 pub(crate) fn leader_term_of(vote: &Vote) -> Option<LeaderTerm> {
-    vote.committed.then_some(LeaderTerm::of(&vote.leader_id))
+    vote.committed.then_some(LeaderTerm::from_id(&vote.leader_id))
 }

@@ -35,7 +35,7 @@ use super::peers::{Peer, Peers};
 use super::{convert, snapshot, wire};
 use crate::consensus::raft::types::{RpcError, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::append_responses::{OrderedResponses, TrackedRequests};
-use crate::consensus::raft::workarounds::disk_waits::DiskWaits;
+use crate::consensus::raft::workarounds::disk_waits::DiskWaitTracker;
 
 /// Pauses between attempts to reach a peer that does not respond; the last one repeats. The pause ends early
 /// when the crash-detection connection to the peer comes up.
@@ -48,7 +48,7 @@ const TIMEOUT_FACTOR: u32 = 10;
 pub(crate) struct PeerNetwork {
     pub(crate) peers: Arc<Peers>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
-    pub(crate) disk_waits: DiskWaits,
+    pub(crate) disk_waits: DiskWaitTracker,
     /// True while this replica leads without a majority. Replication then pauses, because it would renew the
     /// lease at the reachable followers and keep them from electing. Heartbeats detect the majority's return.
     pub(crate) replication_paused: watch::Receiver<bool>,
@@ -109,7 +109,7 @@ impl RaftClient {
             heartbeat: self.sends_heartbeats,
             ..convert::to_append(request)
         };
-        let mut client = peer.urgent();
+        let mut client = peer.priority_client();
         let call = |request| async move { client.append(request).await };
         let response = self
             .empty_appends
@@ -153,10 +153,9 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
         Box::pin(async move {
             // Track the request order, so that openraft never credits a response to a later request.
             let mut input = TrackedRequests::new(input);
-            let order = input.order();
-            // Poll the first request before connecting: openraft sleeps its back-off inside the request
-            // stream only, and a failure before the first poll makes it spin on a dead peer (openraft issue
-            // 1051).
+            let in_flight = input.in_flight();
+            // Poll the first request before connecting: openraft backs off only inside the request stream,
+            // and a failure before the first poll makes it spin on a dead peer (openraft issue 1051).
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
@@ -164,7 +163,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 let _ = self.network.replication_paused.wait_for(|paused| !paused).await;
             }
             let peer = self.peer()?;
-            if let Some(held) = peer.holds(&first) {
+            if let Some(held) = peer.last_held_entry(&first) {
                 // The peer's vote response showed that it has the entries up to `held`, so acknowledge them
                 // on its behalf. openraft sends the remaining entries on another stream.
                 return Ok(stream::iter([Ok(Ok(Some(held)))]).boxed() as BoxStream<'s, _>);
@@ -187,13 +186,14 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             let delay = CommitDelay {
                 log_end: self.network.log_end.clone(),
                 can_wait: peer.commit_can_wait(),
+                needed: Arc::clone(&peer.commit_needed),
                 abandoned: abandoned.clone(),
             };
             let abandon = abandoned.drop_guard();
             let requests = delay.apply(stream::iter([first]).chain(next).chain(input));
             let requests = requests.map(convert::to_append);
             let response = peer
-                .bulk()
+                .bulk_client()
                 .append(peer.request(requests))
                 .await
                 .map_err(unreachable)?;
@@ -203,7 +203,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 peer.set_commit_can_wait(response.commit_can_wait);
                 convert::from_append_result(response).map_err(unreachable)
             });
-            Ok(Box::pin(OrderedResponses::new(results, order)) as BoxStream<'s, _>)
+            Ok(Box::pin(OrderedResponses::new(results, in_flight)) as BoxStream<'s, _>)
         })
     }
 }
@@ -216,11 +216,12 @@ impl NetVote<TypeConfig> for RaftClient {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let peer = self.peer()?;
         let call = peer.request(convert::to_vote_request(&request));
-        let mut client = peer.urgent();
+        let mut client = peer.priority_client();
+        let later_election = peer.wait_for_later_election(request.vote.leader_id.term);
         // No timeout: the peer responds when its disk has synced the vote.
         let response = tokio::select! {
             biased;
-            () = peer.election_after(request.vote.leader_id.term) => Err(Status::cancelled("a later election has started")),
+            () = later_election => Err(Status::cancelled("a later election has started")),
             response = client.vote(call) => response,
         };
         let response = response.map_err(unreachable)?;
@@ -235,10 +236,11 @@ impl NetVote<TypeConfig> for RaftClient {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let peer = self.peer()?;
-        let (request, mut client) = (peer.request(convert::to_vote_request(&request)), peer.urgent());
+        let request = peer.request(convert::to_vote_request(&request));
+        let mut client = peer.priority_client();
         let call = timeout(option.hard_ttl() * TIMEOUT_FACTOR, client.pre_vote(request));
         // Fail the pre-vote if this replica is waiting for its own disk, or has just done so.
-        let Some(response) = self.network.disk_waits.unless_waiting(call).await else {
+        let Some(response) = self.network.disk_waits.run_unless_waiting(call).await else {
             return Err(unreachable(Status::unavailable(
                 "this replica is waiting for its disk",
             )));
@@ -256,16 +258,10 @@ impl NetTransferLeader<TypeConfig> for RaftClient {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let peer = self.peer()?;
         let call = peer.request(convert::to_transfer(&request));
-        let response = timeout(
-            option.hard_ttl() * TIMEOUT_FACTOR,
-            peer.urgent().transfer_leader(call),
-        )
-        .await;
-        let response = response
-            .map_err(timed_out)
-            .flatten()
-            .map_err(unreachable)?
-            .into_inner();
+        let limit = option.hard_ttl() * TIMEOUT_FACTOR;
+        let response = timeout(limit, peer.priority_client().transfer_leader(call)).await;
+        let response = response.map_err(timed_out).flatten();
+        let response = response.map_err(unreachable)?.into_inner();
         if response.refused.is_empty() {
             return Ok(Ok(()));
         }
@@ -318,9 +314,7 @@ mod tests {
     use quorate_types::{BootId, ClusterId, Incarnation, MemberName, Term};
 
     use super::*;
-    use crate::consensus::raft::types;
-    use crate::consensus::raft::types::LogId;
-    use crate::consensus::raft::types::{Entry, LeaderId};
+    use crate::consensus::raft::types::{self, Entry, LeaderId, LogId};
     use crate::consensus::term::LeaderTerm;
     use crate::consensus::transport::caller::Caller;
 
@@ -357,7 +351,7 @@ mod tests {
         let network = PeerNetwork {
             peers,
             members: watch::channel(Vec::new()).1,
-            disk_waits: DiskWaits::new(Duration::ZERO),
+            disk_waits: DiskWaitTracker::new(Duration::ZERO),
             replication_paused: watch::channel(false).1,
             log_end: watch::channel(0).1,
         };

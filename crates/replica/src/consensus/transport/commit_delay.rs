@@ -1,15 +1,16 @@
 //! Lets the next append carry the commit index to a follower that does not need it at once.
 //!
 //! openraft sends an append without entries as soon as the commit index rises. It creates that request only
-//! when its stream is polled, so the stream is left alone after the log's last command. No request is held or
+//! when its stream is polled, so polling pauses after the log's last command. No request is held back or
 //! dropped: to Raft, this is a slow sender.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -24,8 +25,10 @@ const DELAY_MAX: Duration = Duration::from_millis(10);
 pub(super) struct CommitDelay {
     /// The last index of the leader's log.
     pub(super) log_end: watch::Receiver<u64>,
-    /// The follower's latest report.
+    /// Whether the follower last reported that it does not need the commit index at once.
     pub(super) can_wait: watch::Receiver<bool>,
+    /// Notified when a request that the follower has forwarded has its result.
+    pub(super) needed: Arc<Notify>,
     /// Cancelled when openraft drops the responses. Further requests then belong to its next stream.
     pub(super) abandoned: CancellationToken,
 }
@@ -39,7 +42,7 @@ impl CommitDelay {
                     delay.wait(sent).await?;
                 }
                 let request = requests.next().await?;
-                let sent = last_command(&request);
+                let sent = last_command_index(&request);
                 Some((request, (delay, requests, sent)))
             },
         )
@@ -50,6 +53,7 @@ impl CommitDelay {
         tokio::select! {
             biased;
             () = self.abandoned.cancelled() => return None,
+            () = self.needed.notified() => {}
             _ = self.can_wait.wait_for(|can_wait| !can_wait) => {}
             _ = self.log_end.wait_for(|end| *end != sent) => {}
             () = sleep(DELAY_MAX) => {}
@@ -60,7 +64,7 @@ impl CommitDelay {
 
 /// The last index of a request that has only commands. The commit of a leader's first entry or of a
 /// membership is never delayed.
-fn last_command(request: &Request) -> Option<u64> {
+fn last_command_index(request: &Request) -> Option<u64> {
     let mut entries = request.entries.iter();
     let last = request.entries.last()?.log_id.index();
     entries
@@ -80,12 +84,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_request_after_the_last_command_waits() {
-        let (at_once, vote) = (Some(Duration::ZERO), vote(Term(7), NodeId(1), true));
+        let (no_delay, vote) = (Some(Duration::ZERO), vote(Term(7), NodeId(1), true));
         for (name, is_command, log_end, can_wait, is_abandoned, want) in [
             ("nothing else happens", true, 5, true, false, Some(DELAY_MAX)),
-            ("a leader's first entry", false, 5, true, false, at_once),
-            ("more entries", true, 6, true, false, at_once),
-            ("the follower has demand", true, 5, false, false, at_once),
+            ("a leader's first entry", false, 5, true, false, no_delay),
+            ("more entries", true, 6, true, false, no_delay),
+            ("the follower needs it now", true, 5, false, false, no_delay),
             ("an abandoned stream", true, 6, true, true, None),
         ] {
             let entry = Entry {
@@ -106,6 +110,7 @@ mod tests {
             let delay = CommitDelay {
                 log_end: log_end.subscribe(),
                 can_wait: can_wait.subscribe(),
+                needed: Arc::default(),
                 abandoned: abandoned.clone(),
             };
             let (mut requests, began) = (pin!(delay.apply(stream::iter(requests))), Instant::now());

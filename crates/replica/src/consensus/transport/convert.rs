@@ -11,7 +11,7 @@ use tonic::Status;
 use super::wire;
 use crate::consensus::raft::membership;
 use crate::consensus::raft::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
-use crate::consensus::raft::workarounds::later_commit;
+use crate::consensus::raft::workarounds::commit_term;
 
 pub(crate) fn required<T>(field: Option<T>, name: &'static str) -> Result<T, Status> {
     field.ok_or_else(|| Status::invalid_argument(format!("the field {name} is missing")))
@@ -107,9 +107,8 @@ pub(crate) fn from_append(request: wire::AppendRequest) -> Result<AppendEntriesR
     Ok(AppendEntriesRequest {
         vote,
         prev_log_id: from_wire_log_id(request.prev),
-        // Drop a commit position from a later term than the request's. A race in openraft can send one, and
-        // it would commit overwritten entries.
-        leader_commit: later_commit::trusted(&vote, from_wire_log_id(request.leader_commit)),
+        // A race in openraft can send a later term's commit position, which would commit overwritten entries.
+        leader_commit: commit_term::drop_if_from_later_term(&vote, from_wire_log_id(request.leader_commit)),
         entries: request
             .entries
             .into_iter()

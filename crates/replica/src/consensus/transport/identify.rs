@@ -27,15 +27,15 @@ pub(crate) struct PeerIdentity {
     /// The log index of `members`; 0 for the initial members.
     pub(crate) members_index: u64,
     pub(crate) members_committed: bool,
-    /// Empty if the peer runs release 0.1.0.
+    /// Empty if the peer runs version 0.1.0.
     pub(crate) client_address: String,
     /// The clusters whose members the peer has heard from, if it belongs to no cluster itself.
     pub(crate) seen_clusters: Vec<ClusterId>,
     pub(crate) records: Vec<MemberRecord>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 /// What a peer knows about a member. It is used to detect copied data directories.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MemberRecord {
     pub(crate) node: NodeId,
     /// The last committed entry that the member is known to have synced.
@@ -100,11 +100,11 @@ pub(crate) async fn identify_peer(
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Joining {
+pub(crate) enum JoinOutcome {
     /// The joining replica is now a learner with this id.
     Joined(NodeId),
     /// The leader is at this peer address; empty when the asked replica knows none.
-    Leader(String),
+    Redirect(String),
     Refused(String),
     /// The request set `must_be_added`, and no operator has added this replica with `member add`.
     NotAdded,
@@ -116,7 +116,7 @@ pub(crate) async fn join(
     must_be_added: bool,
     address: &str,
     network: &Arc<dyn Network>,
-) -> Result<Joining, String> {
+) -> Result<JoinOutcome, String> {
     let mut client = peers::dial(address, network).map_err(|error| error.to_string())?;
     let request = Request::new(wire::JoinRequest {
         cluster_id: cluster.to_bytes().to_vec().into(),
@@ -125,10 +125,10 @@ pub(crate) async fn join(
     });
     let response = response_or_reason(address, timeout(JOIN_TIMEOUT, client.join(request)).await)?;
     match response.result {
-        Some(wire::join_response::Result::Node(node)) => Ok(Joining::Joined(NodeId(node))),
-        Some(wire::join_response::Result::Leader(address)) => Ok(Joining::Leader(address)),
-        Some(wire::join_response::Result::Refused(why)) => Ok(Joining::Refused(why)),
-        Some(wire::join_response::Result::NotAdded(_)) => Ok(Joining::NotAdded),
+        Some(wire::join_response::Result::Node(node)) => Ok(JoinOutcome::Joined(NodeId(node))),
+        Some(wire::join_response::Result::Leader(address)) => Ok(JoinOutcome::Redirect(address)),
+        Some(wire::join_response::Result::Refused(why)) => Ok(JoinOutcome::Refused(why)),
+        Some(wire::join_response::Result::NotAdded(_)) => Ok(JoinOutcome::NotAdded),
         None => Err("its response cannot be decoded".to_owned()),
     }
 }

@@ -14,7 +14,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use quorate_host::{Network, channel_endpoint, connect_lazy};
 use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
 use quorate_types::{Member, NodeId};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
@@ -45,16 +45,18 @@ pub(crate) struct Peer {
     pub(super) member: Member,
     metadata: MetadataMap,
     stored_indexes: Arc<StoredIndexes>,
-    urgent: WireClient<Channel>,
+    priority: WireClient<Channel>,
     bulk: WireClient<Channel>,
     forwarding: WireClient<Channel>,
     reports: WireClient<Channel>,
     /// The end of the peer's log, as reported with its last granted vote.
-    granted: Mutex<Option<VoterLog>>,
+    voter_log: Mutex<Option<VoterLog>>,
     /// The latest term in which this replica has requested the peer's vote.
-    election: watch::Sender<u64>,
-    /// See [`super::commit_delay`].
+    vote_term: watch::Sender<u64>,
+    /// The peer has reported that it does not need each new commit index at once.
     commit_can_wait: watch::Sender<bool>,
+    /// Notified when the peer needs the current commit index once.
+    pub(super) commit_needed: Arc<Notify>,
     applied_term: watch::Receiver<Option<LeaderTerm>>,
 }
 
@@ -87,12 +89,12 @@ impl Peers {
         Ok(peer)
     }
 
-    /// Ends the delay of commit indexes for a follower that has forwarded a request. Its next append response
-    /// would report the demand too late.
-    pub(crate) fn send_commits_to(&self, follower: NodeId) {
+    /// Sends the current commit index to `follower` without [delay](super::commit_delay). The follower needs it
+    /// to complete a request that it has forwarded.
+    pub(crate) fn send_commit_index(&self, follower: NodeId) {
         let connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = connected.get(&follower) {
-            peer.set_commit_can_wait(false);
+            peer.commit_needed.notify_one();
         }
     }
 
@@ -105,7 +107,7 @@ impl Peers {
         let Ok(peer) = self.get(&member) else {
             return;
         };
-        for mut client in [peer.urgent(), peer.bulk()] {
+        for mut client in [peer.priority_client(), peer.bulk_client()] {
             let request = peer.request(wire::IdentifyRequest {
                 name: member.name.to_string(),
             });
@@ -139,20 +141,21 @@ impl Peer {
             member: member.clone(),
             metadata,
             stored_indexes: Arc::clone(&peers.stored_indexes),
-            urgent: dial()?,
+            priority: dial()?,
             bulk: dial()?,
             forwarding: dial()?,
             reports: dial()?,
-            granted: Mutex::default(),
-            election: watch::Sender::new(0),
+            voter_log: Mutex::default(),
+            vote_term: watch::Sender::new(0),
             commit_can_wait: watch::Sender::new(false),
+            commit_needed: Arc::default(),
             applied_term: peers.applied_term.clone(),
         })
     }
 
     pub(super) fn record_vote(&self, request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) {
-        if let Some(granted) = VoterLog::of(request, response) {
-            *self.granted.lock().unwrap_or_else(PoisonError::into_inner) = Some(granted);
+        if let Some(voter_log) = VoterLog::new(request, response) {
+            *self.voter_log.lock().unwrap_or_else(PoisonError::into_inner) = Some(voter_log);
         }
     }
 
@@ -166,43 +169,42 @@ impl Peer {
     }
 
     /// Notes an election in `term`, and waits until this replica starts a later one.
-    pub(super) async fn election_after(&self, term: u64) {
-        self.election.send_modify(|latest| *latest = term.max(*latest));
-        let _ = self.election.subscribe().wait_for(|latest| *latest > term).await;
+    pub(super) async fn wait_for_later_election(&self, term: u64) {
+        self.vote_term.send_modify(|latest| *latest = term.max(*latest));
+        let _ = self.vote_term.subscribe().wait_for(|latest| *latest > term).await;
     }
 
     /// The newest entry of `request` that the peer is known to hold. The caller acknowledges it on the peer's
     /// behalf, which is valid only for a request that openraft has already created. See
     /// [`crate::consensus::raft::workarounds::voter_log`].
-    pub(super) fn holds(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        let granted = (*self.granted.lock().unwrap_or_else(PoisonError::into_inner))?;
-        let held = granted.holds(request)?;
-        (!granted.is_expired(&self.applied_term)).then_some(held)
+    pub(super) fn last_held_entry(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+        let voter_log = (*self.voter_log.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let held = voter_log.last_held_entry(request)?;
+        (!voter_log.is_expired(&self.applied_term)).then_some(held)
     }
 
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         *request.metadata_mut() = self.metadata.clone();
         // Send the last committed index that the peer is known to have synced, so it can detect lost data.
-        let stored_index = self.stored_indexes.of(self.member.node);
+        let stored_index = self.stored_indexes.get(self.member.node);
         write_stored_index(stored_index, request.metadata_mut());
         request
     }
 
-    pub(crate) fn urgent(&self) -> WireClient<Channel> {
-        self.urgent.clone()
+    pub(crate) fn priority_client(&self) -> WireClient<Channel> {
+        self.priority.clone()
     }
 
-    /// The connection for log entries and snapshots.
-    pub(crate) fn bulk(&self) -> WireClient<Channel> {
+    pub(crate) fn bulk_client(&self) -> WireClient<Channel> {
         self.bulk.clone()
     }
 
-    pub(crate) fn forwarding(&self) -> WireClient<Channel> {
+    pub(crate) fn forwarding_client(&self) -> WireClient<Channel> {
         self.forwarding.clone()
     }
 
-    pub(crate) fn reports(&self) -> WireClient<Channel> {
+    pub(crate) fn report_client(&self) -> WireClient<Channel> {
         self.reports.clone()
     }
 }

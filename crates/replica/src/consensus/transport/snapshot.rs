@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream;
 use openraft::storage::Snapshot as RaftSnapshot;
-use quorate_store::{SnapshotId, SnapshotInbox, SnapshotReader, Store, StoreError};
+use quorate_store::{SnapshotId, SnapshotReader, SnapshotReceiver, Store, StoreError};
 use tokio::sync::Mutex;
 use tonic::{Status, Streaming};
 
@@ -17,7 +17,7 @@ use super::{convert, wire};
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::state_machine;
 use crate::consensus::raft::types::Vote;
-use crate::consensus::raft::workarounds::snapshot_install::Installs;
+use crate::consensus::raft::workarounds::snapshot_install::SnapshotInstallLock;
 
 /// Bytes of one chunk. A broken transfer resumes at a chunk, so one must cross a slow link quickly.
 const CHUNK_BYTES: usize = 512 * 1024;
@@ -40,13 +40,13 @@ fn from_id(id: Option<wire::SnapshotId>) -> Result<SnapshotId, Status> {
 }
 
 fn to_status(error: StoreError) -> Status {
-    let text = quorate_types::chain(&error);
+    let text = quorate_types::format_error_chain(&error);
     match error {
         StoreError::Snapshot(_) => Status::aborted(text),
         StoreError::Fault(_)
         | StoreError::Closed
         | StoreError::IdentityTaken { .. }
-        | StoreError::OtherDirectory { .. }
+        | StoreError::WrongIncarnation { .. }
         | StoreError::MembershipTooLarge { .. } => Status::unavailable(text),
     }
 }
@@ -54,7 +54,7 @@ fn to_status(error: StoreError) -> Status {
 /// Sends a snapshot, and returns the receiver's vote after it has installed it.
 pub(crate) async fn send(peer: &Peer, vote: Vote, reader: Box<dyn SnapshotReader>) -> Result<Vote, Status> {
     let id = to_id(&reader.snapshot().id);
-    let mut client = peer.bulk();
+    let mut client = peer.bulk_client();
     let request = peer.request(wire::SnapshotOffsetRequest { id: Some(id) });
     let offset = client.snapshot_offset(request).await?.into_inner().offset;
     tracing::info!(bytes = id.bytes, offset, "sending a snapshot");
@@ -114,7 +114,7 @@ pub(crate) async fn offset(store: &dyn Store, id: Option<wire::SnapshotId>) -> R
 pub(crate) async fn receive(
     raft: &Raft,
     store: &Arc<dyn Store>,
-    installs: &Installs,
+    install_lock: &SnapshotInstallLock,
     mut chunks: Streaming<wire::SnapshotChunk>,
 ) -> Result<Vote, Status> {
     let first = chunks
@@ -133,8 +133,8 @@ pub(crate) async fn receive(
 
     let opened = store.open_snapshot().await.map_err(to_status)?;
     let reader = opened.ok_or_else(|| Status::aborted("the snapshot was superseded during the transfer"))?;
-    let meta =
-        state_machine::meta(&reader.snapshot().meta).map_err(|error| Status::aborted(error.to_string()))?;
+    let meta = state_machine::to_raft_meta(&reader.snapshot().meta);
+    let meta = meta.map_err(|error| Status::aborted(error.to_string()))?;
     tracing::info!(
         records = reader.snapshot().records,
         bytes = id.bytes,
@@ -144,11 +144,11 @@ pub(crate) async fn receive(
         meta,
         snapshot: reader,
     };
-    let installed = installs.install(raft, vote, snapshot).await;
+    let installed = install_lock.install(raft, vote, snapshot).await;
     installed.map_err(|fatal| Status::unavailable(fatal.to_string()))
 }
 
-async fn write_chunk(inbox: &mut dyn SnapshotInbox, offset: u64, bytes: Bytes) -> Result<(), Status> {
+async fn write_chunk(inbox: &mut dyn SnapshotReceiver, offset: u64, bytes: Bytes) -> Result<(), Status> {
     if bytes.is_empty() {
         return Ok(());
     }

@@ -25,7 +25,7 @@ impl StoredIndexes {
     }
 
     /// The stored index of `node`, or 0 if none is known.
-    pub(crate) fn of(&self, node: NodeId) -> Index {
+    pub(crate) fn get(&self, node: NodeId) -> Index {
         self.indexes().get(&node).copied().unwrap_or(Index(0))
     }
 }

@@ -39,7 +39,7 @@ pub(crate) fn serve(
     listener: Listener,
     task_group: &TaskGroup,
 ) -> impl Future<Output = ()> + Send + 'static {
-    let (stop, tasks) = (task_group.stop_token(), task_group.tasks());
+    let (stop, tasks) = (task_group.stop_token(), task_group.tracker());
     async move {
         let calls = PeerServer::new(service)
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
@@ -198,20 +198,20 @@ mod tests {
 
     fn connection(stream: Stream, task_group: &TaskGroup) -> Connection {
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        Connection::new(stream, permit, &task_group.stop_token(), &task_group.tasks())
+        Connection::new(stream, permit, &task_group.stop_token(), &task_group.tracker())
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_http2_is_accepted_and_silent_connections_time_out() {
-        let at_once = Duration::ZERO;
+        let no_wait = Duration::ZERO;
         let cases: [(&str, &[u8], bool, Duration); 7] = [
-            ("HTTP/2", PREFACE, true, at_once),
-            ("the previous release's non-gRPC protocol", b"Q", false, at_once),
+            ("HTTP/2", PREFACE, true, no_wait),
+            ("an older version's non-gRPC protocol", b"Q", false, no_wait),
             ("nothing", b"", false, PREFACE_TIMEOUT),
             ("one byte", b"P", false, PREFACE_TIMEOUT),
             ("truncated preface", &PREFACE[..23], false, PREFACE_TIMEOUT),
-            ("HTTP/1", b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", false, at_once),
-            ("TLS", &[0x16, 3, 1], false, at_once),
+            ("HTTP/1", b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", false, no_wait),
+            ("TLS", &[0x16, 3, 1], false, no_wait),
         ];
         for (name, sent, want, want_after) in cases {
             let (mut near, mut far) = duplex(64);
@@ -230,7 +230,7 @@ mod tests {
         let ((near, _far), task_group) = (duplex(1), TaskGroup::default());
         let mut connection = connection(Stream::new(near), &task_group);
         let writer = tokio::spawn(async move { connection.write_all(b"two").await });
-        task_group.end().await;
+        task_group.cancel_and_join().await;
         assert!(writer.is_finished());
         assert_eq!(
             writer.await.unwrap().unwrap_err().kind(),
@@ -253,7 +253,7 @@ mod tests {
 
         // Like hyper, the reader waits for more bytes, is woken by the error, and drops the connection.
         let reader = tokio::spawn(async move { connection.read(&mut [0; 4]).await });
-        task_group.end().await;
+        task_group.cancel_and_join().await;
         assert!(reader.is_finished(), "`end` waits for the connection");
         let error = reader.await.expect("no panic").expect_err("the read fails");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);

@@ -10,9 +10,9 @@ pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The channel to the task that builds this replica's reports. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Reporter(Arc<OnceLock<mpsc::Sender<oneshot::Sender<Vec<u8>>>>>);
+pub(crate) struct ConsoleReporter(Arc<OnceLock<mpsc::Sender<oneshot::Sender<Vec<u8>>>>>);
 
-impl Reporter {
+impl ConsoleReporter {
     pub(crate) fn set(&self, requests: mpsc::Sender<oneshot::Sender<Vec<u8>>>) {
         let _ = self.0.set(requests);
     }

@@ -1,5 +1,4 @@
-//! The gRPC service for peers. `formation` bootstraps the replica, and then provides its `group`: the
-//! components that run once it is a cluster member.
+//! The gRPC service for peers. Only `identify` is served before this replica is a member of a cluster.
 //!
 //! A call is accepted only if its cluster, node ids and data directory match what this replica knows.
 
@@ -12,24 +11,24 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use quorate_types::{Index, Member, NodeId, Term};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::report::Reporter;
+use super::report::ConsoleReporter;
 use super::{forwarded, streams};
 use crate::consensus::Consensus;
-use crate::consensus::membership::{Applicant, JoinError, MemberError, member_messages};
+use crate::consensus::membership::{JoinError, JoiningReplica, MemberError, member_messages};
 use crate::consensus::transport::caller::{Caller, read_stored_index};
 use crate::consensus::transport::wire::peer_server::Peer;
 use crate::consensus::transport::{convert, snapshot, wire};
-use crate::replica::formation::Formation;
-use crate::replica::group::Group;
+use crate::replica::bootstrap::Bootstrap;
+use crate::replica::components::Components;
 use crate::requests::messages;
 use crate::services::leases::lease_messages;
 use crate::services::members::forward::change_on_leader;
-use crate::state::applied::blocking;
+use crate::state::applied::run_blocking;
 
 #[derive(Clone)]
 pub(crate) struct PeerService {
-    pub(crate) formation: Arc<Formation>,
-    pub(crate) reporter: Reporter,
+    pub(crate) bootstrap: Arc<Bootstrap>,
+    pub(crate) reporter: ConsoleReporter,
 }
 
 #[derive(Clone, Copy)]
@@ -38,28 +37,28 @@ pub(super) struct RemoteAddress(pub(super) Option<SocketAddr>);
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl PeerService {
-    fn group(&self) -> Result<&Arc<Group>, Status> {
-        let group = self.formation.group();
-        group.ok_or_else(|| Status::unavailable("this replica is not part of a cluster yet"))
+    fn components(&self) -> Result<&Arc<Components>, Status> {
+        let components = self.bootstrap.components();
+        components.ok_or_else(|| Status::unavailable("this replica is not part of a cluster yet"))
     }
 
     /// Checks the caller's identity, and that neither side runs on a copy of a member's data directory.
     fn admit<T>(&self, request: &Request<T>) -> Result<(&Consensus, Caller), Status> {
-        self.formation.note_call(request.metadata());
-        let group = self.group()?;
+        self.bootstrap.record_early_call(request.metadata());
+        let components = self.components()?;
         let caller = Caller::read(request.metadata())?;
-        check_caller(group, caller)?;
-        group
+        check_caller(components, caller)?;
+        components
             .consensus
             .reject_copies(caller, read_stored_index(request.metadata()))?;
-        Ok((&group.consensus, caller))
+        Ok((&components.consensus, caller))
     }
 
     async fn admit_candidate(&self, request: &Request<wire::VoteRequest>) -> Result<&Consensus, Status> {
         // A restarting replica treats a peer's call as evidence that it is at its registered address, and so
         // is not a copy. Record the call first, because the caller may cancel during the wait below.
-        self.formation.note_call(request.metadata());
-        self.formation.delay_early_vote_request().await;
+        self.bootstrap.record_early_call(request.metadata());
+        self.bootstrap.delay_early_vote_request().await;
         let (consensus, caller) = self.admit(request)?;
         // A candidate that has lost entries that it once acknowledged must not get a vote.
         consensus.reject_rolled_back(caller.from, request.get_ref())?;
@@ -68,11 +67,11 @@ impl PeerService {
 
     /// Like [`Self::admit`], but also requires a current member, so that a removed replica cannot forward
     /// requests. Returns the caller's node id too.
-    fn admit_member<T>(&self, request: &Request<T>) -> Result<(Arc<Group>, NodeId), Status> {
+    fn admit_member<T>(&self, request: &Request<T>) -> Result<(Arc<Components>, NodeId), Status> {
         let (_, Caller { from, .. }) = self.admit(request)?;
-        let group = self.group()?;
-        check_member(group, from)?;
-        Ok((Arc::clone(group), from))
+        let components = self.components()?;
+        check_member(components, from)?;
+        Ok((Arc::clone(components), from))
     }
 
     /// Serves a member's requests one at a time, over a stream that stays open. `handle` also gets the
@@ -85,36 +84,36 @@ impl PeerService {
     where
         Req: Send + 'static,
         Resp: Send + 'static,
-        F: Fn(Arc<Group>, NodeId, Req) -> Handled + Copy + Send + 'static,
+        F: Fn(Arc<Components>, NodeId, Req) -> Handled + Copy + Send + 'static,
         Handled: Future<Output = Result<Resp, Status>> + Send,
     {
-        let (group, from) = self.admit_member(&request)?;
+        let (components, from) = self.admit_member(&request)?;
         let responses = request.into_inner().then(move |message| {
-            let group = Arc::clone(&group);
+            let components = Arc::clone(&components);
             async move {
                 // The caller may have been removed since its last request.
-                check_member(&group, from)?;
-                handle(group, from, message?).await
+                check_member(&components, from)?;
+                handle(components, from, message?).await
             }
         });
         Ok(Response::new(Box::pin(responses)))
     }
 }
 
-fn check_caller(group: &Group, caller: Caller) -> Result<(), Status> {
-    if caller.cluster != group.identity.cluster {
+fn check_caller(components: &Components, caller: Caller) -> Result<(), Status> {
+    if caller.cluster != components.identity.cluster {
         return Err(Status::failed_precondition(format!(
             "a replica of cluster {} called a replica of cluster {}: check the replica list",
-            caller.cluster, group.identity.cluster
+            caller.cluster, components.identity.cluster
         )));
     }
-    if caller.to != group.identity.node {
+    if caller.to != components.identity.node {
         return Err(Status::failed_precondition(format!(
             "the request is for node {}, but this is node {}: check the addresses",
-            caller.to, group.identity.node
+            caller.to, components.identity.node
         )));
     }
-    if let Some(member) = group.consensus.member(caller.from)
+    if let Some(member) = components.consensus.member(caller.from)
         && member.incarnation != caller.incarnation
     {
         return Err(Status::permission_denied(format!(
@@ -125,8 +124,8 @@ fn check_caller(group: &Group, caller: Caller) -> Result<(), Status> {
     Ok(())
 }
 
-fn check_member(group: &Group, from: NodeId) -> Result<(), Status> {
-    match group.consensus.member(from) {
+fn check_member(components: &Components, from: NodeId) -> Result<(), Status> {
+    match components.consensus.member(from) {
         Some(_) => Ok(()),
         None => Err(Status::permission_denied(format!(
             "node {from} is not a member of this cluster"
@@ -147,13 +146,13 @@ impl Peer for PeerService {
         request: Request<wire::IdentifyRequest>,
     ) -> Result<Response<wire::IdentifyResponse>, Status> {
         let name = request.into_inner().name;
-        let own = self.formation.name();
-        if !self.formation.responds_to(&name) {
+        let own = self.bootstrap.name();
+        if !self.bootstrap.responds_to(&name) {
             return Err(Status::failed_precondition(format!(
                 "this replica is {own}, not {name:?}: check the addresses"
             )));
         }
-        Ok(Response::new(self.formation.identify()))
+        Ok(Response::new(self.bootstrap.identify()))
     }
 
     async fn join(
@@ -169,29 +168,33 @@ impl Peer for PeerService {
             applicant,
             must_be_added,
         } = request.into_inner();
-        let mut applicant = Applicant::new(convert::from_applicant(applicant)?);
+        let mut applicant = JoiningReplica::new(convert::from_applicant(applicant)?);
         // If this is set, the joining replica is admitted only after an operator's `member add`.
         applicant.must_be_added = must_be_added;
-        let group = self.group()?;
-        if cluster_id != group.identity.cluster.to_bytes()[..] {
+        let components = self.components()?;
+        if cluster_id != components.identity.cluster.to_bytes()[..] {
             return Err(Status::failed_precondition(format!(
                 "this replica belongs to cluster {}: check the replica list",
-                group.identity.cluster
+                components.identity.cluster
             )));
         }
         use wire::join_response::Result as Joined;
-        let result = match group.members.admit(applicant).await {
+        let result = match components.member_manager.admit(applicant).await {
             Ok(node) => {
                 // The new member dials no peer until it has the membership, so record its IP address now.
                 if let Some(source) = source {
-                    group.consensus.peer_table.locations.hint(node, source.ip());
+                    components
+                        .consensus
+                        .peer_table
+                        .peer_ips
+                        .add_hint(node, source.ip());
                 }
                 Joined::Node(node.0)
             }
             Err(JoinError::Member(MemberError::NotLeader)) => {
-                Joined::Leader(group.consensus.leader_peer_address().unwrap_or_default())
+                Joined::Leader(components.consensus.leader_peer_address().unwrap_or_default())
             }
-            Err(JoinError::Unexpected) => Joined::NotAdded(wire::Blank {}),
+            Err(JoinError::NeedsMemberAdd) => Joined::NotAdded(wire::Blank {}),
             Err(error) => Joined::Refused(error.to_string()),
         };
         Ok(Response::new(wire::JoinResponse { result: Some(result) }))
@@ -212,10 +215,8 @@ impl Peer for PeerService {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let consensus = self.admit_candidate(&request).await?;
-        consensus
-            .receive_vote(request.into_inner())
-            .await
-            .map(Response::new)
+        let response = consensus.receive_vote(request.into_inner()).await;
+        response.map(Response::new)
     }
 
     async fn pre_vote(
@@ -223,10 +224,8 @@ impl Peer for PeerService {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let consensus = self.admit_candidate(&request).await?;
-        consensus
-            .receive_pre_vote(request.into_inner())
-            .await
-            .map(Response::new)
+        let response = consensus.receive_pre_vote(request.into_inner()).await;
+        response.map(Response::new)
     }
 
     async fn transfer_leader(
@@ -252,8 +251,8 @@ impl Peer for PeerService {
         request: Request<wire::SnapshotOffsetRequest>,
     ) -> Result<Response<wire::SnapshotOffsetResponse>, Status> {
         self.admit(&request)?;
-        let group = self.group()?;
-        let offset = snapshot::offset(&*group.store, request.into_inner().id).await?;
+        let components = self.components()?;
+        let offset = snapshot::offset(&*components.store, request.into_inner().id).await?;
         Ok(Response::new(wire::SnapshotOffsetResponse { offset }))
     }
 
@@ -271,9 +270,10 @@ impl Peer for PeerService {
         request: Request<wire::DigestRequest>,
     ) -> Result<Response<wire::DigestResponse>, Status> {
         self.admit(&request)?;
-        let group = self.group()?;
-        let digest = group.consensus.digests.at(Index(request.into_inner().index));
-        let digest = digest
+        let components = self.components()?;
+        let digests = &components.consensus.digests;
+        let digest = digests
+            .get(Index(request.into_inner().index))
             .map(|digest| digest.to_be_bytes().to_vec().into())
             .unwrap_or_default();
         Ok(Response::new(wire::DigestResponse { digest }))
@@ -283,22 +283,23 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<wire::ProposeRequest>>,
     ) -> Result<Response<Self::ProposeStream>, Status> {
-        let (group, from) = self.admit_member(&request)?;
+        let (components, from) = self.admit_member(&request)?;
         let proposals = request.into_inner().map({
-            let group = Arc::clone(&group);
+            let components = Arc::clone(&components);
             move |message| {
                 // The caller may have been removed since its last message.
-                check_member(&group, from)?;
-                group.consensus.peers.send_commits_to(from);
-                messages::from_proposals(message?)
+                check_member(&components, from)?;
+                messages::decode_proposals(message?)
             }
         });
-        let responses = forwarded::propose(group, proposals)
+        let peers = Arc::clone(&components.consensus.peers);
+        let responses = forwarded::propose(components, proposals)
             .try_ready_chunks(messages::PROPOSALS_PER_MESSAGE_MAX)
             // Results that were ready together with the error are dropped. The follower recovers them by
             // resending.
             .map_err(|TryReadyChunksError(_, status)| status)
-            .map_ok(|results| stream::iter(messages::to_proposed(results).map(Ok)))
+            .inspect_ok(move |_| peers.send_commit_index(from))
+            .map_ok(|results| stream::iter(messages::encode_results(results).map(Ok)))
             .try_flatten();
         Ok(Response::new(Box::pin(responses)))
     }
@@ -314,7 +315,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<wire::Blank>>,
     ) -> Result<Response<Self::SavedVoteStream>, Status> {
-        self.serve_stream(request, streams::saved_vote)
+        self.serve_stream(request, streams::report_vote)
     }
 
     /// Serves the lease renewals and time-to-live requests that a follower forwards for its clients.
@@ -322,7 +323,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<wire::AskLeasesRequest>>,
     ) -> Result<Response<Self::AskLeasesStream>, Status> {
-        self.serve_stream(request, streams::ask_leases)
+        self.serve_stream(request, streams::serve_leases)
     }
 
     /// Tells a new leader how long each lease went unrenewed while this replica led the given term. Those
@@ -331,9 +332,10 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::IdleLeasesRequest>,
     ) -> Result<Response<wire::IdleLeasesResponse>, Status> {
-        let (group, _) = self.admit_member(&request)?;
-        let (lessor, term) = (&group.kv_leases.leases, Term(request.get_ref().term));
-        let idle = blocking(|| lessor.idle_in(term).map(|idle| lease_messages::to_idle(&idle)));
+        let (components, _) = self.admit_member(&request)?;
+        let (lessor, term) = (&components.kv_leases.lessor, Term(request.get_ref().term));
+        let encode = |idle: Vec<_>| lease_messages::encode_idle_leases(&idle);
+        let idle = run_blocking(|| lessor.idle_leases_in(term).map(encode));
         let idle = idle.ok_or_else(|| Status::unavailable("this replica has not stepped down yet"))?;
         Ok(Response::new(idle))
     }
@@ -342,10 +344,10 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::ChangeMembersRequest>,
     ) -> Result<Response<wire::ChangeMembersResponse>, Status> {
-        let (group, _) = self.admit_member(&request)?;
-        let change = member_messages::from_change(request.into_inner())?;
-        let changed = change_on_leader(&group.members, &group.consensus, change).await;
-        Ok(Response::new(member_messages::to_changed(changed)))
+        let (components, _) = self.admit_member(&request)?;
+        let change = member_messages::from_request(request.into_inner())?;
+        let changed = change_on_leader(&components.member_manager, &components.consensus, change).await;
+        Ok(Response::new(member_messages::to_response(changed)))
     }
 
     /// Updates the caller's name and addresses in the membership.
@@ -353,14 +355,14 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::Member>,
     ) -> Result<Response<wire::ChangeMembersResponse>, Status> {
-        let (group, node) = self.admit_member(&request)?;
+        let (components, node) = self.admit_member(&request)?;
         let boot = Caller::read(request.metadata())?.boot;
         let member = Member {
             node,
             ..convert::from_applicant(Some(request.into_inner()))?
         };
-        let published = group.members.publish(member, boot).await;
-        Ok(Response::new(member_messages::to_changed(
+        let published = components.member_manager.publish(member, boot).await;
+        Ok(Response::new(member_messages::to_response(
             published.map(|()| Vec::new()),
         )))
     }

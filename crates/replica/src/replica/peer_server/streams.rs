@@ -8,38 +8,42 @@ use tonic::Status;
 
 use super::forwarded;
 use crate::consensus::transport::wire;
-use crate::replica::group::Group;
+use crate::replica::components::Components;
 use crate::requests::messages;
-use crate::requests::read_index::conditional::{to_leader_term, to_read_index};
-use crate::requests::read_index::two_node::voted_for;
+use crate::requests::read_index::two_node::saved_vote;
+use crate::requests::read_index::vote_dependent::{encode_read_index, to_wire_vote};
 use crate::services::leases::lease_messages;
 
 pub(crate) async fn read_index(
-    group: Arc<Group>,
+    components: Arc<Components>,
     from: NodeId,
     request: wire::ReadIndexRequest,
 ) -> Result<wire::ReadIndexResponse, Status> {
     let timeout = messages::from_timeout_ms(request.patience_ms);
-    group.consensus.peers.send_commits_to(from);
-    let result = forwarded::read_index(&group, request.vouches.then_some(from), timeout).await;
-    Ok(to_read_index(result))
+    let result = forwarded::read_index(&components, request.vouches.then_some(from), timeout).await;
+    components.consensus.peers.send_commit_index(from);
+    Ok(encode_read_index(result))
 }
 
 /// Reports this replica's vote, with which the leader confirms its own reads.
-pub(crate) async fn saved_vote(group: Arc<Group>, _: NodeId, _: wire::Blank) -> Result<wire::Vote, Status> {
+pub(crate) async fn report_vote(
+    components: Arc<Components>,
+    _: NodeId,
+    _: wire::Blank,
+) -> Result<wire::Vote, Status> {
     // A replica that has not voted reports term 0, which has no leader.
-    let vote = voted_for(&*group.store).map(to_leader_term);
+    let vote = saved_vote(&*components.store).map(to_wire_vote);
     Ok(vote.unwrap_or_default())
 }
 
-pub(crate) async fn ask_leases(
-    group: Arc<Group>,
+pub(crate) async fn serve_leases(
+    components: Arc<Components>,
     from: NodeId,
     request: wire::AskLeasesRequest,
 ) -> Result<wire::AskLeasesResponse, Status> {
     let timeout = messages::from_timeout_ms(request.patience_ms);
     let checks_vote = request.vouches;
-    let requests = lease_messages::from_requests(request)?;
-    let result = forwarded::ask_leases(&group, from, checks_vote, &requests, timeout).await;
-    Ok(lease_messages::to_statuses(result))
+    let requests = lease_messages::decode_requests(request)?;
+    let result = forwarded::serve_leases(&components, from, checks_vote, &requests, timeout).await;
+    Ok(lease_messages::encode_statuses(result))
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_host::{Clock, entropy};
-use quorate_machine::{Command, Image, Outcome, Rejection, RequestId};
+use quorate_machine::{Command, Outcome, Rejection, RequestId, StateImage};
 use quorate_store::Store;
 use quorate_types::{ClientId, Index, Member, NodeId};
 use tokio::sync::{Mutex, watch};
@@ -29,15 +29,15 @@ use tokio_util::sync::CancellationToken;
 use super::admission::AdmissionControl;
 use super::proposer::Proposer;
 use super::read_index::barrier::ReadBarrier;
-use super::read_index::follower::{ForwardedReads, ForwardedReadsTask};
-use super::routing::{deadline_error, deposed};
+use super::read_index::follower::{ReadForwarder, ReadForwarderTask};
+use super::routing::{deadline_error, wait_until_deposed};
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::peers::Peers;
 use crate::state::applied::AppliedState;
-use request_ids::{IssuedId, RequestIds};
-use retry::{Attempt, Next, next_step};
-use writes::{ForwardedWrites, ForwardedWritesTask};
+use request_ids::{IssuedRequestId, RequestIds};
+use retry::{Action, Attempt, next_step};
+use writes::{WriteForwarder, WriteForwarderTask};
 
 /// The pause before a write is resent to the same leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
@@ -64,11 +64,11 @@ pub(crate) struct Forwarder {
     /// Held while registering a client, so that only one caller does so. If that caller gives up, the next
     /// takes over.
     registration: Arc<Mutex<()>>,
-    writes: ForwardedWrites,
-    reads: ForwardedReads,
+    writes: WriteForwarder,
+    reads: ReadForwarder,
 }
 
-pub(crate) struct Parts {
+pub(crate) struct Dependencies {
     pub(crate) me: NodeId,
     pub(crate) applied_state: AppliedState,
     pub(crate) proposer: Proposer,
@@ -82,8 +82,8 @@ pub(crate) struct Parts {
 }
 
 pub(crate) struct ForwarderTasks {
-    writes: ForwardedWritesTask,
-    reads: ForwardedReadsTask,
+    writes: WriteForwarderTask,
+    reads: ReadForwarderTask,
     stop: CancellationToken,
 }
 
@@ -96,8 +96,8 @@ impl ForwarderTasks {
 }
 
 impl Forwarder {
-    pub(crate) fn new(parts: Parts) -> (Self, ForwarderTasks) {
-        let Parts {
+    pub(crate) fn new(dependencies: Dependencies) -> (Self, ForwarderTasks) {
+        let Dependencies {
             me,
             applied_state,
             proposer,
@@ -108,11 +108,11 @@ impl Forwarder {
             leadership,
             clock,
             stop,
-        } = parts;
+        } = dependencies;
         let (writes, writes_task) =
-            ForwardedWrites::new(me, Arc::clone(&peers), members.clone(), leadership.clone());
-        let (reads, waiting) = ForwardedReads::new(leadership.clone());
-        let reads_task = ForwardedReadsTask {
+            WriteForwarder::new(me, Arc::clone(&peers), members.clone(), leadership.clone());
+        let (reads, waiting) = ReadForwarder::new(leadership.clone());
+        let reads_task = ReadForwarderTask {
             me,
             barrier: barrier.clone(),
             applied_state: applied_state.clone(),
@@ -150,10 +150,8 @@ impl Forwarder {
         deadline: Instant,
     ) -> Result<(Outcome, Index), Unavailable> {
         let free_id = self.request_ids.take();
-        let entry = self.encode(
-            command,
-            Some(free_id.as_ref().map_or(LARGEST_REQUEST_ID, IssuedId::request)),
-        );
+        let request = free_id.as_ref().map(IssuedRequestId::request);
+        let entry = self.encode(command, request.or(Some(LARGEST_REQUEST_ID)));
         // Reserve capacity before any wait, because the command already occupies memory.
         let _permit = self.admission.admit(entry.len())?;
         let (mut id, mut encoded) = match free_id {
@@ -172,12 +170,12 @@ impl Forwarder {
                 )
                 .await
             {
-                Next::Respond { index, outcome } => {
+                Action::Respond { index, outcome } => {
                     let outcome = self.await_applied(index, outcome, id.request(), deadline).await?;
                     return Ok((outcome, index));
                 }
-                Next::GiveUp(why) => return Err(why),
-                Next::NewRequestId | Next::Retry => {
+                Action::GiveUp(why) => return Err(why),
+                Action::NewRequestId | Action::Retry => {
                     self.request_ids.remove_client(&id);
                     id = self.next_request_id(deadline).await?;
                 }
@@ -190,7 +188,7 @@ impl Forwarder {
     }
 
     /// A linearizable read: returns a read-only view of the state after a ReadIndex round.
-    pub(crate) async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
+    pub(crate) async fn read(&self, deadline: Instant) -> Result<StateImage, Unavailable> {
         let is_leader = self.leadership.borrow().is_me;
         if is_leader {
             match self.barrier.wait(deadline).await {
@@ -200,7 +198,6 @@ impl Forwarder {
                 Err(why) => return Err(why),
             }
         }
-        self.applied_state.demand.record_request();
         let index = self.reads.wait(deadline).await?;
         Ok(self.applied_state.image_with(index))
     }
@@ -209,7 +206,7 @@ impl Forwarder {
         command.encode(self.clock.unix_ms(), request)
     }
 
-    /// Sends the command until it has a result or cannot get one. Never returns [`Next::Retry`].
+    /// Sends the command until it has a result or cannot get one. Never returns [`Action::Retry`].
     async fn send_with_retries(
         &self,
         command: &Command,
@@ -217,11 +214,11 @@ impl Forwarder {
         mut encoded: Option<Bytes>,
         maybe_executed: &mut bool,
         deadline: Instant,
-    ) -> Next {
+    ) -> Action {
         loop {
-            let (leader, is_me) = match self.leader(*maybe_executed, deadline).await {
+            let (leader, is_me) = match self.wait_for_leader(*maybe_executed, deadline).await {
                 Ok(leader) => leader,
-                Err(why) => return Next::GiveUp(why),
+                Err(why) => return Action::GiveUp(why),
             };
             let request = request();
             let entry = encoded.take().unwrap_or_else(|| self.encode(command, request));
@@ -234,14 +231,13 @@ impl Forwarder {
                     Err(why) => Attempt::Failed(why),
                 }
             } else {
-                self.applied_state.demand.record_request();
                 self.writes.propose(entry, deadline).await
             };
             match next_step(attempt, request.as_ref(), maybe_executed) {
-                Next::Retry => {
+                Action::Retry => {
                     let mut leadership = self.leadership.clone();
                     // Pause, but retry at once if `leader` loses its leadership.
-                    let _ = timeout(RETRY_PAUSE, deposed(&mut leadership, leader)).await;
+                    let _ = timeout(RETRY_PAUSE, wait_until_deposed(&mut leadership, leader)).await;
                 }
                 next => return next,
             }
@@ -249,7 +245,7 @@ impl Forwarder {
     }
 
     /// Waits until a leader is known. Returns its id, and whether it is this replica.
-    pub(crate) async fn leader(
+    pub(crate) async fn wait_for_leader(
         &self,
         maybe_executed: bool,
         deadline: Instant,
@@ -273,7 +269,7 @@ impl Forwarder {
         })
     }
 
-    async fn next_request_id(&self, deadline: Instant) -> Result<IssuedId, Unavailable> {
+    async fn next_request_id(&self, deadline: Instant) -> Result<IssuedRequestId, Unavailable> {
         let timed_out = || deadline_error(false, &self.leadership.borrow());
         loop {
             if let Some(id) = self.request_ids.take() {
@@ -296,20 +292,20 @@ impl Forwarder {
                 .send_with_retries(&register, &|| None, None, &mut false, deadline)
                 .await
             {
-                Next::Respond {
+                Action::Respond {
                     outcome: Some(Ok(_)), ..
                 } => {
                     tracing::debug!(%client, "registered this replica as a client, to forward writes");
                     self.request_ids.add_client(client);
                 }
-                Next::Respond {
+                Action::Respond {
                     outcome: Some(Err(Rejection::ClientLimit)),
                     ..
                 } => return Err(Unavailable::Overloaded { what: "clients" }),
                 // Only the registration's outcome is unknown. The write itself was not executed.
-                Next::GiveUp(Unavailable::OutcomeUnknown) => return Err(timed_out()),
-                Next::GiveUp(why) => return Err(why),
-                Next::Respond { .. } | Next::NewRequestId | Next::Retry => return Err(timed_out()),
+                Action::GiveUp(Unavailable::OutcomeUnknown) => return Err(timed_out()),
+                Action::GiveUp(why) => return Err(why),
+                Action::Respond { .. } | Action::NewRequestId | Action::Retry => return Err(timed_out()),
             }
         }
     }
@@ -325,7 +321,7 @@ impl Forwarder {
     ) -> Result<Outcome, Unavailable> {
         tokio::select! {
             biased;
-            () = self.applied_state.reached(index) => {}
+            () = self.applied_state.wait_applied(index) => {}
             // The write is committed, but a read on this replica would not see it yet.
             () = tokio::time::sleep_until(deadline) => return Err(Unavailable::OutcomeUnknown),
             () = self.stop.cancelled() => return Err(Unavailable::OutcomeUnknown),

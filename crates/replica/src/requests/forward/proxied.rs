@@ -5,7 +5,7 @@ use quorate_machine::{Command, Outcome, Rejection, RequestId};
 use tokio::time::Instant;
 
 use super::Forwarder;
-use super::retry::Next;
+use super::retry::Action;
 use crate::base::unavailable::Unavailable;
 
 impl Forwarder {
@@ -26,14 +26,14 @@ impl Forwarder {
                 .send_with_retries(command, &|| Some(request), entry.take(), &mut false, deadline)
                 .await
             {
-                Next::Respond { index, outcome } => {
+                Action::Respond { index, outcome } => {
                     return self.await_applied(index, outcome, request, deadline).await;
                 }
-                Next::GiveUp(why) => return Err(why),
-                Next::NewRequestId | Next::Retry if is_registered => {
+                Action::GiveUp(why) => return Err(why),
+                Action::NewRequestId | Action::Retry if is_registered => {
                     return Ok(Err(Rejection::ClientUnknown { client }));
                 }
-                Next::NewRequestId | Next::Retry => is_registered = true,
+                Action::NewRequestId | Action::Retry => is_registered = true,
             }
             // An evicted client cannot register again, so this never revives an id whose cached results were
             // discarded.
@@ -42,12 +42,12 @@ impl Forwarder {
                 .send_with_retries(&register, &|| None, None, &mut false, deadline)
                 .await
             {
-                Next::Respond {
+                Action::Respond {
                     outcome: Some(Err(rejection)),
                     ..
                 } => return Ok(Err(rejection)),
-                Next::GiveUp(why) => return Err(why),
-                Next::Respond { .. } | Next::NewRequestId | Next::Retry => {}
+                Action::GiveUp(why) => return Err(why),
+                Action::Respond { .. } | Action::NewRequestId | Action::Retry => {}
             }
         }
     }

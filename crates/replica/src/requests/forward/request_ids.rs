@@ -14,29 +14,29 @@ use super::sequences::Sequences;
 /// The clients that one sender uses, and their sequence numbers in flight.
 #[derive(Debug, Default)]
 pub struct RequestIds {
-    registered: Mutex<Vec<Arc<Registered>>>,
+    registered: Mutex<Vec<Arc<RegisteredClient>>>,
 }
 
 #[derive(Debug)]
-struct Registered {
+struct RegisteredClient {
     client: ClientId,
     sequences: Mutex<Sequences>,
 }
 
 /// The request id of one write in flight. Dropping it releases the id.
 #[derive(Debug)]
-pub struct IssuedId {
-    registered: Arc<Registered>,
+pub struct IssuedRequestId {
+    registered: Arc<RegisteredClient>,
     sequence: u64,
 }
 
 impl RequestIds {
     /// Takes a request id from the first client that has capacity.
-    pub fn take(&self) -> Option<IssuedId> {
+    pub fn take(&self) -> Option<IssuedRequestId> {
         let registered = lock(&self.registered);
         registered.iter().find_map(|registered| {
             let sequence = lock(&registered.sequences).take()?;
-            Some(IssuedId {
+            Some(IssuedRequestId {
                 registered: Arc::clone(registered),
                 sequence,
             })
@@ -50,19 +50,19 @@ impl RequestIds {
 
     /// Adds a client that the state machine has registered.
     pub fn add_client(&self, client: ClientId) {
-        lock(&self.registered).push(Arc::new(Registered {
+        lock(&self.registered).push(Arc::new(RegisteredClient {
             client,
             sequences: Mutex::new(Sequences::new()),
         }));
     }
 
     /// Removes the client of `id`, because the state machine has evicted it.
-    pub fn remove_client(&self, id: &IssuedId) {
+    pub fn remove_client(&self, id: &IssuedRequestId) {
         lock(&self.registered).retain(|known| !Arc::ptr_eq(known, &id.registered));
     }
 }
 
-impl IssuedId {
+impl IssuedRequestId {
     /// The request id to send now, with the client's floor: its lowest sequence number still in flight.
     pub fn request(&self) -> RequestId {
         RequestId {
@@ -73,9 +73,9 @@ impl IssuedId {
     }
 }
 
-impl Drop for IssuedId {
+impl Drop for IssuedRequestId {
     fn drop(&mut self) {
-        lock(&self.registered.sequences).close(self.sequence);
+        lock(&self.registered.sequences).release(self.sequence);
     }
 }
 
@@ -88,7 +88,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    fn take_all(ids: &RequestIds) -> Vec<IssuedId> {
+    fn take_all(ids: &RequestIds) -> Vec<IssuedRequestId> {
         std::iter::from_fn(|| ids.take()).collect()
     }
 

@@ -22,7 +22,7 @@ pub(crate) enum Attempt {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Next {
+pub(crate) enum Action {
     /// Return this result to the caller.
     Respond { index: Index, outcome: Option<Outcome> },
     /// Resend with the same request id to the current leader.
@@ -35,30 +35,30 @@ pub(crate) enum Next {
 
 /// Decides what follows an attempt. `request` is `None` for an idempotent command. `maybe_executed` is read
 /// and updated: it is true once any attempt may have been executed without a response.
-pub(crate) fn next_step(attempt: Attempt, request: Option<&RequestId>, maybe_executed: &mut bool) -> Next {
+pub(crate) fn next_step(attempt: Attempt, request: Option<&RequestId>, maybe_executed: &mut bool) -> Action {
     match attempt {
         Attempt::Applied { index, outcome } => match (&outcome, request) {
             (Some(Err(rejection)), Some(request)) => match id_rejection(rejection, request) {
-                IdRejection::Unrelated => Next::Respond { index, outcome },
-                IdRejection::Evicted if *maybe_executed => Next::GiveUp(Unavailable::OutcomeUnknown),
-                IdRejection::Evicted => Next::NewRequestId,
-                IdRejection::CacheFull => Next::Retry,
+                IdRejection::Unrelated => Action::Respond { index, outcome },
+                IdRejection::Evicted if *maybe_executed => Action::GiveUp(Unavailable::OutcomeUnknown),
+                IdRejection::Evicted => Action::NewRequestId,
+                IdRejection::CacheFull => Action::Retry,
             },
-            _ => Next::Respond { index, outcome },
+            _ => Action::Respond { index, outcome },
         },
         Attempt::Failed(Unavailable::OutcomeUnknown) | Attempt::Lost => {
             *maybe_executed = true;
-            Next::Retry
+            Action::Retry
         }
-        Attempt::Failed(Unavailable::NotLeader { .. } | Unavailable::TimedOut) => Next::Retry,
+        Attempt::Failed(Unavailable::NotLeader { .. } | Unavailable::TimedOut) => Action::Retry,
         // An earlier attempt may have been executed. Retry until the leader reports its outcome.
-        Attempt::Failed(Unavailable::Overloaded { .. }) if *maybe_executed => Next::Retry,
+        Attempt::Failed(Unavailable::Overloaded { .. }) if *maybe_executed => Action::Retry,
         Attempt::Failed(Unavailable::Stopped | Unavailable::TooLarge { .. }) if *maybe_executed => {
-            Next::GiveUp(Unavailable::OutcomeUnknown)
+            Action::GiveUp(Unavailable::OutcomeUnknown)
         }
         Attempt::Failed(
             why @ (Unavailable::Overloaded { .. } | Unavailable::Stopped | Unavailable::TooLarge { .. }),
-        ) => Next::GiveUp(why),
+        ) => Action::GiveUp(why),
     }
 }
 
@@ -103,8 +103,8 @@ mod tests {
         }
     }
 
-    fn respond(outcome: Outcome) -> Next {
-        Next::Respond {
+    fn respond(outcome: Outcome) -> Action {
+        Action::Respond {
             index: Index(7),
             outcome: Some(outcome),
         }
@@ -139,12 +139,12 @@ mod tests {
         };
         let overloaded = || Unavailable::Overloaded { what: "tests" };
         let too_large = || Unavailable::TooLarge { bytes: 1 };
-        let unknown = || Next::GiveUp(Unavailable::OutcomeUnknown);
-        let give_up = Next::GiveUp;
+        let unknown = || Action::GiveUp(Unavailable::OutcomeUnknown);
+        let give_up = Action::GiveUp;
         let failed = Attempt::Failed;
         // Columns: the name; the attempt; the next step and the new `maybe_executed` after a first attempt;
         // the next step if an earlier attempt was lost.
-        let cases: Vec<(&str, Attempt, (Next, bool), Next)> = vec![
+        let cases: Vec<(&str, Attempt, (Action, bool), Action)> = vec![
             (
                 "accepted",
                 applied(accepted()),
@@ -160,7 +160,7 @@ mod tests {
             (
                 "the client was evicted",
                 applied(evicted()),
-                (Next::NewRequestId, false),
+                (Action::NewRequestId, false),
                 unknown(),
             ),
             (
@@ -172,34 +172,34 @@ mod tests {
             (
                 "the cached result was discarded",
                 applied(discarded()),
-                (Next::NewRequestId, false),
+                (Action::NewRequestId, false),
                 unknown(),
             ),
             (
                 "the result cache is full",
                 applied(Err(Rejection::ClientResultsLimit)),
-                (Next::Retry, false),
-                Next::Retry,
+                (Action::Retry, false),
+                Action::Retry,
             ),
-            ("not leader", not_leader(), (Next::Retry, false), Next::Retry),
+            ("not leader", not_leader(), (Action::Retry, false), Action::Retry),
             (
                 "timed out",
                 failed(Unavailable::TimedOut),
-                (Next::Retry, false),
-                Next::Retry,
+                (Action::Retry, false),
+                Action::Retry,
             ),
             (
                 "the outcome is unknown",
                 failed(Unavailable::OutcomeUnknown),
-                (Next::Retry, true),
-                Next::Retry,
+                (Action::Retry, true),
+                Action::Retry,
             ),
-            ("lost", Attempt::Lost, (Next::Retry, true), Next::Retry),
+            ("lost", Attempt::Lost, (Action::Retry, true), Action::Retry),
             (
                 "overloaded",
                 failed(overloaded()),
                 (give_up(overloaded()), false),
-                Next::Retry,
+                Action::Retry,
             ),
             (
                 "too large",

@@ -1,5 +1,4 @@
-//! Tracks one client's open (in-flight) sequence numbers, and its floor: the lowest number that may be
-//! resent.
+//! Tracks one client's in-flight sequence numbers, and its floor: the lowest number that may be resent.
 //!
 //! The span from the floor to the newest number stays below the number of results that the state machine
 //! caches for a client.
@@ -8,43 +7,43 @@ use std::collections::BTreeSet;
 
 use quorate_types::limits::CLIENT_RESULTS_MAX;
 
-/// The limit on the distance from the floor to the newest number. The distance matters, not the count of open
-/// numbers, because a result stays cached until the floor has passed it.
+/// The limit on the distance from the floor to the newest number. The distance matters, not the count of
+/// numbers in flight, because a result stays cached until the floor has passed it.
 const SPAN_MAX: u64 = CLIENT_RESULTS_MAX as u64 - 1;
 
 #[derive(Debug)]
 pub(super) struct Sequences {
     next: u64,
-    open: BTreeSet<u64>,
+    in_flight: BTreeSet<u64>,
 }
 
 impl Sequences {
     pub(super) fn new() -> Self {
         Self {
             next: 1,
-            open: BTreeSet::new(),
+            in_flight: BTreeSet::new(),
         }
     }
 
-    /// Opens the next number. Returns `None` if the oldest open one is too far behind.
+    /// Issues the next number. Returns `None` if the oldest one in flight is too far behind.
     pub(super) fn take(&mut self) -> Option<u64> {
         if self.next - self.floor() >= SPAN_MAX {
             return None;
         }
         let number = self.next;
         self.next += 1;
-        self.open.insert(number);
+        self.in_flight.insert(number);
         Some(number)
     }
 
     /// The lowest number that may still be sent.
     pub(super) fn floor(&self) -> u64 {
-        self.open.first().copied().unwrap_or(self.next)
+        self.in_flight.first().copied().unwrap_or(self.next)
     }
 
-    /// Closes `number`: it will not be sent again.
-    pub(super) fn close(&mut self, number: u64) {
-        self.open.remove(&number);
+    /// Records that `number` will not be sent again.
+    pub(super) fn release(&mut self, number: u64) {
+        self.in_flight.remove(&number);
     }
 }
 
@@ -53,15 +52,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_floor_rises_when_the_oldest_is_closed() {
-        // The count of numbers taken; then each number that is closed, with the floor after it.
+    fn the_floor_rises_when_the_oldest_is_released() {
+        // The count of numbers taken; then each number that is released, with the floor after it.
         type Steps = &'static [(u64, u64)];
         let cases: &[(&str, u64, Steps)] = &[
             ("none taken", 0, &[(1, 1)]),
-            ("closed in order", 3, &[(1, 2), (2, 3), (3, 4)]),
-            ("oldest closed last", 3, &[(3, 1), (2, 1), (1, 4)]),
-            ("closed out of order", 3, &[(2, 1), (1, 3), (3, 4)]),
-            ("closed twice", 2, &[(1, 2), (1, 2), (2, 3)]),
+            ("released in order", 3, &[(1, 2), (2, 3), (3, 4)]),
+            ("oldest released last", 3, &[(3, 1), (2, 1), (1, 4)]),
+            ("released out of order", 3, &[(2, 1), (1, 3), (3, 4)]),
+            ("released twice", 2, &[(1, 2), (1, 2), (2, 3)]),
             ("an unissued number", 1, &[(9, 1), (1, 2)]),
         ];
         for (name, taken, steps) in cases {
@@ -70,9 +69,9 @@ mod tests {
                 assert_eq!(sequences.take(), Some(want), "{name}");
                 assert_eq!(sequences.floor(), 1, "{name}");
             }
-            for (closed, floor) in *steps {
-                sequences.close(*closed);
-                assert_eq!(sequences.floor(), *floor, "{name}: after {closed}");
+            for (released, floor) in *steps {
+                sequences.release(*released);
+                assert_eq!(sequences.floor(), *floor, "{name}: after {released}");
             }
             assert_eq!(
                 sequences.take(),
@@ -88,10 +87,10 @@ mod tests {
         let taken: Vec<u64> = std::iter::from_fn(|| sequences.take()).collect();
         assert_eq!(taken.len() as u64, SPAN_MAX);
         for number in &taken[1..] {
-            sequences.close(*number);
+            sequences.release(*number);
         }
-        assert_eq!(sequences.take(), None, "number 1 is still open");
-        sequences.close(1);
+        assert_eq!(sequences.take(), None, "number 1 is still in flight");
+        sequences.release(1);
         assert_eq!(sequences.floor(), SPAN_MAX + 1);
         assert_eq!(sequences.take(), Some(SPAN_MAX + 1));
     }

@@ -21,9 +21,9 @@ use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::peers::Peer;
 use crate::consensus::transport::wire;
 use crate::requests::messages::{
-    self, IndexedResult, PROPOSALS_PER_MESSAGE_MAX, Proposal, Proposed, batches,
+    self, AppliedProposal, IndexedResult, PROPOSALS_PER_MESSAGE_MAX, Proposal, split_by_bytes,
 };
-use crate::requests::routing::{deposed, is_rejection};
+use crate::requests::routing::{is_rejection, wait_until_deposed};
 
 /// The limit on command bytes in one message. A single larger command is sent alone.
 const MESSAGE_BYTES_MAX: usize = APPEND_BYTES_MAX;
@@ -32,13 +32,13 @@ const MESSAGE_BYTES_MAX: usize = APPEND_BYTES_MAX;
 /// the queue does fill, the writes are reported as lost.
 const UNSENT_MAX: usize = 2 * PROPOSALS_PER_MESSAGE_MAX;
 
-pub(super) struct Queued {
+pub(super) struct QueuedWrite {
     pub(super) entry: Bytes,
     pub(super) deadline: Instant,
     pub(super) sender: oneshot::Sender<Attempt>,
 }
 
-impl Queued {
+impl QueuedWrite {
     pub(super) fn respond(self, attempt: Attempt) {
         let _ = self.sender.send(attempt);
     }
@@ -50,15 +50,15 @@ pub(super) struct WriteStream {
     leadership: watch::Receiver<Leadership>,
     messages: mpsc::Sender<wire::ProposeRequest>,
     responses: BoxStream<'static, Result<Vec<IndexedResult>, StreamEnd>>,
-    sent: InFlight<Queued>,
+    sent: InFlight<QueuedWrite>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StreamEnd {
     /// The peer rejected the stream before reading any write.
     Rejected,
-    /// The outcome of the writes without a response is unknown.
-    Broken,
+    /// The connection broke, or the leader changed.
+    OutcomeUnknown,
 }
 
 impl WriteStream {
@@ -66,21 +66,21 @@ impl WriteStream {
     pub(super) fn open(leader: NodeId, peer: Arc<Peer>, leadership: watch::Receiver<Leadership>) -> Self {
         let (messages, unsent) = mpsc::channel(UNSENT_MAX);
         let request = peer.request(ReceiverStream::new(unsent));
-        let mut client = peer.forwarding();
+        let mut client = peer.forwarding_client();
         let responses = async move {
             let responses = client.propose(request).await.map_err(|status| {
                 tracing::debug!(%status, "could not forward writes to the leader");
                 match is_rejection(&status) {
                     true => StreamEnd::Rejected,
-                    false => StreamEnd::Broken,
+                    false => StreamEnd::OutcomeUnknown,
                 }
             })?;
             let responses = responses
                 .into_inner()
-                .and_then(async |response| messages::from_proposed(response));
+                .and_then(async |response| messages::decode_results(response));
             Ok(responses.map_err(|status| {
                 tracing::debug!(%status, "a stream of forwarded writes ended");
-                StreamEnd::Broken
+                StreamEnd::OutcomeUnknown
             }))
         };
         Self {
@@ -102,14 +102,14 @@ impl WriteStream {
         self.sent.messages.len()
     }
 
-    pub(super) fn send(&mut self, queued: Vec<Queued>) {
+    pub(super) fn send(&mut self, queued: Vec<QueuedWrite>) {
         let now = Instant::now();
-        for batch in batches(queued, |queued| queued.entry.len(), MESSAGE_BYTES_MAX) {
+        for batch in split_by_bytes(queued, |queued| queued.entry.len(), MESSAGE_BYTES_MAX) {
             let proposals = batch.iter().map(|queued| Proposal {
                 entry: queued.entry.clone(),
                 timeout: queued.deadline.saturating_duration_since(now),
             });
-            let message = messages::to_proposals(proposals.collect());
+            let message = messages::encode_proposals(proposals.collect());
             match self.messages.try_send(message) {
                 // If the stream has closed, these writes fail with all the others when it ends.
                 Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => self.sent.add(batch),
@@ -122,9 +122,9 @@ impl WriteStream {
     pub(super) async fn receive(&mut self) -> Result<(), StreamEnd> {
         let responses = tokio::select! {
             biased;
-            responses = self.responses.next() => responses.unwrap_or(Err(StreamEnd::Broken))?,
+            responses = self.responses.next() => responses.unwrap_or(Err(StreamEnd::OutcomeUnknown))?,
             // Request ids make it safe to resend these writes to the next leader.
-            () = deposed(&mut self.leadership, self.leader) => return Err(StreamEnd::Broken),
+            () = wait_until_deposed(&mut self.leadership, self.leader) => return Err(StreamEnd::OutcomeUnknown),
         };
         for (position, result) in responses {
             let Some(queued) = self.sent.take(position) else {
@@ -135,7 +135,7 @@ impl WriteStream {
                 continue;
             };
             queued.respond(match result {
-                Ok(Proposed { index, outcome }) => Attempt::Applied { index, outcome },
+                Ok(AppliedProposal { index, outcome }) => Attempt::Applied { index, outcome },
                 Err(unavailable) => Attempt::Failed(unavailable),
             });
         }
@@ -146,13 +146,13 @@ impl WriteStream {
     pub(super) fn end(self, reason: StreamEnd) {
         let attempt = match reason {
             StreamEnd::Rejected => Attempt::Failed(Unavailable::not_leader(&Leadership::default())),
-            StreamEnd::Broken => Attempt::Lost,
+            StreamEnd::OutcomeUnknown => Attempt::Lost,
         };
         respond_to_all(self.sent.into_remaining(), &attempt);
     }
 }
 
-fn respond_to_all(writes: impl IntoIterator<Item = Queued>, attempt: &Attempt) {
+fn respond_to_all(writes: impl IntoIterator<Item = QueuedWrite>, attempt: &Attempt) {
     for queued in writes {
         queued.respond(attempt.clone());
     }

@@ -13,38 +13,38 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::retry::Attempt;
-use super::write_stream::{Queued, StreamEnd, WriteStream};
+use super::write_stream::{QueuedWrite, StreamEnd, WriteStream};
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::peers::{Peer, Peers};
-use crate::requests::batcher::{BatchQueue, Batches, WRITE_BATCHES_IN_FLIGHT_MAX, batch_queue};
+use crate::requests::batcher::{BatchQueue, BatchReceiver, WRITE_BATCHES_IN_FLIGHT_MAX, batch_queue};
 use crate::requests::messages::PROPOSALS_PER_MESSAGE_MAX;
 use crate::requests::routing::connection_to;
 
 #[derive(Clone)]
-pub(super) struct ForwardedWrites {
-    queue: BatchQueue<Queued>,
+pub(super) struct WriteForwarder {
+    queue: BatchQueue<QueuedWrite>,
 }
 
-pub(super) struct ForwardedWritesTask {
+pub(super) struct WriteForwarderTask {
     me: NodeId,
     peers: Arc<Peers>,
     members: watch::Receiver<Vec<Member>>,
     leadership: watch::Receiver<Leadership>,
-    queue: Batches<Queued>,
+    queue: BatchReceiver<QueuedWrite>,
     stream: Option<WriteStream>,
 }
 
-impl ForwardedWrites {
+impl WriteForwarder {
     pub(super) fn new(
         me: NodeId,
         peers: Arc<Peers>,
         members: watch::Receiver<Vec<Member>>,
         leadership: watch::Receiver<Leadership>,
-    ) -> (Self, ForwardedWritesTask) {
+    ) -> (Self, WriteForwarderTask) {
         let (queue, receiver) =
             batch_queue(PROPOSALS_IN_FLIGHT_MAX, "too many writes waiting to be forwarded");
-        let task = ForwardedWritesTask {
+        let task = WriteForwarderTask {
             me,
             peers,
             members,
@@ -58,24 +58,23 @@ impl ForwardedWrites {
     /// Asks the leader, once, to propose `entry`.
     pub(super) async fn propose(&self, entry: Bytes, deadline: Instant) -> Attempt {
         let (sender, receiver) = oneshot::channel();
-        let queued = Queued {
+        let queued = QueuedWrite {
             entry,
             deadline,
             sender,
         };
-        if let Err(why) = self.queue.join(queued) {
+        if let Err(why) = self.queue.push(queued) {
             return Attempt::Failed(why);
         }
         match timeout_at(deadline, receiver).await {
             Ok(Ok(attempt)) => attempt,
-            // The deadline passed or the replica stopped. The write may have been sent, so its outcome is
-            // unknown.
+            // The deadline passed or the replica stopped, possibly after the write was sent.
             Ok(Err(_)) | Err(_) => Attempt::Lost,
         }
     }
 }
 
-impl ForwardedWritesTask {
+impl WriteForwarderTask {
     /// Sends writes until `stop`. Writes that are still waiting then get no response.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         loop {
@@ -95,12 +94,12 @@ impl ForwardedWritesTask {
         self.stream.as_ref().map_or(0, WriteStream::in_flight)
     }
 
-    fn send(&mut self, mut queued: Vec<Queued>) {
+    fn send(&mut self, mut queued: Vec<QueuedWrite>) {
         queued.retain(|queued| !queued.sender.is_closed());
         match self.leader() {
             Ok((leader, peer)) => {
                 if self.stream.as_ref().is_some_and(|stream| !stream.is_to(&peer)) {
-                    self.close_stream(StreamEnd::Broken);
+                    self.close_stream(StreamEnd::OutcomeUnknown);
                 }
                 self.stream
                     .get_or_insert_with(|| WriteStream::open(leader, peer, self.leadership.clone()))

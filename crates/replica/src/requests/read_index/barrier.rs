@@ -16,8 +16,8 @@ use super::two_node::TwoNodeReadIndex;
 use super::vote_check::VoteCheck;
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
-use crate::consensus::{Consensus, Unconfirmed};
-use crate::requests::batcher::{BatchQueue, Batches, batch_queue};
+use crate::consensus::{Consensus, ReadIndexError};
+use crate::requests::batcher::{BatchQueue, BatchReceiver, batch_queue};
 use crate::state::applied::AppliedState;
 
 /// While there is no leader, waiting reads are retried at least this often.
@@ -67,7 +67,7 @@ impl ReadBarrier {
     /// entries committed by then are applied.
     pub(crate) async fn wait(&self, deadline: Instant) -> Result<ConfirmedIndex, Unavailable> {
         let (waiter, outcome) = oneshot::channel();
-        self.waiting.join(waiter)?;
+        self.waiting.push(waiter)?;
         match timeout_at(deadline, outcome).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(Unavailable::Stopped),
@@ -89,7 +89,7 @@ pub(crate) struct ReadBarrierTask {
     vote_check: VoteCheck,
     applied_state: AppliedState,
     leadership: watch::Receiver<Leadership>,
-    waiting: Batches<Waiter>,
+    waiting: BatchReceiver<Waiter>,
 }
 
 impl ReadBarrierTask {
@@ -114,17 +114,19 @@ impl ReadBarrierTask {
         loop {
             let unconfirmed = match self.read_index().await {
                 Ok((term, index)) => return Ok(ConfirmedIndex { term, index }),
-                Err(Unconfirmed::Stopped) => return Err(Unavailable::Stopped),
+                Err(ReadIndexError::Stopped) => return Err(Unavailable::Stopped),
                 Err(unconfirmed) => unconfirmed,
             };
             let leadership = self.leadership.borrow_and_update().clone();
             let leader = leadership.leader.as_ref();
             let another_leads = leader.is_some_and(|leader| leader.node != self.consensus.me);
-            if (unconfirmed == Unconfirmed::NotLeader && another_leads) || *self.consensus.isolated.borrow() {
+            if (unconfirmed == ReadIndexError::NotLeader && another_leads)
+                || *self.consensus.isolated.borrow()
+            {
                 return Err(Unavailable::not_leader(&leadership));
             }
             // Reads that arrived meanwhile can join, because the next attempt begins after them.
-            self.waiting.add_to(round);
+            self.waiting.drain_into(round);
             round.retain(|waiter| !waiter.is_closed());
             if round.is_empty() {
                 return Err(Unavailable::TimedOut);
@@ -135,10 +137,10 @@ impl ReadBarrierTask {
 
     /// One attempt. Heartbeats go to all followers as soon as the nearest one fails or is overdue, and the
     /// first confirmation counts.
-    async fn read_index(&mut self) -> Result<(Term, Index), Unconfirmed> {
+    async fn read_index(&mut self) -> Result<(Term, Index), ReadIndexError> {
         let mut heartbeats = pin!(self.consensus.read_index());
         let is_serving = self.leadership.borrow().serving;
-        let Some((follower, overdue)) = self.vote_check.nearest().filter(|_| is_serving) else {
+        let Some((follower, overdue)) = self.vote_check.nearest_follower().filter(|_| is_serving) else {
             return heartbeats.await;
         };
         let mut vote = pin!(self.vote_check.confirm(follower));
@@ -153,7 +155,7 @@ impl ReadBarrierTask {
         let Some((term, index)) = confirmed else {
             return heartbeats.await;
         };
-        self.applied_state.reached(index).await;
+        self.applied_state.wait_applied(index).await;
         Ok((term, index))
     }
 }

@@ -19,11 +19,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::conditional::from_read_index;
-use super::two_node::voted_for;
-use crate::base::leadership::{Contact, Leadership};
+use super::two_node::saved_vote;
+use super::vote_dependent::decode_read_index;
+use crate::base::leadership::{ContactState, Leadership};
 use crate::base::profile::Timing;
-use crate::consensus::failover::observations::Observations;
+use crate::consensus::failover::observations::LeaderObservations;
 use crate::consensus::transport::call_stream::CallStream;
 use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
@@ -38,23 +38,23 @@ const CUT_OFF_AFTER_MIN: Duration = Duration::from_secs(1);
 
 /// Reports whether this replica is in contact with a working leader. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct LeaderContact {
+pub(crate) struct ContactMonitor {
     /// How long a successful check is valid.
     timeout: Duration,
     timing: Timing,
     lost: watch::Sender<bool>,
-    state: watch::Sender<Contact>,
+    state: watch::Sender<ContactState>,
     /// The recent successful checks, oldest first: when each ended, and its read index.
     checks: watch::Sender<VecDeque<(Instant, Index)>>,
 }
 
-impl LeaderContact {
+impl ContactMonitor {
     pub(crate) fn new(timing: Timing) -> Self {
         Self {
             timeout: TIMEOUT_MIN.max(timing.election_max * LOST_AFTER_ELECTION_TIMEOUTS),
             timing,
             lost: watch::Sender::new(false),
-            state: watch::Sender::new(Contact::Good),
+            state: watch::Sender::new(ContactState::Good),
             checks: watch::Sender::default(),
         }
     }
@@ -64,7 +64,7 @@ impl LeaderContact {
         self.lost.subscribe()
     }
 
-    pub(crate) fn state(&self) -> watch::Receiver<Contact> {
+    pub(crate) fn state(&self) -> watch::Receiver<ContactState> {
         self.state.subscribe()
     }
 
@@ -76,7 +76,7 @@ impl LeaderContact {
         oldest.map(|(_, index)| *index)
     }
 
-    pub(crate) async fn checked(&self) {
+    pub(crate) async fn next_successful_check(&self) {
         // The sender is in `self`, so the channel cannot close.
         let _ = self.checks.subscribe().changed().await;
     }
@@ -89,10 +89,10 @@ impl LeaderContact {
         self.lost.send_if_modified(std::mem::take);
     }
 
-    /// Updates [`Self::state`] from the time since the leader's last heartbeat, which `observed` records.
+    /// Updates [`Self::state`] from the time since the leader's last heartbeat, which `observations` records.
     async fn monitor_heartbeats(
         self,
-        observed: Arc<Observations>,
+        observations: Arc<LeaderObservations>,
         mut leadership: watch::Receiver<Leadership>,
     ) {
         let step = self.timing.heartbeat;
@@ -102,7 +102,7 @@ impl LeaderContact {
         let mut silence = Duration::ZERO;
         let mut lost = self.lost();
         loop {
-            let is_settled = before.serving && *self.state.borrow() == Contact::Good;
+            let is_settled = before.serving && *self.state.borrow() == ContactState::Good;
             tokio::select! {
                 biased;
                 Ok(()) = leadership.changed() => {}
@@ -111,7 +111,7 @@ impl LeaderContact {
                 else => return,
             }
             let now = leadership.borrow_and_update().clone();
-            let hears_leader = observed.leader_contact().is_some_and(|ago| ago < step * 2);
+            let hears_leader = observations.time_since_append().is_some_and(|ago| ago < step * 2);
             let has_new_leader = now.leader.is_some() && now.leader != before.leader;
             if now.is_me || hears_leader || has_new_leader {
                 silence = Duration::ZERO;
@@ -121,10 +121,10 @@ impl LeaderContact {
             }
             before = now;
             let state = match silence {
-                _ if *self.lost.borrow() => Contact::Lost,
-                silence if silence >= cut_off_after => Contact::CutOff,
-                silence if silence >= step * 2 => Contact::Silent,
-                _ => Contact::Good,
+                _ if *self.lost.borrow() => ContactState::Lost,
+                silence if silence >= cut_off_after => ContactState::CutOff,
+                silence if silence >= step * 2 => ContactState::Silent,
+                _ => ContactState::Good,
             };
             self.state
                 .send_if_modified(|old| std::mem::replace(old, state) != state);
@@ -132,22 +132,22 @@ impl LeaderContact {
     }
 }
 
-pub(crate) struct ContactTask {
-    pub(crate) contact: LeaderContact,
+pub(crate) struct ContactMonitorTask {
+    pub(crate) contact: ContactMonitor,
     /// The pause between two checks. A leader change ends it early.
     pub(crate) interval: Duration,
     pub(crate) peers: Arc<Peers>,
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) observed: Arc<Observations>,
+    pub(crate) observations: Arc<LeaderObservations>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) requests: CallStream<wire::ReadIndexRequest, wire::ReadIndexResponse>,
 }
 
-impl ContactTask {
+impl ContactMonitorTask {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let (observed, leadership) = (Arc::clone(&self.observed), self.leadership.clone());
-        let heartbeats = self.contact.clone().monitor_heartbeats(observed, leadership);
+        let (observations, leadership) = (Arc::clone(&self.observations), self.leadership.clone());
+        let heartbeats = self.contact.clone().monitor_heartbeats(observations, leadership);
         tokio::select! {
             () = self.check_forever() => {}
             () = heartbeats => {}
@@ -184,8 +184,8 @@ impl ContactTask {
             }
             // In a one-way partition the leader responds to requests but cannot send entries.
             let hears_leader = self
-                .observed
-                .leader_contact()
+                .observations
+                .time_since_append()
                 .is_some_and(|ago| ago < self.contact.timeout);
             if let Some(leader) = leadership.leader
                 && hears_leader
@@ -210,15 +210,14 @@ impl ContactTask {
             vouches: true, // This follower will check the response against its own vote.
         };
         let mut leadership = self.leadership.clone();
-        let mut client = peer.forwarding();
+        let mut client = peer.forwarding_client();
         let call = |request| async move { client.read_index(request).await };
         let response = tokio::select! {
             biased;
             response = timeout(limit, self.requests.call(&peer, request, call)) => response.ok()?.ok()?,
             Ok(()) = leadership.changed() => return None,
         };
-        let index = from_read_index(response).ok()?.ok()?;
-        // The index may be valid only if this replica still follows that leader, which its vote shows.
-        index.check(voted_for(&*self.store))
+        let index = decode_read_index(response).ok()?.ok()?;
+        index.confirm_with(saved_vote(&*self.store))
     }
 }

@@ -1,7 +1,7 @@
 //! Reads at a follower: one request to the leader for the read index of all waiting reads.
 //!
-//! While there is no leader, reads are held until their deadline. If this replica becomes the leader, they
-//! use its own read barrier (a round of heartbeats).
+//! While there is no leader, reads wait until their deadline. If this replica becomes the leader, they use
+//! its own [`ReadBarrier`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::barrier::ReadBarrier;
-use super::conditional::from_read_index;
-use super::two_node::voted_for;
+use super::two_node::saved_vote;
+use super::vote_dependent::decode_read_index;
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::call_stream::CallStream;
 use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
-use crate::requests::batcher::{BatchQueue, Batches, batch_queue};
+use crate::requests::batcher::{BatchQueue, BatchReceiver, batch_queue};
 use crate::requests::messages;
-use crate::requests::routing::{connection_to, deadline_error, deposed};
+use crate::requests::routing::{connection_to, deadline_error, wait_until_deposed};
 use crate::state::applied::AppliedState;
 
 /// A request to the leader is retried after this time, unless its readers have given up.
@@ -39,15 +39,15 @@ const OVERLOADED: &str = "too many pending reads";
 type Waiter = oneshot::Sender<Index>;
 type ReadIndexStream = CallStream<wire::ReadIndexRequest, wire::ReadIndexResponse>;
 
-/// The read barrier of a follower. Cheap to clone.
+/// Queues a follower's linearizable reads. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct ForwardedReads {
+pub(crate) struct ReadForwarder {
     waiting: BatchQueue<Waiter>,
     permits: Arc<Semaphore>,
     leadership: watch::Receiver<Leadership>,
 }
 
-pub(crate) struct ForwardedReadsTask {
+pub(crate) struct ReadForwarderTask {
     pub(crate) me: NodeId,
     pub(crate) barrier: ReadBarrier,
     pub(crate) applied_state: AppliedState,
@@ -56,11 +56,11 @@ pub(crate) struct ForwardedReadsTask {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) waiting: Batches<Waiter>,
+    pub(crate) waiting: BatchReceiver<Waiter>,
 }
 
-impl ForwardedReads {
-    pub(crate) fn new(leadership: watch::Receiver<Leadership>) -> (Self, Batches<Waiter>) {
+impl ReadForwarder {
+    pub(crate) fn new(leadership: watch::Receiver<Leadership>) -> (Self, BatchReceiver<Waiter>) {
         let (waiting, batch_queue) = batch_queue(READS_WAITING_MAX, OVERLOADED);
         let reads = Self {
             waiting,
@@ -76,7 +76,7 @@ impl ForwardedReads {
         let full = |_| Unavailable::Overloaded { what: OVERLOADED };
         let _permit = self.permits.try_acquire().map_err(full)?;
         let (waiter, receiver) = oneshot::channel();
-        self.waiting.join(waiter)?;
+        self.waiting.push(waiter)?;
         match timeout_at(deadline, receiver).await {
             Ok(Ok(index)) => Ok(index),
             Ok(Err(_)) => Err(Unavailable::Stopped),
@@ -86,7 +86,7 @@ impl ForwardedReads {
     }
 }
 
-impl ForwardedReadsTask {
+impl ReadForwarderTask {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut applying = JoinSet::new();
         let mut stream = CallStream::default();
@@ -101,12 +101,12 @@ impl ForwardedReadsTask {
                 () = stop.cancelled() => break,
             };
             let Some(index) = index else { continue };
-            if self.applied_state.has_reached(index) {
+            if self.applied_state.has_applied(index) {
                 respond(index, round);
             } else {
                 let applied_state = self.applied_state.clone();
                 applying.spawn(async move {
-                    applied_state.reached(index).await;
+                    applied_state.wait_applied(index).await;
                     respond(index, round);
                 });
             }
@@ -114,8 +114,7 @@ impl ForwardedReadsTask {
         applying.shutdown().await;
     }
 
-    /// Retries until a leader returns a read index for `round`. Returns `None` if all its readers have given
-    /// up.
+    /// Retries until a leader returns a read index. Returns `None` if all readers in `round` have given up.
     async fn confirm(&mut self, stream: &mut ReadIndexStream, round: &mut Vec<Waiter>) -> Option<Index> {
         loop {
             let leadership = self.leadership.borrow_and_update().clone();
@@ -123,7 +122,7 @@ impl ForwardedReadsTask {
                 return Some(index);
             }
             // Reads that arrived meanwhile can join, because the next attempt begins after them.
-            self.waiting.add_to(round);
+            self.waiting.drain_into(round);
             round.retain(|waiter| !waiter.is_closed());
             if round.is_empty() {
                 return None;
@@ -146,17 +145,16 @@ impl ForwardedReadsTask {
             vouches: true,
         };
         let mut changes = self.leadership.clone();
-        let mut client = peer.forwarding();
+        let mut client = peer.forwarding_client();
         let call = |request| async move { client.read_index(request).await };
         let response = tokio::select! {
             biased;
             response = timeout(REQUEST_TIMEOUT, stream.call(&peer, message, call)) => response.ok()?,
-            () = deposed(&mut changes, leader) => return None,
+            () = wait_until_deposed(&mut changes, leader) => return None,
         };
-        let result = response.and_then(from_read_index);
+        let result = response.and_then(decode_read_index);
         match result {
-            // Discard the index if it depends on this follower's vote, and the vote has changed.
-            Ok(Ok(index)) => index.check(voted_for(&*self.store)),
+            Ok(Ok(index)) => index.confirm_with(saved_vote(&*self.store)),
             Ok(Err(why)) => {
                 tracing::debug!(%why, "the leader did not return a read index");
                 None

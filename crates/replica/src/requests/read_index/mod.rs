@@ -6,11 +6,11 @@
 //!
 //! - The leader asks one follower for its vote ([`vote_check`]), or sends a round of heartbeats: [`barrier`].
 //! - A follower asks the leader: [`follower`]. If the two are a majority, that exchange is the confirmation
-//!   ([`two_node`], [`conditional`]). Otherwise the leader uses its barrier.
+//!   ([`two_node`], [`vote_dependent`]). Otherwise the leader uses its barrier.
 
 pub(crate) mod barrier;
-pub(crate) mod conditional;
 pub(crate) mod contact;
 pub(crate) mod follower;
 pub(crate) mod two_node;
 mod vote_check;
+pub(crate) mod vote_dependent;

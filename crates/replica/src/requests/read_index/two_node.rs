@@ -2,7 +2,7 @@
 //!
 //! Where the two are a majority, as in a cluster of three, the leader needs no round of heartbeats. It
 //! returns its commit index ([`TwoNodeReadIndex::read_index`]), and the follower then checks that its own
-//! vote is still for that leader ([`Conditional::check`]).
+//! vote is still for that leader ([`VoteDependent::confirm_with`]).
 //!
 //! Neither node had voted for another candidate at some point after the read arrived. A new leader needs the
 //! vote of one of the two, so no new leader can have committed anything before the read. No clock is
@@ -14,19 +14,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_store::{LogState, Store};
 use quorate_types::{Index, NodeId, Position};
 
-use super::conditional::Conditional;
+use super::vote_dependent::VoteDependent;
 use crate::consensus::Consensus;
 use crate::consensus::term::LeaderTerm;
 
 /// The leader term that this replica's saved vote is for. A vote is saved before it is sent.
-pub(crate) fn voted_for(store: &dyn Store) -> Option<LeaderTerm> {
+pub(crate) fn saved_vote(store: &dyn Store) -> Option<LeaderTerm> {
     store.log_state().vote.map(|vote| LeaderTerm {
         term: vote.term,
         leader: vote.node,
     })
 }
 
-/// The leader's half: returns its commit index to a follower.
+/// The leader's side of a two-node ReadIndex: returns its commit index to a follower.
 pub(crate) struct TwoNodeReadIndex {
     consensus: Consensus,
     store: Arc<dyn Store>,
@@ -46,22 +46,22 @@ impl TwoNodeReadIndex {
     }
 
     /// The read index for `follower`, or `None` if the leader must use an ordinary ReadIndex round.
-    pub(crate) async fn read_index(&self, follower: NodeId) -> Option<Conditional<Index>> {
+    pub(crate) async fn read_index(&self, follower: NodeId) -> Option<VoteDependent<Index>> {
         let last = last_of_voted_term(self.store.log_state());
         let Position { term, leader, index } =
             match last.filter(|last| self.cached_commit().contains(&(follower, *last))) {
                 Some(unchanged) => unchanged,
                 None => self.fetch_commit(follower).await?,
             };
-        Some(Conditional {
+        Some(VoteDependent {
             value: index,
-            if_follows: Some(LeaderTerm { term, leader }),
+            required_vote: Some(LeaderTerm { term, leader }),
         })
     }
 
     /// The last committed entry, if it is of this leader's term and the leader and `follower` are a majority.
     async fn fetch_commit(&self, follower: NodeId) -> Option<Position> {
-        let committed = self.consensus.committed_with(follower).await?;
+        let committed = self.consensus.commit_if_majority_with(follower).await?;
         let mut cached_commit = self.cached_commit();
         cached_commit.retain(|(node, position)| *node != follower && *position == committed);
         cached_commit.push((follower, committed));

@@ -1,7 +1,7 @@
 //! Two-node ReadIndex for the leader's own reads: it asks the nearest follower for its vote.
 //!
-//! The argument is that of [`super::two_node`], with the follower's vote sent to the leader. Which follower is
-//! asked, and for how long, affects only the latency.
+//! This is safe for the same reason as [`super::two_node`], but here the leader checks the follower's vote.
+//! Which follower is asked, and for how long, affects only the latency.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use std::time::Duration;
 use quorate_types::{Index, NodeId, Term};
 use tokio::time::Instant;
 
-use super::conditional::from_leader_term;
 use super::two_node::TwoNodeReadIndex;
+use super::vote_dependent::from_wire_vote;
 use crate::consensus::Consensus;
 use crate::consensus::transport::call_stream::CallStream;
 use crate::consensus::transport::wire;
 
-/// A response is overdue after two round trips and this.
+/// A response is overdue after two round trips plus this margin.
 const OVERDUE_MARGIN: Duration = Duration::from_millis(1);
 
 /// Asks one follower at a time, over a stream that stays open.
@@ -40,13 +40,16 @@ impl VoteCheck {
 
     /// The follower to ask, and the time after which its response is overdue. One that has failed to confirm
     /// is left out until it responds to a liveness probe, so a frozen follower is asked only once.
-    pub(super) fn nearest(&self) -> Option<(NodeId, Duration)> {
+    pub(super) fn nearest_follower(&self) -> Option<(NodeId, Duration)> {
         let peer_table = &self.consensus.peer_table;
         let usable = |follower: NodeId| {
             let peer = peer_table.peer(follower);
-            let echo = peer_table.last_echo(follower, peer.linked?)?;
-            let is_back = self.unconfirmed.get(&follower).is_none_or(|asked| echo > *asked);
-            is_back.then_some((peer.round_trip?, follower))
+            let responded = peer_table.last_response(follower, peer.connected_boot?)?;
+            let is_usable = self
+                .unconfirmed
+                .get(&follower)
+                .is_none_or(|asked| responded > *asked);
+            is_usable.then_some((peer.round_trip?, follower))
         };
         let partners = self.consensus.majority_partners().into_iter();
         let (round_trip, follower) = partners.filter_map(usable).min()?;
@@ -57,13 +60,13 @@ impl VoteCheck {
     pub(super) async fn confirm(&mut self, follower: NodeId) -> Option<(Term, Index)> {
         self.unconfirmed.insert(follower, Instant::now());
         let index = self.two_node.read_index(follower).await?;
-        let leader_term = index.if_follows?;
+        let leader_term = index.required_vote?;
         let peer = self.consensus.peers.get(&self.consensus.member(follower)?).ok()?;
-        let mut client = peer.urgent();
+        let mut client = peer.priority_client();
         let call = |request| async move { client.saved_vote(request).await };
         let vote = self.stream.call(&peer, wire::Blank {}, call).await.ok()?;
-        quorate_types::sabotage!(ReportedVoteIgnored => return Some((leader_term.term, index.value)););
-        let index = index.check(Some(from_leader_term(vote)))?;
+        quorate_types::planted_bug!(ReportedVoteIgnored => return Some((leader_term.term, index.value)););
+        let index = index.confirm_with(Some(from_wire_vote(vote)))?;
         self.unconfirmed.remove(&follower);
         Some((leader_term.term, index))
     }

@@ -3,7 +3,7 @@
 //! Every replica samples the revision, so that a new leader does not start the retention period again. Only
 //! the leader proposes a compaction.
 
-mod rule;
+mod compactor;
 
 use std::future::Future;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::base::config::AutoCompaction;
 use crate::base::leadership::Leadership;
 use crate::requests::proposer::Proposer;
 use crate::state::applied::AppliedState;
-use rule::Rule;
+use compactor::Compactor;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -34,25 +34,24 @@ pub(crate) trait History: Send + Sync {
 
 /// Samples the revision until `stop`, and compacts while this replica leads.
 pub(crate) async fn run(setting: AutoCompaction, history: impl History, stop: CancellationToken) {
-    let mut rule = Rule::new(setting, history.revision());
-    let mut ticks = interval_at(Instant::now() + rule.interval(), rule.interval());
+    let mut compactor = Compactor::new(setting, history.revision());
+    let mut ticks = interval_at(Instant::now() + compactor.interval(), compactor.interval());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = stop.cancelled() => return,
         }
-        // The rule records the sample, and returns the revision to compact to if a compaction is due.
-        let Some(target) = rule.sample(history.revision(), history.is_leader()) else {
+        let Some(target) = compactor.sample(history.revision(), history.is_leader()) else {
             continue;
         };
         if target <= history.compacted() {
-            rule.compacted(target);
+            compactor.record_compaction(target);
             continue;
         }
         tokio::select! {
             is_compacted = history.compact(target) => if is_compacted {
-                rule.compacted(target);
+                compactor.record_compaction(target);
             },
             () = stop.cancelled() => return,
         }

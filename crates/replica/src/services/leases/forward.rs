@@ -21,10 +21,10 @@ use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::call_stream::CallStream;
 use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
-use crate::requests::batcher::{BatchQueue, Batches, batch_queue};
-use crate::requests::read_index::conditional::Conditional;
-use crate::requests::read_index::two_node::voted_for;
-use crate::requests::routing::{connection_to, deadline_error, deposed};
+use crate::requests::batcher::{BatchQueue, BatchReceiver, batch_queue};
+use crate::requests::read_index::two_node::saved_vote;
+use crate::requests::read_index::vote_dependent::VoteDependent;
+use crate::requests::routing::{connection_to, deadline_error, wait_until_deposed};
 
 /// A request to the leader is retried after this time, unless its callers have given up.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,13 +40,13 @@ struct Queued {
 }
 
 #[derive(Clone)]
-pub(crate) struct ForwardedLeases {
+pub(crate) struct LeaseForwarder {
     waiting: BatchQueue<Queued>,
     permits: Arc<Semaphore>,
     leadership: watch::Receiver<Leadership>,
 }
 
-pub(crate) struct ForwardedLeasesTask {
+pub(crate) struct LeaseForwarderTask {
     pub(crate) me: NodeId,
     pub(crate) service: KvLeaseService,
     pub(crate) peers: Arc<Peers>,
@@ -54,11 +54,11 @@ pub(crate) struct ForwardedLeasesTask {
     store: Arc<dyn Store>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    waiting: Batches<Queued>,
+    waiting: BatchReceiver<Queued>,
     stream: CallStream<wire::AskLeasesRequest, wire::AskLeasesResponse>,
 }
 
-impl ForwardedLeases {
+impl LeaseForwarder {
     pub(crate) fn new(
         me: NodeId,
         service: KvLeaseService,
@@ -66,14 +66,14 @@ impl ForwardedLeases {
         store: Arc<dyn Store>,
         members: watch::Receiver<Vec<Member>>,
         leadership: watch::Receiver<Leadership>,
-    ) -> (Self, ForwardedLeasesTask) {
+    ) -> (Self, LeaseForwarderTask) {
         let (waiting, batch_queue) = batch_queue(LEASE_REQUESTS_MAX, OVERLOADED);
         let leases = Self {
             waiting,
             permits: Arc::new(Semaphore::new(LEASE_REQUESTS_MAX)),
             leadership: leadership.clone(),
         };
-        let task = ForwardedLeasesTask {
+        let task = LeaseForwarderTask {
             me,
             service,
             peers,
@@ -96,7 +96,7 @@ impl ForwardedLeases {
         let _permit = self.permits.try_acquire().map_err(full)?;
         let (sender, receiver) = oneshot::channel();
         let queued = Queued { request, sender };
-        self.waiting.join(queued)?;
+        self.waiting.push(queued)?;
         match timeout_at(deadline, receiver).await {
             Ok(Ok(time)) => Ok(time),
             Ok(Err(_)) => Err(Unavailable::Stopped),
@@ -105,7 +105,7 @@ impl ForwardedLeases {
     }
 }
 
-impl ForwardedLeasesTask {
+impl LeaseForwarderTask {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut batch = Vec::new();
         loop {
@@ -115,7 +115,7 @@ impl ForwardedLeasesTask {
                     () = stop.cancelled() => return,
                 };
             } else {
-                self.waiting.add_to(&mut batch);
+                self.waiting.drain_into(&mut batch);
             }
             batch.retain(|waiting| !waiting.sender.is_closed());
             tokio::select! {
@@ -170,27 +170,27 @@ impl ForwardedLeasesTask {
                 .service
                 .call(&requests, Instant::now() + REQUEST_TIMEOUT)
                 .await;
-            let confirmed = |value| Conditional {
+            let confirmed = |value| VoteDependent {
                 value,
-                if_follows: None,
+                required_vote: None,
             };
             Ok(result.map(confirmed))
         } else {
             let (_, peer) = connection_to(leader, &self.members.borrow(), &self.peers)?;
-            let message = convert::to_requests(&requests, REQUEST_TIMEOUT);
+            let message = convert::encode_requests(&requests, REQUEST_TIMEOUT);
             let mut changes = self.leadership.clone();
-            let mut client = peer.forwarding();
+            let mut client = peer.forwarding_client();
             let call = |request| async move { client.ask_leases(request).await };
             let response = tokio::select! {
                 biased;
                 response = timeout(REQUEST_TIMEOUT, self.stream.call(&peer, message, call)) => response.ok()?,
-                () = deposed(&mut changes, leader) => return None,
+                () = wait_until_deposed(&mut changes, leader) => return None,
             };
-            response.and_then(convert::from_statuses)
+            response.and_then(convert::decode_statuses)
         };
         match result {
             Ok(Ok(conditional)) if conditional.value.len() == count => {
-                conditional.check(voted_for(&*self.store))
+                conditional.confirm_with(saved_vote(&*self.store))
             }
             Ok(Ok(_)) => {
                 tracing::warn!("the leader returned the wrong number of lease results");

@@ -5,9 +5,9 @@
 //! The new leader subtracts that idle time from each lease that it has not renewed itself.
 //!
 //! This never ends a lease early. A leader renews only after it has committed an entry, so the log shows that
-//! no other leader renewed anything between the two terms. Idle time counts only up to a leader's last read
-//! barrier (ReadIndex round), so it includes no time after the leader was replaced or lost its majority. If
-//! the previous leader has crashed, is unreachable or runs an older release, leases keep their full TTL.
+//! no other leader renewed anything between the two terms. Idle time counts only up to a leader's last
+//! ReadIndex round, so it includes no time after the leader was replaced or lost its majority. If the
+//! previous leader has crashed, is unreachable or runs an older version, leases keep their full TTL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,60 +19,60 @@ use tonic::Code;
 
 use super::lease_messages as convert;
 use super::lessor::Lessor;
-use super::timers::Idle;
-use crate::consensus::term::{LeaderTerm, Succession};
+use super::timers::IdleLease;
+use crate::consensus::term::{LeaderTerm, LeaderTermChange};
 use crate::consensus::transport::wire;
 use crate::services::context::JobContext;
-use crate::state::applied::blocking;
+use crate::state::applied::run_blocking;
 
 /// The interval between leadership confirmations. Time after the last one is not counted as idle time.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Takes over the previous leader's idle times, and counts idle time for the next leader, until `end`.
-pub(crate) async fn run(context: JobContext, lessor: Arc<Lessor>, term: Term, end: CancellationToken) {
+/// Takes over the previous leader's idle times, and counts idle time for the next leader, during one term.
+pub(crate) async fn run(context: JobContext, lessor: Arc<Lessor>, term: Term, term_ended: CancellationToken) {
     let both = async {
         tokio::join!(
-            inherit(&context, &lessor, term),
-            reconfirm(&context, &lessor, term)
+            inherit_idle_times(&context, &lessor, term),
+            keep_confirming_leadership(&context, &lessor, term)
         )
     };
     tokio::select! {
         _ = both => {}
-        () = end.cancelled() => {}
+        () = term_ended.cancelled() => {}
     }
 }
 
 /// Periodically confirms leadership with a read barrier, until all inherited leases have been renewed.
-async fn reconfirm(context: &JobContext, lessor: &Lessor, term: Term) {
+async fn keep_confirming_leadership(context: &JobContext, lessor: &Lessor, term: Term) {
     loop {
         sleep(CONFIRM_INTERVAL).await;
-        if !lessor.awaits_renewals() {
+        if !lessor.has_unrenewed_leases() {
             return;
         }
         let began = Instant::now();
-        let passed = context.barrier.wait(began + CALL_TIMEOUT).await;
+        let passed = context.read_barrier.wait(began + CALL_TIMEOUT).await;
         if passed.is_ok_and(|confirmed| confirmed.term == term) {
-            lessor.confirmed(began);
+            lessor.record_confirmed_leadership(began);
         }
     }
 }
 
-async fn inherit(context: &JobContext, lessor: &Lessor, term: Term) {
+async fn inherit_idle_times(context: &JobContext, lessor: &Lessor, term: Term) {
     let own_term = LeaderTerm {
         term,
         leader: context.me,
     };
     // The last leader change in the log. It names the previous leader if it led to this term.
-    let succession = *context.succession.borrow();
-    let Some(Succession { previous, .. }) = succession.filter(|succession| succession.next == own_term)
+    let last_term_change = *context.last_term_change.borrow();
+    let Some(LeaderTermChange { previous, .. }) = last_term_change.filter(|change| change.next == own_term)
     else {
         return;
     };
-    while lessor.awaits_renewals() {
-        if let Some(idle) = fetch(context, lessor, previous).await {
-            blocking(|| lessor.inherit(&idle));
+    while lessor.has_unrenewed_leases() {
+        if let Some(idle) = fetch_idle_leases(context, lessor, previous).await {
+            run_blocking(|| lessor.subtract_idle_times(&idle));
             return;
         }
         sleep(RETRY_PAUSE).await;
@@ -80,9 +80,13 @@ async fn inherit(context: &JobContext, lessor: &Lessor, term: Term) {
 }
 
 /// Asks the previous leader once for its idle leases. Returns `None` if the caller should try again.
-async fn fetch(context: &JobContext, lessor: &Lessor, previous: LeaderTerm) -> Option<Vec<Idle>> {
+async fn fetch_idle_leases(
+    context: &JobContext,
+    lessor: &Lessor,
+    previous: LeaderTerm,
+) -> Option<Vec<IdleLease>> {
     if previous.leader == context.me {
-        return lessor.idle_in(previous.term);
+        return lessor.idle_leases_in(previous.term);
     }
     let member = {
         let members = context.members.borrow();
@@ -95,12 +99,12 @@ async fn fetch(context: &JobContext, lessor: &Lessor, previous: LeaderTerm) -> O
         return Some(Vec::new());
     };
     let peer = context.peers.get(&member).ok()?;
-    let mut client = peer.forwarding();
+    let mut client = peer.forwarding_client();
     let request = peer.request(wire::IdleLeasesRequest {
         term: previous.term.0,
     });
     match timeout(CALL_TIMEOUT, client.idle_leases(request)).await.ok()? {
-        Ok(response) => Some(convert::from_idle(response.into_inner())),
+        Ok(response) => Some(convert::decode_idle_leases(response.into_inner())),
         Err(status) if status.code() == Code::Unimplemented => Some(Vec::new()),
         Err(status) => {
             tracing::debug!(%status, "could not get the lease timers of the previous leader");

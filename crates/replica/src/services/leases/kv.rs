@@ -17,11 +17,11 @@ use crate::state::applied::AppliedState;
 pub(crate) struct KvLeaseService {
     pub(crate) barrier: ReadBarrier,
     pub(crate) applied_state: AppliedState,
-    pub(crate) leases: Arc<Lessor>,
+    pub(crate) lessor: Arc<Lessor>,
 }
 
 impl KvLeaseService {
-    /// Waits for a read barrier (a ReadIndex round), and then serves `requests` in order.
+    /// Waits for a ReadIndex round, and then serves `requests` in order.
     pub(crate) async fn call(
         &self,
         requests: &[LeaseRequest],
@@ -33,16 +33,15 @@ impl KvLeaseService {
     }
 
     /// Serves requests that arrived at `arrived`. The caller must have confirmed this replica's leadership
-    /// since then, and waited for the commit index to be applied. `via` is the follower that forwarded them.
+    /// since then, and waited for the commit index to be applied.
     pub(crate) fn serve_confirmed(
         &self,
         requests: &[LeaseRequest],
-        via: Option<NodeId>,
+        forwarded_by: Option<NodeId>,
         arrived: Instant,
     ) -> Result<Vec<LeaseStatus>, Unavailable> {
-        let statuses =
-            self.leases
-                .serve_confirmed(&self.applied_state.image().kv_leases(), requests, via, arrived);
+        let (lessor, leases) = (&self.lessor, self.applied_state.image().kv_leases());
+        let statuses = lessor.serve_confirmed(&leases, requests, forwarded_by, arrived);
         // This replica has not started its lease timers yet, or no longer leads.
         statuses.ok_or(Unavailable::NotLeader {
             term: Term(0),

@@ -1,9 +1,8 @@
 //! Converts lease requests and their results to and from the peer protocol.
 //!
 //! Wire names: a `LeaseQuestion` is a request, `LeaseSaid` is its status, `patience_ms` is the timeout, and
-//! `KeeperNews` is a report about the connection of the lease's holder. A `Conditional` response is valid
-//! only if the follower's vote is still for the leader term `if_follows`; `vouches` says that the follower
-//! checks this.
+//! `KeeperNews` is a report about the connection of the lease's holder. `vouches` says that the follower
+//! checks that its vote is still `if_follows`.
 
 use std::time::Duration;
 
@@ -14,23 +13,23 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::request::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
-use super::timers::{Idle, Leased};
+use super::timers::{IdleLease, LeaseKey};
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::convert::required;
 use crate::consensus::transport::wire;
-use crate::requests::messages::{from_unavailable, to_timeout_ms, to_unavailable};
-use crate::requests::read_index::conditional::{Conditional, from_leader_term, to_condition};
+use crate::requests::messages::{decode_unavailable, encode_unavailable, to_timeout_ms};
+use crate::requests::read_index::vote_dependent::{VoteDependent, encode_required_vote, from_wire_vote};
 
 pub(crate) const REQUESTS_PER_CALL_MAX: usize = 8_192;
 /// The most leases whose idle time a leader reports to its successor. Any others get a full TTL again.
 const IDLE_LEASES_MAX: usize = 400_000;
 
-pub(crate) fn to_requests(requests: &[LeaseRequest], timeout: Duration) -> wire::AskLeasesRequest {
+pub(crate) fn encode_requests(requests: &[LeaseRequest], timeout: Duration) -> wire::AskLeasesRequest {
     let to_wire = |lease_request: &LeaseRequest| wire::LeaseQuestion {
         lease: lease_request.lease,
         renew: lease_request.action == LeaseAction::Renew,
         connection: lease_request.connection,
-        news: to_report(lease_request.action),
+        news: encode_holder_event(lease_request.action),
     };
     wire::AskLeasesRequest {
         questions: requests.iter().map(to_wire).collect(),
@@ -39,7 +38,7 @@ pub(crate) fn to_requests(requests: &[LeaseRequest], timeout: Duration) -> wire:
     }
 }
 
-pub(crate) fn from_requests(request: wire::AskLeasesRequest) -> Result<Vec<LeaseRequest>, Status> {
+pub(crate) fn decode_requests(request: wire::AskLeasesRequest) -> Result<Vec<LeaseRequest>, Status> {
     if request.questions.len() > REQUESTS_PER_CALL_MAX {
         return Err(Status::invalid_argument(format!(
             "a call may carry at most {REQUESTS_PER_CALL_MAX} lease requests"
@@ -50,13 +49,13 @@ pub(crate) fn from_requests(request: wire::AskLeasesRequest) -> Result<Vec<Lease
         connection: lease_request.connection,
         action: match lease_request.renew {
             true => LeaseAction::Renew,
-            false => from_report(lease_request.news),
+            false => decode_holder_event(lease_request.news),
         },
     };
     Ok(request.questions.into_iter().map(from_wire).collect())
 }
 
-fn to_report(action: LeaseAction) -> Option<wire::KeeperNews> {
+fn encode_holder_event(action: LeaseAction) -> Option<wire::KeeperNews> {
     use wire::keeper_news::What;
     let (what, at, host) = match action {
         LeaseAction::TimeToLive | LeaseAction::Renew => return None,
@@ -71,8 +70,8 @@ fn to_report(action: LeaseAction) -> Option<wire::KeeperNews> {
     })
 }
 
-/// A kind of report that only a later release knows is treated as a TTL query, which is harmless.
-fn from_report(news: Option<wire::KeeperNews>) -> LeaseAction {
+/// A kind of report that only a newer version knows is treated as a TTL query, which is harmless.
+fn decode_holder_event(news: Option<wire::KeeperNews>) -> LeaseAction {
     use wire::keeper_news::What;
     let Some(wire::KeeperNews { what, ago_ms, host }) = news else {
         return LeaseAction::TimeToLive;
@@ -88,8 +87,8 @@ fn from_report(news: Option<wire::KeeperNews>) -> LeaseAction {
     }
 }
 
-pub(crate) fn to_statuses(
-    response: Result<Conditional<Vec<LeaseStatus>>, Unavailable>,
+pub(crate) fn encode_statuses(
+    response: Result<VoteDependent<Vec<LeaseStatus>>, Unavailable>,
 ) -> wire::AskLeasesResponse {
     use wire::ask_leases_response::Result as Wire;
     use wire::lease_said::Said;
@@ -103,22 +102,22 @@ pub(crate) fn to_statuses(
             }),
         }),
     };
-    let if_follows = to_condition(&response);
+    let required_vote = encode_required_vote(&response);
     let result = match response {
-        Ok(Conditional { value, .. }) => Wire::Said(wire::LeasesSaid {
+        Ok(VoteDependent { value, .. }) => Wire::Said(wire::LeasesSaid {
             said: value.into_iter().map(encode).collect(),
         }),
-        Err(unavailable) => Wire::Unavailable(to_unavailable(&unavailable)),
+        Err(unavailable) => Wire::Unavailable(encode_unavailable(&unavailable)),
     };
     wire::AskLeasesResponse {
         result: Some(result),
-        if_follows,
+        if_follows: required_vote,
     }
 }
 
-pub(crate) fn from_statuses(
+pub(crate) fn decode_statuses(
     response: wire::AskLeasesResponse,
-) -> Result<Result<Conditional<Vec<LeaseStatus>>, Unavailable>, Status> {
+) -> Result<Result<VoteDependent<Vec<LeaseStatus>>, Unavailable>, Status> {
     use wire::ask_leases_response::Result as Wire;
     use wire::lease_said::Said;
     let decode = |status: wire::LeaseSaid| {
@@ -132,25 +131,25 @@ pub(crate) fn from_statuses(
         })
     };
     Ok(match required(response.result, "result")? {
-        Wire::Said(statuses) => Ok(Conditional {
+        Wire::Said(statuses) => Ok(VoteDependent {
             value: statuses
                 .said
                 .into_iter()
                 .map(decode)
                 .collect::<Result<_, Status>>()?,
-            if_follows: response.if_follows.map(from_leader_term),
+            required_vote: response.if_follows.map(from_wire_vote),
         }),
-        Wire::Unavailable(unavailable) => Err(from_unavailable(unavailable)?),
+        Wire::Unavailable(unavailable) => Err(decode_unavailable(unavailable)?),
     })
 }
 
 /// Encodes how long each lease has gone without renewal, which an old leader reports to its successor.
-pub(crate) fn to_idle(idle: &[Idle]) -> wire::IdleLeasesResponse {
+pub(crate) fn encode_idle_leases(idle: &[IdleLease]) -> wire::IdleLeasesResponse {
     use wire::idle_lease::Id;
-    let to_wire = |(lease, idle): &Idle| {
+    let to_wire = |(lease, idle): &IdleLease| {
         let (id, granted) = match *lease {
-            Leased::Session(session) => (Id::Session(session.0), 0),
-            Leased::Kv(grant) => (Id::Lease(grant.lease), grant.granted.0),
+            LeaseKey::Session(session) => (Id::Session(session.0), 0),
+            LeaseKey::Kv(grant) => (Id::Lease(grant.lease), grant.granted.0),
         };
         wire::IdleLease {
             id: Some(id),
@@ -163,13 +162,13 @@ pub(crate) fn to_idle(idle: &[Idle]) -> wire::IdleLeasesResponse {
     }
 }
 
-/// Skips kinds of leases that only a later release knows.
-pub(crate) fn from_idle(response: wire::IdleLeasesResponse) -> Vec<Idle> {
+/// Skips kinds of leases that only a newer version knows.
+pub(crate) fn decode_idle_leases(response: wire::IdleLeasesResponse) -> Vec<IdleLease> {
     use wire::idle_lease::Id;
     let from_wire = |idle: wire::IdleLease| {
         let lease = match idle.id? {
-            Id::Session(session) => Leased::Session(LeaseId(session)),
-            Id::Lease(lease) => Leased::Kv(KvGrant {
+            Id::Session(session) => LeaseKey::Session(LeaseId(session)),
+            Id::Lease(lease) => LeaseKey::Kv(KvGrant {
                 lease,
                 granted: Revision(idle.granted),
             }),
@@ -212,9 +211,11 @@ mod tests {
                 term: Term(4),
                 leader: NodeId(3),
             };
-            for if_follows in [None, Some(leader_term)] {
-                let response = response.clone().map(|value| Conditional { value, if_follows });
-                let read = from_statuses(to_statuses(response.clone())).expect(name);
+            for required_vote in [None, Some(leader_term)] {
+                let response = response
+                    .clone()
+                    .map(|value| VoteDependent { value, required_vote });
+                let read = decode_statuses(encode_statuses(response.clone())).expect(name);
                 assert_eq!(read, response, "{name}");
             }
         }
@@ -237,27 +238,27 @@ mod tests {
             connection,
             action,
         });
-        let call = to_requests(&requests, Duration::from_secs(1));
+        let call = encode_requests(&requests, Duration::from_secs(1));
         assert_eq!(call.patience_ms, 1_000);
-        assert_eq!(from_requests(call).expect("decodes"), requests);
+        assert_eq!(decode_requests(call).expect("decodes"), requests);
         let call = |count| wire::AskLeasesRequest {
             questions: vec![wire::LeaseQuestion::default(); count],
             ..wire::AskLeasesRequest::default()
         };
-        assert!(from_requests(call(REQUESTS_PER_CALL_MAX)).is_ok());
-        assert!(from_requests(call(REQUESTS_PER_CALL_MAX + 1)).is_err());
+        assert!(decode_requests(call(REQUESTS_PER_CALL_MAX)).is_ok());
+        assert!(decode_requests(call(REQUESTS_PER_CALL_MAX + 1)).is_err());
     }
 
     #[test]
     fn idle_leases_round_trip_and_fit_in_a_message() {
         let longest = Duration::from_millis(u64::MAX);
-        let widest = Leased::Kv(KvGrant {
+        let widest = LeaseKey::Kv(KvGrant {
             lease: i64::MIN,
             granted: Revision(u64::MAX),
         });
-        let idle = [(Leased::Session(LeaseId(0)), Duration::ZERO), (widest, longest)];
-        assert_eq!(from_idle(to_idle(&idle)), idle);
-        let too_many = to_idle(&vec![(widest, longest); IDLE_LEASES_MAX * 2]);
+        let idle = [(LeaseKey::Session(LeaseId(0)), Duration::ZERO), (widest, longest)];
+        assert_eq!(decode_idle_leases(encode_idle_leases(&idle)), idle);
+        let too_many = encode_idle_leases(&vec![(widest, longest); IDLE_LEASES_MAX * 2]);
         assert!(prost::Message::encoded_len(&too_many) <= quorate_types::limits::PEER_MESSAGE_BYTES_MAX);
     }
 
@@ -272,19 +273,19 @@ mod tests {
             questions: vec![lease_request],
             ..wire::AskLeasesRequest::default()
         };
-        let read = from_requests(call).expect("decodes");
+        let read = decode_requests(call).expect("decodes");
         assert_eq!(read[0].action, LeaseAction::TimeToLive);
     }
 
     #[test]
     fn incomplete_responses_are_rejected() {
         use wire::ask_leases_response::Result as Wire;
-        assert!(from_statuses(wire::AskLeasesResponse::default()).is_err());
+        assert!(decode_statuses(wire::AskLeasesResponse::default()).is_err());
         let said = vec![wire::LeaseSaid::default()];
         let response = wire::AskLeasesResponse {
             result: Some(Wire::Said(wire::LeasesSaid { said })),
             if_follows: None,
         };
-        assert!(from_statuses(response).is_err());
+        assert!(decode_statuses(response).is_err());
     }
 }

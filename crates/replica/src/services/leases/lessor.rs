@@ -1,8 +1,8 @@
 //! Runs the timers of sessions and etcd leases on the leader, and proposes their expiry.
 //!
-//! Renewals never enter the log. A renewal is acknowledged only after a read barrier (ReadIndex) that began
-//! after it arrived, so a deposed leader cannot renew a lease that its successor expires. It is never
-//! acknowledged once the expiry has been proposed.
+//! Renewals never enter the log. A renewal is acknowledged only after a ReadIndex round that began after it
+//! arrived, so a deposed leader cannot renew a lease that its successor expires. It is never acknowledged
+//! once the expiry has been proposed.
 //!
 //! After applying its first entry, a new leader starts every timer at the full TTL plus jitter, so that
 //! sessions do not all expire at once. It then subtracts the idle time that the previous leader reports
@@ -11,9 +11,9 @@
 //!
 //! If an orphan grace period is set, an etcd lease whose holder's connection broke (an *orphan*) expires
 //! after that period, unless the holder returns ([`super::orphans`]). The period begins no earlier than this
-//! leader's term. With that setting, a lease whose holder may be stuck at a silent (unresponsive) replica
-//! also gets [`SILENT_REPLICA_EXTENSION`]. A *fenced* lease is never shortened or extended, because a proxy
-//! kills its holder just before the exact TTL ends.
+//! leader's term. With that setting, a lease whose holder may be stuck at an unresponsive replica also gets
+//! [`UNRESPONSIVE_REPLICA_EXTENSION`]. A *fenced* lease is never shortened or extended, because a proxy kills
+//! its holder just before the exact TTL ends.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use std::time::Duration;
 use quorate_coordinator::{CoordinatorCommand, Lease, LeaseId, Resource, ResourceChange};
 use quorate_host::entropy;
 use quorate_kv::{KvCommand, KvGrant, KvLease, KvLeaseEvent, KvLeases};
-use quorate_machine::{Command, Image};
+use quorate_machine::{Command, StateImage};
 use quorate_types::limits::SESSION_RESUME_DELAY_MS_MAX;
 use quorate_types::{NodeId, Revision, Term};
 use tokio::sync::Notify;
@@ -29,14 +29,14 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::fenced::is_fenced;
-use super::orphan_guard::OrphanGuard;
+use super::orphan_timers::OrphanTimers;
 use super::request::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
-use super::timers::{Idle, LeaseTimers, Leased};
+use super::timers::{IdleLease, LeaseKey, LeaseTimers};
 use crate::base::metrics::OrphanCounters;
 use crate::base::unavailable::Unavailable;
 use crate::services::context::JobContext;
-use crate::state::applied::blocking;
-use crate::state::watch::Cancelled;
+use crate::state::applied::run_blocking;
+use crate::state::watch::WatchCancelled;
 
 /// The limit on leases that one command expires. Any others follow in the next command.
 const EXPIRIES_PER_COMMAND: usize = 1_024;
@@ -45,23 +45,23 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// After a leader change, each lease gets up to this fraction of its TTL as jitter.
 const JITTER: f64 = 0.1;
 /// After a leader change, no session expires during the reconnect period, because a late worker is more
-/// likely overloaded than dead. The period is [`resume_within`] times this factor, and restarts whenever a
-/// session resumes. (Without the restart, a test on two overloaded cores, where resuming took 23 s, lost 684
-/// of 10,000 sessions.)
+/// likely overloaded than dead. The period is [`session_resume_time`] times this factor, and restarts
+/// whenever a session resumes. (Without the restart, a test on two overloaded cores, where resuming took 23
+/// s, lost 684 of 10,000 sessions.)
 const RECONNECT_FACTOR: u32 = 3;
 /// However often leaders change and other sessions return, a session lasts at most this much longer than its
 /// TTL and one reconnect period.
 const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(60);
-/// Added to the TTL of a lease that is renewed through a silent replica. With common settings a gRPC client
-/// needs up to this long to give up on a connection: it pings after 10 s and waits 20 s.
-const SILENT_REPLICA_EXTENSION: Duration = Duration::from_secs(30);
+/// Added to the TTL of a lease that is renewed through an unresponsive replica. With common settings a gRPC
+/// client needs up to this long to give up on a connection: it pings after 10 s and waits 20 s.
+const UNRESPONSIVE_REPLICA_EXTENSION: Duration = Duration::from_secs(30);
 /// When an orphaned lease is revoked, the log line reports its number of keys, counted up to this limit.
 const KEYS_COUNTED_MAX: usize = 1_000;
 /// The number of sessions per second that a new leader can resume beside its other work, on two shared cores.
 const RESUMED_PER_S: u64 = 5_000;
 
 /// The time within which this many sessions should resume after a leader change.
-pub(crate) fn resume_within(sessions: u64) -> Duration {
+pub(crate) fn session_resume_time(sessions: u64) -> Duration {
     let returning_ms = sessions * 1_000 / RESUMED_PER_S;
     Duration::from_millis(returning_ms.min(SESSION_RESUME_DELAY_MS_MAX) + returning_ms)
 }
@@ -70,10 +70,10 @@ pub(crate) fn resume_within(sessions: u64) -> Duration {
 #[derive(Debug)]
 pub(crate) struct Lessor {
     started: Instant,
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<TermTimers>>,
     /// The last term that this replica led, and the leases that were not renewed in it. Locked after
     /// `running`.
-    last_term: Mutex<Option<(Term, Vec<Idle>)>>,
+    last_term: Mutex<Option<(Term, Vec<IdleLease>)>>,
     /// An etcd lease expires this long after its holder's connection broke. With `None`, connections are
     /// ignored.
     orphan_grace: Option<Duration>,
@@ -83,56 +83,55 @@ pub(crate) struct Lessor {
 }
 
 #[derive(Debug)]
-struct Running {
+struct TermTimers {
     term: Term,
     /// When the timers started. `None` if they restarted within this term, which may have lost renewals.
     first_started: Option<Duration>,
     /// The latest time at which this replica is known to have led with a majority.
-    confirmed: Duration,
+    confirmed_at: Duration,
     timers: LeaseTimers,
     resume_time: Duration,
     /// The end of the reconnect period. See [`RECONNECT_FACTOR`].
     reconnecting_until: Duration,
     /// Shortens the leases whose holder's connection broke. `None` if no orphan grace period is set.
-    guard: Option<OrphanGuard>,
-    /// The etcd leases that have timers.
-    known: KvLeases,
+    orphans: Option<OrphanTimers>,
+    timed_leases: KvLeases,
 }
 
-impl Running {
+impl TermTimers {
     /// Starts timers for new leases, and stops those of leases that have ended.
     fn sync_leases(&mut self, leases: &KvLeases, now: Duration) {
         // Ignore a caller that arrives late with an older state.
-        if leases.revision() <= self.known.revision() {
+        if leases.revision() <= self.timed_leases.revision() {
             return;
         }
-        for change in leases.events_since(&self.known) {
+        for change in leases.events_since(&self.timed_leases) {
             match change {
-                KvLeaseEvent::Granted(lease) => self.timers.start(Leased::Kv(lease.grant), ttl(lease), now),
+                KvLeaseEvent::Granted(lease) => self.timers.start(LeaseKey::Kv(lease.grant), ttl(lease), now),
                 KvLeaseEvent::Ended(grant) => {
-                    self.timers.stop(Leased::Kv(grant));
-                    if let Some(guard) = &mut self.guard {
-                        guard.on_lease_ended(grant);
+                    self.timers.stop(LeaseKey::Kv(grant));
+                    if let Some(orphans) = &mut self.orphans {
+                        orphans.on_lease_ended(grant);
                     }
                 }
             }
         }
-        self.known = leases.clone();
+        self.timed_leases = leases.clone();
     }
 
     /// The time to which a due lease is extended, because its holder may be unable to renew it.
-    fn extended_until(&self, lease: Leased, silent: &[NodeId]) -> Option<Duration> {
+    fn extended_expiry(&self, lease: LeaseKey, unresponsive: &[NodeId]) -> Option<Duration> {
         match lease {
-            Leased::Session(_) => {
+            LeaseKey::Session(_) => {
                 let latest =
                     self.timers.ttl_ends(lease)? + self.resume_time * RECONNECT_FACTOR + RECONNECT_WAIT_MAX;
                 Some(self.reconnecting_until.min(latest))
             }
-            Leased::Kv(grant) if is_fenced(grant.lease) => None,
-            Leased::Kv(grant) => {
-                let is_orphan = self.guard.as_ref()?.is_orphan(grant);
-                let ttl_ends = self.timers.ttl_ends_via(lease, silent)?;
-                (!is_orphan).then_some(ttl_ends + SILENT_REPLICA_EXTENSION)
+            LeaseKey::Kv(grant) if is_fenced(grant.lease) => None,
+            LeaseKey::Kv(grant) => {
+                let is_orphan = self.orphans.as_ref()?.is_orphan(grant);
+                let ttl_ends = self.timers.ttl_ends_via(lease, unresponsive)?;
+                (!is_orphan).then_some(ttl_ends + UNRESPONSIVE_REPLICA_EXTENSION)
             }
         }
     }
@@ -141,34 +140,34 @@ impl Running {
     fn serve(
         &mut self,
         request: LeaseRequest,
-        via: Option<NodeId>,
+        forwarded_by: Option<NodeId>,
         arrived: Duration,
         now: Duration,
         restored: &mut usize,
     ) -> LeaseStatus {
         if let LeaseAction::HolderReconnected { at, host } = request.action {
-            if let Some(guard) = &mut self.guard {
-                *restored += guard.on_reconnected(&mut self.timers, host, at);
+            if let Some(orphans) = &mut self.orphans {
+                *restored += orphans.on_reconnected(&mut self.timers, host, at);
             }
             return LeaseStatus::Absent;
         }
-        let Some(lease) = self.known.get(request.lease) else {
+        let Some(lease) = self.timed_leases.get(request.lease) else {
             return LeaseStatus::Absent;
         };
-        let timer = Leased::Kv(lease.grant);
-        match self.guard.as_mut().filter(|_| !is_fenced(request.lease)) {
-            Some(guard) => {
-                *restored += guard.apply(&mut self.timers, lease.grant, request, arrived);
+        let timer = LeaseKey::Kv(lease.grant);
+        match self.orphans.as_mut().filter(|_| !is_fenced(request.lease)) {
+            Some(orphans) => {
+                *restored += orphans.apply(&mut self.timers, lease.grant, request, arrived);
             }
             None if request.action == LeaseAction::Renew => {
                 self.timers.renew(timer, arrived);
             }
             None => {}
         }
-        if let (LeaseAction::Renew, Some(follower)) = (request.action, via) {
+        if let (LeaseAction::Renew, Some(follower)) = (request.action, forwarded_by) {
             self.timers.renewed_via(timer, follower);
         }
-        match self.timers.left(timer, now) {
+        match self.timers.time_left(timer, now) {
             None => LeaseStatus::Expiring,
             Some(left) => LeaseStatus::Alive(KvLeaseTime {
                 ttl_s: lease.ttl_s,
@@ -194,11 +193,11 @@ impl Lessor {
         }
     }
 
-    fn running(&self) -> MutexGuard<'_, Option<Running>> {
+    fn running(&self) -> MutexGuard<'_, Option<TermTimers>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn last_term(&self) -> MutexGuard<'_, Option<(Term, Vec<Idle>)>> {
+    fn last_term(&self) -> MutexGuard<'_, Option<(Term, Vec<IdleLease>)>> {
         self.last_term.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -207,8 +206,8 @@ impl Lessor {
     }
 
     /// Starts every timer at its full TTL plus jitter. Sessions also get the time that they need to resume.
-    pub(crate) fn start_term(&self, term: Term, image: &Image) {
-        quorate_types::sabotage!(StaleLeaderExpires => if self.running().is_some() {
+    pub(crate) fn start_term(&self, term: Term, image: &StateImage) {
+        quorate_types::planted_bug!(StaleLeaderExpires => if self.running().is_some() {
             return;
         });
         let now = self.now();
@@ -217,66 +216,65 @@ impl Lessor {
             let jitter = ttl.mul_f64(JITTER * entropy::random_fraction());
             timers.start_inherited(lease, ttl, from + jitter);
         };
-        let resume_time = resume_within(image.counts().sessions);
+        let resume_time = session_resume_time(image.counts().sessions);
         for lease in image.leases() {
             let ttl = Duration::from_millis(lease.ttl_ms);
-            start(Leased::Session(lease.id), ttl, now + resume_time);
+            start(LeaseKey::Session(lease.id), ttl, now + resume_time);
         }
-        let known = image.kv_leases();
-        for lease in known.iter() {
-            start(Leased::Kv(lease.grant), ttl(lease), now);
+        let timed_leases = image.kv_leases();
+        for lease in timed_leases.iter() {
+            start(LeaseKey::Kv(lease.grant), ttl(lease), now);
         }
         let mut running = self.running();
         // The timers restart within a term after a lost majority, or when the leader's watch of session
         // changes has fallen behind.
         let earlier = match (running.as_ref(), &*self.last_term()) {
-            (Some(running), _) => Some(running.timers.idle(running.confirmed)),
+            (Some(running), _) => Some(running.timers.idle_leases(running.confirmed_at)),
             (None, Some((last, idle))) if *last == term => Some(idle.clone()),
             (None, _) => None,
         };
         for (lease, idle) in earlier.iter().flatten() {
-            timers.inherit(*lease, *idle, now);
+            timers.subtract_idle_time(*lease, *idle, now);
         }
-        *running = Some(Running {
+        *running = Some(TermTimers {
             term,
             first_started: earlier.is_none().then_some(now),
-            confirmed: now,
+            confirmed_at: now,
             timers,
             resume_time,
             reconnecting_until: now + resume_time * RECONNECT_FACTOR,
-            guard: self
+            orphans: self
                 .orphan_grace
-                .map(|grace| OrphanGuard::new(self.started, now, grace)),
-            known,
+                .map(|grace| OrphanTimers::new(self.started, now, grace)),
+            timed_leases,
         });
         self.wake.notify_one();
     }
 
     pub(crate) fn end_term(&self) {
-        quorate_types::sabotage!(StaleLeaderExpires => return;);
+        quorate_types::planted_bug!(StaleLeaderExpires => return;);
         let mut running = self.running();
         if let Some(ended) = running.take() {
-            *self.last_term() = Some((ended.term, ended.timers.idle(ended.confirmed)));
+            *self.last_term() = Some((ended.term, ended.timers.idle_leases(ended.confirmed_at)));
         }
     }
 
-    /// Whether any lease from an earlier term has not been renewed in this one.
-    pub(crate) fn awaits_renewals(&self) -> bool {
+    pub(crate) fn has_unrenewed_leases(&self) -> bool {
         self.running()
             .as_ref()
             .is_some_and(|running| running.timers.has_unrenewed())
     }
 
-    /// Records that a read barrier that began at `began` has confirmed this replica's leadership.
-    pub(crate) fn confirmed(&self, began: Instant) {
+    /// `began` is the start of the ReadIndex round that confirmed the leadership.
+    pub(crate) fn record_confirmed_leadership(&self, began: Instant) {
         if let Some(running) = self.running().as_mut() {
-            running.confirmed = began.duration_since(self.started);
+            running.confirmed_at = began.duration_since(self.started);
         }
     }
 
     /// The leases that were not renewed while this replica led `term`; empty if it does not remember that
     /// term. `None` while its timers still run in that term.
-    pub(crate) fn idle_in(&self, term: Term) -> Option<Vec<Idle>> {
+    pub(crate) fn idle_leases_in(&self, term: Term) -> Option<Vec<IdleLease>> {
         let running = self.running();
         if running.as_ref().is_some_and(|running| running.term == term) {
             return None;
@@ -287,32 +285,32 @@ impl Lessor {
         }
     }
 
-    /// Subtracts the idle times that the previous leader reported.
-    pub(crate) fn inherit(&self, idle: &[Idle]) {
+    /// Shortens the timers by the idle times that the previous leader reported.
+    pub(crate) fn subtract_idle_times(&self, idle: &[IdleLease]) {
         if let Some(running) = self.running().as_mut()
-            && let Some(since) = running.first_started
+            && let Some(first_started) = running.first_started
         {
             for (lease, idle) in idle {
-                running.timers.inherit(*lease, *idle, since);
+                running.timers.subtract_idle_time(*lease, *idle, first_started);
             }
         }
         self.wake.notify_one();
     }
 
-    fn granted(&self, lease: Lease) {
+    fn on_session_opened(&self, lease: Lease) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
             let ttl = Duration::from_millis(lease.ttl_ms);
             running
                 .timers
-                .start_if_absent(Leased::Session(lease.id), ttl, now);
+                .start_if_absent(LeaseKey::Session(lease.id), ttl, now);
         }
         self.wake.notify_one();
     }
 
-    fn on_lease_ended(&self, lease: LeaseId) {
+    fn on_session_ended(&self, lease: LeaseId) {
         if let Some(running) = self.running().as_mut() {
-            running.timers.stop(Leased::Session(lease));
+            running.timers.stop(LeaseKey::Session(lease));
         }
     }
 
@@ -325,13 +323,12 @@ impl Lessor {
     }
 
     /// Serves requests for etcd leases as of `arrived`. A read barrier must have passed since then, and
-    /// `leases` must be at least as new. `via` is the follower that forwarded them. Returns `None` if the
-    /// timers are not running.
+    /// `leases` must be at least as new. Returns `None` if the timers are not running.
     pub(crate) fn serve_confirmed(
         &self,
         leases: &KvLeases,
         requests: &[LeaseRequest],
-        via: Option<NodeId>,
+        forwarded_by: Option<NodeId>,
         arrived: Instant,
     ) -> Option<Vec<LeaseStatus>> {
         let arrived = arrived.duration_since(self.started);
@@ -341,19 +338,20 @@ impl Lessor {
         running.sync_leases(leases, now);
         let due = running.timers.next_due();
         let mut restored = 0;
-        let mut serve = |request: &LeaseRequest| running.serve(*request, via, arrived, now, &mut restored);
+        let mut serve =
+            |request: &LeaseRequest| running.serve(*request, forwarded_by, arrived, now, &mut restored);
         let statuses = requests.iter().map(&mut serve).collect();
         if running.timers.next_due() < due {
             self.wake.notify_one();
         }
-        self.counters.renewed(restored);
+        self.counters.count_renewed(restored);
         Some(statuses)
     }
 
-    fn orphans(&self, leases: &[KvGrant]) -> Vec<KvGrant> {
+    fn orphans_among(&self, leases: &[KvGrant]) -> Vec<KvGrant> {
         let running = self.running();
-        let guard = running.as_ref().and_then(|running| running.guard.as_ref());
-        let is_orphan = |lease: &&KvGrant| guard.is_some_and(|guard| guard.is_orphan(**lease));
+        let orphans = running.as_ref().and_then(|running| running.orphans.as_ref());
+        let is_orphan = |lease: &&KvGrant| orphans.is_some_and(|orphans| orphans.is_orphan(**lease));
         leases.iter().filter(is_orphan).copied().collect()
     }
 
@@ -363,7 +361,7 @@ impl Lessor {
         let (arrived, now) = (arrived.duration_since(self.started), self.now());
         let mut running = self.running();
         let running = running.as_mut()?;
-        let timer = Leased::Session(lease);
+        let timer = LeaseKey::Session(lease);
         let is_first_renewal = running.timers.is_unrenewed(timer);
         let ttl = running.timers.renew(timer, arrived)?;
         if is_first_renewal {
@@ -374,24 +372,22 @@ impl Lessor {
         Some(ttl)
     }
 
-    /// Handles a broken stream: the session expires after `grace` unless it is renewed. The session may be so
-    /// new that it has no timer yet.
-    pub(crate) fn suspect(&self, lease: Lease, grace: Duration) {
+    /// The session expires after `grace` unless it is renewed. The session may be so new that it has no timer
+    /// yet.
+    pub(crate) fn on_stream_broken(&self, lease: Lease, grace: Duration) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
             let grace = grace.max(running.reconnecting_until.saturating_sub(now));
-            let timer = Leased::Session(lease.id);
-            running
-                .timers
-                .start_if_absent(timer, Duration::from_millis(lease.ttl_ms), now);
+            let timer = LeaseKey::Session(lease.id);
+            let ttl = Duration::from_millis(lease.ttl_ms);
+            running.timers.start_if_absent(timer, ttl, now);
             running.timers.shorten(timer, now, grace);
         }
         self.wake.notify_one();
     }
 
-    /// Removes and returns the due leases. `silent` are the replicas that may have clients and do not
-    /// respond.
-    fn take_due(&self, silent: &[NodeId]) -> Vec<Leased> {
+    /// Removes and returns the due leases. Lease holders may be stuck at the `unresponsive` replicas.
+    fn take_due(&self, unresponsive: &[NodeId]) -> Vec<LeaseKey> {
         let now = self.now();
         let mut running = self.running();
         let Some(running) = running.as_mut() else {
@@ -400,10 +396,10 @@ impl Lessor {
         let mut due = running.timers.take_due(now, EXPIRIES_PER_COMMAND);
         due.retain(|lease| {
             let until = running
-                .extended_until(*lease, silent)
+                .extended_expiry(*lease, unresponsive)
                 .filter(|until| *until > now);
             if let Some(until) = until {
-                running.timers.put_back(&[*lease]);
+                running.timers.cancel_expiry(&[*lease]);
                 running.timers.extend_to(*lease, until);
             }
             until.is_none()
@@ -411,9 +407,9 @@ impl Lessor {
         due
     }
 
-    fn put_back(&self, leases: &[Leased]) {
+    fn cancel_expiry(&self, leases: &[LeaseKey]) {
         if let Some(running) = self.running().as_mut() {
-            running.timers.put_back(leases);
+            running.timers.cancel_expiry(leases);
         }
     }
 
@@ -423,17 +419,17 @@ impl Lessor {
     }
 }
 
-/// Proposes expiries, and tracks new and ended leases, until `end` is cancelled. `start_revision` identifies
-/// the state that the timers were started from. A watch from a later revision would miss the sessions opened
-/// in between.
+/// Proposes expiries, and tracks new and ended leases, for one term. `start_revision` identifies the state
+/// that the timers were started from. A watch from a later revision would miss the sessions opened in
+/// between.
 pub(crate) async fn run(
     context: JobContext,
     lessor: Arc<Lessor>,
     term: Term,
     start_revision: Revision,
-    end: CancellationToken,
+    term_ended: CancellationToken,
 ) {
-    let mut watcher = match context.watch_hub.watch(start_revision.next()) {
+    let mut watcher = match context.watches.watch(start_revision.next()) {
         Ok(watcher) => watcher,
         Err(error) => {
             tracing::error!(%error, "the leader cannot watch for session changes; sessions and leases will not expire in this \
@@ -441,7 +437,7 @@ pub(crate) async fn run(
             return;
         }
     };
-    let mut kv_leases = context.applied_state.kv_leases();
+    let mut kv_leases = context.applied_state.subscribe_kv_leases();
     // Pick up the leases granted since the timers started.
     lessor.sync_leases(&context.applied_state.image().kv_leases());
     loop {
@@ -449,12 +445,12 @@ pub(crate) async fn run(
         tokio::select! {
             next = watcher.next() => match next {
                 Ok(change_set) => track_sessions(&context, &lessor, &change_set.changes),
-                Err(Cancelled::Stopped) => return,
+                Err(WatchCancelled::Stopped) => return,
                 // The watch fell too far behind. Restart the timers from the current state.
-                Err(Cancelled::Compacted { .. }) => {
+                Err(WatchCancelled::Compacted { .. }) => {
                     let image = context.applied_state.image();
-                    blocking(|| lessor.start_term(term, &image));
-                    match context.watch_hub.watch(image.revision().next()) {
+                    run_blocking(|| lessor.start_term(term, &image));
+                    match context.watches.watch(image.revision().next()) {
                         Ok(fresh) => watcher = fresh,
                         Err(_) => return,
                     }
@@ -465,7 +461,7 @@ pub(crate) async fn run(
             }
             Ok(()) = kv_leases.changed() => lessor.sync_leases(&context.applied_state.image().kv_leases()),
             () = lessor.wake.notified() => {}
-            () = end.cancelled() => return,
+            () = term_ended.cancelled() => return,
         }
     }
 }
@@ -476,55 +472,44 @@ fn track_sessions(context: &JobContext, lessor: &Lessor, changes: &[quorate_stat
             (None, Some(Resource::Session(session))) => {
                 // The session may have ended already. A later change set then reports that.
                 if let Some(lease) = context.applied_state.image().lease(session.id) {
-                    lessor.granted(lease);
+                    lessor.on_session_opened(lease);
                 }
             }
-            (Some(Resource::Session(session)), None) => lessor.on_lease_ended(session.id),
+            (Some(Resource::Session(session)), None) => lessor.on_session_ended(session.id),
             _ => {}
         }
     }
 }
 
 async fn expire(context: &JobContext, lessor: &Lessor) {
-    let mut silent: Vec<_> = context
+    let mut unresponsive: Vec<_> = context
         .members
         .borrow()
         .iter()
         .map(|member| member.node)
         .collect();
-    silent.retain(|node| context.peer_table.is_silent(*node));
-    let due = lessor.take_due(&silent);
+    unresponsive.retain(|node| context.peer_table.is_silent(*node));
+    let due = lessor.take_due(&unresponsive);
     let (mut sessions, mut grants) = (Vec::new(), Vec::new());
     for lease in &due {
         match lease {
-            Leased::Session(id) => sessions.push(*id),
-            Leased::Kv(grant) => grants.push(*grant),
+            LeaseKey::Session(id) => sessions.push(*id),
+            LeaseKey::Kv(grant) => grants.push(*grant),
         }
     }
     if !sessions.is_empty() {
-        let leases: Vec<_> = sessions.iter().copied().map(Leased::Session).collect();
-        propose(
-            context,
-            lessor,
-            Command::Coordinator(CoordinatorCommand::ExpireLeases { ids: sessions }),
-            &leases,
-        )
-        .await;
+        let leases: Vec<_> = sessions.iter().copied().map(LeaseKey::Session).collect();
+        let expiry = Command::Coordinator(CoordinatorCommand::ExpireLeases { ids: sessions });
+        propose(context, lessor, expiry, &leases).await;
     }
     if !grants.is_empty() {
-        let leases: Vec<_> = grants.iter().copied().map(Leased::Kv).collect();
-        let orphans = lessor.orphans(&grants);
+        let leases: Vec<_> = grants.iter().copied().map(LeaseKey::Kv).collect();
+        let orphans = lessor.orphans_among(&grants);
         let image = context.applied_state.image();
         let keys = |lease: &KvGrant| image.kv_lease_keys(lease.lease).take(KEYS_COUNTED_MAX).count();
         let orphans: Vec<_> = orphans.iter().map(|lease| (lease.lease, keys(lease))).collect();
-        if propose(
-            context,
-            lessor,
-            Command::Kv(KvCommand::ExpireLeases { grants }),
-            &leases,
-        )
-        .await
-        {
+        let expiry = Command::Kv(KvCommand::ExpireLeases { grants });
+        if propose(context, lessor, expiry, &leases).await {
             for (lease, keys) in &orphans {
                 tracing::info!(
                     lease,
@@ -533,13 +518,13 @@ async fn expire(context: &JobContext, lessor: &Lessor) {
                      return within the grace period"
                 );
             }
-            lessor.counters.revoked(orphans.len());
+            lessor.counters.count_revoked(orphans.len());
         }
     }
 }
 
 /// Proposes `expiry`, and returns whether it was executed.
-async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases: &[Leased]) -> bool {
+async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases: &[LeaseKey]) -> bool {
     tracing::info!(leases = leases.len(), "expiring leases");
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     match context.proposer.propose(&expiry, None, deadline).await {
@@ -553,7 +538,7 @@ async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases:
         }
         Err(error) => {
             tracing::debug!(%error, "a lease expiry was not executed");
-            lessor.put_back(leases);
+            lessor.cancel_expiry(leases);
             tokio::time::sleep(RETRY_PAUSE).await;
             false
         }

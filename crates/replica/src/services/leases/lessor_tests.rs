@@ -1,7 +1,6 @@
 //! Tests of when the lessor expires leases and worker sessions, on a paused clock. A fenced lease must keep
-//! its exact TTL. A silent replica is an unresponsive one. The reconnect period follows a leader change, and
-//! no session expires in it. `suspect` reports a session's broken stream. Idle time is time without a
-//! renewal; a new leader inherits it and subtracts it from the TTL.
+//! its exact TTL. The reconnect period follows a leader change, and no session expires in it. Idle time is
+//! time without a renewal; a new leader inherits it and subtracts it from the TTL.
 
 use quorate_coordinator::{OpenSession, Worker, WorkerKind};
 use quorate_machine::Machine;
@@ -11,7 +10,7 @@ use tokio::time::advance;
 
 use super::*;
 
-fn with_sessions(count: u64) -> Image {
+fn with_sessions(count: u64) -> StateImage {
     let mut machine = Machine::genesis();
     for number in 0..count {
         let open = Command::from(OpenSession {
@@ -38,12 +37,12 @@ fn with_sessions(count: u64) -> Image {
 async fn a_fenced_lease_is_neither_shortened_nor_extended() {
     const TTL: Duration = Duration::from_secs(10);
     let (fenced, follower) = (crate::fenced_lease_id(u64::MAX), NodeId(2));
-    // Whether the connection breaks, the silent replicas, and when an ordinary lease ends.
+    // Whether the connection breaks, the unresponsive replicas, and when an ordinary lease ends.
     let cases = [
         (true, vec![], Duration::from_secs(1)),
-        (false, vec![follower], TTL + SILENT_REPLICA_EXTENSION),
+        (false, vec![follower], TTL + UNRESPONSIVE_REPLICA_EXTENSION),
     ];
-    for (breaks, silent, ordinary_end) in cases {
+    for (breaks, unresponsive, ordinary_end) in cases {
         for (lease, end) in [(1, ordinary_end), (fenced, TTL)] {
             let mut machine = Machine::genesis();
             let lessor = Lessor::new(Some(Duration::from_secs(1)), OrphanCounters::default());
@@ -69,9 +68,9 @@ async fn a_fenced_lease_is_neither_shortened_nor_extended() {
                 lessor.serve_confirmed(&leases, &[request], Some(follower), now);
             }
             advance(end - Duration::from_millis(1)).await;
-            assert_eq!(lessor.take_due(&silent), [], "{lease} {end:?}");
+            assert_eq!(lessor.take_due(&unresponsive), [], "{lease} {end:?}");
             advance(Duration::from_millis(2)).await;
-            assert_eq!(lessor.take_due(&silent).len(), 1, "{lease} {end:?}");
+            assert_eq!(lessor.take_due(&unresponsive).len(), 1, "{lease} {end:?}");
         }
     }
 }
@@ -88,7 +87,7 @@ async fn a_renewal_that_waited_through_an_election_does_not_end_its_lease() {
     advance(ttl - Duration::from_millis(1)).await;
     assert_eq!(lessor.take_due(&[]), []);
     advance(Duration::from_millis(2)).await;
-    assert_eq!(lessor.take_due(&[]), [Leased::Session(session)]);
+    assert_eq!(lessor.take_due(&[]), [LeaseKey::Session(session)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,13 +97,13 @@ async fn no_session_expires_while_others_are_still_resuming() {
     let leases: Vec<_> = image.leases().collect();
     let lessor = Lessor::new(None, OrphanCounters::default());
     lessor.start_term(Term(1), &image);
-    let reconnect_period = resume_within(COUNT) * RECONNECT_FACTOR;
+    let reconnect_period = session_resume_time(COUNT) * RECONNECT_FACTOR;
     // The sessions return one by one, which takes far longer than a TTL.
     for lease in &leases[..10] {
         advance(reconnect_period - Duration::from_millis(1)).await;
         assert!(lessor.renew(lease.id, Instant::now()).is_some());
         assert_eq!(lessor.take_due(&[]), []);
-        lessor.suspect(leases[10], Duration::ZERO);
+        lessor.on_stream_broken(leases[10], Duration::ZERO);
         assert_eq!(
             lessor.take_due(&[]),
             [],
@@ -114,18 +113,16 @@ async fn no_session_expires_while_others_are_still_resuming() {
     assert!((reconnect_period * 9).as_millis() > 2 * u128::from(SESSION_TTL_MS_MIN));
     advance(reconnect_period).await;
     let ended = lessor.take_due(&[]);
-    assert!(ended.contains(&Leased::Session(leases[10].id)), "session 10 ends");
-    assert!(
-        !ended.contains(&Leased::Session(leases[9].id)),
-        "session 9 resumed last, so it must still be alive"
-    );
+    let has_ended = |number: usize| ended.contains(&LeaseKey::Session(leases[number].id));
+    assert!(has_ended(10), "session 10 ends");
+    assert!(!has_ended(9), "session 9 resumed last, so it must still be alive");
     assert!(ended.len() as u64 > COUNT - 11);
 
     assert!(lessor.renew(leases[9].id, Instant::now()).is_some());
-    lessor.suspect(leases[9], Duration::ZERO);
+    lessor.on_stream_broken(leases[9], Duration::ZERO);
     assert_eq!(
         lessor.take_due(&[]),
-        [Leased::Session(leases[9].id)],
+        [LeaseKey::Session(leases[9].id)],
         "a second renewal does not restart the reconnect period"
     );
 }
@@ -136,12 +133,13 @@ async fn repeated_reconnect_periods_do_not_keep_a_session_alive() {
     let image = with_sessions(COUNT);
     let lessor = Lessor::new(None, OrphanCounters::default());
     let began = Instant::now();
-    let reconnect_period = resume_within(COUNT) * RECONNECT_FACTOR;
+    let reconnect_period = session_resume_time(COUNT) * RECONNECT_FACTOR;
     for term in 1.. {
         lessor.start_term(Term(term), &image);
-        lessor.inherit(&lessor.idle_in(Term(term - 1)).expect("an earlier term"));
+        let idle = lessor.idle_leases_in(Term(term - 1));
+        lessor.subtract_idle_times(&idle.expect("an earlier term"));
         advance(reconnect_period / 2).await;
-        lessor.confirmed(Instant::now());
+        lessor.record_confirmed_leadership(Instant::now());
         if !lessor.take_due(&[]).is_empty() {
             break;
         }
@@ -162,7 +160,7 @@ async fn idle_time_adds_up_when_a_leader_keeps_losing_its_majority() {
     for _ in 0..3 {
         lessor.start_term(Term(2), &image);
         advance(Duration::from_millis(SESSION_TTL_MS_MIN * 2 / 5)).await;
-        lessor.confirmed(Instant::now());
+        lessor.record_confirmed_leadership(Instant::now());
         due.push(lessor.take_due(&[]).len());
         lessor.end_term();
         advance(Duration::from_secs(60)).await;
@@ -176,10 +174,10 @@ async fn timers_that_restart_within_a_term_ignore_the_previous_leader() {
     let session = image.leases().next().expect("a session").id;
     let lessor = Lessor::new(None, OrphanCounters::default());
     lessor.start_term(Term(2), &image);
-    assert_eq!(lessor.idle_in(Term(2)), None, "term 2 is still running");
+    assert_eq!(lessor.idle_leases_in(Term(2)), None, "term 2 is still running");
     let ttl = lessor.renew(session, Instant::now()).expect("renews");
     lessor.start_term(Term(2), &image);
-    lessor.inherit(&[(Leased::Session(session), ttl)]);
+    lessor.subtract_idle_times(&[(LeaseKey::Session(session), ttl)]);
     advance(ttl / 2).await;
     assert_eq!(lessor.take_due(&[]), []);
 }

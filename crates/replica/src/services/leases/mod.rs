@@ -7,7 +7,7 @@ pub(crate) mod handover;
 pub(crate) mod kv;
 pub(crate) mod lease_messages;
 pub(crate) mod lessor;
-pub(crate) mod orphan_guard;
+pub(crate) mod orphan_timers;
 pub(crate) mod orphans;
 pub(crate) mod request;
 pub(crate) mod sessions;

@@ -35,7 +35,7 @@ const SIGNS_MAX: usize = 16_384;
 pub(crate) struct Orphans {
     holders: BTreeMap<KvGrant, Renewal>,
     orphans: BTreeMap<KvGrant, Orphan>,
-    signs: Signs,
+    signs: SignsOfLife,
 }
 
 /// The last known renewal of a lease in this term.
@@ -47,7 +47,7 @@ struct Renewal {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Break {
+pub(crate) struct BrokenConnection {
     pub(crate) connection: u64,
     /// The client's host; 0 if unknown.
     pub(crate) host: u64,
@@ -56,7 +56,7 @@ pub(crate) struct Break {
 
 #[derive(Debug, Clone, Copy)]
 struct Orphan {
-    broke: Break,
+    broken: BrokenConnection,
     /// When the lease would have run out.
     expires_at: Duration,
 }
@@ -65,18 +65,18 @@ struct Orphan {
 pub(crate) type Restored = (KvGrant, Duration);
 
 impl Orphans {
-    /// Whether `connection` is the broken one that orphaned `lease`. Its renewals then predate the break.
-    pub(crate) fn is_from_broken(&self, lease: KvGrant, connection: u64) -> bool {
+    /// If this is true, any renewal from `connection` was sent before that connection broke.
+    pub(crate) fn was_orphaned_by(&self, lease: KvGrant, connection: u64) -> bool {
         let orphan = self.orphans.get(&lease);
-        connection != 0 && orphan.is_some_and(|orphan| orphan.broke.connection == connection)
+        connection != 0 && orphan.is_some_and(|orphan| orphan.broken.connection == connection)
     }
 
-    pub(crate) fn renewed(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Restored> {
+    pub(crate) fn record_renewal(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Restored> {
         let before = self.holders.insert(lease, Renewal { connection, at });
         let mut restored = Vec::new();
         if let Some(orphan) = self.orphans.remove(&lease) {
             restored.push((lease, orphan.expires_at));
-            restored.extend(self.record_sign(SignOfLife::Connection(orphan.broke.connection), at));
+            restored.extend(self.record_sign(SignOfLife::Connection(orphan.broken.connection), at));
         }
         match before {
             Some(before) if before.connection != connection && before.connection != 0 => {
@@ -87,11 +87,16 @@ impl Orphans {
         restored
     }
 
-    /// Records an earlier renewal that a replica reports because this leader may not know of it.
-    pub(crate) fn on_renewed(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Restored> {
+    /// A replica reports an earlier renewal because this leader may not know of it.
+    pub(crate) fn record_earlier_renewal(
+        &mut self,
+        lease: KvGrant,
+        connection: u64,
+        at: Duration,
+    ) -> Vec<Restored> {
         let is_newer = self.holders.get(&lease).is_none_or(|known| known.at < at);
-        match is_newer && !self.is_from_broken(lease, connection) {
-            true => self.renewed(lease, connection, at),
+        match is_newer && !self.was_orphaned_by(lease, connection) {
+            true => self.record_renewal(lease, connection, at),
             false => Vec::new(),
         }
     }
@@ -102,8 +107,8 @@ impl Orphans {
     }
 
     /// Returns whether the break orphans `lease`, and the leases that turn out to have a live holder.
-    pub(crate) fn check_break(&mut self, lease: KvGrant, broke: Break) -> (bool, Vec<Restored>) {
-        let Break { connection, host, at } = broke;
+    pub(crate) fn check_break(&mut self, lease: KvGrant, broken: BrokenConnection) -> (bool, Vec<Restored>) {
+        let BrokenConnection { connection, host, at } = broken;
         if self.signs.may_be_evicted(at) {
             return (false, Vec::new());
         }
@@ -121,14 +126,14 @@ impl Orphans {
         let signs = [SignOfLife::Connection(connection), SignOfLife::Host(host)];
         let is_alive = signs
             .iter()
-            .any(|sign| self.signs.is_after(*sign, at.saturating_sub(sign.slack())));
+            .any(|sign| self.signs.has_sign_since(*sign, at.saturating_sub(sign.slack())));
         (!is_alive, Vec::new())
     }
 
-    /// Marks `lease` as an orphan. `expires_at` is its expiry time without the grace period.
-    pub(crate) fn orphaned(&mut self, lease: KvGrant, broke: Break, expires_at: Duration) {
+    /// `expires_at` is the lease's expiry time without the grace period.
+    pub(crate) fn mark_orphan(&mut self, lease: KvGrant, broken: BrokenConnection, expires_at: Duration) {
         // A repeated report must not overwrite the original expiry time.
-        self.orphans.entry(lease).or_insert(Orphan { broke, expires_at });
+        self.orphans.entry(lease).or_insert(Orphan { broken, expires_at });
     }
 
     pub(crate) fn is_orphan(&self, lease: KvGrant) -> bool {
@@ -144,10 +149,10 @@ impl Orphans {
         self.signs.record(sign, at);
         let is_restored = |orphan: &Orphan| {
             let matches_sign = match sign {
-                SignOfLife::Connection(connection) => orphan.broke.connection == connection,
-                SignOfLife::Host(host) => orphan.broke.host == host,
+                SignOfLife::Connection(connection) => orphan.broken.connection == connection,
+                SignOfLife::Host(host) => orphan.broken.host == host,
             };
-            matches_sign && orphan.broke.at <= at + sign.slack()
+            matches_sign && orphan.broken.at <= at + sign.slack()
         };
         let restored = self.orphans.iter().filter(|(_, orphan)| is_restored(orphan));
         let restored: Vec<Restored> = restored
@@ -179,7 +184,7 @@ impl SignOfLife {
 }
 
 #[derive(Debug, Default)]
-struct Signs {
+struct SignsOfLife {
     last: BTreeMap<SignOfLife, Duration>,
     /// The entries of `last`, ordered by time.
     order: BTreeSet<(Duration, SignOfLife)>,
@@ -187,7 +192,7 @@ struct Signs {
     evicted_until: Option<Duration>,
 }
 
-impl Signs {
+impl SignsOfLife {
     fn record(&mut self, sign: SignOfLife, at: Duration) {
         let before = self.last.get(&sign).copied();
         if before.is_some_and(|before| before >= at) {
@@ -206,7 +211,7 @@ impl Signs {
         }
     }
 
-    fn is_after(&self, sign: SignOfLife, at: Duration) -> bool {
+    fn has_sign_since(&self, sign: SignOfLife, at: Duration) -> bool {
         self.last.get(&sign).is_some_and(|last| *last >= at)
     }
 
@@ -248,21 +253,21 @@ mod tests {
         let mut orphans = Orphans::default();
         for event in events {
             let restored = match *event {
-                Renewed(id, by, at) if !orphans.is_from_broken(lease(id), by) => {
-                    orphans.renewed(lease(id), by, ms(at))
+                Renewed(id, by, at) if !orphans.was_orphaned_by(lease(id), by) => {
+                    orphans.record_renewal(lease(id), by, ms(at))
                 }
                 Renewed(..) => Vec::new(),
-                Reported(id, by, at) => orphans.on_renewed(lease(id), by, ms(at)),
+                Reported(id, by, at) => orphans.record_earlier_renewal(lease(id), by, ms(at)),
                 Reconnect(host, at) => orphans.on_reconnected(host, ms(at)),
                 Disconnect(id, connection, at) => {
-                    let broke = Break {
+                    let broken = BrokenConnection {
                         connection,
                         host: HOST,
                         at: ms(at),
                     };
-                    let (is_orphan, restored) = orphans.check_break(lease(id), broke);
+                    let (is_orphan, restored) = orphans.check_break(lease(id), broken);
                     if is_orphan {
-                        orphans.orphaned(lease(id), broke, EXPIRES_AT);
+                        orphans.mark_orphan(lease(id), broken, EXPIRES_AT);
                     }
                     restored
                 }
@@ -429,13 +434,13 @@ mod tests {
     #[test]
     fn an_ended_lease_is_forgotten() {
         let mut orphans = Orphans::default();
-        let broke = Break {
+        let broken = BrokenConnection {
             connection: 1,
             host: HOST,
             at: ms(10),
         };
-        orphans.renewed(lease(1), 1, ms(5));
-        orphans.orphaned(lease(1), broke, EXPIRES_AT);
+        orphans.record_renewal(lease(1), 1, ms(5));
+        orphans.mark_orphan(lease(1), broken, EXPIRES_AT);
         orphans.on_lease_ended(lease(1));
         assert!(!orphans.is_orphan(lease(1)));
         assert!(orphans.holders.is_empty());
@@ -447,13 +452,13 @@ mod tests {
         for host in 0..=u64::try_from(SIGNS_MAX).expect("fits") {
             orphans.on_reconnected(1_000 + host, ms(100 + host));
         }
-        let broke = |at| Break {
+        let broken = |at| BrokenConnection {
             connection: 1,
             host: HOST,
             at: ms(at),
         };
-        assert!(!orphans.check_break(lease(1), broke(100)).0);
-        assert!(orphans.check_break(lease(1), broke(101)).0);
+        assert!(!orphans.check_break(lease(1), broken(100)).0);
+        assert!(orphans.check_break(lease(1), broken(101)).0);
         assert_eq!(orphans.signs.last.len(), SIGNS_MAX);
         assert_eq!(orphans.signs.order.len(), SIGNS_MAX);
     }

@@ -1,5 +1,4 @@
-//! Requests to the leader about etcd leases, reports about a lease holder's (client's) connection, and
-//! responses.
+//! Requests to the leader about etcd leases, reports about a lease holder's connection, and responses.
 
 use std::time::Duration;
 

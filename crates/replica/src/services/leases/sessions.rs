@@ -11,7 +11,7 @@ use quorate_machine::{Command, Rejection, Reply};
 use quorate_types::Epoch;
 use tokio::time::Instant;
 
-use super::lessor::{Lessor, resume_within};
+use super::lessor::{Lessor, session_resume_time};
 use crate::base::unavailable::Unavailable;
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
@@ -19,7 +19,7 @@ use crate::state::applied::AppliedState;
 
 /// The result of opening or renewing a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Grant {
+pub struct SessionGrant {
     /// The session.
     pub session: LeaseId,
     /// Its fencing epoch.
@@ -36,7 +36,7 @@ pub struct Sessions {
     pub(crate) proposer: Proposer,
     pub(crate) barrier: ReadBarrier,
     pub(crate) applied_state: AppliedState,
-    pub(crate) leases: Arc<Lessor>,
+    pub(crate) lessor: Arc<Lessor>,
     pub(crate) grace: Duration,
 }
 
@@ -48,12 +48,12 @@ impl Sessions {
         worker: Worker,
         ttl_ms: u64,
         deadline: Instant,
-    ) -> Result<Result<Grant, Rejection>, Unavailable> {
+    ) -> Result<Result<SessionGrant, Rejection>, Unavailable> {
         let command = Command::from(OpenSession { worker, ttl_ms });
         let result = self.proposer.propose(&command, None, deadline).await?;
-        let resume_within = resume_within(self.applied_state.image().counts().sessions);
+        let resume_within = session_resume_time(self.applied_state.image().counts().sessions);
         Ok(result.outcome.map(|reply| match reply {
-            Reply::Coordinator(CoordinatorReply::SessionOpened { session, epoch, .. }) => Grant {
+            Reply::Coordinator(CoordinatorReply::SessionOpened { session, epoch, .. }) => SessionGrant {
                 session,
                 epoch,
                 ttl: Duration::from_millis(ttl_ms),
@@ -70,7 +70,7 @@ impl Sessions {
         session: LeaseId,
         epoch: Epoch,
         deadline: Instant,
-    ) -> Result<Result<Grant, Rejection>, Unavailable> {
+    ) -> Result<Result<SessionGrant, Rejection>, Unavailable> {
         let arrived = Instant::now();
         self.barrier.wait(deadline).await?;
         // After the read barrier the state is current, so a session that is not in it has ended.
@@ -81,12 +81,12 @@ impl Sessions {
                 epoch,
             })));
         }
-        match self.leases.renew(session, arrived) {
-            Some(ttl) => Ok(Ok(Grant {
+        match self.lessor.renew(session, arrived) {
+            Some(ttl) => Ok(Ok(SessionGrant {
                 session,
                 epoch,
                 ttl,
-                resume_within: resume_within(image.counts().sessions),
+                resume_within: session_resume_time(image.counts().sessions),
             })),
             // The session exists but has no running timer: its expiry is proposed, or this leader has not
             // started its timers yet. It must not be renewed in either case, so the client retries.
@@ -101,7 +101,7 @@ impl Sessions {
     /// renewed. Does nothing on a follower.
     pub fn suspect(&self, session: LeaseId) {
         if let Some(lease) = self.applied_state.image().lease(session) {
-            self.leases.suspect(lease, self.grace);
+            self.lessor.on_stream_broken(lease, self.grace);
         }
     }
 

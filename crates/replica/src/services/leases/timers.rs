@@ -14,7 +14,7 @@ use quorate_kv::KvGrant;
 use quorate_types::NodeId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Leased {
+pub(crate) enum LeaseKey {
     /// A worker's session.
     Session(LeaseId),
     /// An etcd lease.
@@ -22,18 +22,17 @@ pub(crate) enum Leased {
 }
 
 /// A lease, and how long successive leaders have waited for its renewal.
-pub(crate) type Idle = (Leased, Duration);
+pub(crate) type IdleLease = (LeaseKey, Duration);
 
 #[derive(Debug, Default)]
 pub(crate) struct LeaseTimers {
-    /// When the timers started. Earlier renewals count from here, as they may have waited out a long
-    /// election.
-    since: Duration,
-    timers: BTreeMap<Leased, Timer>,
+    /// Renewals that arrived earlier count from this time, as they may have waited out a long election.
+    started_at: Duration,
+    timers: BTreeMap<LeaseKey, Timer>,
     /// The leases ordered by expiry time, without those whose expiry is proposed.
-    due: BTreeSet<(Duration, Leased)>,
+    due: BTreeSet<(Duration, LeaseKey)>,
     /// Leases from earlier terms that this leader has not renewed yet.
-    unrenewed: BTreeSet<Leased>,
+    unrenewed: BTreeSet<LeaseKey>,
 }
 
 #[derive(Debug)]
@@ -45,29 +44,29 @@ struct Timer {
     renewed_at: Duration,
     expiring: bool,
     /// For each follower, the value of `ttl_ends` after the last renewal that the follower forwarded.
-    ends_via: Vec<(NodeId, Duration)>,
+    forwarded_ends: Vec<(NodeId, Duration)>,
     /// For a lease from an earlier term, `ttl_ends` before any renewal in this one.
     inherited_ends: Option<Duration>,
 }
 
 impl LeaseTimers {
-    pub(crate) fn new(since: Duration) -> Self {
+    pub(crate) fn new(started_at: Duration) -> Self {
         Self {
-            since,
+            started_at,
             ..Self::default()
         }
     }
 
     /// Starts or restarts the timer of a lease at its full TTL.
-    pub(crate) fn start(&mut self, lease: Leased, ttl: Duration, now: Duration) {
+    pub(crate) fn start(&mut self, lease: LeaseKey, ttl: Duration, now: Duration) {
         self.stop(lease);
         let timer = Timer {
             ttl,
             ttl_ends: now + ttl,
             expires_at: now + ttl,
-            renewed_at: self.since,
+            renewed_at: self.started_at,
             expiring: false,
-            ends_via: Vec::new(),
+            forwarded_ends: Vec::new(),
             inherited_ends: None,
         };
         self.due.insert((timer.expires_at, lease));
@@ -75,7 +74,7 @@ impl LeaseTimers {
     }
 
     /// Like [`Self::start`], for a lease from an earlier term.
-    pub(crate) fn start_inherited(&mut self, lease: Leased, ttl: Duration, now: Duration) {
+    pub(crate) fn start_inherited(&mut self, lease: LeaseKey, ttl: Duration, now: Duration) {
         self.start(lease, ttl, now);
         self.unrenewed.insert(lease);
         if let Some(timer) = self.timers.get_mut(&lease) {
@@ -84,7 +83,7 @@ impl LeaseTimers {
     }
 
     /// Whether the lease is from an earlier term and has not been renewed in this one.
-    pub(crate) fn is_unrenewed(&self, lease: Leased) -> bool {
+    pub(crate) fn is_unrenewed(&self, lease: LeaseKey) -> bool {
         self.unrenewed.contains(&lease)
     }
 
@@ -92,24 +91,24 @@ impl LeaseTimers {
         !self.unrenewed.is_empty()
     }
 
-    /// The leases not yet renewed in this term, with their idle time at `until`, in order of expiry.
-    pub(crate) fn idle(&self, until: Duration) -> Vec<Idle> {
+    /// The leases not yet renewed in this term, with their idle time at `now`, in order of expiry.
+    pub(crate) fn idle_leases(&self, now: Duration) -> Vec<IdleLease> {
         let unrenewed = self.timers.iter().filter(|(lease, _)| self.is_unrenewed(**lease));
         let mut unrenewed: Vec<_> = unrenewed.collect();
         unrenewed.sort_by_key(|(_, timer)| timer.ttl_ends);
-        let idle = |timer: &Timer| (until + timer.ttl).saturating_sub(timer.ttl_ends);
+        let idle = |timer: &Timer| (now + timer.ttl).saturating_sub(timer.ttl_ends);
         unrenewed
             .into_iter()
             .map(|(lease, timer)| (*lease, idle(timer)))
             .collect()
     }
 
-    /// Subtracts `idle`, the time without renewal before `since`, from a lease not yet renewed in this term.
-    pub(crate) fn inherit(&mut self, lease: Leased, idle: Duration, since: Duration) {
+    /// Subtracts `idle`, the time without renewal before `started_at`, unless this leader renewed the lease.
+    pub(crate) fn subtract_idle_time(&mut self, lease: LeaseKey, idle: Duration, started_at: Duration) {
         if self.is_unrenewed(lease)
             && let Some(timer) = self.timers.get_mut(&lease)
         {
-            let ends = (since + timer.ttl).saturating_sub(idle);
+            let ends = (started_at + timer.ttl).saturating_sub(idle);
             timer.ttl_ends = timer.ttl_ends.min(ends);
             timer.inherited_ends = Some(timer.ttl_ends);
             self.shorten(lease, ends, Duration::ZERO);
@@ -117,35 +116,38 @@ impl LeaseTimers {
     }
 
     /// When the TTL runs out, ignoring any grace period or extension.
-    pub(crate) fn ttl_ends(&self, lease: Leased) -> Option<Duration> {
+    pub(crate) fn ttl_ends(&self, lease: LeaseKey) -> Option<Duration> {
         Some(self.timers.get(&lease)?.ttl_ends)
     }
 
     /// Records that `follower` forwarded the newest renewal.
-    pub(crate) fn renewed_via(&mut self, lease: Leased, follower: NodeId) {
+    pub(crate) fn renewed_via(&mut self, lease: LeaseKey, follower: NodeId) {
         if let Some(timer) = self.timers.get_mut(&lease) {
-            timer.ends_via.retain(|(node, _)| *node != follower);
-            timer.ends_via.push((follower, timer.ttl_ends));
+            timer.forwarded_ends.retain(|(node, _)| *node != follower);
+            timer.forwarded_ends.push((follower, timer.ttl_ends));
         }
     }
 
     /// The latest TTL end among renewals that `replicas` forwarded, or may have forwarded in an earlier term.
     /// Later renewals through other replicas are ignored, because the client's keepalive stream may still be
     /// stuck at one of `replicas`: Milvus then renews with separate calls.
-    pub(crate) fn ttl_ends_via(&self, lease: Leased, replicas: &[NodeId]) -> Option<Duration> {
+    pub(crate) fn ttl_ends_via(&self, lease: LeaseKey, replicas: &[NodeId]) -> Option<Duration> {
         let timer = self.timers.get(&lease)?;
-        let known = timer.ends_via.iter().filter(|(node, _)| replicas.contains(node));
+        let known = timer
+            .forwarded_ends
+            .iter()
+            .filter(|(node, _)| replicas.contains(node));
         let unknown = timer.inherited_ends.filter(|_| !replicas.is_empty());
         known.map(|(_, ends)| *ends).chain(unknown).max()
     }
 
-    pub(crate) fn start_if_absent(&mut self, lease: Leased, ttl: Duration, now: Duration) {
+    pub(crate) fn start_if_absent(&mut self, lease: LeaseKey, ttl: Duration, now: Duration) {
         if !self.timers.contains_key(&lease) {
             self.start(lease, ttl, now);
         }
     }
 
-    pub(crate) fn stop(&mut self, lease: Leased) {
+    pub(crate) fn stop(&mut self, lease: LeaseKey) {
         self.unrenewed.remove(&lease);
         if let Some(timer) = self.timers.remove(&lease) {
             self.due.remove(&(timer.expires_at, lease));
@@ -153,7 +155,7 @@ impl LeaseTimers {
     }
 
     /// Renews a lease as of `arrived`. Returns its TTL, or `None` if it cannot be renewed.
-    pub(crate) fn renew(&mut self, lease: Leased, arrived: Duration) -> Option<Duration> {
+    pub(crate) fn renew(&mut self, lease: LeaseKey, arrived: Duration) -> Option<Duration> {
         let timer = self.timers.get_mut(&lease).filter(|timer| !timer.expiring)?;
         self.due.remove(&(timer.expires_at, lease));
         // Renewals can be reordered while they wait for a ReadIndex round, and each must get its full TTL.
@@ -166,19 +168,19 @@ impl LeaseTimers {
     }
 
     /// The remaining time of a lease, or `None` if it cannot be renewed.
-    pub(crate) fn left(&self, lease: Leased, now: Duration) -> Option<Duration> {
+    pub(crate) fn time_left(&self, lease: LeaseKey, now: Duration) -> Option<Duration> {
         let timer = self.timers.get(&lease).filter(|timer| !timer.expiring)?;
         Some(timer.expires_at.saturating_sub(now))
     }
 
     #[cfg(test)]
-    pub(crate) fn is_renewable(&self, lease: Leased) -> bool {
+    pub(crate) fn is_renewable(&self, lease: LeaseKey) -> bool {
         self.timers.get(&lease).is_some_and(|timer| !timer.expiring)
     }
 
     /// Expires the lease after at most `grace` unless it is renewed, because its holder's connection broke.
     /// Returns the previous expiry time, or `None` if the lease cannot be renewed anyway.
-    pub(crate) fn shorten(&mut self, lease: Leased, now: Duration, grace: Duration) -> Option<Duration> {
+    pub(crate) fn shorten(&mut self, lease: LeaseKey, now: Duration, grace: Duration) -> Option<Duration> {
         let timer = self.timers.get_mut(&lease).filter(|timer| !timer.expiring)?;
         let before = timer.expires_at;
         let ends = before.min(now + grace);
@@ -189,7 +191,7 @@ impl LeaseTimers {
     }
 
     /// Moves the lease's expiry to `expires_at`, unless it is later already.
-    pub(crate) fn extend_to(&mut self, lease: Leased, expires_at: Duration) {
+    pub(crate) fn extend_to(&mut self, lease: LeaseKey, expires_at: Duration) {
         if let Some(timer) = self.timers.get_mut(&lease).filter(|timer| !timer.expiring) {
             self.due.remove(&(timer.expires_at, lease));
             timer.expires_at = timer.expires_at.max(expires_at);
@@ -198,7 +200,7 @@ impl LeaseTimers {
     }
 
     /// Takes at most `max` leases that are due. They can no longer be renewed.
-    pub(crate) fn take_due(&mut self, now: Duration, max: usize) -> Vec<Leased> {
+    pub(crate) fn take_due(&mut self, now: Duration, max: usize) -> Vec<LeaseKey> {
         let mut taken = Vec::new();
         while taken.len() < max
             && let Some((expires_at, lease)) = self.due.first().copied()
@@ -213,9 +215,8 @@ impl LeaseTimers {
         taken
     }
 
-    /// Undoes [`Self::take_due`] after a proposal that was certainly not executed. The leases are due again
-    /// at once.
-    pub(crate) fn put_back(&mut self, leases: &[Leased]) {
+    /// Undoes [`Self::take_due`] if the expiry was certainly not executed. The leases are due again at once.
+    pub(crate) fn cancel_expiry(&mut self, leases: &[LeaseKey]) {
         for lease in leases {
             if let Some(timer) = self.timers.get_mut(lease).filter(|timer| timer.expiring) {
                 timer.expiring = false;
@@ -240,8 +241,8 @@ mod tests {
 
     use super::*;
 
-    const A: Leased = Leased::Session(LeaseId(1));
-    const B: Leased = Leased::Kv(KvGrant {
+    const A: LeaseKey = LeaseKey::Session(LeaseId(1));
+    const B: LeaseKey = LeaseKey::Kv(KvGrant {
         lease: 1,
         granted: Revision(2),
     });
@@ -270,7 +271,7 @@ mod tests {
     fn a_renewal_counts_from_its_arrival() {
         let mut timers = running();
         assert_eq!(timers.renew(A, ms(30)), Some(TTL));
-        assert_eq!(timers.left(A, ms(50)), Some(ms(80)));
+        assert_eq!(timers.time_left(A, ms(50)), Some(ms(80)));
         assert_eq!(timers.take_due(ms(129), 10), []);
         assert_eq!(timers.take_due(ms(130), 10), [A]);
     }
@@ -288,7 +289,7 @@ mod tests {
         let mut timers = running();
         assert_eq!(timers.take_due(ms(100), 10), [A]);
         assert_eq!(timers.renew(A, ms(100)), None);
-        assert_eq!(timers.left(A, ms(100)), None);
+        assert_eq!(timers.time_left(A, ms(100)), None);
         assert!(!timers.is_renewable(A));
         timers.shorten(A, ms(100), ms(0));
         assert_eq!(timers.take_due(ms(500), 10), [], "A is due only once");
@@ -298,7 +299,7 @@ mod tests {
     fn put_back_makes_a_due_lease_renewable_again() {
         let mut timers = running();
         assert_eq!(timers.take_due(ms(100), 10), [A]);
-        timers.put_back(&[A, B]);
+        timers.cancel_expiry(&[A, B]);
         assert_eq!(timers.renew(A, ms(101)), Some(TTL), "A is renewable again");
         assert_eq!(timers.len(), 1, "the unknown lease B gets no timer");
     }
@@ -354,16 +355,16 @@ mod tests {
         for lease in [A, B] {
             timers.start_inherited(lease, TTL, ms(1_010));
         }
-        assert_eq!(timers.idle(ms(1_000)), [(A, ms(0)), (B, ms(0))]);
+        assert_eq!(timers.idle_leases(ms(1_000)), [(A, ms(0)), (B, ms(0))]);
         timers.renew(B, ms(1_005));
         for lease in [A, B] {
-            timers.inherit(lease, ms(60), ms(1_000));
+            timers.subtract_idle_time(lease, ms(60), ms(1_000));
         }
-        assert_eq!(timers.left(A, ms(1_005)), Some(ms(35)));
-        assert_eq!(timers.left(B, ms(1_005)), Some(TTL), "B was renewed in time");
+        assert_eq!(timers.time_left(A, ms(1_005)), Some(ms(35)));
+        assert_eq!(timers.time_left(B, ms(1_005)), Some(TTL), "B was renewed in time");
         timers.extend_to(A, ms(5_000));
         assert_eq!(
-            timers.idle(ms(1_070)),
+            timers.idle_leases(ms(1_070)),
             [(A, ms(130))],
             "an extension counts as idle"
         );

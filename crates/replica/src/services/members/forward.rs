@@ -16,7 +16,7 @@ use crate::consensus::Consensus;
 use crate::consensus::membership::{MemberChange, MemberError, member_messages};
 use crate::consensus::transport::peers::Peer;
 use crate::requests::forward::Forwarder;
-use crate::requests::routing::{connection_to, deposed, is_rejection};
+use crate::requests::routing::{connection_to, is_rejection, wait_until_deposed};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -24,9 +24,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 type MemberList = Vec<(Member, bool)>;
 
 #[derive(Clone)]
-pub(crate) struct MemberChanges {
+pub(crate) struct MemberChangeForwarder {
     pub(crate) forwarder: Forwarder,
-    pub(crate) local: MemberManager,
+    pub(crate) manager: MemberManager,
     pub(crate) consensus: Consensus,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -39,7 +39,7 @@ enum Attempt {
     Lost,
 }
 
-impl MemberChanges {
+impl MemberChangeForwarder {
     /// Sends the change to the current leader. See [`crate::Replica::change_members_anywhere`].
     pub(crate) async fn change(
         &self,
@@ -50,9 +50,9 @@ impl MemberChanges {
         loop {
             let (leader, is_me) = self
                 .forwarder
-                .leader(maybe_executed, deadline)
+                .wait_for_leader(maybe_executed, deadline)
                 .await
-                .map_err(no_leader)?;
+                .map_err(to_member_error)?;
             let attempt = match is_me {
                 true => self.change_locally(change, deadline).await,
                 false => self.forward_to(leader, change, deadline).await,
@@ -61,12 +61,12 @@ impl MemberChanges {
                 return result;
             }
             let mut leadership = self.leadership.clone();
-            let _ = timeout(RETRY_PAUSE, deposed(&mut leadership, leader)).await;
+            let _ = timeout(RETRY_PAUSE, wait_until_deposed(&mut leadership, leader)).await;
         }
     }
 
     async fn change_locally(&self, change: &MemberChange, deadline: Instant) -> Attempt {
-        let changing = change_on_leader(&self.local, &self.consensus, change.clone());
+        let changing = change_on_leader(&self.manager, &self.consensus, change.clone());
         match timeout_at(deadline, changing).await {
             Ok(response) => Attempt::Response(response),
             Err(_) => Attempt::Lost,
@@ -81,7 +81,7 @@ impl MemberChanges {
         tokio::select! {
             biased;
             attempt = send(&peer, change) => attempt,
-            () = deposed(&mut leadership, leader) => Attempt::Lost,
+            () = wait_until_deposed(&mut leadership, leader) => Attempt::Lost,
             () = tokio::time::sleep_until(deadline) => Attempt::Lost,
         }
     }
@@ -89,18 +89,18 @@ impl MemberChanges {
 
 /// Applies a change on the leader, and returns the members after it.
 pub(crate) async fn change_on_leader(
-    local: &MemberManager,
+    manager: &MemberManager,
     consensus: &Consensus,
     change: MemberChange,
 ) -> Result<MemberList, MemberError> {
-    local.change(change).await?;
+    manager.change(change).await?;
     consensus.committed_members().await.ok_or(MemberError::Stopped)
 }
 
 async fn send(peer: &Peer, change: &MemberChange) -> Attempt {
-    let request = peer.request(member_messages::to_change(change));
-    let result = match peer.forwarding().change_members(request).await {
-        Ok(result) => member_messages::from_changed(result.into_inner()),
+    let request = peer.request(member_messages::to_request(change));
+    let result = match peer.forwarding_client().change_members(request).await {
+        Ok(result) => member_messages::from_response(result.into_inner()),
         Err(status) if is_rejection(&status) => {
             tracing::debug!(%status, "a forwarded membership change was rejected");
             return Attempt::Response(Err(MemberError::NotLeader));
@@ -116,7 +116,7 @@ async fn send(peer: &Peer, change: &MemberChange) -> Attempt {
     )
 }
 
-/// Checks that a requested address change took effect. A leader of an older release ignores that part of a
+/// Checks that a requested address change took effect. A leader of an older version ignores that part of a
 /// change and reports success.
 fn check_relocated(change: &MemberChange, members: MemberList) -> Result<MemberList, MemberError> {
     let has_old_address = |(member, _): &(Member, bool)| {
@@ -154,7 +154,7 @@ fn final_result(attempt: Attempt, maybe_executed: &mut bool) -> Option<Result<Me
 }
 
 /// The error for a change that found no leader before its deadline.
-pub(crate) fn no_leader(unavailable: Unavailable) -> MemberError {
+pub(crate) fn to_member_error(unavailable: Unavailable) -> MemberError {
     match unavailable {
         Unavailable::OutcomeUnknown => MemberError::OutcomeUnknown,
         Unavailable::Stopped => MemberError::Stopped,

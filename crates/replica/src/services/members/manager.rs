@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_coordinator::{AllocId, CoordinatorReply};
 use quorate_kv::KvCommand;
-use quorate_machine::{Command, Image, Reply};
+use quorate_machine::{Command, Reply, StateImage};
 use quorate_types::{BootId, Member, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -17,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
-use crate::consensus::membership::pending::{self, Progress};
-use crate::consensus::membership::plan::{self, Admission, Step, View};
+use crate::consensus::membership::pending::{self, PendingStep};
+use crate::consensus::membership::plan::{self, Admission, ChangeStep, ClusterView};
 use crate::consensus::membership::{
-    Applicant, JoinError, MemberChange, MemberError, Relocation, attributes, relocation,
+    JoinError, JoiningReplica, MemberChange, MemberError, Relocation, attributes, relocation,
 };
 use crate::consensus::transport::identify::identify_peer;
 use crate::consensus::{Consensus, MembershipEdit};
@@ -34,12 +34,12 @@ const REQUESTS_MAX: usize = 16;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-type Done<T, E = MemberError> = oneshot::Sender<Result<T, E>>;
+type ResultSender<T, E = MemberError> = oneshot::Sender<Result<T, E>>;
 
 enum Request {
-    Admit(Applicant, Done<NodeId, JoinError>),
-    Change(MemberChange, Done<()>),
-    Publish(Member, BootId, Done<()>),
+    Admit(JoiningReplica, ResultSender<NodeId, JoinError>),
+    Change(MemberChange, ResultSender<()>),
+    Publish(Member, BootId, ResultSender<()>),
 }
 
 #[derive(Clone)]
@@ -47,7 +47,7 @@ pub(crate) struct MemberManager(mpsc::Sender<Request>);
 
 impl MemberManager {
     /// Adds a joining replica as a learner, and returns its node id once the change is committed.
-    pub(crate) async fn admit(&self, applicant: Applicant) -> Result<NodeId, JoinError> {
+    pub(crate) async fn admit(&self, applicant: JoiningReplica) -> Result<NodeId, JoinError> {
         self.call(|done| Request::Admit(applicant, done)).await
     }
 
@@ -63,7 +63,7 @@ impl MemberManager {
 
     async fn call<T, E: From<MemberError>>(
         &self,
-        request: impl FnOnce(Done<T, E>) -> Request,
+        request: impl FnOnce(ResultSender<T, E>) -> Request,
     ) -> Result<T, E> {
         let (done, outcome) = oneshot::channel();
         match self.0.try_send(request(done)) {
@@ -119,7 +119,7 @@ impl MemberManagerTask {
             Some(Request::Admit(applicant, done)) => _ = done.send(self.admit(&applicant).await),
             Some(Request::Change(change, done)) => _ = done.send(self.change(&change).await),
             Some(Request::Publish(member, boot, done)) => _ = done.send(self.publish(member, boot).await),
-            None => self.check_pending().await,
+            None => self.on_tick().await,
         }
     }
 
@@ -127,12 +127,12 @@ impl MemberManagerTask {
         self.leadership.borrow().serving
     }
 
-    async fn admit(&self, applicant: &Applicant) -> Result<NodeId, JoinError> {
+    async fn admit(&self, applicant: &JoiningReplica) -> Result<NodeId, JoinError> {
         self.finish_joint_change().await?;
         let view = self.view()?;
         let after = match plan::admit(&view, applicant)? {
-            Admission::Member(node) => return Ok(node),
-            Admission::Admit { after } => after, // The members to remove before the admission.
+            Admission::AlreadyMember(node) => return Ok(node),
+            Admission::AddLearner { stale_learners } => stale_learners,
         };
         // If an operator has added this replica in advance, it gets the node id that was reserved then.
         let reserved = {
@@ -146,14 +146,14 @@ impl MemberManagerTask {
         };
         if !after.is_empty() {
             self.drop_pending(&view, &after).await?;
-            self.write(MembershipEdit::RemoveNodes(after)).await?;
+            self.commit(MembershipEdit::RemoveNodes(after)).await?;
         }
         let node = match reserved {
             Some(node) => node,
-            None => self.new_id(&view).await?,
+            None => self.allocate_node_id(&view).await?,
         };
         let member = applicant.member(node);
-        self.write(MembershipEdit::AddNodes(BTreeMap::from([(node, member.clone())])))
+        self.commit(MembershipEdit::AddNodes(BTreeMap::from([(node, member.clone())])))
             .await?;
         tracing::info!(%member, "added a member as a learner");
         Ok(node)
@@ -166,27 +166,27 @@ impl MemberManagerTask {
         }
         let view = self.view()?;
         match plan::change(&view, change)? {
-            Step::Nothing => self.drop_pending(&view, &change.remove).await,
-            Step::TransferLeadership { to } => {
+            ChangeStep::Nothing => self.drop_pending(&view, &change.remove).await,
+            ChangeStep::TransferLeadership { to } => {
                 if !view.voters.contains(&to) {
                     tracing::info!(member = %names(&view, &BTreeSet::from([to])), "promoting the next leader");
-                    self.write(MembershipEdit::AddVoterIds(BTreeSet::from([to])))
+                    self.commit(MembershipEdit::AddVoterIds(BTreeSet::from([to])))
                         .await?;
                 }
                 Err(self.transfer_leadership(Some(to)).await)
             }
-            Step::Change {
+            ChangeStep::Change {
                 voters,
                 remove_learners,
             } => {
                 self.drop_pending(&view, &change.remove).await?;
                 tracing::info!(from = %names(&view, &view.voters), to = %names(&view, &voters), "changing the voters");
                 if voters != view.voters {
-                    self.write(MembershipEdit::ReplaceAllVoters(voters.clone()))
+                    self.commit(MembershipEdit::ReplaceAllVoters(voters.clone()))
                         .await?;
                 }
                 if !remove_learners.is_empty() {
-                    self.write(MembershipEdit::RemoveNodes(remove_learners)).await?;
+                    self.commit(MembershipEdit::RemoveNodes(remove_learners)).await?;
                 }
                 tracing::info!(voters = %names(&view, &voters), "membership changed");
                 Ok(())
@@ -194,18 +194,17 @@ impl MemberManagerTask {
         }
     }
 
-    /// The state after a ReadIndex round, so that a deposed leader cannot admit a replica based on stale
-    /// state.
-    async fn current_state(&self) -> Result<Image, MemberError> {
+    /// Reads after a ReadIndex round, so that a deposed leader cannot admit a replica based on stale state.
+    async fn current_state(&self) -> Result<StateImage, MemberError> {
         let passed = self.barrier.wait(Instant::now() + CHANGE_TIMEOUT).await;
         let confirmed = passed.map_err(|_| MemberError::NotLeader)?;
         Ok(self.applied_state.image_with(confirmed.index))
     }
 
     /// Removes the pending members (added by an operator, but not fully joined) among `leaving`.
-    async fn drop_pending(&self, view: &View, leaving: &BTreeSet<NodeId>) -> Result<(), MemberError> {
+    async fn drop_pending(&self, view: &ClusterView, leaving: &BTreeSet<NodeId>) -> Result<(), MemberError> {
         let pending = self.applied_state.image().pending_members();
-        for node in pending::withdrawn(view, &pending, leaving) {
+        for node in pending::records_to_delete(view, &pending, leaving) {
             self.remove_pending(node).await?;
         }
         Ok(())
@@ -226,19 +225,22 @@ impl MemberManagerTask {
 
     async fn relocate(&self, request: &Relocation) -> Result<(), MemberError> {
         let view = self.view()?;
-        let Some(member) = relocation::moved(&view, request)? else {
+        let Some(member) = relocation::moved_member(&view, request)? else {
             return Ok(());
         };
         // Skip the reachability check for a single member in etcd mode: as in etcd, its address is updated
         // before it restarts there, and no peer has to reach it.
         if !self.etcd_membership || view.members.len() > 1 {
-            let responding = relocation::responding(&view, &member, &self.consensus.peers.network()).await;
-            if relocation::step(&view, member.node, &responding)? == relocation::Step::TransferLeadership {
+            let responding =
+                relocation::responding_voters(&view, &member, &self.consensus.peers.network()).await;
+            if relocation::next_step(&view, member.node, &responding)?
+                == relocation::MoveStep::TransferLeadership
+            {
                 return Err(self.transfer_leadership(None).await);
             }
         }
         let nodes = BTreeMap::from([(member.node, member.clone())]);
-        self.write(MembershipEdit::SetNodes(nodes)).await?;
+        self.commit(MembershipEdit::SetNodes(nodes)).await?;
         tracing::info!(%member, "changed a member's address");
         Ok(())
     }
@@ -266,7 +268,7 @@ impl MemberManagerTask {
             }
         }
         let nodes = BTreeMap::from([(member.node, member.clone())]);
-        self.write(MembershipEdit::SetNodes(nodes)).await?;
+        self.commit(MembershipEdit::SetNodes(nodes)).await?;
         tracing::info!(
             %member,
             clients = member.client_address,
@@ -290,25 +292,25 @@ impl MemberManagerTask {
     }
 
     /// Periodically continues membership changes that are unfinished.
-    async fn check_pending(&self) {
+    async fn on_tick(&self) {
         if !self.is_serving() {
             return;
         }
-        if let Err(error) = self.advance().await {
+        if let Err(error) = self.continue_pending_changes().await {
             tracing::debug!(%error, "could not complete a pending membership change; retrying");
         }
     }
 
-    async fn advance(&self) -> Result<(), MemberError> {
+    async fn continue_pending_changes(&self) -> Result<(), MemberError> {
         self.finish_joint_change().await?;
         let view = self.view()?;
-        if let Some(replacement) = plan::successor(&view) {
+        if let Some(replacement) = plan::voter_replacement(&view) {
             return self.change(&replacement).await;
         }
         let pending = self.applied_state.image().pending_members();
-        match pending::progress(&view, &pending) {
-            Some(Progress::Promote(promotion)) => self.change(&promotion).await,
-            Some(Progress::Complete(node)) => self.remove_pending(node).await,
+        match pending::next_step(&view, &pending) {
+            Some(PendingStep::Promote(promotion)) => self.change(&promotion).await,
+            Some(PendingStep::Complete(node)) => self.remove_pending(node).await,
             None => Ok(()),
         }
     }
@@ -321,19 +323,19 @@ impl MemberManagerTask {
             return Err(MemberError::NotLeader);
         }
         // An empty change makes Raft take the second step, out of the joint configuration.
-        self.write(MembershipEdit::AddVoterIds(BTreeSet::new())).await
+        self.commit(MembershipEdit::AddVoterIds(BTreeSet::new())).await
     }
 
     /// Commits one change. A change of voters takes two steps, through a joint configuration. Removed voters
     /// do not stay as learners.
-    async fn write(&self, change: MembershipEdit) -> Result<(), MemberError> {
+    async fn commit(&self, change: MembershipEdit) -> Result<(), MemberError> {
         let written = timeout(CHANGE_TIMEOUT, self.consensus.change_membership(change)).await;
         written.unwrap_or(Err(MemberError::OutcomeUnknown))
     }
 
     /// Allocates a node id that was never used. The initial members have small ids, and all others come from
     /// the cluster's id counter.
-    async fn new_id(&self, view: &View) -> Result<NodeId, MemberError> {
+    async fn allocate_node_id(&self, view: &ClusterView) -> Result<NodeId, MemberError> {
         let mut count = 1;
         loop {
             let deadline = Instant::now() + CHANGE_TIMEOUT;
@@ -347,14 +349,14 @@ impl MemberManagerTask {
             else {
                 return Err(MemberError::NotLeader);
             };
-            match plan::fresh_id(view, first + (len - 1)) {
+            match plan::unused_node_id(view, first + (len - 1)) {
                 Ok(node) => return Ok(node),
                 Err(needed) => count = needed, // Allocate more, to pass the initial members' ids.
             }
         }
     }
 
-    fn view(&self) -> Result<View, MemberError> {
+    fn view(&self) -> Result<ClusterView, MemberError> {
         if !self.is_serving() {
             return Err(MemberError::NotLeader);
         }
@@ -362,7 +364,7 @@ impl MemberManagerTask {
     }
 }
 
-fn names(view: &View, nodes: &BTreeSet<NodeId>) -> String {
+fn names(view: &ClusterView, nodes: &BTreeSet<NodeId>) -> String {
     let named = |node: &NodeId| match view.members.get(node) {
         Some(member) => format!("{} (node {node})", member.name),
         None => format!("node {node}"),

@@ -20,17 +20,17 @@ use crate::requests::routing::connection_to;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(crate) struct Publisher {
+pub(crate) struct MemberPublisher {
     pub(crate) configured: MemberConfig,
     pub(crate) etcd_membership: bool,
     pub(crate) boot: BootId,
-    pub(crate) local: MemberManager,
+    pub(crate) manager: MemberManager,
     pub(crate) consensus: Consensus,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
 }
 
-impl Publisher {
+impl MemberPublisher {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         stop.run_until_cancelled(self.publish_changes()).await;
     }
@@ -72,17 +72,17 @@ impl Publisher {
         let leader = self.leadership.borrow().leader.as_ref().map(|leader| leader.node);
         let leader = leader.ok_or(MemberError::NotLeader)?;
         if leader == self.consensus.me {
-            return self.local.publish(desired, self.boot).await;
+            return self.manager.publish(desired, self.boot).await;
         }
         let connection = connection_to(leader, &self.members.borrow(), &self.consensus.peers);
         let (_, peer) = connection.ok_or(MemberError::NotLeader)?;
-        let (mut client, request) = (peer.forwarding(), peer.request(to_member(&desired, false)));
+        let (mut client, request) = (peer.forwarding_client(), peer.request(to_member(&desired, false)));
         match timeout(REQUEST_TIMEOUT, client.publish_member(request)).await {
-            Ok(Ok(response)) => member_messages::from_changed(response.into_inner())
+            Ok(Ok(response)) => member_messages::from_response(response.into_inner())
                 .unwrap_or(Err(MemberError::OutcomeUnknown))
                 .map(drop),
             Ok(Err(status)) if status.code() == Code::Unimplemented => Err(MemberError::Address(
-                "the leader's release cannot do that; upgrade it".to_owned(),
+                "the leader's version cannot update a member's name and addresses; upgrade it".to_owned(),
             )),
             _ => Err(MemberError::OutcomeUnknown),
         }

@@ -3,10 +3,10 @@
 //!
 //! - *Unique.* A reservation is a log entry, which gives its range to one proposer.
 //! - *Increasing.* A leader issues only what it reserved in its own term, which lies above all earlier
-//!   reservations. A deposed leader may have time left, but each batch first waits for a read barrier (a
-//!   ReadIndex round), so its successor had issued nothing when the request arrived.
-//! - *One term.* Reserved time is dropped when the term ends, and serves only requests whose read barrier was
-//!   in that term.
+//!   reservations. A deposed leader may have time left, but each batch first waits for a ReadIndex round,
+//!   so its successor had issued nothing when the request arrived.
+//! - *One term.* Reserved time is dropped when the term ends, and serves only requests whose ReadIndex round
+//!   was in that term.
 
 mod allocator;
 mod time;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use quorate_coordinator::{CoordinatorCommand, CoordinatorReply};
 use quorate_host::Clock;
-use quorate_machine::{Command, Image, Rejection, Reply};
+use quorate_machine::{Command, Rejection, Reply, StateImage};
 use quorate_types::{Term, Timestamp};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -26,10 +26,10 @@ use super::context::JobContext;
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::requests::read_index::barrier::ReadBarrier;
-use allocator::{Allocator, Need};
-use time::Clocks;
+use allocator::{Allocator, Refill};
+use time::ClockReadings;
 
-pub use time::ClockApart;
+pub use time::ClockSkew;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -39,21 +39,21 @@ const EXHAUSTED_PAUSE: Duration = Duration::from_millis(1);
 
 /// Why the leader issues no timestamps. Retrying does not help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NoTimestamps {
+pub enum TimestampError {
     /// The cluster rejected the reservation.
     #[error(transparent)]
-    Refused(Rejection),
+    Rejected(Rejection),
     /// The leader's clock is too far from the cluster's timestamps.
     #[error(transparent)]
-    Clock(ClockApart),
+    Clock(ClockSkew),
 }
 
 /// The allocator, while this replica leads.
 pub(crate) struct TimestampOracle {
     clock: Arc<dyn Clock>,
-    leader_term: Mutex<Option<Reservations>>,
+    reservations: Mutex<Option<Reservations>>,
     /// Signalled when the allocator needs more reserved time.
-    low: Notify,
+    needs_refill: Notify,
     /// Wakes waiting requests. Holds the rejection, if the last reservation was rejected.
     updates: watch::Sender<Option<Rejection>>,
 }
@@ -75,18 +75,18 @@ impl TimestampOracle {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
-            leader_term: Mutex::new(None),
-            low: Notify::new(),
+            reservations: Mutex::new(None),
+            needs_refill: Notify::new(),
             updates: watch::Sender::new(None),
         }
     }
 
-    fn leader_term(&self) -> MutexGuard<'_, Option<Reservations>> {
-        self.leader_term.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reservations(&self) -> MutexGuard<'_, Option<Reservations>> {
+        self.reservations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn clocks(&self) -> Clocks {
-        Clocks {
+    fn clocks(&self) -> ClockReadings {
+        ClockReadings {
             wall_ms: self.clock.unix_ms(),
             monotonic_ns: self.clock.monotonic_ns(),
         }
@@ -94,15 +94,15 @@ impl TimestampOracle {
 
     /// Starts a leader term. The bound of earlier reservations in `image` predicts where this term's first
     /// range will start, and shows whether the cluster has ever issued timestamps.
-    pub(crate) fn start_term(&self, term: Term, image: &Image) {
-        let allocator = Allocator::begin(image.timestamp_bound_ms(), self.clocks());
-        *self.leader_term() = Some(Reservations { term, allocator });
+    pub(crate) fn start_term(&self, term: Term, image: &StateImage) {
+        let allocator = Allocator::new(image.timestamp_bound_ms(), self.clocks());
+        *self.reservations() = Some(Reservations { term, allocator });
         self.updates.send_replace(None);
     }
 
     /// Drops the reserved time, because this replica no longer leads.
     pub(crate) fn end_term(&self) {
-        *self.leader_term() = None;
+        *self.reservations() = None;
         self.updates.send_replace(None);
     }
 
@@ -113,13 +113,13 @@ impl TimestampOracle {
         term: Term,
         counts: &[u32],
         firsts: &mut Vec<Timestamp>,
-    ) -> Result<Option<NotServed>, ClockApart> {
-        let mut leader_term = self.leader_term();
+    ) -> Result<Option<NotServed>, ClockSkew> {
+        let mut reservations = self.reservations();
         // Read the clocks under the lock, so that time cannot go back between two callers.
         let clocks = self.clocks();
-        let allocator = match leader_term.as_mut() {
-            Some(leader_term) if leader_term.term == term => &mut leader_term.allocator,
-            Some(leader_term) if leader_term.term > term => return Ok(Some(NotServed::TermEnded)),
+        let allocator = match reservations.as_mut() {
+            Some(reservations) if reservations.term == term => &mut reservations.allocator,
+            Some(reservations) if reservations.term > term => return Ok(Some(NotServed::TermEnded)),
             // This leader has not started its allocator yet.
             _ => return Ok(Some(NotServed::Waiting)),
         };
@@ -134,24 +134,24 @@ impl TimestampOracle {
             }
         }
         if allocator.is_low() {
-            self.low.notify_one();
+            self.needs_refill.notify_one();
         }
         Ok(not_served)
     }
 
-    fn with_allocator<T>(&self, act: impl FnOnce(&mut Allocator, Clocks) -> T) -> Option<T> {
-        let mut leader_term = self.leader_term();
+    fn with_allocator<T>(&self, act: impl FnOnce(&mut Allocator, ClockReadings) -> T) -> Option<T> {
+        let mut reservations = self.reservations();
         let clocks = self.clocks();
-        leader_term
+        reservations
             .as_mut()
-            .map(|leader_term| act(&mut leader_term.allocator, clocks))
+            .map(|reservations| act(&mut reservations.allocator, clocks))
     }
 
     /// Applies the outcome of a reservation, and returns the pause before the next one.
     fn on_outcome(&self, outcome: Result<Reply, Rejection>) -> Duration {
         match outcome {
             Ok(Reply::Coordinator(CoordinatorReply::TimestampsReserved { from_ms, until_ms })) => {
-                self.with_allocator(|allocator, _| allocator.reserved(from_ms, until_ms));
+                self.with_allocator(|allocator, _| allocator.add_reservation(from_ms, until_ms));
                 self.updates.send_replace(None);
                 Duration::ZERO
             }
@@ -166,23 +166,23 @@ impl TimestampOracle {
 }
 
 /// The leader's background job, which reserves more time whenever the allocator runs low.
-pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, end: CancellationToken) {
+pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, term_ended: CancellationToken) {
     let reserving = async {
         loop {
-            let need = oracle.with_allocator(Allocator::need);
-            let pause = match need.unwrap_or(Need::Nothing) {
-                Need::Nothing => {
-                    oracle.low.notified().await;
+            let need = oracle.with_allocator(Allocator::next_refill);
+            let pause = match need.unwrap_or(Refill::Nothing) {
+                Refill::Nothing => {
+                    oracle.needs_refill.notified().await;
                     continue;
                 }
-                Need::Wait => {
+                Refill::Wait => {
                     sleep(EXHAUSTED_PAUSE).await;
                     oracle.updates.send_replace(None);
                     continue;
                 }
-                Need::Reserve(until_ms) => {
+                Refill::Reserve(until_ms) => {
                     // A deliberate bug that only tests can enable: reserve without a log entry.
-                    quorate_types::sabotage!(WindowNotCommitted => {
+                    quorate_types::planted_bug!(TimestampsNotReserved => {
                         let from_ms = context.applied_state.image().timestamp_bound_ms();
                         oracle.on_outcome(Ok(Reply::Coordinator(CoordinatorReply::TimestampsReserved { from_ms, until_ms })));
                         continue;
@@ -203,25 +203,25 @@ pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, end: 
     };
     tokio::select! {
         () = reserving => {}
-        () = end.cancelled() => {}
+        () = term_ended.cancelled() => {}
     }
 }
 
 #[derive(Clone)]
-pub(crate) struct Timestamps {
+pub(crate) struct TimestampService {
     pub(crate) barrier: ReadBarrier,
     pub(crate) oracle: Arc<TimestampOracle>,
     pub(crate) leadership: watch::Receiver<Leadership>,
 }
 
-impl Timestamps {
+impl TimestampService {
     /// Serves requests that arrived before this call. For each count, returns the first of that many
     /// consecutive timestamps, in increasing order.
     pub(crate) async fn take(
         &self,
         counts: &[u32],
         deadline: Instant,
-    ) -> Result<Result<Vec<Timestamp>, NoTimestamps>, Unavailable> {
+    ) -> Result<Result<Vec<Timestamp>, TimestampError>, Unavailable> {
         let term = self.barrier.wait(deadline).await?.term;
         let mut updates = self.oracle.updates.subscribe();
         let mut leadership = self.leadership.clone();
@@ -233,7 +233,7 @@ impl Timestamps {
                 Ok(Some(NotServed::TermEnded)) => {
                     return Err(Unavailable::not_leader(&self.leadership.borrow()));
                 }
-                Err(skew) => return Ok(Err(NoTimestamps::Clock(skew))),
+                Err(skew) => return Ok(Err(TimestampError::Clock(skew))),
             }
             let waited = async {
                 tokio::select! {
@@ -248,7 +248,7 @@ impl Timestamps {
                 Err(_) => return Err(Unavailable::TimedOut),
             }
             if let Some(rejection) = updates.borrow_and_update().clone() {
-                return Ok(Err(NoTimestamps::Refused(rejection)));
+                return Ok(Err(TimestampError::Rejected(rejection)));
             }
         }
     }

@@ -26,7 +26,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 const NS_PER_MS: u128 = 1_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Clocks {
+pub(crate) struct ClockReadings {
     /// Unix milliseconds.
     pub(crate) wall_ms: u64,
     pub(crate) monotonic_ns: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Clocks {
 
 /// The leader's clock is too far from the cluster's timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ClockApart {
+pub enum ClockSkew {
     /// The clock jumped ahead.
     #[error(
         "this replica's clock has jumped {days} days ahead since it became the leader, so it issues no \
@@ -58,16 +58,16 @@ pub enum ClockApart {
 
 /// The physical part of the timestamps of one term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Time {
+pub(crate) struct PhysicalTime {
     /// Since the Unix epoch.
     now_ns: u128,
     /// The monotonic time of the last update.
     monotonic_ns: u64,
 }
 
-impl Time {
+impl PhysicalTime {
     /// Starts a leader term. Timestamps before `bound_ms` may already have been issued.
-    pub(crate) fn begin(bound_ms: u64, clocks: Clocks) -> Self {
+    pub(crate) fn new(bound_ms: u64, clocks: ClockReadings) -> Self {
         Self {
             now_ns: ns(clocks.wall_ms.max(bound_ms)),
             monotonic_ns: clocks.monotonic_ns,
@@ -75,15 +75,15 @@ impl Time {
     }
 
     /// Advances to the given clock readings, and returns the time in Unix milliseconds.
-    pub(crate) fn advance(&mut self, clocks: Clocks) -> Result<u64, ClockApart> {
+    pub(crate) fn advance(&mut self, clocks: ClockReadings) -> Result<u64, ClockSkew> {
         let elapsed = u128::from(clocks.monotonic_ns.saturating_sub(self.monotonic_ns));
         let (wall, steady) = (ns(clocks.wall_ms), self.now_ns + elapsed);
         let (ahead, behind) = (wall.saturating_sub(steady), self.now_ns.saturating_sub(wall));
         if ahead > ns(SKEW_MS_MAX) {
-            return Err(ClockApart::Ahead { days: days(ahead) });
+            return Err(ClockSkew::Ahead { days: days(ahead) });
         }
         if behind > ns(SKEW_MS_MAX) {
-            return Err(ClockApart::Behind { days: days(behind) });
+            return Err(ClockSkew::Behind { days: days(behind) });
         }
         self.now_ns = if wall < steady {
             wall.max(self.now_ns + elapsed / 2)
@@ -121,8 +121,8 @@ mod tests {
     const START_MS: u64 = 1_000 * DAY_MS;
     const HOUR_MS: u64 = 3_600_000;
 
-    fn at(wall_ms: u64, monotonic_ms: u64) -> Clocks {
-        Clocks {
+    fn at(wall_ms: u64, monotonic_ms: u64) -> ClockReadings {
+        ClockReadings {
             wall_ms,
             monotonic_ns: monotonic_ms * 1_000_000,
         }
@@ -179,7 +179,7 @@ mod tests {
         ];
         let since = |ms: i64| START_MS.checked_add_signed(ms).expect("in range");
         for (name, bound, readings) in cases {
-            let mut time = Time::begin(since(*bound), at(START_MS, 0));
+            let mut time = PhysicalTime::new(since(*bound), at(START_MS, 0));
             for (wall, monotonic, want) in *readings {
                 let now = time.advance(at(since(*wall), *monotonic));
                 assert_eq!(now, Ok(since(*want)), "{name}, at {monotonic}");
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn the_time_does_not_depend_on_how_often_it_is_read() {
-        let mut time = Time::begin(START_MS, at(START_MS, 0));
+        let mut time = PhysicalTime::new(START_MS, at(START_MS, 0));
         for monotonic in 0..=10_000 {
             time.advance(at(START_MS + HOUR_MS, monotonic)).expect("in range");
         }
@@ -202,24 +202,24 @@ mod tests {
 
     #[test]
     fn absurd_clocks_are_rejected_until_corrected() {
-        let mut time = Time::begin(START_MS, at(START_MS, 0));
+        let mut time = PhysicalTime::new(START_MS, at(START_MS, 0));
         let cases = [
-            (START_MS + 400 * DAY_MS + 1, Err(ClockApart::Ahead { days: 400 })),
+            (START_MS + 400 * DAY_MS + 1, Err(ClockSkew::Ahead { days: 400 })),
             (
                 u64::MAX,
-                Err(ClockApart::Ahead {
+                Err(ClockSkew::Ahead {
                     days: 213_503_981_334,
                 }),
             ),
-            (0, Err(ClockApart::Behind { days: 1_000 })),
-            (START_MS - 400 * DAY_MS - 1, Err(ClockApart::Behind { days: 400 })),
+            (0, Err(ClockSkew::Behind { days: 1_000 })),
+            (START_MS - 400 * DAY_MS - 1, Err(ClockSkew::Behind { days: 400 })),
             (START_MS - 400 * DAY_MS, Ok(START_MS)),
             (START_MS + 1, Ok(START_MS + 1)),
         ];
         for (wall_ms, want) in cases {
             assert_eq!(time.advance(at(wall_ms, 0)), want, "{wall_ms}");
         }
-        let error = ClockApart::Behind { days: 9 }.to_string();
+        let error = ClockSkew::Behind { days: 9 }.to_string();
         assert!(error.contains("correct the clock"), "{error}");
     }
 }

@@ -29,8 +29,8 @@ use tonic::Status;
 use crate::descriptors;
 use crate::limits::{GATEWAY_BODY_TIMEOUT, GATEWAY_BUDGET_BYTES};
 use crate::metrics::MeteredRoutes;
-use requests::Requests;
-use responses::Responses;
+use requests::RequestReader;
+use responses::ResponseReader;
 
 struct Gateway {
     routes: MeteredRoutes,
@@ -40,12 +40,11 @@ struct Gateway {
     budget: Arc<Semaphore>,
 }
 
-/// `message_bytes_max` is the services' limit on a gRPC message.
-pub(super) fn router(routes: MeteredRoutes, message_bytes_max: usize) -> Router {
+pub(super) fn router(routes: MeteredRoutes, grpc_bytes_max: usize) -> Router {
     let mut methods = HashMap::new();
     for service in descriptors::pool().services() {
         for method in service.methods() {
-            let grpc_path = descriptors::path(&method);
+            let grpc_path = descriptors::grpc_path(&method);
             let paths = paths::PATHS.iter().filter(|(_, target)| *target == grpc_path);
             methods.extend(paths.map(|(path, target)| (*path, (*target, method.clone()))));
         }
@@ -54,7 +53,7 @@ pub(super) fn router(routes: MeteredRoutes, message_bytes_max: usize) -> Router 
         routes,
         methods,
         // Allow twice the protobuf size: base64 adds a third, and field names add more.
-        json_bytes_max: message_bytes_max.saturating_mul(2),
+        json_bytes_max: grpc_bytes_max.saturating_mul(2),
         budget: Arc::new(Semaphore::new(GATEWAY_BUDGET_BYTES)),
     };
     Router::new()
@@ -66,7 +65,7 @@ pub(super) fn router(routes: MeteredRoutes, message_bytes_max: usize) -> Router 
 async fn handle(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     match gateway.call(request).await {
         Ok(response) => response,
-        Err(status) => failure(&status, responses::error(&status)),
+        Err(status) => failure(&status, responses::error_json(&status)),
     }
 }
 
@@ -88,7 +87,7 @@ impl Gateway {
             ));
         }
 
-        let mut requests = Requests::new(body, method.input(), self.json_bytes_max);
+        let mut requests = RequestReader::new(body, method.input(), self.json_bytes_max);
         let timed_out = |_| Status::deadline_exceeded("the request body did not arrive in time");
         let body = if method.is_client_streaming() {
             let first = timeout(GATEWAY_BODY_TIMEOUT, requests.next())
@@ -101,14 +100,14 @@ impl Gateway {
             Body::from_stream(stream::iter(first.map(Ok)).chain(rest))
         } else {
             Body::from(
-                timeout(GATEWAY_BODY_TIMEOUT, requests.single())
+                timeout(GATEWAY_BODY_TIMEOUT, requests.read_unary())
                     .await
                     .map_err(timed_out)??,
             )
         };
 
         let response = self.routes.call(grpc_request(parts, grpc_path, body)).await;
-        let responses = Responses::new(response, method.output(), Arc::clone(&self.budget));
+        let responses = ResponseReader::new(response, method.output(), Arc::clone(&self.budget));
         if method.is_server_streaming() {
             Ok(streamed(responses).await)
         } else {
@@ -146,14 +145,14 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
 
 /// Streams one JSON line per message. As in etcd, the HTTP headers are sent only with the first line, so that
 /// an early error sets the HTTP status.
-async fn streamed(mut responses: Responses) -> Response {
-    let first = match responses.line().await {
+async fn streamed(mut responses: ResponseReader) -> Response {
+    let first = match responses.next_line().await {
         Ok(first) => first,
         Err(status) => return failure(&status, responses::error_line(&status)),
     };
     let rest = stream::unfold(Some(responses), |responses| async move {
         let mut responses = responses?;
-        match responses.line().await {
+        match responses.next_line().await {
             Ok(line) => Some((line?, Some(responses))),
             Err(status) => Some((responses::error_line(&status), None)),
         }

@@ -70,7 +70,7 @@ mod tests {
         let mut methods = BTreeSet::new();
         for service in descriptors::pool().services() {
             if service.package_name() != "quorate.v1" {
-                methods.extend(service.methods().map(|method| descriptors::path(&method)));
+                methods.extend(service.methods().map(|method| descriptors::grpc_path(&method)));
             }
         }
         // etcd's gateway has no path for this method either.

@@ -13,7 +13,7 @@ use super::normalize::normalize;
 /// object, and happens before authentication.
 const JSON_ITEMS_MAX: usize = 65_536;
 
-pub(super) struct Requests {
+pub(super) struct RequestReader {
     body: BodyDataStream,
     /// Bytes that were received but not yet scanned.
     chunk: Bytes,
@@ -21,7 +21,7 @@ pub(super) struct Requests {
     json_bytes_max: usize,
 }
 
-impl Requests {
+impl RequestReader {
     pub(super) fn new(body: Body, descriptor: MessageDescriptor, json_bytes_max: usize) -> Self {
         Self {
             body: body.into_data_stream(),
@@ -66,7 +66,7 @@ impl Requests {
 
     /// Reads the single request of a call that does not stream requests. As in etcd, an empty body is an
     /// empty message, and anything after the first object is ignored.
-    pub(super) async fn single(mut self) -> Result<Bytes, Status> {
+    pub(super) async fn read_unary(mut self) -> Result<Bytes, Status> {
         let request = self.next().await?;
         // An HTTP/1 connection can be reused only if the body is read to its end.
         while self.read().await?.is_some() {}
@@ -139,7 +139,7 @@ mod tests {
         let chunks: Vec<Result<_, Infallible>> = chunks.map(|chunk| Ok(chunk.to_vec())).collect();
         let body = Body::from_stream(futures_util::stream::iter(chunks));
         let descriptor = descriptors::pool().get_message_by_name("etcdserverpb.AuthUserGetRequest");
-        let mut requests = Requests::new(body, descriptor.unwrap(), 64);
+        let mut requests = RequestReader::new(body, descriptor.unwrap(), 64);
         let mut names = Vec::new();
         while let Some(frame) = requests.next().await.map_err(|status| status.code())? {
             names.push(AuthUserGetRequest::decode(&frame[5..]).unwrap().name);
@@ -152,8 +152,8 @@ mod tests {
         for (objects, want) in [(1_000, Ok(())), (JSON_ITEMS_MAX, Err(Code::ResourceExhausted))] {
             let json = format!(r#"{{"compare":[{}]}}"#, vec!["{}"; objects].join(","));
             let descriptor = descriptors::pool().get_message_by_name("etcdserverpb.TxnRequest");
-            let request = Requests::new(Body::from(json), descriptor.unwrap(), 4 << 20)
-                .single()
+            let request = RequestReader::new(Body::from(json), descriptor.unwrap(), 4 << 20)
+                .read_unary()
                 .await;
             assert_eq!(request.map(drop).map_err(|status| status.code()), want);
         }

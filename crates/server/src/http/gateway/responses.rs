@@ -19,7 +19,7 @@ use crate::limits::{GATEWAY_BUDGET_WAIT_MAX, GATEWAY_RESPONSE_BYTES_MAX, GATEWAY
 /// A gRPC frame starts with a compression flag and a length.
 const FRAME_HEADER_BYTES: usize = 5;
 
-pub(super) struct Responses {
+pub(super) struct ResponseReader {
     body: Body,
     buffer: BytesMut,
     /// Set once the call has ended.
@@ -30,18 +30,18 @@ pub(super) struct Responses {
 }
 
 /// A converted message, which returns its share of the budget when the connection has sent it.
-struct Json {
+struct BudgetedJson {
     text: Vec<u8>,
     _share: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Json {
+impl AsRef<[u8]> for BudgetedJson {
     fn as_ref(&self) -> &[u8] {
         &self.text
     }
 }
 
-impl Responses {
+impl ResponseReader {
     pub(super) fn new(
         response: Response<Body>,
         descriptor: MessageDescriptor,
@@ -63,8 +63,7 @@ impl Responses {
         json.ok_or_else(|| Status::internal("the call returned no response"))
     }
 
-    /// The next line of a stream, or `None` at its end.
-    pub(super) async fn line(&mut self) -> Result<Option<Bytes>, Status> {
+    pub(super) async fn next_line(&mut self) -> Result<Option<Bytes>, Status> {
         self.next(["{\"result\":", "}\n"]).await
     }
 
@@ -91,7 +90,7 @@ impl Responses {
         };
         let converted = spawn_blocking(move || {
             let text = convert(descriptor, message, affixes)?;
-            Ok(Some(Bytes::from_owner(Json { text, _share: share })))
+            Ok(Some(Bytes::from_owner(BudgetedJson { text, _share: share })))
         });
         converted.await.map_err(internal)?
     }
@@ -158,7 +157,7 @@ fn internal(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
 
-pub(super) fn error(status: &Status) -> Bytes {
+pub(super) fn error_json(status: &Status) -> Bytes {
     let (code, message) = (status.code() as i32, status.message());
     let error = json!({ "error": message, "code": code, "message": message });
     error.to_string().into()
@@ -201,11 +200,11 @@ mod tests {
     use super::*;
     use crate::descriptors;
 
-    fn responses(length: u32, message: &[u8], budget: &Arc<Semaphore>) -> Responses {
+    fn responses(length: u32, message: &[u8], budget: &Arc<Semaphore>) -> ResponseReader {
         let frame = [&[0_u8][..], &length.to_be_bytes()[..], message].concat();
         let response = Response::new(Body::new(axum::body::Body::from(frame)));
         let descriptor = descriptors::pool().get_message_by_name("etcdserverpb.SnapshotResponse");
-        Responses::new(response, descriptor.unwrap(), Arc::clone(budget))
+        ResponseReader::new(response, descriptor.unwrap(), Arc::clone(budget))
     }
 
     #[tokio::test(start_paused = true)]
@@ -219,7 +218,7 @@ mod tests {
         let budget = Arc::new(Semaphore::new(400_000));
 
         let first = responses(length, &message, &budget)
-            .line()
+            .next_line()
             .await
             .unwrap()
             .unwrap();
@@ -227,14 +226,17 @@ mod tests {
             first,
             format!("{{\"result\":{{\"blob\":\"{}\"}}}}\n", "A".repeat(400_000))
         );
-        let second = responses(length, &message, &budget).line().await.unwrap_err();
+        let second = responses(length, &message, &budget)
+            .next_line()
+            .await
+            .unwrap_err();
         assert!(second.message().contains("too many large responses"), "{second}");
-        assert!(responses(0, &[], &budget).line().await.unwrap().is_some());
+        assert!(responses(0, &[], &budget).next_line().await.unwrap().is_some());
         drop(first);
         assert_eq!(budget.available_permits(), 400_000);
 
         let huge = responses(GATEWAY_RESPONSE_BYTES_MAX + 1, &[], &budget)
-            .line()
+            .next_line()
             .await;
         assert!(
             huge.unwrap_err()

@@ -5,13 +5,13 @@ use super::*;
 use crate::DiskOptions;
 use crate::disk::DiskStore;
 use crate::log_view::Lookup;
-use crate::log_view::sample::{at, entries};
+use crate::log_view::sample::{entries, pos};
 use crate::store::{Entry, Store, Vote};
 
 const CHUNK_BYTES: usize = 700;
 
 /// Waits until `write` is durable, so that each write gets its own flush and the layout is deterministic.
-async fn durable(write: impl FnOnce(crate::Done)) {
+async fn durable(write: impl FnOnce(crate::WriteCallback)) {
     let (done, receiver) = tokio::sync::oneshot::channel();
     write(Box::new(|result| done.send(result).unwrap()));
     receiver.await.unwrap().unwrap();
@@ -32,11 +32,11 @@ async fn sample() -> (tempfile::TempDir, PathBuf, Vec<PathBuf>) {
     };
     durable(|done| store.append(entries(1, 0..12), done)).await;
     durable(|done| store.save_vote(vote(2, false), done)).await;
-    durable(|done| store.truncate_after(Some(at(1, 9)), done)).await;
+    durable(|done| store.truncate_after(Some(pos(1, 9)), done)).await;
     durable(|done| store.append(entries(2, 10..20), done)).await;
-    store.save_committed(Some(at(2, 15)));
+    store.save_committed(Some(pos(2, 15)));
     durable(|done| store.save_vote(vote(2, true), done)).await;
-    durable(|done| store.purge_upto(at(1, 3), done)).await;
+    durable(|done| store.purge_upto(pos(1, 3), done)).await;
     durable(|done| store.append(entries(2, 20..24), done)).await;
     durable(|done| store.save_vote(vote(3, false), done)).await;
     store.close().await;
@@ -83,35 +83,35 @@ fn flip_every_bit(log: &Path) {
 async fn no_flipped_bit_goes_unnoticed() {
     let (_dir, log, _) = sample().await;
     let (state, all) = read_log(&log).unwrap();
-    assert_eq!(state.last, Some(at(2, 23)));
+    assert_eq!(state.last, Some(pos(2, 23)));
     assert_eq!(all, [entries(1, 4..10), entries(2, 10..24)].concat());
     flip_every_bit(&log);
 }
 
-quorate_types::when_sabotage! {
+quorate_types::if_bugs_are_planted! {
     #[tokio::test]
     async fn accepting_any_torn_tail_would_be_noticed() {
-        use quorate_types::sabotage::{Bug, with};
+        use quorate_types::sabotage::{Bug, with_bug};
         let (_dir, log, _) = sample().await;
-        let result = std::panic::catch_unwind(|| with(Bug::TornTailAccepted, || flip_every_bit(&log)));
+        let result = std::panic::catch_unwind(|| with_bug(Bug::TornTailAccepted, || flip_every_bit(&log)));
         assert!(result.is_err());
     }
 }
 
 #[tokio::test]
 async fn no_flipped_bit_makes_any_last_record_look_unfinished() {
-    type Ending = fn(&DiskStore, crate::Done);
+    type Ending = fn(&DiskStore, crate::WriteCallback);
     let endings: [(&str, Ending); 6] = [
         ("a checkpoint", |_, done| done(Ok(()))),
         ("an entry", |store, done| store.append(entries(1, 3..4), done)),
         ("a vote", |store, done| store.save_vote(Vote::default(), done)),
         ("a truncation", |store, done| {
-            store.truncate_after(Some(at(1, 1)), done)
+            store.truncate_after(Some(pos(1, 1)), done)
         }),
         ("a truncation of all entries", |store, done| {
             store.truncate_after(None, done)
         }),
-        ("a purge", |store, done| store.purge_upto(at(1, 1), done)),
+        ("a purge", |store, done| store.purge_upto(pos(1, 1), done)),
     ];
     for (name, end) in endings {
         let dir = tempfile::tempdir().unwrap();
@@ -150,7 +150,7 @@ async fn truncation_is_an_unfinished_write_only_in_the_last_chunk() {
                 };
                 let (state, entries) = contents(&found.view);
                 assert!(whole.1.starts_with(&entries), "cut at {bytes}");
-                assert!(state.last >= Some(at(2, 19)), "cut at {bytes}");
+                assert!(state.last >= Some(pos(2, 19)), "cut at {bytes}");
                 let is_whole = found.unfinished.is_none();
                 assert_eq!(
                     is_whole,
@@ -199,7 +199,7 @@ async fn blocks_that_a_crash_left_unwritten_are_an_unfinished_write() {
     };
     for from in (second_offset + 1..intact.len() - 16).filter(|from| from % 512 == 0) {
         let found = zero_and_flip(from, from - 1).unwrap();
-        assert_eq!(found.view.state().last, Some(at(1, 0)), "from {from}");
+        assert_eq!(found.view.state().last, Some(pos(1, 0)), "from {from}");
         assert_eq!(
             found.unfinished.map(|unfinished| unfinished.offset),
             Some(second_offset as u64)

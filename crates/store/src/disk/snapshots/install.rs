@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::disk::directory::sync_directory;
-use crate::disk::files::{Files, FilesState};
+use crate::disk::files::{FilesState, FilesThread};
 use crate::disk::metadata_db::encode_snapshot;
 use crate::disk::snapshot_dir::file_name;
 use crate::error::{SnapshotError, StoreError};
@@ -13,11 +13,11 @@ use crate::snapshot::Snapshot;
 /// Makes a complete and durable file the newest snapshot.
 pub(super) fn install(
     files_state: &mut FilesState,
-    files: &Files,
+    thread: &FilesThread,
     from: &Path,
     snapshot: Snapshot,
 ) -> Result<Snapshot, StoreError> {
-    let newest = files_state.shared.newest().map(|newest| newest.id.last);
+    let newest = files_state.shared.newest_snapshot().map(|newest| newest.id.last);
     if newest.is_some_and(|newest| newest > snapshot.id.last) {
         return Err(SnapshotError::Superseded.into());
     }
@@ -27,9 +27,9 @@ pub(super) fn install(
     let installed = fs::rename(from, &to)
         .and_then(|()| sync_directory(&directory))
         .and_then(|()| files_state.sled.write(encode_snapshot(snapshot.id)));
-    installed.map_err(|error| files.fail("installing a snapshot", &directory, error))?;
+    installed.map_err(|error| thread.fail_store("installing a snapshot", &directory, error))?;
     let older = files_state.snapshots.newest.replace(to.clone());
-    files_state.shared.set_newest(Some(snapshot.clone()));
+    files_state.shared.set_newest_snapshot(Some(snapshot.clone()));
     if let Some(older) = older.filter(|older| *older != to)
         && let Err(error) = fs::remove_file(&older)
     {

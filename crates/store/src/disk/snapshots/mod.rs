@@ -10,5 +10,5 @@ mod receive;
 mod write;
 
 pub(super) use read::Reader;
-pub(super) use receive::Inbox;
+pub(super) use receive::Receiver;
 pub(super) use write::Writer;

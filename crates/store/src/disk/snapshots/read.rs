@@ -9,23 +9,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_host::BoxFuture;
 
-use crate::disk::files::Files;
+use crate::disk::files::FilesThread;
 use crate::disk::snapshot_dir::READ_BUFFER_BYTES;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Frame, FrameReader, ReadError, Snapshot, SnapshotReader, damaged};
 
-/// The maximum size of one raw read.
-const RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+const READ_RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub(in crate::disk) struct Reader {
-    files: Files, // Runs blocking file operations on a dedicated thread.
+    thread: FilesThread,
     snapshot: Snapshot,
     path: PathBuf,
     file: Arc<File>,
     cursor: Cursor,
 }
 
-/// The progress of reading records.
 enum Cursor {
     Start,
     Frames(FrameReader<BufReader<Arc<File>>>),
@@ -36,22 +34,23 @@ enum Cursor {
 
 impl Reader {
     /// Opens the newest snapshot. Returns `None` if there is none.
-    pub(in crate::disk) async fn open(files: Files) -> Result<Option<Self>, StoreError> {
-        let job_files = files.clone();
-        let opened = files
+    pub(in crate::disk) async fn open(thread: FilesThread) -> Result<Option<Self>, StoreError> {
+        let job_thread = thread.clone();
+        let opened = thread
             .run(move |files_state| {
-                let (Some(snapshot), Some(path)) =
-                    (files_state.shared.newest(), files_state.snapshots.newest.clone())
-                else {
+                let (Some(snapshot), Some(path)) = (
+                    files_state.shared.newest_snapshot(),
+                    files_state.snapshots.newest.clone(),
+                ) else {
                     return Ok(None);
                 };
-                let file =
-                    File::open(&path).map_err(|error| job_files.fail("opening a snapshot", &path, error))?;
+                let file = File::open(&path)
+                    .map_err(|error| job_thread.fail_store("opening a snapshot", &path, error))?;
                 Ok(Some((snapshot, path, Arc::new(file))))
             })
             .await?;
         Ok(opened.map(|(snapshot, path, file)| Self {
-            files,
+            thread,
             snapshot,
             path,
             file,
@@ -59,12 +58,12 @@ impl Reader {
         }))
     }
 
-    fn damaged(files: &Files, path: &Path, error: &SnapshotError) -> StoreError {
+    fn damaged(thread: &FilesThread, path: &Path, error: &SnapshotError) -> StoreError {
         let message = format!(
             "{}: {error}; restore it, or wipe the data directory and let the replica join again",
             path.display()
         );
-        files.fail_damaged(message, None)
+        thread.fail_store_on_damage(message, None)
     }
 }
 
@@ -84,9 +83,9 @@ impl SnapshotReader for Reader {
                 }
                 Cursor::Failed => return Err(SnapshotError::Cancelled.into()),
             };
-            let (file, path, files) = (Arc::clone(&self.file), self.path.clone(), self.files.clone());
+            let (file, path, thread) = (Arc::clone(&self.file), self.path.clone(), self.thread.clone());
             let (frames, frame) = self
-                .files
+                .thread
                 .run(move |_| {
                     let read = match frames {
                         Some(frames) => Ok(frames),
@@ -97,8 +96,8 @@ impl SnapshotReader for Reader {
                         Ok((frames, frame))
                     });
                     read.map_err(|error| match error {
-                        ReadError::Bad(error) => Self::damaged(&files, &path, &error),
-                        ReadError::Io(error) => files.fail("reading a snapshot", &path, error),
+                        ReadError::Invalid(error) => Self::damaged(&thread, &path, &error),
+                        ReadError::Io(error) => thread.fail_store("reading a snapshot", &path, error),
                     })
                 })
                 .await?;
@@ -113,7 +112,7 @@ impl SnapshotReader for Reader {
                 }
                 Frame::End(_) => {
                     let error = damaged(0, "it is not the one that was opened");
-                    Err(Self::damaged(&self.files, &self.path, &error))
+                    Err(Self::damaged(&self.thread, &self.path, &error))
                 }
             }
         })
@@ -121,16 +120,16 @@ impl SnapshotReader for Reader {
 
     fn read_range(&mut self, offset: u64, bytes_max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
-            let (file, path, files) = (Arc::clone(&self.file), self.path.clone(), self.files.clone());
+            let (file, path, thread) = (Arc::clone(&self.file), self.path.clone(), self.thread.clone());
             let left = self.snapshot.id.bytes.saturating_sub(offset);
             let bytes_max = bytes_max
-                .min(RANGE_BYTES_MAX)
+                .min(READ_RANGE_BYTES_MAX)
                 .min(usize::try_from(left).unwrap_or(usize::MAX));
-            self.files
+            self.thread
                 .run(move |_| {
                     let mut bytes = vec![0; bytes_max];
                     file.read_exact_at(&mut bytes, offset)
-                        .map_err(|error| files.fail("reading a snapshot", &path, error))?;
+                        .map_err(|error| thread.fail_store("reading a snapshot", &path, error))?;
                     Ok(bytes.into())
                 })
                 .await

@@ -13,57 +13,56 @@ use bytes::Bytes;
 use quorate_host::BoxFuture;
 
 use super::install::install;
-use crate::disk::files::Files;
+use crate::disk::files::FilesThread;
 use crate::disk::permissions;
-use crate::disk::snapshot_dir::{FLUSH_BYTES, READ_BUFFER_BYTES};
+use crate::disk::snapshot_dir::{NO_TRANSFER, READ_BUFFER_BYTES, SYNC_EVERY_BYTES};
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{
-    Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotInbox, check_chunk, check_received,
+    Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotReceiver, check_chunk, check_received,
 };
 
-struct Receiving {
+struct PartialFile {
     file: File,
-    arrived: u64,
+    received: u64,
     unflushed: u64,
 }
 
-/// The handle of a snapshot that is being received.
-pub(in crate::disk) struct Inbox {
-    files: Files, // Runs jobs on the thread that does the snapshot file I/O.
+pub(in crate::disk) struct Receiver {
+    thread: FilesThread,
     id: SnapshotId,
     path: PathBuf,
-    handle: u64, // Identifies this transfer. It is superseded once `snapshots.inbox` holds another id.
-    arrived: u64,
-    receiving: Option<Receiving>,
+    transfer_id: u64, // The transfer is superseded once `snapshots.current_transfer` holds another id.
+    received: u64,
+    partial: Option<PartialFile>,
 }
 
-impl Inbox {
-    pub(in crate::disk) async fn open(files: Files, id: SnapshotId) -> Result<Self, StoreError> {
-        let job_files = files.clone();
-        let (path, handle, receiving) = files
+impl Receiver {
+    pub(in crate::disk) async fn open(thread: FilesThread, id: SnapshotId) -> Result<Self, StoreError> {
+        let job_thread = thread.clone();
+        let (path, transfer_id, partial) = thread
             .run(move |files_state| {
                 let directory = files_state.snapshots.directory.clone();
                 let path = directory.join(format!("{id}.part"));
-                let handle = files_state.snapshots.next_handle();
-                files_state.snapshots.inbox = handle;
-                let receiving = resume(&directory, &path).map_err(|error| fault(&job_files, &path, error))?;
-                Ok((path, handle, receiving))
+                let transfer_id = files_state.snapshots.next_id();
+                files_state.snapshots.current_transfer = transfer_id;
+                let partial = resume(&directory, &path).map_err(|error| fault(&job_thread, &path, error))?;
+                Ok((path, transfer_id, partial))
             })
             .await?;
         Ok(Self {
-            files,
+            thread,
             id,
             path,
-            handle,
-            arrived: receiving.arrived,
-            receiving: Some(receiving),
+            transfer_id,
+            received: partial.received,
+            partial: Some(partial),
         })
     }
 }
 
 /// Removes other partial files, and truncates this one after its last complete frame: a crash may have
 /// damaged the rest.
-fn resume(directory: &Path, path: &Path) -> io::Result<Receiving> {
+fn resume(directory: &Path, path: &Path) -> io::Result<PartialFile> {
     for file in fs::read_dir(directory)? {
         let other = file?.path();
         if other != path && other.extension().is_some_and(|extension| extension == "part") {
@@ -71,31 +70,31 @@ fn resume(directory: &Path, path: &Path) -> io::Result<Receiving> {
         }
     }
     let file = permissions::open_or_create(path)?;
-    let mut arrived = 0;
+    let mut received = 0;
     if let Ok(mut frames) = FrameReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, &file)) {
-        arrived = frames.offset();
+        received = frames.offset();
         while let Ok(Frame::Records(_)) = frames.next() {
-            arrived = frames.offset();
+            received = frames.offset();
         }
     }
-    file.set_len(arrived)?;
-    Ok(Receiving {
+    file.set_len(received)?;
+    Ok(PartialFile {
         file,
-        arrived,
+        received,
         unflushed: 0,
     })
 }
 
-fn fault(files: &Files, path: &Path, error: io::Error) -> StoreError {
-    files.fail("receiving a snapshot", path, error)
+fn fault(thread: &FilesThread, path: &Path, error: io::Error) -> StoreError {
+    thread.fail_store("receiving a snapshot", path, error)
 }
 
-impl Receiving {
+impl PartialFile {
     fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(chunk, self.arrived)?;
-        self.arrived += chunk.len() as u64;
+        self.file.write_all_at(chunk, self.received)?;
+        self.received += chunk.len() as u64;
         self.unflushed += chunk.len() as u64;
-        if self.unflushed >= FLUSH_BYTES {
+        if self.unflushed >= SYNC_EVERY_BYTES {
             self.unflushed = 0;
             self.file.sync_data()?;
         }
@@ -103,61 +102,61 @@ impl Receiving {
     }
 }
 
-impl SnapshotInbox for Inbox {
+impl SnapshotReceiver for Receiver {
     fn offset(&self) -> u64 {
-        self.arrived
+        self.received
     }
 
     fn write(&mut self, offset: u64, chunk: Bytes) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
-            check_chunk(self.id, self.arrived, offset, chunk.len() as u64)?;
-            let mut receiving = self.receiving.take().ok_or(SnapshotError::Cancelled)?;
-            let (files, path, handle) = (self.files.clone(), self.path.clone(), self.handle);
-            let received = self.files.run(move |files_state| {
-                if files_state.snapshots.inbox != handle {
+            check_chunk(self.id, self.received, offset, chunk.len() as u64)?;
+            let mut partial = self.partial.take().ok_or(SnapshotError::Cancelled)?;
+            let (thread, path, transfer_id) = (self.thread.clone(), self.path.clone(), self.transfer_id);
+            let job = self.thread.run(move |files_state| {
+                if files_state.snapshots.current_transfer != transfer_id {
                     return Err(SnapshotError::Superseded.into());
                 }
-                let written = receiving.write(&chunk);
-                written.map_err(|error| fault(&files, &path, error))?;
-                Ok(receiving)
+                let written = partial.write(&chunk);
+                written.map_err(|error| fault(&thread, &path, error))?;
+                Ok(partial)
             });
-            let receiving = received.await?;
-            self.arrived = receiving.arrived;
-            self.receiving = Some(receiving);
-            Ok(self.arrived)
+            let partial = job.await?;
+            self.received = partial.received;
+            self.partial = Some(partial);
+            Ok(self.received)
         })
     }
 
     fn finish(mut self: Box<Self>) -> BoxFuture<'static, Result<Snapshot, StoreError>> {
         Box::pin(async move {
-            let receiving = self.receiving.take().ok_or(SnapshotError::Cancelled)?;
-            let (arrived, announced) = (receiving.arrived, self.id.bytes);
-            if arrived < announced {
-                return Err(SnapshotError::Incomplete { arrived, announced }.into());
+            let partial = self.partial.take().ok_or(SnapshotError::Cancelled)?;
+            let (received, announced) = (partial.received, self.id.bytes);
+            if received < announced {
+                return Err(SnapshotError::Incomplete { received, announced }.into());
             }
-            let (files, id, path, handle) = (self.files.clone(), self.id, self.path, self.handle);
-            self.files
+            let (thread, id, path, transfer_id) = (self.thread.clone(), self.id, self.path, self.transfer_id);
+            self.thread
                 .run(move |files_state| {
-                    if files_state.snapshots.inbox != handle {
+                    if files_state.snapshots.current_transfer != transfer_id {
                         return Err(SnapshotError::Superseded.into());
                     }
-                    let checked = receiving.file.sync_all().and_then(|()| File::open(&path));
-                    let file = checked.map_err(|error| fault(&files, &path, error))?;
+                    let checked = partial.file.sync_all().and_then(|()| File::open(&path));
+                    let file = checked.map_err(|error| fault(&thread, &path, error))?;
                     match check_received(id, BufReader::with_capacity(READ_BUFFER_BYTES, file)) {
                         Ok(snapshot) => {
-                            files_state.snapshots.inbox = 0;
-                            let installed = install(files_state, &files, &path, snapshot);
+                            files_state.snapshots.current_transfer = NO_TRANSFER;
+                            let installed = install(files_state, &thread, &path, snapshot);
                             if installed.is_err() {
                                 // If this removal fails, the next transfer removes the file.
                                 let _ = fs::remove_file(&path);
                             }
                             installed
                         }
-                        Err(ReadError::Bad(error)) => {
-                            fs::remove_file(&path).map_err(|error| fault(&files, &path, error))?;
+                        Err(ReadError::Invalid(error)) => {
+                            fs::remove_file(&path).map_err(|error| fault(&thread, &path, error))?;
                             Err(error.into())
                         }
-                        Err(ReadError::Io(error)) => Err(fault(&files, &path, error)),
+                        Err(ReadError::Io(error)) => Err(fault(&thread, &path, error)),
                     }
                 })
                 .await

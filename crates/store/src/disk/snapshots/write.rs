@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use quorate_host::BoxFuture;
 
 use super::install::install;
-use crate::disk::files::Files;
+use crate::disk::files::FilesThread;
 use crate::disk::permissions;
-use crate::disk::snapshot_dir::FLUSH_BYTES;
+use crate::disk::snapshot_dir::SYNC_EVERY_BYTES;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Encoder, Snapshot, SnapshotMeta, SnapshotRecords, SnapshotWriter};
 
@@ -24,7 +24,7 @@ impl TempFile {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let written = self.file.write_all(bytes).and_then(|()| {
             self.unflushed += bytes.len() as u64;
-            if self.unflushed >= FLUSH_BYTES {
+            if self.unflushed >= SYNC_EVERY_BYTES {
                 self.unflushed = 0;
                 self.file.sync_data()?;
             }
@@ -36,8 +36,7 @@ impl TempFile {
 
 impl Drop for TempFile {
     fn drop(&mut self) {
-        // This fails harmlessly after a rename. After any other failure, the store removes it at its next
-        // start.
+        // This fails harmlessly after a rename. After any other failure, the next start removes the file.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -58,15 +57,15 @@ impl WriteState {
 }
 
 pub(in crate::disk) struct Writer {
-    files: Files,
+    thread: FilesThread,
     writing: Option<WriteState>,
 }
 
 impl Writer {
-    pub(in crate::disk) async fn create(files: Files, meta: SnapshotMeta) -> Result<Self, StoreError> {
-        let writing = files
+    pub(in crate::disk) async fn create(thread: FilesThread, meta: SnapshotMeta) -> Result<Self, StoreError> {
+        let writing = thread
             .run(move |files_state| {
-                let number = files_state.snapshots.next_handle();
+                let number = files_state.snapshots.next_id();
                 let path = files_state.snapshots.directory.join(format!("{number}.tmp"));
                 let file =
                     permissions::create_file(&path).map_err(|error| SnapshotError::io(&path, error))?;
@@ -87,22 +86,22 @@ impl Writer {
             })
             .await?;
         Ok(Self {
-            files,
+            thread,
             writing: Some(writing),
         })
     }
 }
 
 impl SnapshotWriter for Writer {
-    /// Writes in many small jobs, so that the thread behind `Files` can run other jobs in between.
+    /// Writes in many small jobs, so that the files thread can run other jobs in between.
     fn write_all(&mut self, records: SnapshotRecords) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             let mut remaining = Some(records);
             while let Some(mut records) = remaining {
-                self.files.check_open()?;
+                self.thread.check_open()?;
                 let mut writing = self.writing.take().ok_or(SnapshotError::Cancelled)?;
-                let written = self.files.run(move |_| {
-                    let more = writing.encoder.push_some(&mut records, &mut writing.bytes)?;
+                let written = self.thread.run(move |_| {
+                    let more = writing.encoder.push_batch(&mut records, &mut writing.bytes)?;
                     writing.write()?;
                     Ok((writing, more.then_some(records)))
                 });
@@ -116,8 +115,8 @@ impl SnapshotWriter for Writer {
     fn finish(mut self: Box<Self>, digest: Option<u64>) -> BoxFuture<'static, Result<Snapshot, StoreError>> {
         Box::pin(async move {
             let writing = self.writing.take().ok_or(SnapshotError::Cancelled)?;
-            let files = self.files.clone();
-            let finished = self.files.run(move |files_state| {
+            let thread = self.thread.clone();
+            let finished = self.thread.run(move |files_state| {
                 let WriteState {
                     mut temporary,
                     encoder,
@@ -127,7 +126,7 @@ impl SnapshotWriter for Writer {
                 temporary.write(&bytes)?;
                 let synced = temporary.file.sync_all();
                 synced.map_err(|error| SnapshotError::io(&temporary.path, error))?;
-                install(files_state, &files, &temporary.path, snapshot)
+                install(files_state, &thread, &temporary.path, snapshot)
             });
             finished.await
         })
@@ -137,7 +136,7 @@ impl SnapshotWriter for Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         if let Some(writing) = self.writing.take() {
-            self.files.discard(writing);
+            self.thread.drop_in_background(writing);
         }
     }
 }

@@ -13,7 +13,7 @@ pub(super) struct History<'a> {
 }
 
 /// Returns whether the etcd range given by `key` and `range_end` contains `candidate`.
-pub(super) fn covers(key: &[u8], range_end: &[u8], candidate: &[u8]) -> bool {
+pub(super) fn range_contains(key: &[u8], range_end: &[u8], candidate: &[u8]) -> bool {
     match range_end {
         [] => candidate == key,
         [0] => candidate >= key,
@@ -43,7 +43,7 @@ impl<'a> History<'a> {
         &self.by_revision
     }
 
-    pub(super) fn at(&self, key: &[u8], revision: i64) -> Option<&'a KeyValue> {
+    pub(super) fn kv_at(&self, key: &[u8], revision: i64) -> Option<&'a KeyValue> {
         let events = self.by_key.get(key)?;
         let end = events.partition_point(|event| revision_of(event) <= revision);
         kv_after(events[end.checked_sub(1)?])
@@ -54,8 +54,8 @@ impl<'a> History<'a> {
             .by_key
             .range::<[u8], _>((Included(key), Unbounded))
             .map(|(key, _)| *key);
-        let in_range = keys.take_while(|candidate| covers(key, range_end, candidate));
-        in_range.filter_map(|key| self.at(key, revision)).collect()
+        let in_range = keys.take_while(|candidate| range_contains(key, range_end, candidate));
+        in_range.filter_map(|key| self.kv_at(key, revision)).collect()
     }
 
     pub(super) fn event(&self, key: &[u8], revision: i64) -> Option<&'a Event> {

@@ -27,7 +27,7 @@ use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::mvccpb::KeyValue;
 
 use super::linearizability::{Action, Operation};
-use super::order::{Point, too_early};
+use super::order::{CallRevision, real_time_violations};
 use crate::record::keys::{Call, CallOutcome, KeysRecord, header};
 use history::{History, kv_after, revision_of};
 use model::Execution;
@@ -142,7 +142,7 @@ pub fn check(record: &KeysRecord) -> Vec<KeysViolation> {
     let history = History::new(&record.history);
     let mut checker = Checker {
         history: &history,
-        explained: BTreeSet::new(),
+        claimed_revisions: BTreeSet::new(),
         points: Vec::new(),
         unmatched_calls: Vec::new(),
         violations: Vec::new(),
@@ -174,7 +174,7 @@ pub fn check(record: &KeysRecord) -> Vec<KeysViolation> {
             }
         }
     }
-    checker.check_unexplained_revisions();
+    checker.check_unclaimed_revisions();
     checker.check_order();
     let mut violations = checker.violations;
     violations.extend(watch::check(&record.watches, &history, record.end).map(Into::into));
@@ -183,10 +183,9 @@ pub fn check(record: &KeysRecord) -> Vec<KeysViolation> {
 
 struct Checker<'a> {
     history: &'a History<'a>,
-    /// Revisions that have been matched to a call.
-    explained: BTreeSet<i64>,
+    claimed_revisions: BTreeSet<i64>,
     /// Each call's time span and revision, for the check against real time.
-    points: Vec<(Point, &'a Call)>,
+    points: Vec<(CallRevision, &'a Call)>,
     /// Calls with an unknown outcome, none of whose values appears in the history.
     unmatched_calls: Vec<&'a Call>,
     violations: Vec<KeysViolation>,
@@ -195,7 +194,7 @@ struct Checker<'a> {
 impl<'a> Checker<'a> {
     fn check_response(&mut self, call: &'a Call, response: &Response) {
         let revision = header(response).map_or(0, |header| header.revision);
-        let (actual, wrote) = (without_headers(response), wrote(response));
+        let (actual, wrote) = (without_headers(response), created_revision(response));
         let mut execution = Execution::new(self.history, revision - i64::from(wrote), revision);
         let want = execution.execute(&call.request);
         let request = || describe::request(&call.request);
@@ -219,41 +218,41 @@ impl<'a> Checker<'a> {
                 Some(made) => self.check_effect(call, revision, made, &execution),
             }
         }
-        self.add_point(call, revision, wrote, true);
+        self.record_call_revision(call, revision, wrote, true);
     }
 
     fn check_effect(&mut self, call: &Call, revision: i64, made: &[&KeyValue], execution: &Execution<'_>) {
         let request = || describe::request(&call.request);
-        if !is_explained(self.history, revision, execution) {
+        if !matches_history(self.history, revision, execution) {
             let want = execution
                 .written()
                 .iter()
-                .map(|(key, kv)| change(key, kv.as_ref()));
+                .map(|(key, kv)| describe_change(key, kv.as_ref()));
             self.violations.push(KeysViolation::WrongEffect {
                 revision,
                 request: request(),
-                made: changes(self.history, made),
+                made: describe_changes(self.history, made),
                 want: want.collect(),
             });
         }
     }
 
     fn claim_revision(&mut self, call: &Call, revision: i64) {
-        if !self.explained.insert(revision) {
+        if !self.claimed_revisions.insert(revision) {
             let request = describe::request(&call.request);
             self.violations
                 .push(KeysViolation::TwoAuthors { revision, request });
         }
     }
 
-    fn add_point(&mut self, call: &'a Call, revision: i64, wrote: bool, has_response: bool) {
-        let is_stale = matches!(&call.request, Request::RequestRange(range) if range.serializable);
-        let point = Point {
+    fn record_call_revision(&mut self, call: &'a Call, revision: i64, wrote: bool, has_response: bool) {
+        let is_serializable = matches!(&call.request, Request::RequestRange(range) if range.serializable);
+        let point = CallRevision {
             span: call.span,
             revision: u64::try_from(revision).unwrap_or_default(),
             wrote,
             has_response,
-            stale: is_stale,
+            is_serializable,
         };
         self.points.push((point, call));
     }
@@ -287,20 +286,20 @@ impl<'a> Checker<'a> {
         if let Some(made) = self.history.revisions().get(&revision) {
             self.check_effect(call, revision, made, &execution);
         }
-        self.add_point(call, revision, true, false);
+        self.record_call_revision(call, revision, true, false);
     }
 
     /// Checks the revisions that no call has claimed. Each must be a deletion by a call with an unknown
     /// outcome, since a deletion has no value to identify it by.
-    fn check_unexplained_revisions(&mut self) {
+    fn check_unclaimed_revisions(&mut self) {
         for (revision, made) in self.history.revisions() {
-            if self.explained.contains(revision) {
+            if self.claimed_revisions.contains(revision) {
                 continue;
             }
             let could_explain = |call: &&Call| {
                 let mut execution = Execution::new(self.history, revision - 1, *revision);
                 execution.execute(&call.request);
-                is_explained(self.history, *revision, &execution)
+                matches_history(self.history, *revision, &execution)
             };
             match self.unmatched_calls.iter().position(could_explain) {
                 Some(index) => {
@@ -308,15 +307,15 @@ impl<'a> Checker<'a> {
                 }
                 None => self.violations.push(KeysViolation::Invented {
                     revision: *revision,
-                    made: changes(self.history, made),
+                    made: describe_changes(self.history, made),
                 }),
             }
         }
     }
 
     fn check_order(&mut self) {
-        let points: Vec<Point> = self.points.iter().map(|(point, _)| *point).collect();
-        for (index, floor) in too_early(&points) {
+        let points: Vec<CallRevision> = self.points.iter().map(|(point, _)| *point).collect();
+        for (index, floor) in real_time_violations(&points) {
             self.violations.push(KeysViolation::TooEarly {
                 revision: i64::try_from(points[index].revision).unwrap_or(i64::MAX),
                 request: describe::request(&self.points[index].1.request),
@@ -327,7 +326,7 @@ impl<'a> Checker<'a> {
 }
 
 /// Returns whether the history's changes at `revision` are exactly those of `execution`.
-fn is_explained(history: &History<'_>, revision: i64, execution: &Execution<'_>) -> bool {
+fn matches_history(history: &History<'_>, revision: i64, execution: &Execution<'_>) -> bool {
     let made = history.revisions().get(&revision).map_or(0, Vec::len);
     let is_in_history = |(key, kv): (&Bytes, &Option<KeyValue>)| {
         let event = history.event(key, revision);
@@ -336,17 +335,17 @@ fn is_explained(history: &History<'_>, revision: i64, execution: &Execution<'_>)
     made == execution.written().len() && execution.written().iter().all(is_in_history)
 }
 
-fn change(key: &[u8], kv: Option<&KeyValue>) -> String {
+fn describe_change(key: &[u8], kv: Option<&KeyValue>) -> String {
     match kv {
         Some(kv) => describe::key_value(kv),
         None => format!("{} deleted", String::from_utf8_lossy(key)),
     }
 }
 
-fn changes(history: &History<'_>, made: &[&KeyValue]) -> Vec<String> {
+fn describe_changes(history: &History<'_>, made: &[&KeyValue]) -> Vec<String> {
     let each = made.iter().map(|kv| {
         let event = history.event(&kv.key, kv.mod_revision);
-        change(&kv.key, event.and_then(kv_after))
+        describe_change(&kv.key, event.and_then(kv_after))
     });
     each.collect()
 }
@@ -367,8 +366,7 @@ fn without_headers(response: &Response) -> Response {
     copy
 }
 
-/// Returns whether a response shows that its call created a revision.
-fn wrote(response: &Response) -> bool {
+fn created_revision(response: &Response) -> bool {
     match response {
         Response::ResponseRange(_) => false,
         Response::ResponsePut(_) => true,
@@ -377,7 +375,7 @@ fn wrote(response: &Response) -> bool {
             .responses
             .iter()
             .filter_map(|op| op.response.as_ref())
-            .any(wrote),
+            .any(created_revision),
     }
 }
 

@@ -16,26 +16,24 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_api::mvccpb::KeyValue;
 
-use super::history::{History, covers};
+use super::history::{History, range_contains};
 
 /// The execution of one request: the state that it reads, and its writes so far.
 #[derive(Debug)]
 pub(super) struct Execution<'a> {
     history: &'a History<'a>,
-    /// The revision that the request starts from.
-    before: i64,
-    /// The revision of the request's writes.
-    revision: i64,
+    base_revision: i64,
+    write_revision: i64,
     /// `None` marks a deleted key.
     written: BTreeMap<Bytes, Option<KeyValue>>,
 }
 
 impl<'a> Execution<'a> {
-    pub(super) fn new(history: &'a History<'a>, before: i64, revision: i64) -> Self {
+    pub(super) fn new(history: &'a History<'a>, base_revision: i64, write_revision: i64) -> Self {
         Self {
             history,
-            before,
-            revision,
+            base_revision,
+            write_revision,
             written: BTreeMap::new(),
         }
     }
@@ -55,10 +53,10 @@ impl<'a> Execution<'a> {
 
     /// Returns a range, including this request's own writes.
     fn range(&self, key: &[u8], range_end: &[u8]) -> Vec<KeyValue> {
-        let before = self.history.range(key, range_end, self.before);
+        let before = self.history.range(key, range_end, self.base_revision);
         let mut all: BTreeMap<&[u8], &KeyValue> = before.into_iter().map(|kv| (&kv.key[..], kv)).collect();
         for (written, kv) in &self.written {
-            if covers(key, range_end, written) {
+            if range_contains(key, range_end, written) {
                 match kv {
                     Some(kv) => all.insert(written, kv),
                     None => all.remove(&written[..]),
@@ -98,8 +96,10 @@ impl<'a> Execution<'a> {
         let before = self.range(&request.key, &[]).pop();
         let written = KeyValue {
             key: request.key.clone(),
-            create_revision: before.as_ref().map_or(self.revision, |kv| kv.create_revision),
-            mod_revision: self.revision,
+            create_revision: before
+                .as_ref()
+                .map_or(self.write_revision, |kv| kv.create_revision),
+            mod_revision: self.write_revision,
             version: before.as_ref().map_or(0, |kv| kv.version) + 1,
             value: request.value.clone(),
             lease: request.lease,

@@ -91,7 +91,7 @@ impl Scenario {
                     mod_revision: self.revision + 1,
                     ..Default::default()
                 })),
-                prev_kv: history.at(key, self.revision).cloned(),
+                prev_kv: history.kv_at(key, self.revision).cloned(),
             })
             .collect();
         self.revision += i64::from(!events.is_empty());
@@ -126,7 +126,7 @@ impl Scenario {
 
     /// Adds a watch that received every event, with one response for each revision.
     fn watch(&mut self, request: WatchCreateRequest) -> &mut Self {
-        let mut watched = RecordedWatch {
+        let mut recorded = RecordedWatch {
             request,
             responses: vec![WatchResponse {
                 created: true,
@@ -135,22 +135,22 @@ impl Scenario {
             complete: true,
         };
         let history = self.record.history.iter();
-        for event in history.filter(|event| revision_of(event) >= watched.request.start_revision) {
-            if !watch::wants(&watched, event) {
+        for event in history.filter(|event| revision_of(event) >= recorded.request.start_revision) {
+            if !watch::matches_request(&recorded, event) {
                 continue;
             }
-            let last = watched.responses.last_mut().expect("the first response exists");
+            let last = recorded.responses.last_mut().expect("the first response exists");
             if last.events.first().map(revision_of) == Some(revision_of(event)) {
                 last.events.push(event.clone())
             } else {
-                watched.responses.push(WatchResponse {
+                recorded.responses.push(WatchResponse {
                     events: vec![event.clone()],
                     ..Default::default()
                 })
             }
         }
-        watched.responses.push(progress(self.revision));
-        self.record.watches.push(watched);
+        recorded.responses.push(progress(self.revision));
+        self.record.watches.push(recorded);
         self
     }
 }
@@ -166,9 +166,8 @@ fn progress(revision: i64) -> WatchResponse {
     }
 }
 
-/// A correct record. Its changes by revision: 1: a=1, 2: b=2!, 3: a=3 and c=4, 4: a deleted, 5: a=5, 6: b and
-/// c deleted, 7: d=6.
-fn good() -> Scenario {
+/// Changes by revision: 1: a=1, 2: b=2!, 3: a=3 and c=4, 4: a deleted, 5: a=5, 6: b and c deleted, 7: d=6.
+fn correct_scenario() -> Scenario {
     let mut scenario = Scenario::default();
     scenario
         .call(put("a", "1"))
@@ -207,7 +206,7 @@ fn violations(record: &KeysRecord) -> Vec<String> {
 
 #[test]
 fn correct_record_passes() {
-    let scenario = good();
+    let scenario = correct_scenario();
     assert_eq!(violations(&scenario.record), Vec::<String>::new());
     assert_eq!(scenario.revision, 7);
     assert_eq!(
@@ -220,7 +219,7 @@ fn correct_record_passes() {
 #[test]
 fn calls_with_unknown_outcome_may_or_may_not_take_effect() {
     let lost = || CallOutcome::Unknown("lost".to_owned());
-    let mut scenario = good();
+    let mut scenario = correct_scenario();
     scenario.record.watches.clear();
     scenario.record_call(put("a", "never"), lost());
     scenario.record_call(delete("q", ""), lost());
@@ -254,8 +253,8 @@ fn range_of(record: &mut KeysRecord, call: usize) -> &mut quorate_api::etcdserve
 
 #[test]
 fn each_injected_fault_is_reported() {
-    type Break = fn(&mut KeysRecord);
-    let cases: &[(&str, Break, &[&str])] = &[
+    type InjectFault = fn(&mut KeysRecord);
+    let cases: &[(&str, InjectFault, &[&str])] = &[
         (
             "a range lacks a key",
             |record| {
@@ -350,9 +349,9 @@ fn each_injected_fault_is_reported() {
             &["`put a=1` took effect at revision 1, although 2 was known"],
         ),
     ];
-    for (name, break_it, want) in cases {
-        let mut scenario = good();
-        break_it(&mut scenario.record);
+    for (name, inject_fault, want) in cases {
+        let mut scenario = correct_scenario();
+        inject_fault(&mut scenario.record);
         let got = violations(&scenario.record);
         assert_eq!(got.len(), want.len(), "{name}: {got:#?}");
         for (got, want) in got.iter().zip(*want) {
@@ -363,7 +362,7 @@ fn each_injected_fault_is_reported() {
 
 #[test]
 fn a_write_that_is_executed_twice_is_caught() {
-    let mut scenario = good();
+    let mut scenario = correct_scenario();
     scenario.call(put("d", "6"));
     scenario.record.calls.pop();
     let got = violations(&scenario.record);
@@ -377,94 +376,94 @@ fn a_write_that_is_executed_twice_is_caught() {
 fn each_watch_guarantee_is_checked() {
     use Guarantee::*;
     // Responses of the first watch: created, revisions 1 to 7, progress.
-    type Break = fn(&mut RecordedWatch);
-    let cases: &[(&str, Break, &[Guarantee])] = &[
+    type InjectFault = fn(&mut RecordedWatch);
+    let cases: &[(&str, InjectFault, &[Guarantee])] = &[
         (
             "an event of another key",
-            |watched| watched.request.range_end = "d".into(),
+            |recorded| recorded.request.range_end = "d".into(),
             &[Filter],
         ),
         (
             "events are swapped",
-            |watched| watched.responses.swap(2, 3),
+            |recorded| recorded.responses.swap(2, 3),
             &[Ordered],
         ),
         (
             "an event is delivered twice",
-            |watched| {
-                let twice = watched.responses[3].events[0].clone();
-                watched.responses[3].events.push(twice);
+            |recorded| {
+                let twice = recorded.responses[3].events[0].clone();
+                recorded.responses[3].events.push(twice);
             },
             &[Unique],
         ),
         (
             "a revision is split across responses",
-            |watched| {
-                let rest = watched.responses[3].events.split_off(1);
+            |recorded| {
+                let rest = recorded.responses[3].events.split_off(1);
                 let rest = WatchResponse {
                     events: rest,
                     ..Default::default()
                 };
-                watched.responses.insert(4, rest);
+                recorded.responses.insert(4, rest);
             },
             &[Atomic],
         ),
         (
             "progress that is claimed too early",
-            |watched| watched.responses.insert(3, progress(5)),
+            |recorded| recorded.responses.insert(3, progress(5)),
             &[Bookmarkable],
         ),
         (
             "progress skips an event",
-            |watched| {
-                watched.responses.remove(7);
+            |recorded| {
+                recorded.responses.remove(7);
             },
             &[Bookmarkable],
         ),
         (
             "the first event is missing",
-            |watched| {
-                watched.responses.remove(1);
+            |recorded| {
+                recorded.responses.remove(1);
             },
             &[Resumable],
         ),
         (
             "an event in the middle is missing",
-            |watched| {
-                watched.responses.remove(4);
+            |recorded| {
+                recorded.responses.remove(4);
             },
             &[Reliable],
         ),
         (
             "a value that was never written",
-            |watched| {
-                let kv = watched.responses[5].events[0].kv.as_mut();
+            |recorded| {
+                let kv = recorded.responses[5].events[0].kv.as_mut();
                 kv.expect("events have keys").value = bytes("?");
             },
             &[Reliable],
         ),
         (
             "a wrong previous value",
-            |watched| watched.responses[3].events[0].prev_kv = None,
+            |recorded| recorded.responses[3].events[0].prev_kv = None,
             &[PreviousValue],
         ),
         (
             "an update that looks like a creation",
-            |watched| {
-                let kv = watched.responses[3].events[0].kv.as_mut();
+            |recorded| {
+                let kv = recorded.responses[3].events[0].kv.as_mut();
                 kv.expect("events have keys").create_revision = 3;
             },
             &[IsCreate],
         ),
         (
             "no event arrives",
-            |watched| watched.responses.truncate(1),
+            |recorded| recorded.responses.truncate(1),
             &[Reliable],
         ),
     ];
-    for (name, break_it, want) in cases {
-        let mut scenario = good();
-        break_it(&mut scenario.record.watches[0]);
+    for (name, inject_fault, want) in cases {
+        let mut scenario = correct_scenario();
+        inject_fault(&mut scenario.record.watches[0]);
         let got: Vec<Guarantee> = check(&scenario.record)
             .into_iter()
             .map(|violation| match violation {

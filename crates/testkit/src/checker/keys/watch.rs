@@ -1,8 +1,7 @@
 //! Checks each of etcd's watch guarantees separately.
 //!
 //! A watch whose events are missing, unwanted, duplicated, reordered or split is reported with the guarantee
-//! and the revision. The guarantees come from etcd's documentation ("KV API guarantees") and its own
-//! validators.
+//! and the revision. The guarantees come from etcd's "KV API guarantees" page and its own validators.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +9,7 @@ use quorate_api::etcdserverpb::watch_create_request::FilterType;
 use quorate_api::mvccpb::Event;
 use quorate_api::mvccpb::event::EventType;
 
-use super::history::{History, covers, revision_of};
+use super::history::{History, range_contains, revision_of};
 use crate::record::keys::RecordedWatch;
 
 /// A guarantee that etcd gives for watches.
@@ -54,12 +53,12 @@ pub(super) fn check(
     history: &History<'_>,
     end: i64,
 ) -> impl Iterator<Item = WatchViolation> {
-    watches.iter().flat_map(move |watched| {
+    watches.iter().flat_map(move |recorded| {
         let mut reported = BTreeSet::new();
-        let mut broken = violations_of(watched, history, end);
-        broken.retain(|(guarantee, _)| reported.insert(*guarantee));
-        let from = watched.request.start_revision;
-        broken
+        let mut violations = violations_of(recorded, history, end);
+        violations.retain(|(guarantee, _)| reported.insert(*guarantee));
+        let from = recorded.request.start_revision;
+        violations
             .into_iter()
             .map(move |(guarantee, revision)| WatchViolation {
                 guarantee,
@@ -69,22 +68,23 @@ pub(super) fn check(
     })
 }
 
-pub(super) fn wants(watched: &RecordedWatch, event: &Event) -> bool {
-    let request = &watched.request;
+pub(super) fn matches_request(recorded: &RecordedWatch, event: &Event) -> bool {
+    let request = &recorded.request;
     let unwanted = match event.r#type() {
         EventType::Put => FilterType::Noput,
         EventType::Delete => FilterType::Nodelete,
     };
     let key = event.kv.as_ref().map_or(&[][..], |kv| &kv.key);
-    covers(&request.key, &request.range_end, key) && !request.filters().any(|filter| filter == unwanted)
+    range_contains(&request.key, &request.range_end, key)
+        && !request.filters().any(|filter| filter == unwanted)
 }
 
-fn violations_of(watched: &RecordedWatch, history: &History<'_>, end: i64) -> Vec<(Guarantee, i64)> {
-    let mut broken = Vec::new();
+fn violations_of(recorded: &RecordedWatch, history: &History<'_>, end: i64) -> Vec<(Guarantee, i64)> {
+    let mut violations = Vec::new();
     let mut last = 0; // The highest revision of any event received so far.
     let mut max_progress = 0;
     let mut received: BTreeSet<(i64, &[u8])> = BTreeSet::new();
-    for response in &watched.responses {
+    for response in &recorded.responses {
         if response.events.is_empty() {
             if !response.created && !response.canceled {
                 let progress = response.header.as_ref().map_or(0, |header| header.revision);
@@ -94,34 +94,34 @@ fn violations_of(watched: &RecordedWatch, history: &History<'_>, end: i64) -> Ve
         }
         let first = response.events.first().map_or(0, revision_of);
         if first == last {
-            broken.push((Guarantee::Atomic, first));
+            violations.push((Guarantee::Atomic, first));
         }
         for event in &response.events {
             let revision = revision_of(event);
             let key = event.kv.as_ref().map_or(&[][..], |kv| &kv.key);
-            if !wants(watched, event) || revision < watched.request.start_revision {
-                broken.push((Guarantee::Filter, revision));
+            if !matches_request(recorded, event) || revision < recorded.request.start_revision {
+                violations.push((Guarantee::Filter, revision));
             }
             if revision < last {
-                broken.push((Guarantee::Ordered, revision));
+                violations.push((Guarantee::Ordered, revision));
             }
             if revision <= max_progress {
-                broken.push((Guarantee::Bookmarkable, revision));
+                violations.push((Guarantee::Bookmarkable, revision));
             }
             if !received.insert((revision, key)) {
-                broken.push((Guarantee::Unique, revision));
+                violations.push((Guarantee::Unique, revision));
             }
             last = last.max(revision);
-            broken.extend(check_event(watched, history, event).map(|guarantee| (guarantee, revision)));
+            violations.extend(check_event(recorded, history, event).map(|guarantee| (guarantee, revision)));
         }
     }
-    check_omissions(watched, history, end, &received, max_progress, &mut broken);
-    broken
+    check_omissions(recorded, history, end, &received, max_progress, &mut violations);
+    violations
 }
 
-fn check_event(watched: &RecordedWatch, history: &History<'_>, event: &Event) -> Option<Guarantee> {
+fn check_event(recorded: &RecordedWatch, history: &History<'_>, event: &Event) -> Option<Guarantee> {
     let kv = event.kv.as_ref()?;
-    let before = history.at(&kv.key, kv.mod_revision - 1);
+    let before = history.kv_at(&kv.key, kv.mod_revision - 1);
     let Some(happened) = history.event(&kv.key, kv.mod_revision) else {
         return Some(Guarantee::Reliable);
     };
@@ -129,7 +129,7 @@ fn check_event(watched: &RecordedWatch, history: &History<'_>, event: &Event) ->
     if event.r#type() == EventType::Put && is_create != before.is_none() {
         return Some(Guarantee::IsCreate);
     }
-    if watched.request.prev_kv && event.prev_kv.as_ref() != before {
+    if recorded.request.prev_kv && event.prev_kv.as_ref() != before {
         return Some(Guarantee::PreviousValue);
     }
     let is_same = happened.r#type() == event.r#type() && happened.kv == event.kv;
@@ -138,31 +138,32 @@ fn check_event(watched: &RecordedWatch, history: &History<'_>, event: &Event) ->
 
 /// Finds missing events: before the first one, between two, below a progress notification, or at the end.
 fn check_omissions(
-    watched: &RecordedWatch,
+    recorded: &RecordedWatch,
     history: &History<'_>,
     end: i64,
     received: &BTreeSet<(i64, &[u8])>,
     max_progress: i64,
-    broken: &mut Vec<(Guarantee, i64)>,
+    violations: &mut Vec<(Guarantee, i64)>,
 ) {
-    let from = watched.request.start_revision;
+    let from = recorded.request.start_revision;
     let first = received.first().map(|(revision, _)| *revision);
     let last = received.last().map_or(0, |(revision, _)| *revision);
-    let until = if watched.complete {
+    let last_expected = if recorded.complete {
         end
     } else {
         last.max(max_progress)
     };
-    if until < from {
+    if last_expected < from {
         return;
     }
-    for (revision, kvs) in history.revisions().range(from..=until) {
+    for (revision, kvs) in history.revisions().range(from..=last_expected) {
         let is_missing = kvs.iter().any(|kv| {
             let event = history.event(&kv.key, *revision);
-            event.is_some_and(|event| wants(watched, event)) && !received.contains(&(*revision, &kv.key[..]))
+            event.is_some_and(|event| matches_request(recorded, event))
+                && !received.contains(&(*revision, &kv.key[..]))
         });
         if is_missing {
-            broken.push(match first {
+            violations.push(match first {
                 Some(first) if *revision < first => (Guarantee::Resumable, *revision),
                 _ if *revision > last && *revision <= max_progress => (Guarantee::Bookmarkable, *revision),
                 _ => (Guarantee::Reliable, *revision),

@@ -111,7 +111,7 @@ fn known_histories_get_the_expected_result() {
 }
 
 /// Checks linearizability by trying every order.
-fn has_order(pending: &[&Operation], state: &Value) -> bool {
+fn has_valid_order(pending: &[&Operation], state: &Value) -> bool {
     let certain = |op: &&&Operation| op.returned_ns.is_some();
     if !pending.iter().any(|op| certain(&op)) {
         return true;
@@ -130,7 +130,7 @@ fn has_order(pending: &[&Operation], state: &Value) -> bool {
             Action::Read(_) | Action::Swap(..) => return false,
         };
         let rest = [&pending[..index], &pending[index + 1..]].concat();
-        op.called_ns <= first_return && has_order(&rest, next)
+        op.called_ns <= first_return && has_valid_order(&rest, next)
     })
 }
 
@@ -154,7 +154,7 @@ fn search_agrees_with_brute_force_on_small_histories() {
                 }
             })
             .collect();
-        let want = has_order(&operations.iter().collect::<Vec<_>>(), &None);
+        let want = has_valid_order(&operations.iter().collect::<Vec<_>>(), &None);
         let got = check(&operations, STEPS);
         assert_ne!(got, Verdict::Undecided);
         assert_eq!(

@@ -23,16 +23,16 @@ type Response = Result<StreamAppendResult<TypeConfig>, RpcError>;
 
 pub(crate) struct TrackedRequests<S> {
     inner: S,
-    order: Arc<Order>,
+    in_flight: Arc<InFlight>,
 }
 
 pub(crate) struct OrderedResponses<S> {
     inner: S,
-    order: Arc<Order>,
+    in_flight: Arc<InFlight>,
 }
 
 #[derive(Default)]
-pub(crate) struct Order(Mutex<State>);
+pub(crate) struct InFlight(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -44,7 +44,7 @@ struct State {
     waiting: Option<Waker>,
 }
 
-impl Order {
+impl InFlight {
     /// Records that openraft has processed the last response, or has dropped the stream.
     fn finish_processing(&self) {
         let waiting = {
@@ -66,18 +66,18 @@ impl<S> TrackedRequests<S> {
     pub(crate) fn new(inner: S) -> Self {
         Self {
             inner,
-            order: Arc::default(),
+            in_flight: Arc::default(),
         }
     }
 
-    pub(crate) fn order(&self) -> Arc<Order> {
-        Arc::clone(&self.order)
+    pub(crate) fn in_flight(&self) -> Arc<InFlight> {
+        Arc::clone(&self.in_flight)
     }
 }
 
 impl<S> OrderedResponses<S> {
-    pub(crate) fn new(inner: S, order: Arc<Order>) -> Self {
-        Self { inner, order }
+    pub(crate) fn new(inner: S, in_flight: Arc<InFlight>) -> Self {
+        Self { inner, in_flight }
     }
 }
 
@@ -86,7 +86,7 @@ impl<S: Stream<Item = Request> + Unpin> Stream for TrackedRequests<S> {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Request>> {
         let this = self.get_mut();
-        let mut state = this.order.lock();
+        let mut state = this.in_flight.lock();
         if state.is_processing {
             state.waiting = Some(context.waker().clone());
             return Poll::Pending;
@@ -106,15 +106,15 @@ impl<S: Stream<Item = Response> + Unpin> Stream for OrderedResponses<S> {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Response>> {
         let this = self.get_mut();
-        this.order.finish_processing();
+        this.in_flight.finish_processing();
         loop {
             let response = ready!(this.inner.poll_next_unpin(context));
             let Some(Ok(Ok(matching))) = &response else {
                 return Poll::Ready(response);
             };
             // In test builds, this injected bug disables the workaround.
-            quorate_types::sabotage!(AnswerForLater => return Poll::Ready(response););
-            let mut state = this.order.lock();
+            quorate_types::planted_bug!(AckTooBroad => return Poll::Ready(response););
+            let mut state = this.in_flight.lock();
             state.ends.pop_front();
             if state.ends.front().is_none_or(|end| end > matching) {
                 state.is_processing = true;
@@ -127,7 +127,7 @@ impl<S: Stream<Item = Response> + Unpin> Stream for OrderedResponses<S> {
 /// Wakes the request stream, so that it can end.
 impl<S> Drop for OrderedResponses<S> {
     fn drop(&mut self) {
-        self.order.finish_processing();
+        self.in_flight.finish_processing();
     }
 }
 
@@ -140,8 +140,7 @@ mod tests {
     use tokio_stream::wrappers::UnboundedReceiverStream;
 
     use super::*;
-    use crate::consensus::raft::types;
-    use crate::consensus::raft::types::{Entry, LeaderId};
+    use crate::consensus::raft::types::{self, Entry, LeaderId};
 
     fn at(index: u64) -> LogId {
         let leader = LeaderId {
@@ -165,12 +164,13 @@ mod tests {
         }
     }
 
-    quorate_types::when_sabotage! {
+    quorate_types::if_bugs_are_planted! {
         #[test]
         fn crediting_a_response_to_later_requests_would_be_noticed() {
-            use quorate_types::sabotage::{Bug, with};
+            use quorate_types::sabotage::{Bug, with_bug};
             let result = std::panic::catch_unwind(|| {
-                with(Bug::AnswerForLater, a_response_is_withheld_while_another_request_ends_at_the_same_entry);
+                let test = a_response_is_withheld_while_another_request_ends_at_the_same_entry;
+                with_bug(Bug::AckTooBroad, test);
             });
             assert!(result.is_err());
         }
@@ -197,7 +197,7 @@ mod tests {
             let mut requests = TrackedRequests::new(stream::iter(sent.iter().copied().map(request)));
             let (peer, received) = mpsc::unbounded_channel();
             let mut responses =
-                OrderedResponses::new(UnboundedReceiverStream::new(received), requests.order());
+                OrderedResponses::new(UnboundedReceiverStream::new(received), requests.in_flight());
             for _ in sent {
                 assert!(requests.next().now_or_never().flatten().is_some(), "{name}");
             }
@@ -219,7 +219,7 @@ mod tests {
         let first = requests.next().now_or_never();
         assert!(first.flatten().is_some());
         let received = stream::iter([Ok(Ok(Some(at(3))))]).chain(stream::pending());
-        let mut responses = OrderedResponses::new(received, requests.order());
+        let mut responses = OrderedResponses::new(received, requests.in_flight());
         let response = responses.next().now_or_never();
         assert!(response.flatten().is_some());
         assert!(
@@ -235,7 +235,7 @@ mod tests {
     fn dropping_the_responses_unblocks_the_requests() {
         let mut requests = TrackedRequests::new(stream::iter([(0, 3)].map(request)));
         assert!(requests.next().now_or_never().flatten().is_some());
-        let mut responses = OrderedResponses::new(stream::iter([Ok(Ok(Some(at(3))))]), requests.order());
+        let mut responses = OrderedResponses::new(stream::iter([Ok(Ok(Some(at(3))))]), requests.in_flight());
         assert!(responses.next().now_or_never().flatten().is_some());
         drop(responses);
         let end = requests.next().now_or_never();

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// Records the waits of openraft's task. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct DiskWaits {
+pub(crate) struct DiskWaitTracker {
     grace_max: Duration,
     state: Arc<Mutex<State>>,
 }
@@ -23,7 +23,7 @@ struct State {
     grace_until: Instant,
 }
 
-impl DiskWaits {
+impl DiskWaitTracker {
     /// A wait is followed by a grace period of the same length, but at most `grace_max`. It gives the new
     /// leader's first heartbeat time to arrive.
     pub(crate) fn new(grace_max: Duration) -> Self {
@@ -50,7 +50,7 @@ impl DiskWaits {
     }
 
     /// Runs `pre_vote`. Returns `None` if it starts or ends during a disk wait or the following grace period.
-    pub(crate) async fn unless_waiting<T>(&self, pre_vote: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn run_unless_waiting<T>(&self, pre_vote: impl Future<Output = T>) -> Option<T> {
         if self.is_waiting_or_in_grace() {
             return None;
         }

@@ -19,7 +19,7 @@ use quorate_store::{LogState, Store};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::snapshot_install::Installs;
+use super::snapshot_install::SnapshotInstallLock;
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::types::{LogId, TypeConfig};
 
@@ -33,11 +33,11 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_millis(20);
 pub(crate) fn respond(
     raft: Raft,
     store: Arc<dyn Store>,
-    installs: Installs,
+    install_lock: SnapshotInstallLock,
     requests: impl Stream<Item = Request>,
 ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
     let (latest, accepted) = watch::channel(None);
-    tokio::spawn(feed_raft(raft.clone(), installs, accepted));
+    tokio::spawn(forward_to_raft(raft.clone(), install_lock, accepted));
     requests.flat_map(move |request| {
         if is_acceptable(&store.log_state(), &request) && latest.send(Some(request.clone())).is_ok() {
             return stream::iter([Ok(Ok(None))]).boxed();
@@ -58,15 +58,15 @@ fn is_acceptable(log: &LogState, request: &Request) -> bool {
 }
 
 /// Gives openraft the latest heartbeat, from which it takes the leader's lease and the commit index.
-async fn feed_raft(
+async fn forward_to_raft(
     raft: Raft,
-    installs: Installs,
+    install_lock: SnapshotInstallLock,
     mut latest: watch::Receiver<Option<Request>>,
 ) -> Option<()> {
     loop {
         let request = next(&mut latest).await?;
         let mut synced = pin!(async {
-            installs.finished().await;
+            install_lock.wait_until_free().await;
             raft.append_entries(request).await
         });
         // Until the sync ends, send heartbeats that cannot match the log: openraft rejects them at once and

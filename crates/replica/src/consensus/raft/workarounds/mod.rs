@@ -3,7 +3,7 @@
 //! | Problem | Workaround |
 //! |---|---|
 //! | An append response also counts for later requests | [`append_responses`] |
-//! | An append can carry a later leader's commit position | [`later_commit`] |
+//! | An append can carry a later leader's commit position | [`commit_term`] |
 //! | A new leader bisects each follower's log | [`voter_log`] |
 //! | The log is purged by entry count only, not by size | [`log_size`] |
 //! | A purge by entry count lowers the target index of a pending purge | [`log_size`] |
@@ -24,12 +24,12 @@
 //! | A leader without a majority pauses heartbeats, but not replication | `replication_paused` in `transport::client` |
 //! | A restart forgets the leader's lease, and any candidate can ask to bypass it | `failover::vote_gate` |
 //! | A leadership transfer cannot be cancelled | `failover::transfer` |
-//! | `initialize` makes every initial member campaign | `replica::formation::first_entry` |
+//! | `initialize` makes every initial member campaign | `replica::bootstrap::first_entry` |
 
 pub(crate) mod append_responses;
+pub(crate) mod commit_term;
 pub(crate) mod disk_waits;
 pub(crate) mod heartbeats;
-pub(crate) mod later_commit;
 pub(crate) mod log_size;
 pub(crate) mod snapshot_install;
 pub(crate) mod submit;

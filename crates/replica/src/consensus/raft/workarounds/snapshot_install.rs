@@ -1,5 +1,4 @@
-//! Installs a leader's snapshot only when openraft has nothing queued, and only if the log lacks its last
-//! entry.
+//! Installs a leader's snapshot only when openraft's queue is empty and the log lacks the snapshot's end.
 //!
 //! If the installation has to wait in openraft's queue, openraft meanwhile applies entries that it has
 //! already purged. And a snapshot that ends inside the log moves its record of synced entries back, which
@@ -17,17 +16,16 @@ use openraft::raft::AppendEntriesRequest;
 use quorate_store::SnapshotReader;
 use tokio::sync::RwLock;
 
-use super::later_commit;
+use super::commit_term;
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::types::{TypeConfig, Vote};
 
-/// Orders snapshot installations and appends. Cheap to clone.
+/// Makes appends wait while a snapshot is being installed. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Installs(Arc<RwLock<()>>);
+pub(crate) struct SnapshotInstallLock(Arc<RwLock<()>>);
 
-impl Installs {
-    /// Waits until no snapshot is being installed.
-    pub(crate) async fn finished(&self) {
+impl SnapshotInstallLock {
+    pub(crate) async fn wait_until_free(&self) {
         drop(self.0.read().await);
     }
 
@@ -39,7 +37,7 @@ impl Installs {
         snapshot: SnapshotOf<TypeConfig, Box<dyn SnapshotReader>>,
     ) -> Result<Vote, Fatal<TypeConfig>> {
         let _installing = self.0.write().await;
-        let last = later_commit::trusted(&vote, snapshot.meta.last_log_id);
+        let last = commit_term::drop_if_from_later_term(&vote, snapshot.meta.last_log_id);
         let commit = AppendEntriesRequest {
             vote,
             prev_log_id: last,

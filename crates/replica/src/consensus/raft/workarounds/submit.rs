@@ -18,11 +18,11 @@ const RESULTS_MAX: usize = 1_024;
 
 /// The results of a batch, in order, and grouped as they become ready. `None` is an unknown outcome: Raft has
 /// stopped, or another leader has replaced the entry but a copy may still be committed.
-pub(crate) type Results = BoxStream<'static, Vec<Option<EntryResult>>>;
+pub(crate) type EntryResults = BoxStream<'static, Vec<Option<EntryResult>>>;
 
 /// What Raft did with a batch. It appends or rejects a batch as a whole.
-pub(crate) enum Submitted {
-    Appended(Results),
+pub(crate) enum SubmitOutcome {
+    Appended(EntryResults),
     NotLeader,
     /// This replica leads, but no majority has acknowledged it within its lease.
     NoQuorum,
@@ -31,10 +31,10 @@ pub(crate) enum Submitted {
 }
 
 /// Hands `entries` to Raft and waits until Raft has appended or rejected them, but not for the commit.
-pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> Submitted {
+pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> SubmitOutcome {
     let entries: Vec<_> = entries.into_iter().map(CommandBytes).collect();
     let Ok(results) = raft.client_write_many(entries).await else {
-        return Submitted::Stopped;
+        return SubmitOutcome::Stopped;
     };
     // openraft handles messages in order and rejects at once, so a rejection has arrived by the time the next
     // message is handled. If it stops meanwhile, the results report that.
@@ -48,16 +48,16 @@ pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> Submitted {
         _ => None,
     };
     match rejection {
-        Some(ForwardReason::LeaseExpired) => Submitted::NoQuorum,
-        Some(_) => Submitted::NotLeader,
-        None => Submitted::Appended(grouped(results)),
+        Some(ForwardReason::LeaseExpired) => SubmitOutcome::NoQuorum,
+        Some(_) => SubmitOutcome::NotLeader,
+        None => SubmitOutcome::Appended(grouped(results)),
     }
 }
 
 /// Groups the ready results. Unlike openraft's stream, this one may be polled after its end.
 fn grouped(
     results: impl Stream<Item = Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>> + Send + 'static,
-) -> Results {
+) -> EntryResults {
     let applied = results.map(|result| Some(result.ok()?.ok()?.response));
     applied.ready_chunks(RESULTS_MAX).boxed()
 }

@@ -1,8 +1,8 @@
 //! Switches openraft's timer off while it has nothing to decide.
 //!
 //! That timer wakes each replica five times per heartbeat, only to send heartbeats and to check the election
-//! timeout. A leader's heartbeats are triggered from here instead. A follower gets the timer back after
-//! `election_min` without an append, which is a whole lease before its election timeout can end.
+//! timeout. A leader's heartbeats are triggered from here instead. A follower switches the timer on again
+//! after `election_min` without an append. Its election timeout ends at least one leader lease later.
 
 use std::time::Duration;
 

@@ -29,7 +29,10 @@ pub(crate) struct VoterLog {
 }
 
 impl VoterLog {
-    pub(crate) fn of(request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) -> Option<Self> {
+    pub(crate) fn new(
+        request: &VoteRequest<TypeConfig>,
+        response: &VoteResponse<TypeConfig>,
+    ) -> Option<Self> {
         let (ours, last) = (request.last_log_id?, response.last_log_id?);
         let is_granted = response.vote_granted && response.vote == request.vote;
         let is_in_our_log =
@@ -40,18 +43,16 @@ impl VoterLog {
         })
     }
 
-    /// The newest entry of `request` that the voter holds.
-    pub(crate) fn holds(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+    pub(crate) fn last_held_entry(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
         let is_from_candidate = request.vote.committed && request.vote.leader_id == self.candidate;
         let ids = request.entries.iter().map(|entry| entry.log_id);
         let held = ids.take_while(|id| id.index() <= self.last.index()).last();
         held.filter(|_| is_from_candidate)
     }
 
-    /// Whether the candidate has applied its first entry. From then on, no response is given on the voter's
-    /// behalf.
+    /// Whether the candidate has applied its first entry, after which only the voter itself may respond.
     pub(crate) fn is_expired(&self, applied: &watch::Receiver<Option<LeaderTerm>>) -> bool {
-        *applied.borrow() >= Some(LeaderTerm::of(&self.candidate))
+        *applied.borrow() >= Some(LeaderTerm::from_id(&self.candidate))
     }
 }
 
@@ -129,7 +130,7 @@ mod tests {
         for (name, ours, (their_vote, granted, last), want) in cases {
             let request = VoteRequest::new(candidate, *ours);
             let response = VoteResponse::new(their_vote, *last, *granted);
-            let got = VoterLog::of(&request, &response);
+            let got = VoterLog::new(&request, &response);
             assert_eq!(got.map(|granted| granted.last.index()), *want, "{name}");
         }
     }
@@ -175,7 +176,7 @@ mod tests {
                 entries: entries.clone(),
                 leader_commit: None,
             };
-            let got = granted.holds(&request);
+            let got = granted.last_held_entry(&request);
             assert_eq!(got.map(|last| last.index()), *want, "{name}");
         }
     }
@@ -186,7 +187,7 @@ mod tests {
             candidate: leader(7, 3),
             last: LogId::new(leader(6, 1), 90),
         };
-        let leader_term = |term, node| Some(LeaderTerm::of(&leader(term, node)));
+        let leader_term = |term, node| Some(LeaderTerm::from_id(&leader(term, node)));
         let cases = [
             (None, false),
             (leader_term(6, 1), false),

@@ -1,0 +1,13 @@
+//! Reads of the state, by domain. A lookup costs O(log n), and a page costs in proportion to its rows.
+//!
+//! A read is rejected if an object that it names does not exist, or if its page request is invalid.
+
+mod catalog;
+mod data;
+mod elected_roles;
+mod index;
+mod metadata;
+mod query;
+mod sessions;
+mod work;
+pub(crate) mod worker_updates;

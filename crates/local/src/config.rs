@@ -1,0 +1,56 @@
+//! The configuration of a local cluster.
+
+use std::path::{Path, PathBuf};
+
+/// Settings of a [`Cluster`](crate::Cluster).
+#[derive(Debug, Clone)]
+#[must_use = "nothing runs before `Cluster::start`"]
+pub struct ClusterConfig {
+    pub(crate) program: PathBuf,
+    pub(crate) directory: PathBuf,
+    pub(crate) replicas: usize,
+    pub(crate) arguments: Vec<String>,
+    pub(crate) client_port: Option<u16>,
+}
+
+impl ClusterConfig {
+    /// Three replicas of `program` (a `quorate` binary), with their data and logs under `directory`.
+    pub fn new(program: impl AsRef<Path>, directory: impl AsRef<Path>) -> Self {
+        Self {
+            program: program.as_ref().to_owned(),
+            directory: directory.as_ref().to_owned(),
+            replicas: 3,
+            arguments: Vec::new(),
+            client_port: None,
+        }
+    }
+
+    /// How many replicas: one, three or five.
+    pub fn replicas(mut self, replicas: usize) -> Self {
+        self.replicas = replicas;
+        self
+    }
+
+    /// The client port of the first replica, instead of a random one. A directory that already holds a
+    /// cluster keeps its ports.
+    pub fn client_port(mut self, port: Option<u16>) -> Self {
+        self.client_port = port;
+        self
+    }
+
+    /// The timeout profile: `lan`, `zone` or `region`.
+    pub fn profile(self, profile: &str) -> Self {
+        self.argument("--profile").argument(profile)
+    }
+
+    /// The filter of the replicas' logs.
+    pub fn log(self, filter: &str) -> Self {
+        self.argument("--log").argument(filter)
+    }
+
+    /// Adds an argument to every replica's `serve` command.
+    pub fn argument(mut self, argument: impl Into<String>) -> Self {
+        self.arguments.push(argument.into());
+        self
+    }
+}

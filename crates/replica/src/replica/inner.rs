@@ -1,0 +1,44 @@
+//! The state of a replica that exists from its start, before it is part of a cluster.
+
+use std::sync::{Arc, OnceLock};
+
+use quorate_store::Store;
+use quorate_types::Member;
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
+
+use super::bootstrap::Bootstrap;
+use super::peer_server::report::ConsoleReporter;
+use crate::base::config::ReplicaConfig;
+use crate::base::fault::Faults;
+use crate::base::leadership::{LeaderChange, Leadership};
+use crate::base::metrics::Metrics;
+use crate::base::profile::Timing;
+use crate::base::tasks::TaskGroup;
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::requests::read_index::contact::ContactMonitor;
+
+pub(crate) struct ReplicaInner {
+    pub(crate) config: ReplicaConfig,
+    pub(crate) timing: Timing,
+    pub(crate) bootstrap: Arc<Bootstrap>,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) faults: Faults,
+    pub(crate) started: Instant,
+    pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) contact: ContactMonitor,
+    pub(crate) members: watch::Sender<Vec<Member>>,
+    pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
+    pub(crate) reporter: ConsoleReporter,
+    pub(crate) auth_warnings: OnceLock<Vec<String>>,
+    pub(crate) kv_watch_counter: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
+    /// True once the replica is about to stop, and so is no longer ready.
+    pub(crate) stopping: watch::Sender<bool>,
+    /// All tasks except the liveness listener.
+    pub(crate) background_tasks: TaskGroup,
+    /// The liveness listener, which stops last because peers interpret its closed port as a crash.
+    pub(crate) liveness: TaskGroup,
+    pub(crate) stopped: Mutex<bool>,
+}

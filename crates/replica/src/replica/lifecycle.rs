@@ -1,0 +1,234 @@
+//! Starts and stops a [`Replica`].
+//!
+//! [`Replica::start`] returns as soon as the replica responds to its peers. It forms or joins a cluster in
+//! the background, and requests fail as unavailable until then. A fault stops the replica; its owner learns
+//! of it from [`Replica::fault`] and should exit, so that the peers notice at once.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use quorate_host::{BoxFuture, entropy};
+use quorate_store::Store;
+use quorate_types::BootId;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::bootstrap::Bootstrap;
+use super::handle::Replica;
+use super::inner::ReplicaInner;
+use super::peer_server::port;
+use super::peer_server::report::ConsoleReporter;
+use super::peer_server::service::PeerService;
+use super::start::StartupTask;
+use crate::base::config::{Listeners, NetworkAndClock, ReplicaConfig};
+use crate::base::fault::{Fault, Faults};
+use crate::base::metrics::Metrics;
+use crate::base::tasks::TaskGroup;
+use crate::consensus::failover::transfer::TransferError;
+use crate::consensus::liveness::latency::max_round_trip;
+use crate::consensus::liveness::listener;
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::requests::read_index::contact::ContactMonitor;
+
+/// How long a stopping leader tries to transfer leadership before it stops anyway.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A stopping leader keeps running as a follower for this long after its successor's first commit. Clients
+/// are moving over then, their writes need a majority, and an exiting process takes CPU and disk from its
+/// neighbours.
+const LINGER_AFTER_TRANSFER: Duration = Duration::from_millis(150);
+
+impl Replica {
+    /// Starts a replica on `store`. `config` must come from [`ReplicaConfig::checked`].
+    pub fn start(
+        config: ReplicaConfig,
+        store: Arc<dyn Store>,
+        listeners: Listeners,
+        host: NetworkAndClock,
+    ) -> BoxFuture<'static, Self> {
+        // Box the future: the body of a public `async fn` is compiled in each crate that awaits it, and this
+        // body would pull in all of the Raft code.
+        Box::pin(Self::launch(config, store, listeners, host))
+    }
+
+    async fn launch(
+        config: ReplicaConfig,
+        store: Arc<dyn Store>,
+        listeners: Listeners,
+        mut host: NetworkAndClock,
+    ) -> Self {
+        let metadata = store.metadata();
+        let boot = BootId(entropy::random_u128());
+        let bootstrap = Bootstrap::new(&config, metadata.incarnation, metadata.identity.as_ref(), boot);
+        let others = config.listed.iter().filter(|listed| listed.name != config.name);
+        let others = others.map(|listed| listed.liveness_address.as_str());
+        let round_trip = max_round_trip(&*host.network, others).await;
+        let timing = config.profile.timing().stretched_for(round_trip);
+        let inner = Arc::new(ReplicaInner {
+            timing,
+            bootstrap: Arc::clone(&bootstrap),
+            peer_table: PeerTable::new(),
+            metrics: Arc::new(Metrics::new()),
+            faults: Faults::new(),
+            started: Instant::now(),
+            leadership: watch::Sender::default(),
+            contact: ContactMonitor::new(timing),
+            members: watch::Sender::default(),
+            last_change: watch::Sender::default(),
+            reporter: ConsoleReporter::default(),
+            auth_warnings: OnceLock::new(),
+            kv_watch_counter: OnceLock::new(),
+            stopping: watch::Sender::new(false),
+            background_tasks: TaskGroup::default(),
+            liveness: TaskGroup::default(),
+            stopped: Mutex::new(false),
+            config,
+            store,
+        });
+        // Wrap the network so that it also dials peers at their last known IP addresses, as DNS may lag.
+        host.network = inner.peer_table.peer_ips.wrap_network(host.network);
+        let (identity, identities) = watch::channel(None);
+        let liveness = listener::serve(
+            listeners.liveness,
+            identities,
+            bootstrap.on_early_dial(),
+            Arc::clone(&inner.peer_table),
+            inner.liveness.stop_token(),
+        );
+        inner.liveness.spawn(liveness);
+        let service = PeerService {
+            bootstrap,
+            reporter: inner.reporter.clone(),
+        };
+        inner
+            .background_tasks
+            .spawn(port::serve(service, listeners.peer, &inner.background_tasks));
+        inner.background_tasks.spawn(watch_store(
+            Arc::clone(&inner.store),
+            inner.faults.clone(),
+            inner.background_tasks.stop_token(),
+        ));
+        let start = StartupTask {
+            inner: Arc::clone(&inner),
+            host,
+            boot,
+            identity,
+        };
+        let stop = inner.background_tasks.stop_token();
+        inner.background_tasks.spawn(async move {
+            tokio::select! {
+                () = start.run() => {}
+                () = stop.cancelled() => {}
+            }
+        });
+        Self { inner }
+    }
+
+    /// Subscribes to the first fault. The value is `None` until one occurs.
+    #[must_use]
+    pub fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>> {
+        self.inner.faults.subscribe()
+    }
+
+    /// Subscribes to a description of what this replica is waiting for before it can form or join a cluster.
+    /// The text is empty once it is part of one.
+    #[must_use]
+    pub fn waiting(&self) -> watch::Receiver<String> {
+        self.inner.bootstrap.wait_reason()
+    }
+
+    /// Waits until the replica is ready to serve clients. Fails with the fault that stopped the replica.
+    pub async fn ready(&self) -> Result<(), Arc<Fault>> {
+        self.wait_until(Self::is_ready).await
+    }
+
+    /// Like [`Self::ready`], but also returns on a learner that has caught up and waits for an operator to
+    /// promote it. Fails with the fault that stopped the replica.
+    pub async fn started(&self) -> Result<(), Arc<Fault>> {
+        self.wait_until(|replica| replica.is_ready() || replica.awaits_promotion())
+            .await
+    }
+
+    async fn wait_until(&self, condition: fn(&Self) -> bool) -> Result<(), Arc<Fault>> {
+        let mut fault = self.fault();
+        let mut leadership = self.leadership();
+        loop {
+            if let Some(fault) = fault.borrow().clone() {
+                return Err(fault);
+            }
+            if condition(self) {
+                return Ok(());
+            }
+            tokio::select! {
+                _ = fault.changed() => {}
+                _ = leadership.changed() => {}
+                () = self.inner.contact.next_successful_check() => {}
+                // Nothing signals that the replica has caught up, so poll.
+                () = tokio::time::sleep(self.inner.timing.heartbeat) => {}
+            }
+        }
+    }
+
+    /// Begins a graceful shutdown: reports not ready and, on the leader, transfers leadership and waits
+    /// briefly for clients to move. The replica keeps serving; call [`Self::stop`] once its clients have
+    /// left.
+    pub async fn prepare_stop(&self) {
+        self.inner.stopping.send_replace(true);
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        // Loop, because leadership can return if the successor fails.
+        while self.inner.leadership.borrow().is_me && Instant::now() < deadline {
+            match self.transfer_leadership(None, deadline).await {
+                Ok(successor) => {
+                    if let Some(components) = self.inner.bootstrap.components() {
+                        let _ = timeout(
+                            self.inner.timing.election_max,
+                            components.consensus.wait_for_term_applied(successor.term),
+                        )
+                        .await;
+                    }
+                    tokio::time::sleep(LINGER_AFTER_TRANSFER).await;
+                }
+                Err(TransferError::NoOtherVoter) => {
+                    return tracing::info!(
+                        "no other voter can be reached; stopping without a leadership transfer"
+                    );
+                }
+                // Another replica has just taken over.
+                Err(TransferError::NotLeader) => return,
+                Err(error) => {
+                    return tracing::warn!(%error, "the leadership transfer failed; stopping anyway");
+                }
+            }
+        }
+    }
+
+    /// Stops the replica. The liveness listener closes last. A second call waits for the first to finish.
+    pub async fn stop(&self) {
+        let mut stopped = self.inner.stopped.lock().await;
+        if *stopped {
+            return;
+        }
+        self.inner.stopping.send_replace(true);
+        if let Some(components) = self.inner.bootstrap.components() {
+            components.consensus.shutdown().await;
+        }
+        self.inner.background_tasks.cancel_and_join().await;
+        self.inner.store.close().await;
+        self.inner.liveness.cancel_and_join().await;
+        *stopped = true;
+    }
+}
+
+async fn watch_store(store: Arc<dyn Store>, faults: Faults, stop: CancellationToken) {
+    let mut fault = store.fault();
+    tokio::select! {
+        fault = fault.wait_for(Option::is_some) => {
+            if let Ok(fault) = fault
+                && let Some(fault) = &*fault
+            {
+                faults.raise(Fault::Store(quorate_store::StoreError::Fault(Arc::clone(fault))));
+            }
+        }
+        () = stop.cancelled() => {}
+    }
+}

@@ -1,0 +1,45 @@
+//! Checks the page size of a replica's heap (`crates/cli/src/allocator`).
+
+use quorate_api::etcdserverpb::PutRequest;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+
+use crate::support::{TestCluster, channel, wait_until};
+
+/// The number of KiB in the first line of `text` that starts with `field`.
+fn kib(text: &str, field: &str) -> u64 {
+    let line = text.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+    line.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+/// Whether a mapping of the heap's size has the flag `nh`, which excludes it from huge pages.
+fn excludes_huge_pages(pid: u32) -> bool {
+    let smaps = std::fs::read_to_string(format!("/proc/{pid}/smaps")).unwrap();
+    let sizes = smaps.lines().filter(|line| line.starts_with("Size:"));
+    let flags = smaps.lines().filter(|line| line.starts_with("VmFlags:"));
+    sizes
+        .zip(flags)
+        .any(|(size, flags)| kib(size, "Size:") > 128 << 10 && flags.contains(" nh"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_replica_is_small_and_a_large_one_gets_huge_pages() {
+    let cluster = TestCluster::start(1).await;
+    let replica = &cluster.processes()[0];
+    let pid = replica.pid().unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    assert!(kib(&status, "RssAnon:") < 36 << 10, "{status}");
+    // A kernel without transparent huge pages has no such flag.
+    let has_huge_pages = std::fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap();
+    assert_eq!(excludes_huge_pages(pid), has_huge_pages);
+
+    let mut kv = KvClient::new(channel(&replica.client_address()));
+    for key in 0..80 {
+        let put = PutRequest {
+            key: key.to_string().into(),
+            value: vec![1; 1 << 20].into(),
+            ..Default::default()
+        };
+        kv.put(put).await.unwrap();
+    }
+    wait_until(async || !excludes_huge_pages(pid)).await;
+}

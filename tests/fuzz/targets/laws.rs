@@ -1,5 +1,0 @@
-//! The libFuzzer entry point for `quorate_fuzz::laws`.
-
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate_fuzz::laws(data));
