@@ -132,7 +132,7 @@ fn leases_users_and_roles_carry_over() {
         let image = restore_machine(&image(file)).image();
         let leases: Vec<_> = image.kv_leases().iter().collect();
         assert_eq!((leases.len(), leases[0].ttl_s), (1, 600));
-        assert!(image.kv_lease_keys(leases[0].grant.lease).eq(["leased"]));
+        assert!(image.kv_lease_keys(leases[0].grant.lease).eq([&"leased".into()]));
 
         let auth = image.kv_auth();
         assert!(auth.is_on());
@@ -227,7 +227,7 @@ fn a_key_whose_lease_is_missing_is_kept() {
     assert_eq!(snapshot.summary.missing_leases, [lease ^ 1]);
     let image = restore_machine(&snapshot.image).image();
     assert_eq!(image.kv_lease(lease ^ 1).unwrap().ttl_s, KV_LEASE_TTL_S_MAX);
-    assert!(image.kv_lease_keys(lease ^ 1).eq(["leased"]));
+    assert!(image.kv_lease_keys(lease ^ 1).eq([&"leased".into()]));
 }
 
 #[test]

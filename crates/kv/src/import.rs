@@ -1,6 +1,7 @@
 //! Builds a store without a log: from an etcd database, or by bumping the revision of another store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_state::{Change, ChangeSet, History, Keyspace, Row, RowStorage, SharedRows};
@@ -16,7 +17,7 @@ pub struct KvImport {
     revision: Revision,
     compacted: Revision,
     rows: SharedRows,
-    history: Vec<ChangeSet>,
+    history: Vec<(Revision, Vec<Change>)>,
     /// The changes of the compacted revision that the database still has.
     compacted_changes: Vec<Change>,
     has_all_compacted_changes: bool,
@@ -50,13 +51,13 @@ impl KvImport {
         self.advance(revision);
         let (key, before, after) = match row {
             Some(row) => {
-                let put = RowStorage::put(&mut self.rows, key, |_| row);
+                let put = RowStorage::put(&mut self.rows, &key, |_| row);
                 (put.key, put.before, Some(put.after))
             }
-            None => {
-                let before = RowStorage::take(&mut self.rows, &key);
-                (key, before, None)
-            }
+            None => match RowStorage::take(&mut self.rows, &key) {
+                Some((key, before)) => (key, Some(before), None),
+                None => ((&key).into(), None, None),
+            },
         };
         let change = Change { key, before, after };
         if revision == self.compacted {
@@ -67,11 +68,8 @@ impl KvImport {
             return;
         }
         match self.history.last_mut() {
-            Some(last) if last.revision == revision => last.changes.push(change),
-            _ => self.history.push(ChangeSet {
-                revision,
-                changes: vec![change],
-            }),
+            Some((last, changes)) if *last == revision => changes.push(change),
+            _ => self.history.push((revision, vec![change])),
         }
     }
 
@@ -127,13 +125,17 @@ impl KvImport {
     /// Builds the store.
     pub fn finish(mut self) -> KvStore {
         // Compact all history if it ends before the current revision, or watchers would never catch up.
-        let end = self.history.last().map_or(Revision(1), |set| set.revision);
+        let end = self.history.last().map_or(Revision(1), |(revision, _)| *revision);
         if end < self.revision && self.compacted < self.revision {
             self.compacted = self.revision;
             self.has_all_compacted_changes = false;
             self.history.clear();
         }
-        let history = History::restored(self.compacted.next(), self.history);
+        let sets = self.history.into_iter().map(|(revision, changes)| ChangeSet {
+            revision,
+            changes: changes.into(),
+        });
+        let history = History::restored(self.compacted.next(), sets.map(Arc::new));
         let mut store = with_keys(&KvStore::default(), self.revision, self.rows, history);
         if self.has_all_compacted_changes && self.compacted > Revision(0) {
             store.restore_compacted_set(self.compacted_changes);

@@ -19,10 +19,14 @@ mod txn;
 pub use digest::DigestInput;
 pub use inconsistency::Inconsistency;
 pub use keyspace::Keyspace;
+pub use keyspace::change_sets::{ChangeSets, HistoryIter};
 pub use keyspace::cursor::Cursor;
-pub use keyspace::history::{Compacted, History, HistoryIter};
+pub use keyspace::history::{Compacted, History};
+pub use keyspace::key::SharedKey;
 pub use keyspace::packed::Packed;
-pub use keyspace::row::{Change, ChangeSet, KeyspaceTag, Row, RowRef, RowWrite, Write, row_digest};
+pub use keyspace::row::{
+    Change, ChangeList, ChangeSet, KeyspaceTag, Row, RowRef, RowWrite, Write, row_digest,
+};
 pub use keyspace::storage::{Put, RowStorage, ScannedKey, SharedRows};
 pub use page::{Page, PageRequest};
 pub use parameter::{

@@ -87,9 +87,9 @@ impl Responder {
     ) -> Result<Budgeted<T>, Status> {
         let cost = self.scan(deadline, || cost(&image)).await?;
         // Reject a transaction that reads the same rows many times over. A single range always passes,
-        // because each stored row adds more than `3 * ROW_BYTES` to `kv_bytes`, the size of the store.
+        // because each stored row adds more than `2 * ROW_BYTES` to `kv_bytes`, the size of the store.
         let row_bytes = cost.rows.saturating_mul(ROW_BYTES);
-        if row_bytes > RESPONSE_BUDGET_BYTES_MIN && row_bytes as u64 > image.kv_bytes() / 3 {
+        if row_bytes > RESPONSE_BUDGET_BYTES_MIN && row_bytes as u64 > image.kv_bytes() / 2 {
             return Err(too_large());
         }
         let reservation = self.budget.reserve(row_bytes + cost.bytes, deadline).await?;

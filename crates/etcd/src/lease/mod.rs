@@ -156,7 +156,7 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
             .check_read(&self.replica, image, &credentials, &permission, deadline)
             .await?;
         let keys = if time.is_some() && request.keys {
-            image.kv_lease_keys(lease).cloned().collect()
+            image.kv_lease_keys(lease).map(|key| key.to_bytes()).collect()
         } else {
             Vec::new()
         };

@@ -126,7 +126,7 @@ async fn limits_are_enforced_and_capacity_is_released() {
     assert_eq!((subscriptions.watches, subscriptions.key_bytes), (0, 0));
     assert!(subscriptions.inboxes.is_empty());
     let change = Change {
-        key: Bytes::from_static(b"a"),
+        key: "a".into(),
         before: None,
         after: None,
     };

@@ -55,7 +55,7 @@ pub(super) fn events<'a>(
 fn event(set: &ChangeSet, change: &Change, with_prev_kv: bool) -> Event {
     let row = |row: &Arc<Row>| {
         key_value(KeyRow {
-            key: change.key.clone(),
+            key: change.key.to_bytes(),
             row: Arc::clone(row),
         })
     };
@@ -72,7 +72,7 @@ fn event(set: &ChangeSet, change: &Change, with_prev_kv: bool) -> Event {
         Some(after) => (EventType::Put, row(after)),
         None => {
             let deleted = KeyValue {
-                key: change.key.clone(),
+                key: change.key.to_bytes(),
                 mod_revision: to_i64(set.revision.0),
                 ..KeyValue::default()
             };
@@ -116,7 +116,7 @@ mod tests {
 
     fn change(key: &'static str, before: Option<Arc<Row>>, after: Option<Arc<Row>>) -> Change {
         Change {
-            key: Bytes::from(key),
+            key: key.into(),
             before,
             after,
         }
@@ -134,7 +134,8 @@ mod tests {
                 change("d", None, Some(row("5", 9, 9))),
                 change("e", Some(row("6", 7, 7)), Some(row("7", 7, 9))),
                 change("e", Some(row("7", 7, 9)), Some(row("8", 7, 9))),
-            ],
+            ]
+            .into(),
         }
     }
 

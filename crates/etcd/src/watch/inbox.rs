@@ -107,7 +107,7 @@ mod tests {
     fn set(revision: u64) -> Arc<ChangeSet> {
         Arc::new(ChangeSet {
             revision: Revision(revision),
-            changes: Vec::new(),
+            changes: Vec::new().into(),
         })
     }
 

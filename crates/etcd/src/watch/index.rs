@@ -65,7 +65,7 @@ impl<T: Ord> SubscriberIndex<T> {
     pub(super) fn interested(&self, changes: &[Change]) -> Vec<&BTreeSet<T>> {
         let mut groups: Vec<&BTreeSet<T>> = Vec::new();
         for change in changes {
-            groups.extend(self.single.get(&change.key));
+            groups.extend(self.single.get(&change.key[..]));
             self.ranges
                 .for_each_containing(&change.key, &mut |group| groups.push(group));
         }
@@ -83,7 +83,7 @@ mod tests {
 
     fn change(key: &'static str) -> Change {
         Change {
-            key: Bytes::from(key),
+            key: key.into(),
             before: None,
             after: None,
         }

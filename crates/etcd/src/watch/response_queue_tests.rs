@@ -41,7 +41,7 @@ fn puts(revision: u64, keys: &[&'static str], bytes: usize) -> Arc<ChangeSet> {
         lease: 0,
     });
     let change = |key: &&'static str| Change {
-        key: Bytes::from(*key),
+        key: key.into(),
         before: None,
         after: Some(Arc::clone(&row)),
     };

@@ -2,7 +2,6 @@
 //! the history. `watch` takes a key, a range end and a start revision; `add` takes `true` for an unsynced
 //! watch.
 
-use bytes::Bytes;
 use quorate_state::Change;
 
 use super::*;
@@ -10,7 +9,7 @@ use crate::watch::testing::watch;
 
 fn set(revision: u64, keys: &[&'static str]) -> ChangeSet {
     let change = |key: &&'static str| Change {
-        key: Bytes::from(*key),
+        key: key.into(),
         before: None,
         after: None,
     };

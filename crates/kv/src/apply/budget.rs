@@ -3,9 +3,9 @@
 //!
 //! The constants affect replicated state, so changing one needs a new feature level (cluster version).
 
+use std::ops::Deref;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_state::{Row, feature};
 
 const RESULT_BYTES_MAX: usize = 64 * 1024;
@@ -28,7 +28,10 @@ impl Budget {
     }
 
     /// Charges `rows` to the budget, and returns whether all fit. Stops at the first row that exceeds it.
-    pub(crate) fn admits<'a>(&mut self, rows: impl IntoIterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> bool {
+    pub(crate) fn admits<'a, K: Deref<Target = [u8]> + 'a>(
+        &mut self,
+        rows: impl IntoIterator<Item = (&'a K, &'a Arc<Row>)>,
+    ) -> bool {
         if let Self::BytesLeft(left) = *self {
             let left = rows.into_iter().try_fold(left, |left, (key, row)| {
                 left.checked_sub(ROW_OVERHEAD_BYTES + key.len() + row.value.len())

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_state::{Row, RowWrite};
+use quorate_state::{Row, RowWrite, SharedKey};
 
 use super::budget::Budget;
 use crate::command::KvReply;
@@ -146,14 +146,13 @@ fn execute(store: &mut KvStore, path: Path<'_>, budget: &mut Budget) -> Result<K
 
 fn execute_put(store: &mut KvStore, put: &KvPut, budget: &mut Budget) -> KvResultKind {
     let current_if = |ignore: bool| ignore.then(|| store.get(&put.key)).flatten();
-    // Copy the bytes: they are slices of a large network buffer, which a long-lived key would keep in memory.
+    // Copy the value: it may be a slice of a large buffer, which a long-lived row would keep in memory.
     let written = RowWrite {
         value: current_if(put.ignore_value)
             .map_or_else(|| Bytes::copy_from_slice(&put.value), |row| row.value.clone()),
         lease: current_if(put.ignore_lease).map_or(put.lease, |row| row.lease),
     };
-    let key = Bytes::copy_from_slice(&put.key);
-    let before = store.put(key, written);
+    let before = store.put(&put.key, written);
     let before = before.filter(|row| put.prev_kv && budget.admits([(&put.key, row)]));
     KvResultKind::Put {
         before: before.map(|row| KeyRow {
@@ -164,19 +163,24 @@ fn execute_put(store: &mut KvStore, put: &KvPut, budget: &mut Budget) -> KvResul
 }
 
 fn execute_delete(store: &mut KvStore, delete: &KvDelete, budget: &mut Budget) -> KvResultKind {
-    let rows: Vec<(Bytes, Arc<Row>)> = store
+    let rows: Vec<(SharedKey, Arc<Row>)> = store
         .current_rows(&delete.key, &delete.range_end)
         .map(|(key, row)| (key.clone(), Arc::clone(row)))
         .collect();
     for (key, _) in &rows {
-        store.delete(key.clone());
+        store.delete(key);
     }
     let deleted = rows.len() as u64;
     let returns_rows = delete.prev_kv && budget.admits(rows.iter().map(|(key, row)| (key, row)));
-    let before = rows.into_iter().map(|(key, row)| KeyRow { key, row });
+    let before = rows.into_iter().filter(|_| returns_rows);
     KvResultKind::Delete {
         deleted,
-        before: before.filter(|_| returns_rows).collect(),
+        before: before
+            .map(|(key, row)| KeyRow {
+                key: key.to_bytes(),
+                row,
+            })
+            .collect(),
     }
 }
 
@@ -213,7 +217,7 @@ mod tests {
                 value: bytes(value),
                 lease: 0,
             };
-            store.put(bytes(key), written);
+            store.put(key.as_bytes(), written);
             store.commit();
         }
         let value = |text| Value(bytes(text));

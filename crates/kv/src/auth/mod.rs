@@ -255,7 +255,7 @@ impl KvAuth {
         &self,
         user: &KvUser,
         access: KvAccess,
-        key: &Bytes,
+        key: &[u8],
         range_end: &Bytes,
     ) -> Result<(), KvAuthRule> {
         let roles = user.roles.iter().filter_map(|role| self.view.roles.get(role));
@@ -359,7 +359,7 @@ mod tests {
             (b"\x02a", bad_password_kind),
         ];
         for (key, value) in cases {
-            let rows = OrdMap::unit(Bytes::from_static(key), row(value));
+            let rows = OrdMap::unit(key.into(), row(value));
             assert!(KvAuth::from_parts(Revision(2), rows).is_none(), "{key:?}");
         }
     }

@@ -11,7 +11,7 @@ enum End {
 }
 
 impl End {
-    fn new(key: &Bytes, range_end: &Bytes) -> Self {
+    fn new(key: &[u8], range_end: &Bytes) -> Self {
         match &range_end[..] {
             [] => Self::Before(successor(key)),
             [0] => Self::Unbounded,
@@ -71,7 +71,7 @@ impl Ranges {
 /// Whether the sets together contain every key of a range. Even for an empty range, they must contain `key`.
 pub(crate) fn cover<'a>(
     sets: impl Iterator<Item = &'a Ranges> + Clone,
-    key: &Bytes,
+    key: &[u8],
     range_end: &Bytes,
 ) -> bool {
     let wanted = End::new(key, range_end);

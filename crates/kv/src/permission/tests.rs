@@ -57,7 +57,7 @@ fn state() -> KvStore {
             store.grant(lease, 60);
         }
         let value = bytes("v");
-        store.put(bytes(key), RowWrite { value, lease });
+        store.put(&bytes(key), RowWrite { value, lease });
         store.commit();
     }
     store

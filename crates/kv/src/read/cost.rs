@@ -39,8 +39,9 @@ impl KvStore {
         if is_past && !range.range_end.is_empty() {
             // Count versions as an upper bound: a historical read also visits deleted and later-created keys.
             let covered = bounds(&range.key, &range.range_end).into_iter();
-            let versions = covered.flat_map(|covered| self.versions.between(covered));
-            return keys_left.checked_sub(versions.take(keys_left.saturating_add(1)).count());
+            let old = covered.flat_map(|covered| self.old_versions.between(covered));
+            let keys_left = keys_left.checked_sub(old.take(keys_left.saturating_add(1)).count())?;
+            return self.visit(&range.key, &range.range_end, keys_left);
         }
         self.visit(&range.key, &range.range_end, keys_left)
     }

@@ -7,15 +7,13 @@
 //! The result differs from etcd's hash, which depends on etcd's storage layout.
 
 use std::ops::Bound;
-use std::sync::Arc;
 
-use bytes::Bytes;
-use quorate_state::{DigestInput, KeyspaceTag, Row, RowRef, row_digest};
+use quorate_state::{DigestInput, KeyspaceTag, RowRef, SharedKey, SharedRows, row_digest};
 use quorate_types::Revision;
 
 use crate::rejection::KvRejection;
 use crate::store::KvStore;
-use crate::store::versions::{ByKey, Version};
+use crate::store::versions::{OldVersions, VersionId};
 
 /// The maximum number of versions that one step visits.
 const STEP_VERSIONS: usize = 1_024;
@@ -25,14 +23,15 @@ const STEP_BYTES: usize = 1 << 20;
 /// A hash computation in progress. It has its own view of the versions, so writes can continue.
 #[derive(Debug, Clone)]
 pub struct KvHash {
-    versions: ByKey,
+    rows: SharedRows,
+    old_versions: OldVersions,
     revision: Revision,
     compacted: Revision,
-    /// The last version visited.
-    after: Bound<Version>,
-    /// The key that was visited last, with its newest row at or below `revision` seen so far.
-    pending_row: Option<(Bytes, Arc<Row>)>,
-    /// The sum of the row digests of all earlier keys.
+    /// Where the next step starts in `rows`.
+    next_key: Bound<SharedKey>,
+    /// Where the next step starts in `old_versions`.
+    next_version: Bound<VersionId>,
+    /// The sum of the digests of the visited rows that are visible at `revision`.
     sum: u128,
 }
 
@@ -52,11 +51,12 @@ impl KvHash {
     /// `revision` must be readable.
     pub(crate) fn new(store: &KvStore, revision: Revision) -> Self {
         Self {
-            versions: store.versions.by_key().clone(),
+            rows: store.rows().rows().clone(),
+            old_versions: store.old_versions.clone(),
             revision,
             compacted: store.compacted(),
-            after: Bound::Unbounded,
-            pending_row: None,
+            next_key: Bound::Unbounded,
+            next_version: Bound::Unbounded,
             sum: 0,
         }
     }
@@ -73,44 +73,28 @@ impl KvHash {
 
     /// Runs one step. Returns the hash once every version has been visited.
     pub fn step(&mut self) -> Option<u32> {
-        let mut bytes = 0;
-        // Iterate over an O(1) clone, so that `self` can be changed in the loop.
-        let versions = self.versions.clone();
-        let next = versions.range((self.after.clone(), Bound::Unbounded));
-        let mut last = None;
-        for (seen, (version, row)) in next.enumerate() {
-            if seen == STEP_VERSIONS || bytes >= STEP_BYTES {
+        let current = self.rows.range((self.next_key.clone(), Bound::Unbounded));
+        let current = current.map(|(key, row)| (key, row, None));
+        let old = self.old_versions.iter_from(self.next_version.clone());
+        let old = old.map(|(id, row)| (&id.key, row, Some(id)));
+        let (mut bytes, mut is_finished) = (0, true);
+        for (key, row, old_id) in current.chain(old).take(STEP_VERSIONS) {
+            is_finished = false;
+            match old_id {
+                None => self.next_key = Bound::Excluded(key.clone()),
+                Some(id) => self.next_version = Bound::Excluded(id.clone()),
+            }
+            if row.mod_revision <= self.revision && old_id.is_none_or(|id| self.revision < id.replaced_at) {
+                let digest = row_digest(KeyspaceTag::Kv, key, RowRef::new(row));
+                self.sum = self.sum.wrapping_add(digest);
+                bytes += key.len() + row.value.len();
+            }
+            if bytes >= STEP_BYTES {
                 break;
             }
-            if self
-                .pending_row
-                .as_ref()
-                .is_some_and(|(key, _)| *key != version.key)
-            {
-                bytes += self.finish_key();
-            }
-            if version.revision <= self.revision.0 {
-                self.pending_row = row.as_ref().map(|row| (version.key.clone(), Arc::clone(row)));
-            }
-            last = Some(version);
         }
-        if let Some(last) = last {
-            self.after = Bound::Excluded(last.clone());
-            return None;
-        }
-        self.finish_key();
         let [.., a, b, c, d] = keys_digest(self.revision, self.sum).to_be_bytes();
-        Some(u32::from_be_bytes([a, b, c, d]))
-    }
-
-    /// Adds the row of a key whose versions have all been visited. Returns the number of bytes hashed.
-    fn finish_key(&mut self) -> usize {
-        let Some((key, row)) = self.pending_row.take() else {
-            return 0;
-        };
-        let digest = row_digest(KeyspaceTag::Kv, &key, RowRef::new(&row));
-        self.sum = self.sum.wrapping_add(digest);
-        key.len() + row.value.len()
+        is_finished.then_some(u32::from_be_bytes([a, b, c, d]))
     }
 }
 
@@ -121,18 +105,19 @@ fn keys_digest(revision: Revision, sum: u128) -> u128 {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use quorate_state::RowWrite;
 
     use super::*;
 
     fn put(store: &mut KvStore, key: &str, value: &str, lease: i64) {
         let value = Bytes::copy_from_slice(value.as_bytes());
-        store.put(Bytes::copy_from_slice(key.as_bytes()), RowWrite { value, lease });
+        store.put(key.as_bytes(), RowWrite { value, lease });
         store.commit();
     }
 
     fn delete(store: &mut KvStore, key: &'static str) {
-        store.delete(Bytes::from(key));
+        store.delete(key.as_bytes());
         store.commit();
     }
 

@@ -10,7 +10,7 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_state::Row;
+use quorate_state::{Row, SharedKey};
 use quorate_types::Revision;
 
 use crate::rejection::KvRejection;
@@ -18,7 +18,7 @@ use crate::store::{KvStore, bounds};
 use crate::txn::{KeyRow, KvOrder, KvRange, KvRangeResult, KvTarget};
 
 /// The keys that a transaction has written so far. `None` marks a deletion.
-pub(crate) type Overlay<'a> = BTreeMap<&'a Bytes, Option<&'a Arc<Row>>>;
+pub(crate) type Overlay<'a> = BTreeMap<&'a SharedKey, Option<&'a Arc<Row>>>;
 
 impl KvStore {
     /// Reads a range. Rejects a revision that is compacted or in the future.
@@ -31,7 +31,7 @@ impl KvStore {
     pub(crate) fn rows_of<'a>(
         &'a self,
         range: &'a KvRange,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> {
+    ) -> impl Iterator<Item = (&'a SharedKey, &'a Arc<Row>)> {
         let (key, end) = (&range.key, &range.range_end);
         let is_current = range.revision == 0 || range.revision == self.revision().0;
         let current = is_current.then(|| self.current_rows(key, end));
@@ -88,7 +88,10 @@ pub(crate) fn fetched_max(range: &KvRange) -> usize {
     }
 }
 
-fn build_result<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> KvRangeResult {
+fn build_result<'a>(
+    range: &KvRange,
+    rows: impl Iterator<Item = (&'a SharedKey, &'a Arc<Row>)>,
+) -> KvRangeResult {
     let mut result = KvRangeResult::default();
     let (limit, fetched_max) = (limit(range), fetched_max(range));
     for (key, row) in rows {
@@ -97,7 +100,7 @@ fn build_result<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a 
             continue;
         }
         result.rows.push(KeyRow {
-            key: key.clone(),
+            key: key.to_bytes(),
             row: Arc::clone(row),
         });
     }
@@ -159,7 +162,7 @@ mod tests {
                 value: Bytes::from(value),
                 lease: 0,
             };
-            store.put(Bytes::from(key), written);
+            store.put(key.as_bytes(), written);
             store.commit();
         }
         store

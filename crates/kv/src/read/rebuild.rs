@@ -28,7 +28,7 @@ pub fn rebuild_rows(store: &KvStore, txn: &KvTxn, mut reply: KvTxnReply) -> Opti
     let mut replay = Replay {
         store,
         base,
-        changes: set.as_ref().map_or(&[], |set| &set.changes),
+        changes: set.as_ref().map_or(&[], |set| &set.changes[..]),
         written: Overlay::new(),
     };
     replay.fill(txn, &mut reply.result)?;
@@ -108,7 +108,7 @@ impl<'a> Replay<'a> {
 
 fn previous(change: &Change) -> Option<KeyRow> {
     Some(KeyRow {
-        key: change.key.clone(),
+        key: change.key.to_bytes(),
         row: Arc::clone(change.before.as_ref()?),
     })
 }

@@ -4,13 +4,11 @@
 //! revision that it serves), and their versions stay in the version index. Responses, snapshots, the digest
 //! and the quota do not depend on how much has been freed, because they use differences of running totals.
 
-use std::collections::BTreeSet;
-
 use imbl::OrdMap;
-use quorate_state::{Change, ChangeSet, History, Row};
+use quorate_state::{ChangeSet, History};
 use quorate_types::Revision;
 
-use super::versions::version_memory_bytes;
+use super::memory::obsolete_bytes;
 
 /// The running totals are saved after this many changes, so a compaction need only sum the changes since.
 const CHECKPOINT_CHANGES: usize = 1_024;
@@ -28,26 +26,8 @@ impl Totals {
     fn add(&mut self, set: &ChangeSet) {
         self.changes += set.changes.len();
         self.history_bytes += set.bytes();
-        let has_deletions = set.changes.iter().any(|change| change.after.is_none());
-        let mut created_later = BTreeSet::new();
-        for change in set.changes.iter().rev() {
-            if let Some(before) = superseded(change, set.revision) {
-                self.obsolete_bytes += version_memory_bytes(change.key.len(), Some(before));
-            }
-            // A deletion leaves a tombstone version, unless the transaction puts the key again.
-            if change.after.is_none() && !created_later.contains(&change.key) {
-                self.obsolete_bytes += version_memory_bytes(change.key.len(), None);
-            } else if has_deletions && change.before.is_none() {
-                created_later.insert(&change.key);
-            }
-        }
+        self.obsolete_bytes += set.changes.iter().map(obsolete_bytes).sum::<u64>();
     }
-}
-
-/// Returns the version that a change replaced, unless the same transaction wrote it.
-pub(crate) fn superseded(change: &Change, revision: Revision) -> Option<&Row> {
-    let before = change.before.as_deref();
-    before.filter(|before| before.mod_revision < revision)
 }
 
 /// The running totals, and the progress of freeing.
@@ -63,6 +43,11 @@ pub(crate) struct Compaction {
 }
 
 impl Compaction {
+    /// The quota bytes that compacting the whole history would release.
+    pub(crate) fn obsolete_bytes(&self) -> u64 {
+        self.written.obsolete_bytes - self.compacted.obsolete_bytes
+    }
+
     /// Adds the newest change set to the totals.
     pub(crate) fn record(&mut self, set: &ChangeSet) {
         self.written.add(set);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use imbl::OrdSet;
 use prost::Message;
 use quorate_format::v1;
-use quorate_state::{Change, History, Keyspace, KeyspaceTag, Row, SharedRows, stored_struct};
+use quorate_state::{Change, History, Keyspace, KeyspaceTag, Row, SharedKey, SharedRows, stored_struct};
 use quorate_types::Revision;
 
 const INITIAL_REVISION: Revision = Revision(1);
@@ -91,7 +91,7 @@ impl KvLeases {
 pub(crate) struct Leases {
     table: KvLeases,
     /// The lease id and the key, for every key that has a lease.
-    attached: OrdSet<(i64, Bytes)>,
+    attached: OrdSet<(i64, SharedKey)>,
 }
 
 impl Leases {
@@ -143,15 +143,15 @@ impl Leases {
     }
 
     /// The keys attached to a lease, in ascending order.
-    pub(crate) fn keys(&self, lease: i64) -> impl Iterator<Item = &Bytes> + use<'_> {
+    pub(crate) fn keys(&self, lease: i64) -> impl Iterator<Item = &SharedKey> + use<'_> {
         self.attached
-            .range((lease, Bytes::new())..)
+            .range((lease, SharedKey::from(""))..)
             .take_while(move |(attached_to, _)| *attached_to == lease)
             .map(|(_, key)| key)
     }
 
     /// All keys that are attached to any lease.
-    pub(crate) fn leased_keys(&self) -> impl Iterator<Item = &Bytes> + use<'_> {
+    pub(crate) fn leased_keys(&self) -> impl Iterator<Item = &SharedKey> + use<'_> {
         self.attached.iter().map(|(_, key)| key)
     }
 

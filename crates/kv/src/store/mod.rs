@@ -12,6 +12,7 @@
 
 pub(crate) mod compaction;
 pub(crate) mod lease;
+mod memory;
 pub(crate) mod tail;
 #[cfg(test)]
 mod tests;
@@ -20,18 +21,17 @@ pub(crate) mod versions;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_state::{
-    Change, ChangeSet, Compacted, History, Keyspace, KeyspaceTag, Row, RowWrite, SharedRows,
+    Change, ChangeSet, Compacted, History, Keyspace, KeyspaceTag, Row, RowWrite, SharedKey, SharedRows,
 };
 use quorate_types::Revision;
 
 use crate::auth::{AuthWrite, KvAuth};
 use crate::rejection::KvRejection;
-use compaction::{Compaction, superseded};
+use compaction::Compaction;
 use lease::{KvLease, KvLeases, Leases};
 use tail::Tail;
-use versions::{Versions, key_memory_bytes};
+use versions::OldVersions;
 
 /// The revision of an empty store.
 const INITIAL: Revision = Revision(1);
@@ -40,10 +40,8 @@ const INITIAL: Revision = Revision(1);
 #[derive(Debug, Clone)]
 pub struct KvStore {
     rows: Keyspace<SharedRows>,
-    /// Every version since the last compaction, and the version of each key that was current then.
-    pub(crate) versions: Versions,
-    /// The memory size of the current keys, not counting their versions.
-    key_bytes: u64,
+    /// The rows that were replaced or deleted since the last compaction.
+    pub(crate) old_versions: OldVersions,
     /// The changes of the transaction in progress.
     changes: Vec<Change>,
     leases: Leases,
@@ -58,8 +56,7 @@ impl Default for KvStore {
     fn default() -> Self {
         Self {
             rows: Keyspace::new(KeyspaceTag::Kv, INITIAL, INITIAL),
-            versions: Versions::default(),
-            key_bytes: 0,
+            old_versions: OldVersions::default(),
             changes: Vec::new(),
             leases: Leases::new(),
             auth: Arc::new(KvAuth::new()),
@@ -70,8 +67,8 @@ impl Default for KvStore {
 }
 
 impl KvStore {
-    /// Restores from a snapshot, and rebuilds the versions from the rows and the history. Returns `None` if a
-    /// user or a role cannot be decoded.
+    /// Restores from a snapshot, and rebuilds the old versions from the history. Returns `None` if a user or
+    /// a role cannot be decoded.
     pub fn from_parts(
         revision: Revision,
         rows: SharedRows,
@@ -79,26 +76,18 @@ impl KvStore {
         (leases_revision, leases): (Revision, SharedRows),
         (auth_revision, auth): (Revision, SharedRows),
     ) -> Option<Self> {
-        let (mut versions, mut compaction) = (Versions::default(), Compaction::default());
-        for (key, row) in &rows {
-            versions.insert(key.clone(), row.mod_revision, Some(Arc::clone(row)));
-        }
-        // Order matters: a transaction may delete a key and put it again, and the last write wins.
-        for set in history.all() {
-            compaction.record(&set);
+        let (mut old_versions, mut compaction) = (OldVersions::default(), Compaction::default());
+        for set in history.between(history.floor(), Revision(u64::MAX)) {
+            compaction.record(set);
             for change in &set.changes {
-                if let Some(before) = &change.before {
-                    versions.insert(change.key.clone(), before.mod_revision, Some(Arc::clone(before)));
-                }
-                versions.insert(change.key.clone(), set.revision, change.after.clone());
+                old_versions.insert(change, set.revision);
             }
         }
         Some(Self {
-            key_bytes: rows.keys().map(|key| key_memory_bytes(key.len())).sum(),
             leases: Leases::from_parts(leases_revision, leases, &rows),
             auth: Arc::new(KvAuth::from_parts(auth_revision, auth)?),
             rows: Keyspace::from_parts(KeyspaceTag::Kv, revision, rows, history),
-            versions,
+            old_versions,
             changes: Vec::new(),
             tail: Tail::default(),
             compaction,
@@ -121,7 +110,7 @@ impl KvStore {
 
     /// The approximate memory size of the keys and their versions, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.versions.bytes() + self.key_bytes
+        memory::current_bytes(&self.rows) + self.compaction.obsolete_bytes()
     }
 
     /// The oldest revision that can be read; 0 before the first compaction.
@@ -171,7 +160,7 @@ impl KvStore {
         &'a self,
         key: &'a [u8],
         range_end: &'a [u8],
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a SharedKey, &'a Arc<Row>)> + use<'a> {
         bounds(key, range_end)
             .into_iter()
             .flat_map(|bounds| self.rows.between(bounds))
@@ -183,39 +172,37 @@ impl KvStore {
         key: &'a [u8],
         range_end: &'a [u8],
         revision: Revision,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
-        let bounds = bounds(key, range_end);
-        bounds
-            .into_iter()
-            .flat_map(move |bounds| self.versions.rows_at(bounds, revision))
+    ) -> impl Iterator<Item = (&'a SharedKey, &'a Arc<Row>)> + use<'a> {
+        let current = self.current_rows(key, range_end);
+        let mut current = current
+            .filter(move |(_, row)| row.mod_revision <= revision)
+            .peekable();
+        let old = bounds(key, range_end).into_iter();
+        let mut old = old
+            .flat_map(move |bounds| self.old_versions.rows_at(bounds, revision))
+            .peekable();
+        std::iter::from_fn(move || match (current.peek(), old.peek()) {
+            (Some((current_key, _)), Some((old_key, _))) if old_key < current_key => old.next(),
+            (Some(_), _) => current.next(),
+            (None, _) => old.next(),
+        })
     }
 
     /// Puts a row, and returns the previous one.
-    pub(crate) fn put(&mut self, key: Bytes, written: RowWrite) -> Option<Arc<Row>> {
+    pub(crate) fn put(&mut self, key: &[u8], written: RowWrite) -> Option<Arc<Row>> {
         self.write(key, Some(written))
     }
 
-    pub(crate) fn delete(&mut self, key: Bytes) -> Option<Arc<Row>> {
+    pub(crate) fn delete(&mut self, key: &[u8]) -> Option<Arc<Row>> {
         self.write(key, None)
     }
 
-    fn write(&mut self, key: Bytes, written: Option<RowWrite>) -> Option<Arc<Row>> {
+    fn write(&mut self, key: &[u8], written: Option<RowWrite>) -> Option<Arc<Row>> {
         let revision = self.rows.revision().next();
         let change = self.rows.write(key, written)?;
-        self.versions
-            .insert(change.key.clone(), revision, change.after.clone());
-        match (&change.before, &change.after) {
-            (None, Some(_)) => self.key_bytes += key_memory_bytes(change.key.len()),
-            (Some(_), None) => self.key_bytes -= key_memory_bytes(change.key.len()),
-            _ => {}
-        }
+        self.old_versions.insert(&change, revision);
         let before = change.before.clone();
         self.leases.update_index(&change);
-        // Most transactions make one change, and the vector lives until a compaction. `push` alone would
-        // allocate space for four.
-        if self.changes.is_empty() {
-            self.changes.reserve_exact(1);
-        }
         self.changes.push(change);
         before
     }
@@ -243,7 +230,7 @@ impl KvStore {
     }
 
     /// The keys attached to a lease, in ascending order.
-    pub fn lease_keys(&self, lease: i64) -> impl Iterator<Item = &Bytes> + use<'_> {
+    pub fn lease_keys(&self, lease: i64) -> impl Iterator<Item = &SharedKey> + use<'_> {
         self.leases.keys(lease)
     }
 
@@ -253,14 +240,14 @@ impl KvStore {
     }
 
     pub(crate) fn end_lease(&mut self, lease: i64) {
-        let keys: Vec<Bytes> = self.leases.keys(lease).cloned().collect();
+        let keys: Vec<SharedKey> = self.leases.keys(lease).cloned().collect();
         for key in keys {
-            self.delete(key);
+            self.delete(&key);
         }
         self.leases.end(lease);
     }
 
-    pub(crate) fn leased_keys(&self) -> impl Iterator<Item = &Bytes> + use<'_> {
+    pub(crate) fn leased_keys(&self) -> impl Iterator<Item = &SharedKey> + use<'_> {
         self.leases.leased_keys()
     }
 
@@ -291,7 +278,7 @@ impl KvStore {
 
     #[cfg(test)]
     fn version_count(&self) -> usize {
-        self.versions.by_key().len()
+        self.rows.row_count() + self.old_versions.iter_from(Bound::Unbounded).count()
     }
 }
 
@@ -320,7 +307,6 @@ impl KvStore {
         self.tail.extend(history.between(history.floor(), floor));
         self.rows
             .raise_floor(floor, dropped.changes, dropped.history_bytes);
-        self.versions.release(dropped.obsolete_bytes);
         Ok(())
     }
 
@@ -331,7 +317,7 @@ impl KvStore {
 
     /// Sets the changes of the compacted revision, in a store that was just restored.
     pub fn restore_compacted_set(&mut self, changes: Vec<Change>) {
-        let revision = self.compacted();
+        let (revision, changes) = (self.compacted(), changes.into());
         self.tail
             .extend([Arc::new(ChangeSet { revision, changes })].iter());
     }
@@ -342,20 +328,14 @@ impl KvStore {
     }
 
     /// Removes the versions of up to `changes_max` compacted changes, and returns the change sets that are
-    /// completely freed. The oldest changes go first, because removing a tombstone would otherwise uncover an
-    /// older version.
+    /// completely freed. The oldest changes go first.
     pub fn free_compacted(&mut self, changes_max: usize) -> Vec<Arc<ChangeSet>> {
         let (mut budget, mut finished) = (changes_max, Vec::new());
         while budget > 0
             && let Some(set) = self.rows.history().oldest_compacted().cloned()
         {
             for change in set.changes[self.compaction.freed_changes..].iter().take(budget) {
-                if let Some(before) = superseded(change, set.revision) {
-                    self.versions.remove(&change.key, before.mod_revision);
-                }
-                if change.after.is_none() {
-                    self.versions.remove_deletion(&change.key, set.revision);
-                }
+                self.old_versions.remove(change, set.revision);
                 self.compaction.freed_changes += 1;
                 budget -= 1;
             }

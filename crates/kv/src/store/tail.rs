@@ -6,8 +6,7 @@
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
-use quorate_state::{ChangeSet, HistoryIter};
+use quorate_state::{ChangeSet, ChangeSets, HistoryIter};
 use quorate_types::Revision;
 
 /// The maximum number of change sets: enough for a few batches of log entries.
@@ -17,7 +16,7 @@ const BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tail {
-    sets: OrdMap<u64, Arc<ChangeSet>>,
+    sets: ChangeSets,
     bytes: usize,
 }
 
@@ -29,46 +28,45 @@ impl Tail {
         let mut added_bytes = 0;
         for set in dropped.rev().take(SETS_MAX) {
             added_bytes += set.bytes();
-            self.sets.insert(set.revision.0, Arc::clone(set));
+            self.sets.insert(Arc::clone(set));
             if added_bytes > BYTES_MAX {
                 break;
             }
         }
         self.bytes += added_bytes;
-        while self.sets.len() > SETS_MAX || self.bytes > BYTES_MAX {
-            let Some(Revision(oldest)) = self.first() else {
+        while self.sets.count() > SETS_MAX || self.bytes > BYTES_MAX {
+            let Some(oldest) = self.first() else {
                 break;
             };
-            self.bytes -= self.sets.remove(&oldest).map_or(0, |set| set.bytes());
+            self.bytes -= self.sets.remove(oldest).map_or(0, |set| set.bytes());
         }
     }
 
     pub(crate) fn first(&self) -> Option<Revision> {
-        self.sets.get_min().map(|(revision, _)| Revision(*revision))
+        self.sets.oldest().map(|set| set.revision)
     }
 
     /// The sets from revision `from` on.
     pub(crate) fn since(&self, from: Revision) -> HistoryIter {
-        HistoryIter::new(self.sets.clone(), from)
+        self.sets.iter_from(from)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use quorate_state::Change;
 
     use super::*;
 
     fn sets(revisions: impl Iterator<Item = u64>, key_bytes: usize) -> Vec<Arc<ChangeSet>> {
         let change = Change {
-            key: Bytes::from(vec![0; key_bytes]),
+            key: (&vec![0; key_bytes]).into(),
             before: None,
             after: None,
         };
         let set = |revision| ChangeSet {
             revision: Revision(revision),
-            changes: vec![change.clone()],
+            changes: vec![change.clone()].into(),
         };
         revisions.map(|revision| Arc::new(set(revision))).collect()
     }

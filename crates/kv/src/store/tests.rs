@@ -1,5 +1,7 @@
 //! Tests of reads at old revisions, compaction and restoring.
 
+use bytes::Bytes;
+
 use super::*;
 use crate::read::cost::KvCost;
 use crate::txn::{KvOrder, KvRange};
@@ -9,12 +11,12 @@ fn put(store: &mut KvStore, key: &'static str, value: &'static str) {
         value: Bytes::from(value),
         lease: 0,
     };
-    store.put(Bytes::from(key), written);
+    store.put(key.as_bytes(), written);
     store.commit();
 }
 
 fn delete(store: &mut KvStore, key: &'static str) {
-    store.delete(Bytes::from(key));
+    store.delete(key.as_bytes());
     store.commit();
 }
 
@@ -122,15 +124,15 @@ fn a_key_may_change_twice_in_one_revision() {
     };
     let mut store = sample_store();
     // Revision 8: deleted and put again; 9: put and deleted.
-    store.delete(Bytes::from("a"));
-    store.put(Bytes::from("a"), written("4"));
+    store.delete(b"a");
+    store.put(b"a", written("4"));
     store.commit();
-    store.put(Bytes::from("b"), written("5"));
-    store.delete(Bytes::from("b"));
+    store.put(b"b", written("5"));
+    store.delete(b"b");
     store.commit();
     // 10: put twice.
-    store.put(Bytes::from("c"), written("6"));
-    store.put(Bytes::from("c"), written("7"));
+    store.put(b"c", written("6"));
+    store.put(b"c", written("7"));
     store.commit();
     let want = [
         (7, "a=3@1 b=2@2"),
@@ -142,7 +144,7 @@ fn a_key_may_change_twice_in_one_revision() {
         assert_eq!(read_at(&store, revision), want, "at {revision}");
     }
     let restored = restored(&store);
-    assert_eq!(restored.versions, store.versions);
+    assert_eq!(restored.old_versions, store.old_versions);
     for revision in [8, 9, 10] {
         let mut store = store.clone();
         assert!(store.compact(revision).is_ok());
@@ -161,8 +163,7 @@ fn a_key_may_change_twice_in_one_revision() {
 /// A copy of the store, as a snapshot would restore it.
 fn restored(store: &KvStore) -> KvStore {
     let history = store.rows.history();
-    let sets = history.all().map(Arc::unwrap_or_clone);
-    let history = History::restored(history.floor(), sets.collect::<Vec<_>>());
+    let history = History::restored(history.floor(), history.all());
     let rows = store.rows.between((Bound::Unbounded, Bound::Unbounded));
     let rows = rows.map(|(key, row)| (key.clone(), Arc::clone(row))).collect();
     let leases = (store.leases().revision(), store.leases().rows().clone());
@@ -180,7 +181,10 @@ fn a_restored_keyspace_reads_the_same() {
         }
         let restored = restored(&store);
         store.free_compacted(usize::MAX);
-        assert_eq!(restored.versions, store.versions, "compacted at {compacted}");
+        assert_eq!(
+            restored.old_versions, store.old_versions,
+            "compacted at {compacted}"
+        );
         assert_eq!(restored.rows.digest(), store.rows.digest());
         assert_eq!(restored.compacted(), store.compacted());
     }
@@ -194,7 +198,7 @@ fn a_long_history_is_compacted_at_once_and_freed_in_steps() {
         for number in 0..if revision % 97 == 0 { 1_500 } else { 7 } {
             let key = Bytes::from(format!("{}", (revision * 31 + number * number) % 400));
             let value = Bytes::from(vec![b'v'; (number % 5) as usize]);
-            store.write(key, (number % 3 != 1).then_some(RowWrite { value, lease: 0 }));
+            store.write(&key, (number % 3 != 1).then_some(RowWrite { value, lease: 0 }));
         }
         store.commit();
     }
@@ -224,7 +228,33 @@ fn a_long_history_is_compacted_at_once_and_freed_in_steps() {
     assert!(store.has_compacted());
     store.free_compacted(usize::MAX);
     assert!(!store.has_compacted());
-    assert_eq!(store.versions, restored(&store).versions);
+    assert_eq!(store.old_versions, restored(&store).old_versions);
+}
+
+#[test]
+fn an_old_revision_reads_as_it_did_when_it_was_current() {
+    let mut store = KvStore::default();
+    let mut seen = Vec::new();
+    for step in 0..400_u64 {
+        // Some transactions write a key several times, and some keys stay deleted for a while.
+        for number in 0..=step % 4 {
+            let mixed = (step * 4 + number).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
+            let value = Bytes::from(step.to_string());
+            let written = (mixed % 5 < 3).then_some(RowWrite { value, lease: 0 });
+            store.write(&[b'a' + (mixed % 13) as u8], written);
+        }
+        store.commit();
+        seen.push((store.revision().0, read_at(&store, 0)));
+    }
+    for compacted in [1, 100, 250] {
+        assert!(store.compact(compacted).is_ok());
+        store.free_compacted(70);
+        let restored = restored(&store);
+        for (revision, want) in seen.iter().filter(|(revision, _)| *revision >= compacted) {
+            assert_eq!(read_at(&store, *revision), *want, "at {revision}");
+            assert_eq!(read_at(&restored, *revision), *want, "restored, at {revision}");
+        }
+    }
 }
 
 #[test]
@@ -278,7 +308,7 @@ fn the_cost_of_a_range_is_known_before_it_is_read() {
     );
     let past = KvRange { revision: 5, ..all() };
     assert_eq!(
-        (store.visit_range(&past, 6), store.visit_range(&past, 5)),
+        (store.visit_range(&past, 5), store.visit_range(&past, 4)),
         (Some(0), None)
     );
 }
@@ -317,7 +347,7 @@ fn recently_compacted_changes_can_still_be_watched() {
 #[test]
 fn a_transaction_that_changes_nothing_makes_no_revision() {
     let mut store = KvStore::default();
-    assert!(store.delete(Bytes::from_static(b"a")).is_none());
+    assert!(store.delete(b"a").is_none());
     assert!(store.commit().is_none());
     assert_eq!((store.revision(), store.compacted()), (Revision(1), Revision(0)));
 }

@@ -1,148 +1,105 @@
-//! The index of the readable versions of etcd keys, and their memory size.
+//! The index of the old versions of etcd keys: the rows that a later put or delete has replaced.
 //!
-//! The index also holds compacted versions until they are [freed](super::compaction). The byte count excludes
-//! compacted versions, so it is the same at every replica and after a restart.
+//! A row is visible from its `mod_revision` up to, and not including, the revision that replaced it. So at
+//! most one row of a key, current or old, is visible at any revision, and a deletion needs no entry. Compacted
+//! versions stay until they are [freed](super::compaction), but are visible at no readable revision.
 
-use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use imbl::OrdMap;
-use quorate_state::Row;
+use quorate_state::{Change, Row, SharedKey};
 use quorate_types::Revision;
 
-/// The memory of a version, not counting its value: its entries in the rows, the index and the history, and
-/// their allocations. Measured with mimalloc and a million versions of a thousand keys.
-const OVERHEAD_BYTES: u64 = 394;
-/// The memory of a key without its bytes or versions. Measured with a million keys of one version each.
-const KEY_OVERHEAD_BYTES: u64 = 130;
-
-/// Identifies a version by its key and the revision that wrote it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Version {
-    pub(crate) key: Bytes,
-    pub(crate) revision: u64,
+/// Identifies an old version.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct VersionId {
+    pub(crate) key: SharedKey,
+    pub(crate) replaced_at: Revision,
 }
 
-/// Orders by key, then revision. Versions of a key usually share one buffer, so compare pointers first.
-impl Ord for Version {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let is_same = self.key.as_ptr() == other.key.as_ptr() && self.key.len() == other.key.len();
-        let by_key = if is_same {
-            Ordering::Equal
-        } else {
-            self.key.cmp(&other.key)
+impl VersionId {
+    fn new(key: &SharedKey, replaced_at: Revision) -> Self {
+        let key = key.clone();
+        Self { key, replaced_at }
+    }
+
+    /// A lower bound for the versions from key `from` on, which must not be exclusive.
+    fn first(from: Bound<&[u8]>) -> Self {
+        let key = match from {
+            Bound::Included(key) | Bound::Excluded(key) => key,
+            Bound::Unbounded => &[],
         };
-        by_key.then(self.revision.cmp(&other.revision))
+        Self::new(&key.into(), Revision(0))
     }
 }
 
-impl PartialOrd for Version {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-/// Versions in order of key and revision. `None` marks a deletion.
-pub(crate) type ByKey = OrdMap<Version, Option<Arc<Row>>>;
-
+/// Cloning is O(1).
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Versions {
-    by_key: ByKey,
-    bytes: u64,
+pub(crate) struct OldVersions {
+    rows: OrdMap<VersionId, Arc<Row>>,
 }
 
-impl Versions {
-    pub(crate) fn by_key(&self) -> &ByKey {
-        &self.by_key
-    }
-
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// Adds a version, replacing one that the same transaction wrote for this key.
-    pub(crate) fn insert(&mut self, key: Bytes, revision: Revision, row: Option<Arc<Row>>) {
-        let key_bytes = key.len();
-        self.bytes += version_memory_bytes(key_bytes, row.as_deref());
-        let version = Version {
-            key,
-            revision: revision.0,
-        };
-        if let Some(replaced) = self.by_key.insert(version, row) {
-            self.bytes -= version_memory_bytes(key_bytes, replaced.as_deref());
+impl OldVersions {
+    /// Adds the row that a change at `revision` replaced.
+    pub(crate) fn insert(&mut self, change: &Change, revision: Revision) {
+        if let Some(row) = replaced_row(change, revision) {
+            self.rows
+                .insert(VersionId::new(&change.key, revision), Arc::clone(row));
         }
     }
 
-    /// Stops counting versions that were compacted.
-    pub(crate) fn release(&mut self, bytes: u64) {
-        self.bytes = self.bytes.saturating_sub(bytes);
-    }
-
-    /// Removes a version whose bytes have already been released.
-    pub(crate) fn remove(&mut self, key: &Bytes, revision: Revision) {
-        self.by_key.remove(&Version {
-            key: key.clone(),
-            revision: revision.0,
-        });
-    }
-
-    /// Like [`Self::remove`], but only if the version is a deletion.
-    pub(crate) fn remove_deletion(&mut self, key: &Bytes, revision: Revision) {
-        let version = Version {
-            key: key.clone(),
-            revision: revision.0,
-        };
-        if let Some(None) = self.by_key.get(&version) {
-            self.by_key.remove(&version);
+    /// Undoes [`Self::insert`].
+    pub(crate) fn remove(&mut self, change: &Change, revision: Revision) {
+        if replaced_row(change, revision).is_some() {
+            self.rows.remove(&VersionId::new(&change.key, revision));
         }
+    }
+
+    /// The versions from `from` on, in order of key and revision.
+    pub(crate) fn iter_from(&self, from: Bound<VersionId>) -> impl Iterator<Item = (&VersionId, &Arc<Row>)> {
+        self.rows.range((from, Bound::Unbounded))
     }
 
     /// All versions between two keys. The lower bound must not be exclusive.
     pub(crate) fn between<'a>(
         &'a self,
         (from, to): (Bound<&'a [u8]>, Bound<&'a [u8]>),
-    ) -> impl Iterator<Item = &'a Version> + use<'a> {
-        let from = from.map(|key| Version {
-            key: Bytes::copy_from_slice(key),
-            revision: 0,
-        });
-        let versions = self.by_key.range((from, Bound::Unbounded));
-        versions
-            .map(|(version, _)| version)
-            .take_while(move |version| is_before(&version.key, to))
+    ) -> impl Iterator<Item = (&'a VersionId, &'a Arc<Row>)> + use<'a> {
+        self.iter_from(Bound::Included(VersionId::first(from)))
+            .take_while(move |(id, _)| is_before(&id.key, to))
     }
 
-    /// The rows between two keys at `revision`, in key order.
+    /// Like [`Self::between`], for the rows that are visible at `revision`. Seeks at most twice for each key,
+    /// however many versions it has.
     pub(crate) fn rows_at<'a>(
         &'a self,
         (from, to): (Bound<&'a [u8]>, Bound<&'a [u8]>),
         revision: Revision,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
-        let at = |key: &[u8], revision| Version {
-            key: Bytes::copy_from_slice(key),
-            revision,
-        };
-        let mut next = match from {
-            Bound::Included(key) | Bound::Excluded(key) => Bound::Included(at(key, 0)),
-            Bound::Unbounded => Bound::Unbounded,
-        };
+    ) -> impl Iterator<Item = (&'a SharedKey, &'a Arc<Row>)> + use<'a> {
+        let mut next = VersionId::first(from);
         std::iter::from_fn(move || {
             loop {
-                let (first, _) = self.by_key.range((next.clone(), Bound::Unbounded)).next()?;
-                if !is_before(&first.key, to) {
-                    return None;
+                let (id, row) = self
+                    .rows
+                    .get_next(&next)
+                    .filter(|(id, _)| is_before(&id.key, to))?;
+                if id.replaced_at <= revision {
+                    next = VersionId::new(&id.key, revision.next());
+                    continue;
                 }
-                next = Bound::Excluded(at(&first.key, u64::MAX));
-                let until = at(&first.key, revision.0);
-                let latest = self.by_key.range(at(&first.key, 0)..=until).next_back();
-                if let Some((version, Some(row))) = latest {
-                    return Some((&version.key, row));
+                next = VersionId::new(&id.key, Revision(u64::MAX));
+                if row.mod_revision <= revision {
+                    return Some((&id.key, row));
                 }
             }
         })
     }
+}
+
+/// The row that a change replaced, unless the same transaction wrote it, so that it was never visible.
+fn replaced_row(change: &Change, revision: Revision) -> Option<&Arc<Row>> {
+    change.before.as_ref().filter(|row| row.mod_revision < revision)
 }
 
 fn is_before(key: &[u8], end: Bound<&[u8]>) -> bool {
@@ -151,15 +108,4 @@ fn is_before(key: &[u8], end: Bound<&[u8]>) -> bool {
         Bound::Excluded(end) => key < end,
         Bound::Unbounded => true,
     }
-}
-
-/// The memory size of a version. Only a deletion includes its key, as live keys are counted separately.
-pub(crate) fn version_memory_bytes(key_bytes: usize, row: Option<&Row>) -> u64 {
-    let rest = row.map_or_else(|| key_memory_bytes(key_bytes), |row| row.value.len() as u64);
-    OVERHEAD_BYTES + rest
-}
-
-/// The memory size of a key, which is counted once for all its versions.
-pub(crate) fn key_memory_bytes(key_bytes: usize) -> u64 {
-    KEY_OVERHEAD_BYTES + key_bytes as u64
 }

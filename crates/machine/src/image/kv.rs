@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_kv::{
     KvAlarm, KvAuth, KvAuthRule, KvCaller, KvCommand, KvCost, KvHash, KvLease, KvLeases, KvRange,
     KvRangeResult, KvReply, KvRequirement, KvTxn, KvTxnReply, PendingMember,
 };
-use quorate_state::{ChangeSet, Compacted};
+use quorate_state::{ChangeSet, Compacted, SharedKey};
 use quorate_types::Revision;
 
 use super::StateImage;
@@ -106,7 +105,7 @@ impl StateImage {
     }
 
     /// The keys attached to a lease, in ascending order.
-    pub fn kv_lease_keys(&self, lease: i64) -> impl Iterator<Item = &Bytes> + use<'_> {
+    pub fn kv_lease_keys(&self, lease: i64) -> impl Iterator<Item = &SharedKey> + use<'_> {
         self.state.kv.lease_keys(lease)
     }
 

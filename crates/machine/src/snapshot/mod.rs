@@ -9,6 +9,7 @@
 //!
 //! The order is: header, rows, changes, clients, cached results, evicted clients, trailer.
 
+mod keyspace;
 pub(crate) mod parts;
 pub(crate) mod read;
 pub(crate) mod record;

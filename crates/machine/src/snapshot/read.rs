@@ -1,8 +1,5 @@
 //! Restores a state from snapshot records, or reports which record is invalid.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use bytes::Bytes;
 use quorate_coordinator::{CoordinatorState, ObjectCounts};
 use quorate_format::envelope::{self, DecodeError};
@@ -10,14 +7,12 @@ use quorate_format::v1;
 use quorate_format::v1::snapshot_record::Record;
 use quorate_kv::KvStore;
 use quorate_state::feature::{self, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
-use quorate_state::{
-    Change, ChangeSet, Counters, History, Inconsistency, Keyspace, KeyspaceTag, Metadata, Packed, Row,
-    RowStorage, SharedRows,
-};
+use quorate_state::{Counters, Inconsistency, Keyspace, KeyspaceTag, Metadata, Packed, SharedRows};
 use quorate_types::{ClientId, Index, LogTime, Revision};
 
+use super::keyspace::PartialKeyspace;
 use super::parts::PartJoiner;
-use super::record::{StreamChecksum, change_from_stored, row_from_stored};
+use super::record::{StreamChecksum, change_from_stored};
 use crate::audit;
 use crate::clients::Clients;
 use crate::digest;
@@ -168,14 +163,6 @@ struct Reader {
     trailer: Option<v1::SnapshotTrailer>,
 }
 
-#[derive(Default)]
-struct PartialKeyspace<S> {
-    rows: S,
-    sets: Vec<ChangeSet>,
-    /// For each key, the row after its last change.
-    latest: BTreeMap<Bytes, Arc<Row>>,
-}
-
 impl Reader {
     fn add(&mut self, record: Record) -> Result<(), &'static str> {
         let kind = match &record {
@@ -307,9 +294,7 @@ impl Reader {
         Ok(())
     }
 
-    fn finish<E>(mut self, trust: Trust) -> Result<State, RestoreError<E>> {
-        // Free this map before the version index is built, which is when memory peaks.
-        self.kv.latest.clear();
+    fn finish<E>(self, trust: Trust) -> Result<State, RestoreError<E>> {
         let records = self.checksum.records;
         let (Some(header), Some(trailer)) = (self.header, self.trailer) else {
             return Err(RestoreError::Truncated { records });
@@ -327,12 +312,10 @@ impl Reader {
             let needs = header.feature_level;
             return Err(RestoreError::FeatureLevel { needs });
         }
-        let history =
-            |space: &v1::SnapshotKeyspace, sets| History::restored(Revision(space.history_floor), sets);
         let (meta, kv) = match header.keyspaces.as_slice() {
             [meta] => (meta, Some(KvStore::default())),
             [meta, kv, others @ ..] => {
-                let history = history(kv, self.kv.sets);
+                let (rows, history) = self.kv.finish(Revision(kv.history_floor));
                 let load = |header_space: Option<&v1::SnapshotKeyspace>,
                             empty: &Keyspace<SharedRows>,
                             rows| match header_space {
@@ -342,7 +325,7 @@ impl Reader {
                 let empty = KvStore::default();
                 let leases = load(others.first(), empty.leases(), self.leases.rows);
                 let auth = load(others.get(1), empty.auth_rows(), self.auth.rows);
-                let kv = KvStore::from_parts(Revision(kv.revision), self.kv.rows, history, leases, auth);
+                let kv = KvStore::from_parts(Revision(kv.revision), rows, history, leases, auth);
                 (meta, kv)
             }
             [] => return Err(malformed("no keyspace")),
@@ -360,9 +343,9 @@ impl Reader {
         if let Some(compacted) = header.compacted_revision {
             kv.restore_compacted_set(compacted.changes.into_iter().map(change_from_stored).collect());
         }
-        let (revision, history) = (Revision(meta.revision), history(meta, self.meta.sets));
+        let (rows, history) = self.meta.finish(Revision(meta.history_floor));
         let metadata = Metadata {
-            rows: Keyspace::from_parts(KeyspaceTag::Meta, revision, self.meta.rows, history),
+            rows: Keyspace::from_parts(KeyspaceTag::Meta, Revision(meta.revision), rows, history),
             counters: Counters {
                 last_id: header.last_id,
                 last_epoch: header.last_epoch,
@@ -392,71 +375,6 @@ impl Reader {
             state.coordinator.object_counts = quorate_coordinator::count_objects(&state.metadata().rows);
         }
         Ok(state)
-    }
-}
-
-impl<S: RowStorage> PartialKeyspace<S> {
-    fn add_rows(&mut self, rows: Vec<v1::StoredRow>) -> Result<(), &'static str> {
-        for stored in rows {
-            let row = stored.row.ok_or("a key without a row")?;
-            let ascends = self.rows.ends_before(&stored.key);
-            if !ascends {
-                return Err("a key that is out of order");
-            }
-            self.rows
-                .put(Bytes::copy_from_slice(&stored.key), |_| row_from_stored(row));
-        }
-        Ok(())
-    }
-
-    fn add_changes(&mut self, changes: Vec<v1::StoredChange>) -> Result<(), &'static str> {
-        for stored in changes {
-            let revision = Revision(stored.revision);
-            let before_is_omitted = stored.follows; // The previous row is in the key's preceding change.
-            let mut change = change_from_stored(stored);
-            if before_is_omitted {
-                let latest = self.latest.get(&change.key);
-                change.before = Some(Arc::clone(
-                    latest.ok_or("a change to a row whose previous version is missing")?,
-                ));
-            }
-            let change = self.share_memory(change);
-            match self.sets.last_mut() {
-                Some(last) if last.revision == revision => last.changes.push(change),
-                Some(last) if last.revision > revision => {
-                    return Err("a revision that is out of order");
-                }
-                _ => self.sets.push(ChangeSet {
-                    revision,
-                    changes: vec![change],
-                }),
-            }
-        }
-        Ok(())
-    }
-
-    /// Makes the change share its key and rows with the state and with the previous change, as it did
-    /// originally. The memory quota assumes this sharing.
-    fn share_memory(&mut self, mut change: Change) -> Change {
-        let (known, latest) = self.latest.get_key_value(&change.key).unzip();
-        if let Some(key) = known.or_else(|| self.rows.stored_key(&change.key)) {
-            change.key = key.clone();
-        }
-        if let (Some(before), Some(latest)) = (&mut change.before, latest)
-            && before == latest
-        {
-            *before = Arc::clone(latest);
-        }
-        match &mut change.after {
-            Some(after) => {
-                if let Some(row) = self.rows.row(&change.key).filter(|row| row == after) {
-                    *after = row;
-                }
-                self.latest.insert(change.key.clone(), Arc::clone(after));
-            }
-            None => drop(self.latest.remove(&change.key)),
-        }
-        change
     }
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn change_to_stored(
         .is_some_and(|history_start| before.is_some_and(|before| before.mod_revision >= history_start));
     v1::StoredChange {
         revision: revision.0,
-        key: change.key.clone(),
+        key: change.key.to_bytes(),
         before: before.filter(|_| !follows).map(v1::Row::from),
         after: after.map(v1::Row::from),
         follows,
@@ -67,7 +67,7 @@ pub(crate) fn row_from_stored(mut row: v1::Row) -> Row {
 
 pub(crate) fn change_from_stored(change: v1::StoredChange) -> Change {
     Change {
-        key: Bytes::copy_from_slice(&change.key),
+        key: (&change.key).into(),
         before: change.before.map(|row| Arc::new(row_from_stored(row))),
         after: change.after.map(|row| Arc::new(row_from_stored(row))),
     }

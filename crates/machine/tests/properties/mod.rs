@@ -158,8 +158,8 @@ proptest! {
                     prop_assert!(!set.changes.is_empty());
                     for change in &set.changes {
                         let was = match &change.after {
-                            Some(row) => replayed.insert(change.key.clone(), (**row).clone()),
-                            None => replayed.remove(&change.key),
+                            Some(row) => replayed.insert(change.key.to_bytes(), (**row).clone()),
+                            None => replayed.remove(&change.key[..]),
                         };
                         prop_assert_eq!(was.as_ref(), change.before.as_deref());
                     }

@@ -12,10 +12,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use quorate_types::Revision;
 use quorate_types::limits::{WATCH_HISTORY_BYTES, WATCH_HISTORY_CHANGES};
 
+use super::change_sets::{ChangeSets, HistoryIter};
 use super::row::ChangeSet;
 
 /// The requested changes are below the floor of the history. Read the state, and watch from its revision.
@@ -40,7 +40,7 @@ impl std::error::Error for Compacted {}
 /// Change sets by revision, complete from `floor` on.
 #[derive(Debug, Clone)]
 pub struct History {
-    sets: OrdMap<u64, Arc<ChangeSet>>,
+    sets: ChangeSets,
     floor: Revision,
     changes: usize,
     bytes: usize,
@@ -49,7 +49,7 @@ pub struct History {
 impl History {
     pub(crate) fn new(floor: Revision) -> Self {
         Self {
-            sets: OrdMap::new(),
+            sets: ChangeSets::default(),
             floor,
             changes: 0,
             bytes: 0,
@@ -57,10 +57,10 @@ impl History {
     }
 
     /// Restores the sets from a snapshot, without trimming them.
-    pub fn restored(floor: Revision, sets: impl IntoIterator<Item = ChangeSet>) -> Self {
+    pub fn restored(floor: Revision, sets: impl IntoIterator<Item = Arc<ChangeSet>>) -> Self {
         let mut history = Self::new(floor);
         for set in sets {
-            history.push(Arc::new(set));
+            history.push(set);
         }
         history
     }
@@ -82,7 +82,7 @@ impl History {
 
     /// Drops the oldest sets until the history is within its limits.
     pub(crate) fn trim(&mut self) {
-        while self.sets.len() > 1
+        while self.sets.count() > 1
             && (self.changes > WATCH_HISTORY_CHANGES || self.bytes > WATCH_HISTORY_BYTES)
         {
             self.drop_oldest();
@@ -94,18 +94,12 @@ impl History {
         if from < self.floor {
             return Err(Compacted { floor: self.floor });
         }
-        Ok(HistoryIter {
-            sets: self.sets.clone(),
-            next: from.0,
-        })
+        Ok(self.sets.iter_from(from))
     }
 
     /// All change sets.
     pub fn all(&self) -> HistoryIter {
-        HistoryIter {
-            sets: self.sets.clone(),
-            next: self.floor.0,
-        }
+        self.sets.iter_from(self.floor)
     }
 
     /// The sets from `from` up to, and not including, `until`.
@@ -114,14 +108,12 @@ impl History {
         from: Revision,
         until: Revision,
     ) -> impl DoubleEndedIterator<Item = &Arc<ChangeSet>> {
-        let sets = (from < until).then(|| self.sets.range(from.0..until.0));
-        sets.into_iter().flatten().map(|(_, set)| set)
+        self.sets.between(from, until)
     }
 
     /// The oldest set, if it lies below the floor.
     pub fn oldest_compacted(&self) -> Option<&Arc<ChangeSet>> {
-        let (revision, set) = self.sets.get_min()?;
-        (*revision < self.floor.0).then_some(set)
+        self.sets.oldest().filter(|set| set.revision < self.floor)
     }
 
     /// Raises the floor, and leaves the sets below it in memory. `changes` and `bytes` are the totals of the
@@ -134,19 +126,19 @@ impl History {
 
     /// Removes a set that lies below the floor.
     pub(crate) fn remove_compacted(&mut self, revision: Revision) {
-        self.sets.remove(&revision.0);
+        self.sets.remove(revision);
     }
 
     pub(crate) fn push(&mut self, set: Arc<ChangeSet>) {
         self.changes += set.changes.len();
         self.bytes += set.bytes();
-        self.sets.insert(set.revision.0, set);
+        self.sets.insert(set);
     }
 
     /// Drops the sets below `floor`; the floor never falls.
     pub(crate) fn discard_before(&mut self, floor: Revision) {
-        while let Some(&(oldest, _)) = self.sets.get_min()
-            && oldest < floor.0
+        while let Some(oldest) = self.sets.oldest().map(|set| set.revision)
+            && oldest < floor
         {
             self.remove(oldest);
         }
@@ -154,42 +146,18 @@ impl History {
     }
 
     fn drop_oldest(&mut self) {
-        let Some(&(oldest, _)) = self.sets.get_min() else {
+        let Some(oldest) = self.sets.oldest().map(|set| set.revision) else {
             return;
         };
         self.remove(oldest);
-        self.floor = Revision(oldest).next();
+        self.floor = oldest.next();
     }
 
-    fn remove(&mut self, revision: u64) {
-        if let Some(set) = self.sets.remove(&revision) {
+    fn remove(&mut self, revision: Revision) {
+        if let Some(set) = self.sets.remove(revision) {
             self.changes -= set.changes.len();
             self.bytes -= set.bytes();
         }
-    }
-}
-
-/// Iterates over change sets in revision order. It owns a clone of them, so writes can continue.
-#[derive(Debug, Clone)]
-pub struct HistoryIter {
-    sets: OrdMap<u64, Arc<ChangeSet>>,
-    next: u64,
-}
-
-impl HistoryIter {
-    /// The sets from `from` on.
-    pub fn new(sets: OrdMap<u64, Arc<ChangeSet>>, from: Revision) -> Self {
-        Self { sets, next: from.0 }
-    }
-}
-
-impl Iterator for HistoryIter {
-    type Item = Arc<ChangeSet>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (revision, set) = self.sets.get_next(&self.next)?;
-        self.next = revision + 1;
-        Some(Arc::clone(set))
     }
 }
 
@@ -202,13 +170,13 @@ mod tests {
 
     fn set(revision: u64, changes: usize) -> Arc<ChangeSet> {
         let change = Change {
-            key: Bytes::from_static(b"key"),
+            key: "key".into(),
             before: None,
             after: None,
         };
         Arc::new(ChangeSet {
             revision: Revision(revision),
-            changes: vec![change; changes],
+            changes: vec![change; changes].into(),
         })
     }
 
@@ -270,13 +238,13 @@ mod tests {
         });
         for revision in 1..=8 {
             let change = Change {
-                key: Bytes::from_static(b"k"),
+                key: "k".into(),
                 before: None,
                 after: Some(Arc::clone(&row)),
             };
             let set = ChangeSet {
                 revision: Revision(revision),
-                changes: vec![change],
+                changes: vec![change].into(),
             };
             push(&mut history, Arc::new(set));
         }

@@ -7,8 +7,10 @@
 //! separate keyspaces, each with its own revision and history. Those keyspaces store their rows in
 //! [`SharedRows`], while the coordinator's metadata uses [`Packed`].
 
+pub(crate) mod change_sets;
 pub(crate) mod cursor;
 pub(crate) mod history;
+pub(crate) mod key;
 pub(crate) mod packed;
 pub(crate) mod row;
 pub(crate) mod storage;
@@ -22,6 +24,7 @@ use quorate_types::Revision;
 
 use cursor::Cursor;
 use history::History;
+use key::SharedKey;
 use packed::Packed;
 use row::{Change, ChangeSet, KeyspaceTag, Row, RowRef, RowWrite, Write, row_digest};
 use storage::{Put, RowStorage, ScannedKey, SharedRows};
@@ -117,7 +120,7 @@ impl<S: RowStorage> Keyspace<S> {
     /// Applies the writes as one revision. Returns `None` if nothing changed. Deleting a missing key is not a
     /// change, but a put always is, even of the same value.
     pub fn commit(&mut self, writes: Vec<Write>) -> Option<Arc<ChangeSet>> {
-        let write = |(key, value): Write| self.write(key, value.map(|value| RowWrite { value, lease: 0 }));
+        let write = |(key, value): Write| self.write(&key, value.map(|value| RowWrite { value, lease: 0 }));
         let changes = writes.into_iter().filter_map(write).collect();
         let set = self.close(changes)?;
         self.history.trim();
@@ -126,7 +129,7 @@ impl<S: RowStorage> Keyspace<S> {
 
     /// Applies one write of the next revision. Returns `None` if it changes nothing. The caller must pass all
     /// changes to [`Keyspace::close`], or drop the keyspace.
-    pub fn write(&mut self, key: Bytes, written: Option<RowWrite>) -> Option<Change> {
+    pub fn write(&mut self, key: &[u8], written: Option<RowWrite>) -> Option<Change> {
         let revision = self.revision.next();
         let (key, before, after) = match written {
             Some(written) => {
@@ -135,7 +138,7 @@ impl<S: RowStorage> Keyspace<S> {
                 (key, before, Some(after))
             }
             None => {
-                let before = self.rows.take(&key)?;
+                let (key, before) = self.rows.take(key)?;
                 (key, Some(before), None)
             }
         };
@@ -158,7 +161,7 @@ impl<S: RowStorage> Keyspace<S> {
         self.revision = self.revision.next();
         let set = Arc::new(ChangeSet {
             revision: self.revision,
-            changes,
+            changes: changes.into(),
         });
         self.history.push(Arc::clone(&set));
         Some(set)
@@ -199,7 +202,7 @@ impl Keyspace {
     pub fn at_revision(&self, revision: Revision) -> Self {
         let mut rows = Packed::default();
         for (key, row) in self.drain() {
-            rows.put(key, |_| Arc::unwrap_or_clone(row));
+            rows.insert_new(&key, Arc::unwrap_or_clone(row));
         }
         Self::from_parts(self.tag, revision, rows, History::restored(revision.next(), []))
     }
@@ -240,7 +243,7 @@ impl Keyspace<SharedRows> {
     pub fn between<'a>(
         &'a self,
         bounds: (Bound<&'a [u8]>, Bound<&'a [u8]>),
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a SharedKey, &'a Arc<Row>)> + use<'a> {
         // Look up a single key directly, the common case: a range would seek and allocate for both ends.
         let (single, range) = match bounds {
             (Bound::Included(first), Bound::Included(last)) if first == last => {
@@ -256,7 +259,7 @@ impl Keyspace<SharedRows> {
     pub fn differences<'a>(
         &'a self,
         before: &'a Self,
-    ) -> impl Iterator<Item = (&'a Bytes, Option<&'a Arc<Row>>, Option<&'a Arc<Row>>)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a SharedKey, Option<&'a Arc<Row>>, Option<&'a Arc<Row>>)> + use<'a> {
         before.rows.diff(&self.rows).map(|item| match item {
             DiffItem::Add(key, new_row) => (key, None, Some(new_row)),
             DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),

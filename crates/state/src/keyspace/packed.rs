@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdSet;
 
+use super::key::SharedKey;
 use super::row::{Row, RowRef};
 use super::storage::{Put, RowStorage, ScannedKey};
 use page::{EncodedRow, Page, SearchKey, encode, join_key, shared_prefix_len, size};
@@ -140,26 +141,26 @@ impl RowStorage for Packed {
         self.find(key).map(|(page, at)| page.copy(at))
     }
 
-    fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put {
-        let Some(page) = self.page(&key).cloned() else {
+    fn put(&mut self, key: &[u8], row: impl FnOnce(Option<&Row>) -> Row) -> Put {
+        let Some(page) = self.page(key).cloned() else {
             let row = row(None);
             self.pages
-                .insert(Page::new(&[EncodedRow::new(&key, &encode(&row))]));
+                .insert(Page::new(&[EncodedRow::new(key, &encode(&row))]));
             self.rows = 1;
             return Put {
-                key,
+                key: key.into(),
                 before: None,
                 after: Arc::new(row),
             };
         };
-        let (at, exists, bytes_max) = match page.find(&key) {
+        let (at, exists, bytes_max) = match page.find(key) {
             Ok(at) => (at, true, GROWN_PAGE_BYTES),
             Err(at) => (at, false, PAGE_BYTES),
         };
         let before = exists.then(|| page.copy(at));
         let row = row(before.as_deref());
         let payload = encode(&row);
-        let new = EncodedRow::new(&key, &payload);
+        let new = EncodedRow::new(key, &payload);
         let pages = if page.size_with(new) <= bytes_max {
             vec![page.edited(at, exists, Some(new))]
         } else {
@@ -174,16 +175,16 @@ impl RowStorage for Packed {
         self.replace(&page, pages);
         self.rows += usize::from(!exists);
         Put {
-            key,
+            key: key.into(),
             before,
             after: Arc::new(row),
         }
     }
 
-    fn take(&mut self, key: &[u8]) -> Option<Arc<Row>> {
+    fn take(&mut self, key: &[u8]) -> Option<(SharedKey, Arc<Row>)> {
         let (page, at) = self.find(key)?;
         let page = page.clone();
-        let taken = page.copy(at);
+        let taken = (key.into(), page.copy(at));
         self.rows -= 1;
         if page.len() == 1 {
             self.pages.remove(&page);

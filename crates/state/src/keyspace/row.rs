@@ -1,11 +1,13 @@
 //! Rows and their changes, with the digest and the stored form of a row.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_format::v1;
 use quorate_types::Revision;
 
+use super::key::SharedKey;
 use crate::digest::DigestInput;
 
 impl From<&Row> for v1::Row {
@@ -86,7 +88,7 @@ pub struct Row {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The key.
-    pub key: Bytes,
+    pub key: SharedKey,
     /// The previous row; `None` if the row was created.
     pub before: Option<Arc<Row>>,
     /// The new row; `None` if the row was deleted.
@@ -106,13 +108,60 @@ pub struct ChangeSet {
     /// The revision that the changes created.
     pub revision: Revision,
     /// The changes. There is at least one.
-    pub changes: Vec<Change>,
+    pub changes: ChangeList,
 }
 
 impl ChangeSet {
     /// The size of the keys and values in the changes, in bytes.
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(Change::bytes).sum()
+    }
+}
+
+/// A slice of changes. Most revisions have a single change, which needs no allocation here.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChangeList(OneOrMany);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum OneOrMany {
+    One([Change; 1]),
+    /// Never of length 1.
+    Many(Box<[Change]>),
+}
+
+impl From<Vec<Change>> for ChangeList {
+    fn from(changes: Vec<Change>) -> Self {
+        Self(match changes.try_into() {
+            Ok(one) => OneOrMany::One(one),
+            Err(many) => OneOrMany::Many(Vec::into_boxed_slice(many)),
+        })
+    }
+}
+
+impl FromIterator<Change> for ChangeList {
+    fn from_iter<I: IntoIterator<Item = Change>>(changes: I) -> Self {
+        Vec::from_iter(changes).into()
+    }
+}
+
+impl Deref for ChangeList {
+    type Target = [Change];
+
+    #[inline]
+    fn deref(&self) -> &[Change] {
+        match &self.0 {
+            OneOrMany::One(one) => one,
+            OneOrMany::Many(many) => many,
+        }
+    }
+}
+
+impl<'a> IntoIterator for &'a ChangeList {
+    type Item = &'a Change;
+    type IntoIter = std::slice::Iter<'a, Change>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter()
     }
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use smallvec::SmallVec;
 
+use super::key::SharedKey;
 use super::row::{Row, RowRef};
 
 /// An ordered map from keys to rows. Cloning is O(1).
@@ -18,16 +19,25 @@ pub trait RowStorage: Clone + Default {
     fn row(&self, key: &[u8]) -> Option<Arc<Row>>;
 
     /// Stores the row that the closure `row` builds from the key's current row.
-    fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put;
+    fn put(&mut self, key: &[u8], row: impl FnOnce(Option<&Row>) -> Row) -> Put;
 
-    /// The stored buffer of a key, for a caller that wants to share it. `None` if the storage splits keys
-    /// into prefix and suffix.
-    fn stored_key(&self, _key: &[u8]) -> Option<&Bytes> {
+    /// Adds the row of a key that is not stored yet.
+    fn insert_new(&mut self, key: &[u8], row: Row) {
+        self.put(key, |_| row);
+    }
+
+    /// The stored copy of a key, for a caller that wants to share it. `None` if the storage packs its rows.
+    fn stored_key(&self, _key: &[u8]) -> Option<&SharedKey> {
         None
     }
 
-    /// Removes a row, and returns it.
-    fn take(&mut self, key: &[u8]) -> Option<Arc<Row>>;
+    /// The keys and rows that a caller can share, in key order: none if the storage packs its rows.
+    fn iter_shared(&self) -> impl Iterator<Item = (&SharedKey, &Arc<Row>)> {
+        std::iter::empty()
+    }
+
+    /// Removes a row, and returns it with its key.
+    fn take(&mut self, key: &[u8]) -> Option<(SharedKey, Arc<Row>)>;
 
     /// The number of rows.
     fn row_count(&self) -> usize;
@@ -49,7 +59,7 @@ pub trait RowStorage: Clone + Default {
 /// The result of a put.
 pub struct Put {
     /// The stored key. If keys are stored in one piece, all versions of the row share this buffer.
-    pub key: Bytes,
+    pub key: SharedKey,
     /// The previous row.
     pub before: Option<Arc<Row>>,
     /// The new row.
@@ -60,15 +70,15 @@ pub struct Put {
 pub type ScannedKey = SmallVec<[u8; 36]>;
 
 /// Each row has its own allocation, which readers share.
-pub type SharedRows = OrdMap<Bytes, Arc<Row>>;
+pub type SharedRows = OrdMap<SharedKey, Arc<Row>>;
 
 impl RowStorage for SharedRows {
     fn row(&self, key: &[u8]) -> Option<Arc<Row>> {
         self.get(key).cloned()
     }
 
-    fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put {
-        if let Some((stored, current)) = self.get_key_value_mut(&key) {
+    fn put(&mut self, key: &[u8], row: impl FnOnce(Option<&Row>) -> Row) -> Put {
+        if let Some((stored, current)) = self.get_key_value_mut(key) {
             let after = Arc::new(row(Some(current)));
             let before = Some(std::mem::replace(current, Arc::clone(&after)));
             return Put {
@@ -77,17 +87,25 @@ impl RowStorage for SharedRows {
                 after,
             };
         }
-        let after = Arc::new(row(None));
+        let (key, after) = (SharedKey::from(key), Arc::new(row(None)));
         let before = self.insert(key.clone(), Arc::clone(&after));
         Put { key, before, after }
     }
 
-    fn stored_key(&self, key: &[u8]) -> Option<&Bytes> {
+    fn insert_new(&mut self, key: &[u8], row: Row) {
+        self.insert(key.into(), Arc::new(row));
+    }
+
+    fn stored_key(&self, key: &[u8]) -> Option<&SharedKey> {
         self.get_key_value(key).map(|(stored, _)| stored)
     }
 
-    fn take(&mut self, key: &[u8]) -> Option<Arc<Row>> {
-        self.remove(key)
+    fn iter_shared(&self) -> impl Iterator<Item = (&SharedKey, &Arc<Row>)> {
+        self.iter()
+    }
+
+    fn take(&mut self, key: &[u8]) -> Option<(SharedKey, Arc<Row>)> {
+        self.remove_with_key(key)
     }
 
     fn row_count(&self) -> usize {
@@ -104,10 +122,10 @@ impl RowStorage for SharedRows {
 
     fn owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)> {
         let rows = self.range::<_, [u8]>((from, Bound::Unbounded));
-        rows.map(|(key, row)| (key.clone(), Arc::clone(row)))
+        rows.map(|(key, row)| (key.to_bytes(), Arc::clone(row)))
     }
 
     fn drain(self) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<> {
-        self.into_iter()
+        self.into_iter().map(|(key, row)| (key.to_bytes(), row))
     }
 }

@@ -21,7 +21,7 @@ fn row(value: &[u8], created: u64, modified: u64, version: u64) -> Row {
 
 /// Puts a row, and returns the previous one.
 fn put(packed: &mut Packed, key: &Bytes, row: &Row) -> Option<Arc<Row>> {
-    let Put { before, after, .. } = packed.put(key.clone(), |_| row.clone());
+    let Put { before, after, .. } = packed.put(&key, |_| row.clone());
     assert_eq!(*after, *row);
     before
 }
@@ -99,7 +99,7 @@ proptest! {
                 let before = put(&mut packed, &key, &row);
                 prop_assert_eq!(before, map.insert(key, Arc::new(row)));
             } else {
-                prop_assert_eq!(packed.take(&key), map.remove(&key));
+                prop_assert_eq!(packed.take(&key).map(|(_, row)| row), map.remove(&key));
             }
             if at == writes.len() / 2 {
                 older = Some((packed.clone(), map.clone()));
