@@ -43,7 +43,9 @@ pub(crate) fn get(rows: &impl Rows, id: LeaseId) -> Option<Lease> {
 }
 
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Lease> + use<'_, R> {
-    LEASES.scan(rows, LEASES.start(), None).map(|(_, lease)| lease)
+    LEASES
+        .scan(rows, LEASES.table_prefix(), None)
+        .map(|(_, lease)| lease)
 }
 
 pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Lease> {

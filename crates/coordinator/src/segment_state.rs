@@ -1,6 +1,6 @@
 //! The lifecycle of a segment.
 
-use quorate_state::{codes, stored_with};
+use quorate_state::{coded_enum, stored_with};
 
 stored_with! {
     SegmentState => u64, "a segment state",
@@ -8,7 +8,7 @@ stored_with! {
         |stored| SegmentState::from_number(u32::try_from(stored).ok()?);
 }
 
-codes! {
+coded_enum! {
     /// The lifecycle state of a segment.
     SegmentState {
         Growing = 1 => "growing",

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use quorate_format::v1;
 use quorate_state::{
-    Page, PageRequest, Rows, ScopedName, Table, TableTag, code_key, codes, stored_row, stored_struct,
+    Page, PageRequest, Rows, ScopedName, Table, TableTag, code_key, coded_enum, stored_row, stored_struct,
 };
 use quorate_types::{Epoch, LogTime};
 
@@ -18,7 +18,7 @@ use crate::rejection::CoordinatorRejection as Rejection;
 pub(crate) const SESSIONS: Table<LeaseId, Session> = Table::new(TableTag::Session);
 pub(crate) const BY_WORKER: Table<ScopedName<WorkerKind>, LeaseId> = Table::new(TableTag::SessionWorker);
 
-codes! {
+coded_enum! {
     /// The kind of a worker.
     WorkerKind {
         Proxy = 1 => "proxy",
@@ -114,7 +114,7 @@ pub(crate) fn list(
 ) -> Result<Page<Session>, Rejection> {
     let prefix = match kind {
         Some(kind) => BY_WORKER.prefix(kind),
-        None => BY_WORKER.start(),
+        None => BY_WORKER.table_prefix(),
     };
     page.read(BY_WORKER, rows, prefix, |id| {
         SESSIONS

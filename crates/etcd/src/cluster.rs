@@ -12,7 +12,7 @@ use quorate_api::etcdserverpb::{
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
     MemberUpdateResponse, ResponseHeader,
 };
-use quorate_kv::{KvAuthRule, KvCommand, KvReply, KvRequirement, NewMember};
+use quorate_kv::{KvAuthError, KvCommand, KvReply, KvRequirement, NewMember};
 use quorate_machine::{Command, Reply};
 use quorate_replica::MemberChange;
 use quorate_types::{NodeId, Revision};
@@ -55,7 +55,7 @@ impl MemberListAccess {
     fn filter_login(&self, checked: Result<(), Denied>) -> Result<(), Status> {
         match checked {
             Err(Denied::InvalidToken | Denied::NotPermitted(_)) if self.allows_anonymous => return Ok(()),
-            Err(Denied::NotPermitted(KvAuthRule::UserEmpty)) => self.warn_once.call_once(|| {
+            Err(Denied::NotPermitted(KvAuthError::UserEmpty)) => self.warn_once.call_once(|| {
                 tracing::warn!(
                     "rejected a member list request without a login. Patroni sends one before it logs in; to allow \
                      that, set auth.open_member_list (QUORATE_AUTH_OPEN_MEMBER_LIST=true)"

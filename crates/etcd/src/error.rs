@@ -5,7 +5,7 @@
 //! error details and trailers of `quorate/v1` are not attached, because etcd's clients do not know them.
 
 use http::Response;
-use quorate_kv::{KvAlarmKind, KvAuthRule, KvRejection};
+use quorate_kv::{KvAlarmKind, KvAuthError, KvRejection};
 use quorate_machine::Rejection;
 use quorate_replica::{MemberError, TransferError, Unavailable};
 use tonic::{Code, Status};
@@ -117,7 +117,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         Rejection::Kv(KvRejection::Alarm {
             kind: KvAlarmKind::Corrupt,
         }) => Status::data_loss("etcdserver: corrupt cluster"),
-        Rejection::Kv(KvRejection::Auth { rule: violated }) => auth(violated),
+        Rejection::Kv(KvRejection::Auth { error: violated }) => auth(violated),
         // Some member runs an older version that cannot apply the command.
         Rejection::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),
         // The cached result of a forwarded write was evicted, so the outcome is unknown.
@@ -131,26 +131,26 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
 }
 
 /// The error for a denied permission, or for a rejected change to users or roles.
-pub(crate) fn auth(rule: KvAuthRule) -> Status {
+pub(crate) fn auth(rule: KvAuthError) -> Status {
     let (code, text) = match rule {
-        KvAuthRule::RootUserNotFound => (Code::FailedPrecondition, "root user does not exist"),
-        KvAuthRule::RootRoleNotGranted => (Code::FailedPrecondition, "root user does not have root role"),
-        KvAuthRule::UserExists => (Code::FailedPrecondition, "user name already exists"),
-        KvAuthRule::UserEmpty => (Code::InvalidArgument, "user name is empty"),
-        KvAuthRule::UserNotFound => (Code::FailedPrecondition, "user name not found"),
-        KvAuthRule::RoleExists => (Code::FailedPrecondition, "role name already exists"),
-        KvAuthRule::RoleEmpty => (Code::InvalidArgument, "role name is empty"),
-        KvAuthRule::RoleNotFound => (Code::FailedPrecondition, "role name not found"),
-        KvAuthRule::PermissionNotGiven => (Code::InvalidArgument, "permission not given"),
-        KvAuthRule::PermissionDenied => (Code::PermissionDenied, "permission denied"),
-        KvAuthRule::RoleNotGranted => (Code::FailedPrecondition, "role is not granted to the user"),
-        KvAuthRule::PermissionNotGranted => {
+        KvAuthError::RootUserNotFound => (Code::FailedPrecondition, "root user does not exist"),
+        KvAuthError::RootRoleNotGranted => (Code::FailedPrecondition, "root user does not have root role"),
+        KvAuthError::UserExists => (Code::FailedPrecondition, "user name already exists"),
+        KvAuthError::UserEmpty => (Code::InvalidArgument, "user name is empty"),
+        KvAuthError::UserNotFound => (Code::FailedPrecondition, "user name not found"),
+        KvAuthError::RoleExists => (Code::FailedPrecondition, "role name already exists"),
+        KvAuthError::RoleEmpty => (Code::InvalidArgument, "role name is empty"),
+        KvAuthError::RoleNotFound => (Code::FailedPrecondition, "role name not found"),
+        KvAuthError::PermissionNotGiven => (Code::InvalidArgument, "permission not given"),
+        KvAuthError::PermissionDenied => (Code::PermissionDenied, "permission denied"),
+        KvAuthError::RoleNotGranted => (Code::FailedPrecondition, "role is not granted to the user"),
+        KvAuthError::PermissionNotGranted => {
             (Code::FailedPrecondition, "permission is not granted to the role")
         }
-        KvAuthRule::OldRevision => (Code::InvalidArgument, "revision of auth store is old"),
-        KvAuthRule::InvalidManagement => (Code::InvalidArgument, "invalid auth management"),
+        KvAuthError::OldRevision => (Code::InvalidArgument, "revision of auth store is old"),
+        KvAuthError::InvalidManagement => (Code::InvalidArgument, "invalid auth management"),
         // A limit on users, roles or permissions was reached. etcd has no such limits.
-        KvAuthRule::Limit => return too_many_requests(),
+        KvAuthError::Limit => return too_many_requests(),
     };
     Status::new(code, format!("{ETCD_PREFIX}{text}"))
 }
@@ -167,8 +167,8 @@ pub(crate) fn denied(denied: Denied) -> Status {
 pub(crate) fn denied_as_unknown(why: Denied) -> Status {
     let text = match why {
         Denied::InvalidToken => "auth: invalid auth token",
-        Denied::NotPermitted(KvAuthRule::UserEmpty) => "auth: user name is empty",
-        Denied::NotPermitted(KvAuthRule::PermissionDenied) => "auth: permission denied",
+        Denied::NotPermitted(KvAuthError::UserEmpty) => "auth: user name is empty",
+        Denied::NotPermitted(KvAuthError::PermissionDenied) => "auth: permission denied",
         Denied::NotPermitted(_) | Denied::Unavailable(_) => return denied(why),
     };
     Status::unknown(text)
@@ -280,10 +280,10 @@ pub(crate) fn cancel_reason(rejection: WatchRejection) -> &'static str {
         WatchRejection::Denied(Denied::InvalidToken) => {
             "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
         }
-        WatchRejection::Denied(Denied::NotPermitted(KvAuthRule::OldRevision)) => {
+        WatchRejection::Denied(Denied::NotPermitted(KvAuthError::OldRevision)) => {
             "rpc error: code = InvalidArgument desc = etcdserver: revision of auth store is old"
         }
-        WatchRejection::Denied(Denied::NotPermitted(KvAuthRule::UserEmpty)) => {
+        WatchRejection::Denied(Denied::NotPermitted(KvAuthError::UserEmpty)) => {
             "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
         }
         WatchRejection::Denied(Denied::NotPermitted(_) | Denied::Unavailable(_)) => {

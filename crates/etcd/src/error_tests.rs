@@ -65,7 +65,7 @@ fn lock_and_election_errors() {
         "requested lease not found",
     );
     check(from_internal_call(invalid(BadRequest::KeyMissing)), Unknown, "key is not provided");
-    check(from_internal_call(auth(KvAuthRule::PermissionDenied)), Unknown, "permission denied");
+    check(from_internal_call(auth(KvAuthError::PermissionDenied)), Unknown, "permission denied");
     check(from_internal_call(denied(Denied::InvalidToken)), Unknown, "invalid auth token");
     check(from_internal_call(no_leader()), Code::Unavailable, "no leader");
     check(from_internal_call(too_many_requests()), ResourceExhausted, "too many requests");

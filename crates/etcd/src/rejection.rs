@@ -1,6 +1,6 @@
 //! Why a service rejects a request. [`crate::error`] gives each reason etcd's code and message.
 
-use quorate_kv::KvAuthRule;
+use quorate_kv::KvAuthError;
 use quorate_replica::Unavailable;
 
 /// Why a request is malformed. Nothing was executed.
@@ -31,7 +31,7 @@ pub enum Denied {
     /// The request's token is invalid or has expired.
     InvalidToken,
     /// The request has no token, or its user lacks the permission.
-    NotPermitted(KvAuthRule),
+    NotPermitted(KvAuthError),
     /// There is no current state to check the request against.
     Unavailable(Unavailable),
 }

@@ -79,7 +79,7 @@ pub(crate) fn user(key: &[u8], record: &[u8]) -> Result<(String, KvUser), Import
         no_password,
         password,
         roles: stored.roles,
-        since: 0, // The auth revision of the last password change.
+        tokens_valid_from_revision: 0,
     };
     Ok((stored.name, user))
 }

@@ -8,7 +8,7 @@ use std::io::Cursor;
 use bytes::Bytes;
 use quorate_import::{ChecksumPolicy, EtcdSnapshot, ImportError, export, read};
 use quorate_kv::{
-    KvAccess, KvAuthChange, KvImport, KvPassword, KvPasswordKind, KvRange, KvRejection, KvSecret, KvUser,
+    KvAccess, KvAuthChange, KvImport, KvPassword, KvPasswordKind, KvRange, KvRejection, KvSigningKey, KvUser,
 };
 use quorate_machine::{Command, Machine, Rejection, StateImage};
 use quorate_state::Row;
@@ -167,13 +167,15 @@ fn the_same_file_gives_the_same_state() {
 #[test]
 fn the_token_signing_secret_is_not_imported_and_can_be_set_only_once() {
     let mut machine = restore_machine(&image(ETCD_3_5));
-    assert_eq!(machine.image().kv_auth().secret(), None);
-    let secret = |byte| KvSecret(Bytes::from(vec![byte; 32]));
+    assert_eq!(machine.image().kv_auth().signing_key(), None);
+    let signing_key = |byte| KvSigningKey(Bytes::from(vec![byte; 32]));
     for (index, byte) in [(2, 1), (3, 2)] {
-        let command = Command::from(KvAuthChange::InitSecret { secret: secret(byte) });
+        let command = Command::from(KvAuthChange::InitSigningKey {
+            signing_key: signing_key(byte),
+        });
         let applied = machine.apply(Index(index), &command.encode(0, None)).unwrap();
         assert!(applied.outcome.is_ok());
-        assert_eq!(machine.image().kv_auth().secret(), Some(&secret(1)));
+        assert_eq!(machine.image().kv_auth().signing_key(), Some(&signing_key(1)));
     }
 }
 

@@ -1,12 +1,12 @@
 //! Alarms of the etcd API. A client raises and clears them, and they block writes in log order, as in etcd.
 
 use quorate_format::v1;
-use quorate_state::{Rows, Table, TableTag, codes, stored_row, stored_struct};
+use quorate_state::{Rows, Table, TableTag, coded_enum, stored_row, stored_struct};
 
 /// One row for all alarms, so that checking a write against them costs one lookup.
 pub(crate) const ALARMS: Table<(), Alarms> = Table::new(TableTag::KvAlarms);
 
-codes! {
+coded_enum! {
     /// The kind of an alarm, with etcd's number and name.
     KvAlarmKind {
         NoSpace = 1 => "NOSPACE",

@@ -3,7 +3,7 @@
 use quorate_state::{Inconsistency, Metadata};
 
 use crate::alarm::ALARMS;
-use crate::pending_member::PENDING;
+use crate::pending_member::PENDING_MEMBERS;
 
 /// Checks that these rows decode, that the alarms are sorted, and that the members' ids were allocated.
 pub fn audit_rows(metadata: &Metadata) -> Result<(), Inconsistency> {
@@ -11,12 +11,12 @@ pub fn audit_rows(metadata: &Metadata) -> Result<(), Inconsistency> {
         key: key.to_vec(),
         len: value.len(),
     };
-    for (key, value) in metadata.rows.scan(ALARMS.start(), None) {
+    for (key, value) in metadata.rows.scan(ALARMS.table_prefix(), None) {
         let row = ALARMS.decode(&key, value).filter(|row| row.alarms.is_sorted());
         row.ok_or_else(|| unreadable(&key, value))?;
     }
-    for (key, value) in metadata.rows.scan(PENDING.start(), None) {
-        let member = PENDING
+    for (key, value) in metadata.rows.scan(PENDING_MEMBERS.table_prefix(), None) {
+        let member = PENDING_MEMBERS
             .decode(&key, value)
             .ok_or_else(|| unreadable(&key, value))?;
         let is_allocated = member.node.0 <= metadata.counters.last_id;

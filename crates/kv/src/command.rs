@@ -5,7 +5,7 @@ use quorate_state::feature;
 use quorate_types::{NodeId, Revision};
 
 use crate::alarm::KvAlarm;
-use crate::auth::row::{KvPassword, KvPasswordKind, KvPermission, KvSecret};
+use crate::auth::row::{KvPassword, KvPasswordKind, KvPermission, KvSigningKey};
 use crate::pending_member::NewMember;
 use crate::permission::KvRequirement;
 use crate::store::lease::KvGrant;
@@ -59,8 +59,8 @@ impl KvCommand {
             Self::Txn(txn) => Some(KvRequirement::Txn(txn)),
             Self::GrantLease { .. } => Some(KvRequirement::Authenticated),
             Self::RevokeLease { lease } => Some(KvRequirement::WriteLease(*lease)),
-            // A replica proposes `InitSecret` during the first login, before any token can exist.
-            Self::Auth(KvAuthChange::InitSecret { .. }) => None,
+            // A replica proposes `InitSigningKey` during the first login, before any token can exist.
+            Self::Auth(KvAuthChange::InitSigningKey { .. }) => None,
             Self::Auth(_) => Some(KvRequirement::Root),
             _ => None,
         }
@@ -69,7 +69,7 @@ impl KvCommand {
     /// Whether the command can grow the store, by putting a key or granting a lease.
     pub fn grows_store(&self) -> bool {
         match self {
-            Self::Txn(txn) => txn.puts(),
+            Self::Txn(txn) => txn.has_put(),
             Self::GrantLease { .. } => true,
             _ => false,
         }
@@ -78,7 +78,7 @@ impl KvCommand {
     /// Whether the time to apply the command can grow with the size of the store.
     pub fn is_bulk(&self) -> bool {
         match self {
-            Self::Txn(txn) => txn.scans(),
+            Self::Txn(txn) => txn.scans_a_range(),
             Self::Compact { .. } | Self::RevokeLease { .. } => true,
             Self::ExpireLeases { grants } => !grants.is_empty(),
             _ => false,
@@ -102,7 +102,7 @@ impl KvCommand {
                     ..
                 },
             ) if password.kind == KvPasswordKind::Bcrypt => feature::ETCD_OPERATIONS,
-            Self::Auth(KvAuthChange::InitSecret { .. })
+            Self::Auth(KvAuthChange::InitSigningKey { .. })
             | Self::SetAlarm { .. }
             | Self::AddPendingMember(_)
             | Self::MovePendingMember { .. }
@@ -117,8 +117,8 @@ impl KvCommand {
 #[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvAuthChange {
     Enable {
-        /// A new random secret, which the proposer generates.
-        secret: KvSecret,
+        /// A new random signing key, which the proposer generates.
+        signing_key: KvSigningKey,
     },
     Disable,
     AddUser {
@@ -160,10 +160,10 @@ pub enum KvAuthChange {
         key: Bytes,
         range_end: Bytes,
     },
-    /// Sets the secret that signs tokens, unless there is one. A state imported from etcd has none.
-    InitSecret {
+    /// Sets the key that signs tokens, unless there is one. A state imported from etcd has none.
+    InitSigningKey {
         /// 32 random bytes.
-        secret: KvSecret,
+        signing_key: KvSigningKey,
     },
 }
 

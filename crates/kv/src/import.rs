@@ -111,14 +111,14 @@ impl KvImport {
 
     /// Sets whether authentication is on, and the auth revision.
     ///
-    /// There is no secret to sign tokens with until the first login sets a random one. A secret derived from
+    /// There is no key to sign tokens with until the first login sets a random one. A key derived from
     /// the file would let everyone who has the file forge a token.
     pub fn auth(&mut self, is_on: bool, revision: u64) {
         self.auth.push(AuthWrite::Settings(AuthSettings {
             is_on,
             revision,
-            secret: None,
-            enabled_at: 0,
+            signing_key: None,
+            enabled_at_revision: 0,
         }));
     }
 

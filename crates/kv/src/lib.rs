@@ -23,7 +23,7 @@ mod txn;
 pub use alarm::{KvAlarm, KvAlarmKind, active_alarms};
 pub use apply::txn::read_txn;
 pub use audit::audit_rows;
-pub use auth::row::{KvAccess, KvPassword, KvPasswordKind, KvPermission, KvSecret, KvUser};
+pub use auth::row::{KvAccess, KvPassword, KvPasswordKind, KvPermission, KvSigningKey, KvUser};
 pub use auth::{KV_ROOT, KvAuth, KvCaller};
 pub use command::{KvAuthChange, KvCommand, KvReply};
 pub use import::KvImport;
@@ -32,10 +32,10 @@ pub use permission::KvRequirement;
 pub use read::cost::KvCost;
 pub use read::hash::KvHash;
 pub use read::rebuild::rebuild_rows;
-pub use rejection::{KvAuthRule, KvRejection};
+pub use rejection::{KvAuthError, KvRejection};
 pub use store::KvStore;
 pub use store::lease::{KvGrant, KvLease, KvLeaseEvent, KvLeases};
 pub use txn::{
-    KV_NESTING_MAX, KeyRow, KvCompare, KvDelete, KvOp, KvOperand, KvOrder, KvPut, KvRange, KvRangeResult,
-    KvRelation, KvResult, KvResultKind, KvTarget, KvTxn, KvTxnReply, KvTxnResult,
+    KV_NESTING_MAX, KeyRow, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRange, KvRangeResult, KvRelation,
+    KvResult, KvResultKind, KvSortOrder, KvSortTarget, KvTxn, KvTxnReply, KvTxnResult,
 };

@@ -9,7 +9,7 @@ use quorate_state::stored::Stored;
 use quorate_state::{Rows, Table, TableTag, Value, stored_struct};
 use quorate_types::{Member, NodeId};
 
-pub(crate) const PENDING: Table<u64, PendingMember> = Table::new(TableTag::PendingMember);
+pub(crate) const PENDING_MEMBERS: Table<u64, PendingMember> = Table::new(TableTag::PendingMember);
 
 /// A replica that may join. The caller validates the name and the address, and sets at least one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct PendingMember {
     /// The reserved node id.
     pub node: NodeId,
     /// The replica that it is reserved for.
-    pub new: NewMember,
+    pub expected: NewMember,
 }
 
 impl NewMember {
@@ -48,13 +48,13 @@ impl PendingMember {
     /// because without authentication the replica may have joined under another id just before this record
     /// was added.
     pub fn started_as(&self, member: &Member) -> bool {
-        member.node == self.node || self.new.matches(member)
+        member.node == self.node || self.expected.matches(member)
     }
 }
 
 impl Value<u64> for PendingMember {
     fn encode(&self) -> Vec<u8> {
-        let row: v1::PendingMemberRow = self.new.to_stored();
+        let row: v1::PendingMemberRow = self.expected.to_stored();
         prost::Message::encode_to_vec(&row)
     }
 
@@ -62,13 +62,13 @@ impl Value<u64> for PendingMember {
         let row: v1::PendingMemberRow = prost::Message::decode(bytes).ok()?;
         Some(Self {
             node: NodeId(node),
-            new: NewMember::from_stored(row).ok()?,
+            expected: NewMember::from_stored(row).ok()?,
         })
     }
 }
 
 /// All pending members, in order of node id.
 pub fn pending_members(rows: &impl Rows) -> Vec<PendingMember> {
-    let rows = PENDING.scan(rows, PENDING.start(), None);
+    let rows = PENDING_MEMBERS.scan(rows, PENDING_MEMBERS.table_prefix(), None);
     rows.map(|(_, pending)| pending).collect()
 }

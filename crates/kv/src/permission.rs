@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::auth::row::{KvAccess, KvUser};
 use crate::auth::{KV_ROOT, KvCaller, require};
-use crate::rejection::KvAuthRule;
+use crate::rejection::KvAuthError;
 use crate::store::KvStore;
 use crate::txn::{KvOp, KvPut, KvTxn};
 
@@ -53,19 +53,19 @@ impl KvStore {
         &self,
         caller: Option<&KvCaller>,
         requirement: &KvRequirement<'_>,
-    ) -> Result<(), KvAuthRule> {
+    ) -> Result<(), KvAuthError> {
         let auth = self.auth();
         if !auth.is_on() {
             return Ok(());
         }
-        let caller = caller.ok_or(KvAuthRule::UserEmpty)?;
-        let user = auth.current_user(caller).ok_or(KvAuthRule::OldRevision)?;
+        let caller = caller.ok_or(KvAuthError::UserEmpty)?;
+        let user = auth.current_user(caller).ok_or(KvAuthError::OldRevision)?;
         if user.has_role(KV_ROOT) {
             return Ok(());
         }
         match *requirement {
             KvRequirement::Authenticated => Ok(()),
-            KvRequirement::Root => Err(KvAuthRule::PermissionDenied),
+            KvRequirement::Root => Err(KvAuthError::PermissionDenied),
             KvRequirement::Read { key, range_end } => auth.check_access(user, KvAccess::Read, key, range_end),
             KvRequirement::Txn(txn) => self.permits_txn(user, txn),
             KvRequirement::WriteLease(lease) => self.permits_lease(user, KvAccess::Write, lease),
@@ -79,7 +79,7 @@ impl KvStore {
         }
     }
 
-    fn permits_txn(&self, user: &KvUser, txn: &KvTxn) -> Result<(), KvAuthRule> {
+    fn permits_txn(&self, user: &KvUser, txn: &KvTxn) -> Result<(), KvAuthError> {
         let auth = self.auth();
         for compare in &txn.compares {
             auth.check_access(user, KvAccess::Read, &compare.key, &compare.range_end)?;
@@ -103,7 +103,7 @@ impl KvStore {
     }
 
     /// Attaching a key to a lease needs the same permission as revoking that lease.
-    fn permits_put(&self, user: &KvUser, put: &KvPut) -> Result<(), KvAuthRule> {
+    fn permits_put(&self, user: &KvUser, put: &KvPut) -> Result<(), KvAuthError> {
         let auth = self.auth();
         auth.check_access(user, KvAccess::Write, &put.key, &SINGLE_KEY)?;
         if put.lease != 0 {
@@ -115,7 +115,7 @@ impl KvStore {
         Ok(())
     }
 
-    fn permits_lease(&self, user: &KvUser, access: KvAccess, lease: i64) -> Result<(), KvAuthRule> {
+    fn permits_lease(&self, user: &KvUser, access: KvAccess, lease: i64) -> Result<(), KvAuthError> {
         let auth = self.auth();
         self.lease_keys(lease)
             .try_for_each(|key| auth.check_access(user, access, key, &SINGLE_KEY))

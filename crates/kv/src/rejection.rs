@@ -1,6 +1,6 @@
 //! Why the etcd store rejects a command or a read.
 
-use quorate_state::{InvalidParameter, codes};
+use quorate_state::{InvalidParameter, coded_enum};
 use quorate_types::limits::KV_LEASES_MAX;
 
 use crate::alarm::KvAlarmKind;
@@ -25,13 +25,13 @@ pub enum KvRejection {
     LeaseLimit,
     #[error("the {kind} alarm is active; clear it with `etcdctl alarm disarm`")]
     Alarm { kind: KvAlarmKind },
-    #[error("{rule}")]
-    Auth { rule: KvAuthRule },
+    #[error("{error}")]
+    Auth { error: KvAuthError },
 }
 
-codes! {
+coded_enum! {
     /// Why an etcd request is denied, or a change to users or roles is rejected.
-    KvAuthRule {
+    KvAuthError {
         RootUserNotFound = 1 => "there is no user root; add it first",
         RootRoleNotGranted = 2 => "the user root does not have the role root; grant it first",
         UserExists = 3 => "a user with this name already exists",
@@ -50,8 +50,8 @@ codes! {
     }
 }
 
-impl From<KvAuthRule> for KvRejection {
-    fn from(rule: KvAuthRule) -> Self {
-        Self::Auth { rule }
+impl From<KvAuthError> for KvRejection {
+    fn from(error: KvAuthError) -> Self {
+        Self::Auth { error }
     }
 }

@@ -49,20 +49,20 @@ impl KvTxn {
 
     /// Whether the transaction compares or deletes a range of keys. Range reads do not count, because the
     /// limit on the size of a result bounds them.
-    pub(crate) fn scans(&self) -> bool {
+    pub(crate) fn scans_a_range(&self) -> bool {
         self.compares.iter().any(|compare| !compare.range_end.is_empty())
             || self.success.iter().chain(&self.failure).any(|op| match op {
                 KvOp::Delete(delete) => !delete.range_end.is_empty(),
-                KvOp::Txn(txn) => txn.scans(),
+                KvOp::Txn(txn) => txn.scans_a_range(),
                 KvOp::Range(_) | KvOp::Put(_) => false,
             })
     }
 
     /// Whether either branch puts a key.
-    pub(crate) fn puts(&self) -> bool {
+    pub(crate) fn has_put(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             KvOp::Put(_) => true,
-            KvOp::Txn(txn) => txn.puts(),
+            KvOp::Txn(txn) => txn.has_put(),
             KvOp::Range(_) | KvOp::Delete(_) => false,
         })
     }
@@ -90,9 +90,9 @@ pub struct KvRange {
     /// The revision to read at; 0 means the current one.
     pub revision: u64,
     /// The sort order.
-    pub order: KvOrder,
+    pub order: KvSortOrder,
     /// The field to sort by.
-    pub target: KvTarget,
+    pub target: KvSortTarget,
     /// Omit the values.
     pub keys_only: bool,
     /// Return only the count.
@@ -109,7 +109,7 @@ pub struct KvRange {
 
 /// The sort order of a range.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum KvOrder {
+pub enum KvSortOrder {
     /// No order was requested. The rows are sorted in ascending order of the target.
     #[default]
     None = 0,
@@ -122,7 +122,7 @@ pub enum KvOrder {
 /// The field that a range is sorted by.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
-pub enum KvTarget {
+pub enum KvSortTarget {
     #[default]
     Key = 0,
     Version = 1,

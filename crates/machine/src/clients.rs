@@ -182,11 +182,13 @@ impl Clients {
             return Admission::Reject(Rejection::ClientUnknown { client: id });
         };
         if sequence == 0 {
-            return Admission::Reject(InvalidParameter::breaks("request.sequence", ValueRule::Empty).into());
+            return Admission::Reject(
+                InvalidParameter::invalid_value("request.sequence", ValueRule::Empty).into(),
+            );
         }
         if floor > sequence {
             return Admission::Reject(
-                InvalidParameter::breaks("request.floor", ValueRule::AboveOwnSequence).into(),
+                InvalidParameter::invalid_value("request.floor", ValueRule::AboveOwnSequence).into(),
             );
         }
         if sequence < client.floor {
@@ -315,7 +317,7 @@ pub struct RequestId {
 /// The digest of a registered client, without its cached results.
 fn client_digest(id: ClientId, floor: u64, last_used_ms: u64) -> u128 {
     DigestInput::new(b'c', 32)
-        .wide(id.0)
+        .number_u128(id.0)
         .number(floor)
         .number(last_used_ms)
         .digest()
@@ -323,14 +325,14 @@ fn client_digest(id: ClientId, floor: u64, last_used_ms: u64) -> u128 {
 
 fn result_digest(id: ClientId, sequence: u64, result: &[u8]) -> u128 {
     DigestInput::new(b'a', 32 + result.len())
-        .wide(id.0)
+        .number_u128(id.0)
         .number(sequence)
         .bytes(result)
         .digest()
 }
 
 fn evicted_digest(id: ClientId) -> u128 {
-    DigestInput::new(b'e', 16).wide(id.0).digest()
+    DigestInput::new(b'e', 16).number_u128(id.0).digest()
 }
 
 stored_struct! {

@@ -19,7 +19,7 @@ pub(crate) fn content(state: &State) -> u128 {
         .number(u64::from(
             state.metadata().counters.feature_level.min(feature::WORK),
         ))
-        .wide(state.clients.digest());
+        .number_u128(state.clients.digest());
     with_kv(input, state).digest()
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn state(state: &State) -> u128 {
         .number(state.metadata().log_time.0)
         .number(u64::from(state.applied_index.is_some()))
         .number(state.applied_index.map_or(0, |index| index.0))
-        .wide(state.clients.digest());
+        .number_u128(state.clients.digest());
     with_kv(input, state).digest()
 }
 
@@ -45,7 +45,7 @@ fn with_keyspace<S: RowStorage>(input: DigestInput, rows: &Keyspace<S>) -> Diges
     input
         .number(u64::from(rows.tag().number()))
         .number(rows.revision().0)
-        .wide(rows.digest())
+        .number_u128(rows.digest())
 }
 
 fn with_history(input: DigestInput, history: &History) -> DigestInput {

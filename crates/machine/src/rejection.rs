@@ -5,7 +5,7 @@
 //! decide and store it identically.
 
 use quorate_coordinator::CoordinatorRejection;
-use quorate_kv::{KvAuthRule, KvRejection};
+use quorate_kv::{KvAuthError, KvRejection};
 use quorate_state::InvalidParameter;
 use quorate_types::ClientId;
 use quorate_types::limits::{CLIENT_RESULTS_MAX, CLIENTS_MAX};
@@ -73,8 +73,8 @@ impl From<CoordinatorRejection> for Rejection {
     }
 }
 
-impl From<KvAuthRule> for Rejection {
-    fn from(rule: KvAuthRule) -> Self {
-        Self::Kv(rule.into())
+impl From<KvAuthError> for Rejection {
+    fn from(error: KvAuthError) -> Self {
+        Self::Kv(error.into())
     }
 }

@@ -6,7 +6,7 @@ use futures_util::TryFutureExt;
 use quorate_coordinator_api::{AuthError, Authorizer};
 use quorate_etcd::{Denied, TokenChecker};
 use quorate_host::BoxFuture;
-use quorate_kv::KvAuthRule;
+use quorate_kv::KvAuthError;
 use quorate_replica::Replica;
 use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
@@ -43,8 +43,8 @@ impl Authorizer for EtcdAuthorizer {
 
 fn auth_error(denied: Denied) -> AuthError {
     match denied {
-        Denied::NotPermitted(KvAuthRule::UserEmpty) => AuthError::NoToken,
-        Denied::InvalidToken | Denied::NotPermitted(KvAuthRule::OldRevision) => AuthError::InvalidToken,
+        Denied::NotPermitted(KvAuthError::UserEmpty) => AuthError::NoToken,
+        Denied::InvalidToken | Denied::NotPermitted(KvAuthError::OldRevision) => AuthError::InvalidToken,
         Denied::NotPermitted(_) => AuthError::NotRoot,
         Denied::Unavailable(why) => AuthError::Unavailable(why),
     }

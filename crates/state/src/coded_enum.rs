@@ -3,7 +3,7 @@
 /// Defines an enum with a number and a message for each variant. The number must never change, because
 /// replicas store it in the results that they cache for retried requests. The message may change.
 #[macro_export]
-macro_rules! codes {
+macro_rules! coded_enum {
     (
         $(#[$doc:meta])*
         $name:ident { $($(#[$vdoc:meta])* $variant:ident = $number:literal => $message:literal,)+ }
@@ -50,7 +50,7 @@ macro_rules! codes {
     };
 }
 
-/// Lets an enum of [`codes!`] be a component of a table key, encoded as one byte.
+/// Lets an enum of [`coded_enum!`] be a component of a table key, encoded as one byte.
 #[macro_export]
 macro_rules! code_key {
     ($name:ident) => {

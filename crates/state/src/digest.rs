@@ -21,7 +21,7 @@ impl DigestInput {
     }
 
     /// Adds a 128-bit number, such as a digest or a client id.
-    pub fn wide(mut self, number: u128) -> Self {
+    pub fn number_u128(mut self, number: u128) -> Self {
         self.0.extend_from_slice(&number.to_le_bytes());
         self
     }

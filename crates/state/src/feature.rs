@@ -24,7 +24,7 @@ pub const WORK: u32 = 5;
 pub const SEGMENT_SIZES: u32 = 6;
 
 /// Stores each row version once in a snapshot: a change refers to its previous row instead of repeating it.
-pub const ROWS_ONCE: u32 = 7;
+pub const DEDUPLICATED_SNAPSHOT_ROWS: u32 = 7;
 
 /// Omits large ranges and previous values from the result that is cached for a retried etcd transaction.
 pub const BOUNDED_RESULTS: u32 = 8;

@@ -23,7 +23,7 @@ pub use keyspace::change_sets::{ChangeSets, HistoryIter};
 pub use keyspace::cursor::Cursor;
 pub use keyspace::history::{Compacted, History};
 pub use keyspace::key::SharedKey;
-pub use keyspace::packed::Packed;
+pub use keyspace::packed::PackedRows;
 pub use keyspace::row::{
     Change, ChangeList, ChangeSet, KeyspaceTag, Row, RowRef, RowWrite, Write, row_digest,
 };
@@ -33,5 +33,5 @@ pub use parameter::{
     InvalidParameter, ParameterRule, REJECTED_NAME_BYTES_MAX, ValueRule, check_count, check_length,
     check_range, truncated,
 };
-pub use table::{DECODES, FixedKey, Key, ScopedName, Table, TableTag, Value};
+pub use table::{FixedKey, Key, STORED_ROW_DECODES, ScopedName, Table, TableTag, Value};
 pub use txn::{Counters, Metadata, Rows, Txn};

@@ -56,7 +56,7 @@ impl PageRequest {
         }
         let key = decode(&self.token).filter(|key| key.starts_with(prefix));
         key.map(Some)
-            .ok_or_else(|| InvalidParameter::breaks("page.token", ValueRule::BadToken))
+            .ok_or_else(|| InvalidParameter::invalid_value("page.token", ValueRule::BadToken))
     }
 
     /// Builds a page from `found`, which must start after the key that [`Self::after`] returned.
@@ -235,7 +235,7 @@ mod tests {
         ];
         for token in tokens {
             let rejection = page(1, token, &["a"]).expect_err(token);
-            let want = InvalidParameter::breaks("page.token", ValueRule::BadToken);
+            let want = InvalidParameter::invalid_value("page.token", ValueRule::BadToken);
             assert_eq!(rejection, want, "{token}");
         }
     }

@@ -26,7 +26,7 @@ pub enum ParameterRule {
     Value(ValueRule),
 }
 
-codes! {
+coded_enum! {
     /// How a value is invalid. Each message follows the parameter's name. A role is a named leader election
     /// among external processes: its holder is the winner, and its standbys are the other candidates.
     ValueRule {
@@ -90,7 +90,7 @@ impl InvalidParameter {
     }
 
     /// Like [`Self::new`], for a [`ValueRule`].
-    pub fn breaks(parameter: impl AsRef<str>, rule: ValueRule) -> Self {
+    pub fn invalid_value(parameter: impl AsRef<str>, rule: ValueRule) -> Self {
         Self::new(parameter, ParameterRule::Value(rule))
     }
 }

@@ -139,7 +139,7 @@ impl<K, V> Clone for Table<K, V> {
 impl<K, V> Copy for Table<K, V> {}
 
 /// The `expect` message for decoding a stored row, which cannot fail.
-pub const DECODES: &str = "a stored row decodes";
+pub const STORED_ROW_DECODES: &str = "a stored row decodes";
 
 impl<K: Key, V: Value<K>> Table<K, V> {
     /// The table whose keys start with `tag`.
@@ -159,13 +159,13 @@ impl<K: Key, V: Value<K>> Table<K, V> {
     }
 
     /// The prefix of all keys of the table.
-    pub fn start(&self) -> Vec<u8> {
+    pub fn table_prefix(&self) -> Vec<u8> {
         vec![self.tag as u8]
     }
 
     /// The prefix of all keys whose first part is `part`.
     pub fn prefix(&self, part: impl FixedKey) -> Vec<u8> {
-        let mut out = self.start();
+        let mut out = self.table_prefix();
         part.write(&mut out);
         out
     }
@@ -183,7 +183,7 @@ impl<K: Key, V: Value<K>> Table<K, V> {
     pub fn get(&self, rows: &impl Rows, key: K::Ref<'_>) -> Option<V> {
         let key = self.key(key);
         let value = rows.value(&key)?;
-        Some(self.decode(&key, value).expect(DECODES))
+        Some(self.decode(&key, value).expect(STORED_ROW_DECODES))
     }
 
     /// Whether a key exists.
@@ -199,7 +199,7 @@ impl<K: Key, V: Value<K>> Table<K, V> {
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = (ScannedKey, V)> + use<'a, K, V, R> {
         rows.scan(prefix, after).map(move |(key, value)| {
-            let value = self.decode(&key, value).expect(DECODES);
+            let value = self.decode(&key, value).expect(STORED_ROW_DECODES);
             (key, value)
         })
     }

@@ -52,8 +52,8 @@ pub(crate) fn new_member(request: v1::AddPendingMemberRequest) -> Result<NewMemb
 pub(crate) fn pending_to_proto(pending: PendingMember) -> v1::PendingMember {
     v1::PendingMember {
         node_id: pending.node.0,
-        name: pending.new.name,
-        peer_address: pending.new.peer_address,
+        name: pending.expected.name,
+        peer_address: pending.expected.peer_address,
     }
 }
 

@@ -8,7 +8,7 @@
 //! Milvus also compares manually added partitions to decide whether two collections are identical. Here they
 //! are ignored, so that a retried create still succeeds.
 
-use quorate_state::{Page, PageRequest, Rows, ScopedName, Table, TableTag, codes, truncated};
+use quorate_state::{Page, PageRequest, Rows, ScopedName, Table, TableTag, coded_enum, truncated};
 use quorate_types::LogTime;
 
 use super::alias::{self, ALIASES, Alias};
@@ -26,7 +26,7 @@ pub(crate) const BY_NAME: Table<ScopedName<DatabaseId>, CollectionId> = Table::n
 
 pub(crate) const INDEXED_ROW_EXISTS: &str = "the index refers to an existing collection";
 
-codes! {
+coded_enum! {
     /// How fresh the data of a search must be.
     ConsistencyLevel {
         Strong = 1 => "strong",
@@ -111,7 +111,9 @@ pub(crate) fn find(rows: &impl Rows, database: &str, name: &str) -> Result<Colle
 /// The collection with the next id after `id`, in any database.
 pub(crate) fn next_after(rows: &impl Rows, id: CollectionId) -> Option<Collection> {
     let after = COLLECTIONS.key(id);
-    let next = COLLECTIONS.scan(rows, COLLECTIONS.start(), Some(&after)).next();
+    let next = COLLECTIONS
+        .scan(rows, COLLECTIONS.table_prefix(), Some(&after))
+        .next();
     next.map(|(_, collection)| collection)
 }
 

@@ -51,7 +51,7 @@ pub(crate) fn has(rows: &impl Rows, name: &str) -> bool {
 
 /// Lists databases in id order, which is the order of creation.
 pub(crate) fn list(rows: &impl Rows, page: &PageRequest) -> Result<Page<Database>, Rejection> {
-    page.read(DATABASES, rows, DATABASES.start(), |database| database)
+    page.read(DATABASES, rows, DATABASES.table_prefix(), |database| database)
 }
 
 pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<Database> {

@@ -11,7 +11,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use quorate_state::{codes, truncated};
+use quorate_state::{coded_enum, truncated};
 use quorate_types::limits::{
     ARRAY_CAPACITY_MAX, BINARY_DIMENSION_MAX, DESCRIPTION_BYTES_MAX, DIMENSION_MAX, DIMENSION_MIN,
     FIELD_ID_FIRST, FIELDS_MAX, VARCHAR_BYTES_MAX, VECTOR_FIELDS_MAX,
@@ -22,7 +22,7 @@ use super::properties::{self, Properties};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::rejection::catalog::{NameKind, SchemaViolation};
 
-codes! {
+coded_enum! {
     /// The type of a field. The numbers are Milvus'.
     DataType {
         Bool = 1 => "bool",

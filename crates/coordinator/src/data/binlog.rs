@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use quorate_format::v1;
-use quorate_state::{ValueRule, check_count, codes, stored_with};
+use quorate_state::{ValueRule, check_count, coded_enum, stored_with};
 use quorate_types::limits::{BINLOG_FIELDS_MAX, BINLOGS_PER_SAVE_MAX};
 
 use crate::rejection::CoordinatorRejection as Rejection;
 
-codes! {
+coded_enum! {
     /// What the files of a binlog contain.
     BinlogKind {
         Insert = 1 => "rows",

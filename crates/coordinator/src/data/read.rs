@@ -215,7 +215,7 @@ pub(crate) fn channels(
             check_exists(rows, id)?;
             CHECKPOINTS.prefix(id)
         }
-        None => CHECKPOINTS.start(),
+        None => CHECKPOINTS.table_prefix(),
     };
     let after = resume_key::<(CollectionId, u32)>(page, &prefix)?;
     let first = collection.or(after.map(|(id, _)| id));
@@ -246,10 +246,12 @@ pub(crate) fn due_for_sealing<R: Rows>(
     rows: &R,
     now: LogTime,
 ) -> impl Iterator<Item = (CollectionId, SegmentId)> + use<'_, R> {
-    let growing = GROWING.scan(rows, GROWING.start(), None).filter_map(|(key, id)| {
-        let (collection, _) = CollectionId::read(&key[1..])?;
-        segment::get(rows, collection, id)
-    });
+    let growing = GROWING
+        .scan(rows, GROWING.table_prefix(), None)
+        .filter_map(|(key, id)| {
+            let (collection, _) = CollectionId::read(&key[1..])?;
+            segment::get(rows, collection, id)
+        });
     let due = growing.filter(move |segment| segment.should_seal(now));
     due.map(|segment| (segment.collection, segment.id))
 }

@@ -2,7 +2,7 @@
 //! A segment's rows are its entities, whereas a `Rows` parameter is the coordinator's table storage.
 
 use quorate_format::v1;
-use quorate_state::{DECODES, FixedKey, Rows, Table, TableTag, stored_row};
+use quorate_state::{FixedKey, Rows, STORED_ROW_DECODES, Table, TableTag, stored_row};
 use quorate_types::LogTime;
 use quorate_types::limits::{
     BINLOGS_PER_SEGMENT_MAX, SEGMENT_AGE_MS_MAX, SEGMENT_BYTES_MAX, SEGMENT_IDLE_BYTES_MIN,
@@ -213,7 +213,7 @@ pub(crate) fn of_collection<R: Rows>(
 pub(crate) fn row_count(rows: &impl Rows, collection: CollectionId, id: SegmentId) -> u64 {
     let key = (collection, id);
     let row = rows.value(&SEGMENTS.key(key));
-    row.map_or(0, |row| decode_summary(key, row).expect(DECODES).rows)
+    row.map_or(0, |row| decode_summary(key, row).expect(STORED_ROW_DECODES).rows)
 }
 
 /// The flushed segments of a collection in id order, after `after`, decoded without their binlogs and times.
@@ -226,8 +226,8 @@ pub(crate) fn flushed_summaries<R: Rows>(
     let summaries = rows
         .scan(SEGMENTS.prefix(collection), Some(&after))
         .map(|(key, value)| {
-            let (ids, _) = <(CollectionId, SegmentId)>::read(&key[1..]).expect(DECODES);
-            decode_summary(ids, value).expect(DECODES)
+            let (ids, _) = <(CollectionId, SegmentId)>::read(&key[1..]).expect(STORED_ROW_DECODES);
+            decode_summary(ids, value).expect(STORED_ROW_DECODES)
         });
     summaries.filter(|segment| segment.state == SegmentState::Flushed)
 }

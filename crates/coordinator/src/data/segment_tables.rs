@@ -190,7 +190,7 @@ pub(crate) fn unflushed_ids<R: Rows>(
     rows: &R,
     collection: Option<CollectionId>,
 ) -> impl Iterator<Item = SegmentId> + use<'_, R> {
-    let prefix = collection.map_or_else(|| UNFLUSHED.start(), |id| UNFLUSHED.prefix(id));
+    let prefix = collection.map_or_else(|| UNFLUSHED.table_prefix(), |id| UNFLUSHED.prefix(id));
     rows.scan(prefix, None).map(|(key, _)| id_in_key(&key))
 }
 
@@ -204,7 +204,7 @@ pub(crate) fn dropped_by<R: Rows>(
     rows: &R,
     cutoff: LogTime,
 ) -> impl Iterator<Item = (CollectionId, SegmentId)> + use<'_, R> {
-    let keys = rows.scan(DROPPED.start(), None).map(|(key, _)| {
+    let keys = rows.scan(DROPPED.table_prefix(), None).map(|(key, _)| {
         let (key, _) = <(u64, (CollectionId, SegmentId))>::read(&key[1..]).expect("a stored row decodes");
         key
     });

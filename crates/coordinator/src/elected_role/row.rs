@@ -135,7 +135,7 @@ pub(crate) fn get(rows: &impl Rows, name: &str) -> Option<ElectedRole> {
 }
 
 pub(crate) fn all(rows: &impl Rows) -> Vec<ElectedRole> {
-    let roles = ROLES.scan(rows, ROLES.start(), None);
+    let roles = ROLES.scan(rows, ROLES.table_prefix(), None);
     roles.map(|(_, role)| role).collect()
 }
 

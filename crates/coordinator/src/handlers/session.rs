@@ -131,7 +131,7 @@ fn remove(txn: &mut Txn<'_>, id: LeaseId) -> Option<Session> {
 /// unless it is a proxy's. Returns the session id, or `None` if no session is left.
 pub(crate) fn register_next_worker(txn: &mut Txn<'_>, cursor: u64) -> Option<u64> {
     let after = SESSIONS.key(LeaseId(cursor));
-    let (_, mut session) = SESSIONS.scan(txn, SESSIONS.start(), Some(&after)).next()?;
+    let (_, mut session) = SESSIONS.scan(txn, SESSIONS.table_prefix(), Some(&after)).next()?;
     if session.worker_id.is_none() && session.worker.kind != WorkerKind::Proxy {
         let worker = session.worker_or_session_id();
         session.worker_id = Some(worker);

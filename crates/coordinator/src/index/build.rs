@@ -254,11 +254,13 @@ fn put(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, results:
 
 /// All results, ordered by collection and segment.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = (CollectionId, SegmentResults)> + use<'_, R> {
-    RESULTS.scan(rows, RESULTS.start(), None).map(|(key, results)| {
-        let (collection, _) =
-            CollectionId::read(&key[1..]).expect("a results key starts with a collection id");
-        (collection, results)
-    })
+    RESULTS
+        .scan(rows, RESULTS.table_prefix(), None)
+        .map(|(key, results)| {
+            let (collection, _) =
+                CollectionId::read(&key[1..]).expect("a results key starts with a collection id");
+            (collection, results)
+        })
 }
 
 pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<SegmentResults> {

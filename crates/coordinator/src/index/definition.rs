@@ -85,7 +85,9 @@ pub(crate) fn list(
 }
 
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = FieldIndex> + use<'_, R> {
-    INDEXES.scan(rows, INDEXES.start(), None).map(|(_, index)| index)
+    INDEXES
+        .scan(rows, INDEXES.table_prefix(), None)
+        .map(|(_, index)| index)
 }
 
 pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<FieldIndex> {

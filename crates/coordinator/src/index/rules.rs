@@ -5,7 +5,7 @@
 //! rejected, whereas Milvus ignores most of them. GPU indexes are not supported, and the index nodes choose
 //! what AUTOINDEX means.
 
-use quorate_state::{ParameterRule, ValueRule, check_count, check_length, codes, truncated};
+use quorate_state::{ParameterRule, ValueRule, check_count, check_length, coded_enum, truncated};
 use quorate_types::limits::{PROPERTIES_MAX, PROPERTY_VALUE_BYTES_MAX};
 
 use crate::catalog::properties::{self, Properties};
@@ -13,7 +13,7 @@ use crate::catalog::schema::{DataType, Field};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::rejection::index::IndexViolation;
 
-codes! {
+coded_enum! {
     /// The type of an index. The API uses these names, which are Milvus'.
     IndexType {
         AutoIndex = 1 => "AUTOINDEX",
@@ -35,7 +35,7 @@ codes! {
     }
 }
 
-codes! {
+coded_enum! {
     /// The distance metric for vectors. The API uses these names, which are Milvus'.
     MetricType {
         L2 = 1 => "L2",

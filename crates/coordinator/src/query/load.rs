@@ -54,7 +54,7 @@ pub(crate) fn require_loaded(rows: &impl Rows, collection: &Collection) -> Resul
 pub(crate) fn all_after<R: Rows>(rows: &R, after: CollectionId) -> impl Iterator<Item = Load> + use<'_, R> {
     let after = LOADS.key(after);
     LOADS
-        .scan(rows, LOADS.start(), Some(&after))
+        .scan(rows, LOADS.table_prefix(), Some(&after))
         .map(|(_, load)| load)
 }
 

@@ -164,7 +164,9 @@ pub(crate) fn describe(rows: &impl Rows, name: &str) -> Result<ResourceGroup, Re
 }
 
 pub(crate) fn groups<R: Rows>(rows: &R) -> impl Iterator<Item = ResourceGroup> + use<'_, R> {
-    GROUPS.scan(rows, GROUPS.start(), None).map(|(_, group)| group)
+    GROUPS
+        .scan(rows, GROUPS.table_prefix(), None)
+        .map(|(_, group)| group)
 }
 
 /// The group of a worker: the group that it was transferred to, or else its configured group.
@@ -192,10 +194,12 @@ pub(crate) fn balance(rows: &impl Rows) -> BalanceSetting {
 }
 
 fn transferred<R: Rows>(rows: &R) -> impl Iterator<Item = (ScopedName<WorkerKind>, String)> + use<'_, R> {
-    TRANSFERS.scan(rows, TRANSFERS.start(), None).map(|(key, group)| {
-        let node = <ScopedName<WorkerKind> as Key>::read(&key[1..]).expect("a stored row decodes");
-        (node, group.resource_group)
-    })
+    TRANSFERS
+        .scan(rows, TRANSFERS.table_prefix(), None)
+        .map(|(key, group)| {
+            let node = <ScopedName<WorkerKind> as Key>::read(&key[1..]).expect("a stored row decodes");
+            (node, group.resource_group)
+        })
 }
 
 pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<ResourceGroup> {

@@ -40,7 +40,7 @@ impl CoordinatorState {
     /// All changes from revision `from` on; none if `from` is in the future. The iterator does not borrow the
     /// state. Fails with [`Compacted`], with the oldest retained revision, if `from` is older than that.
     pub fn history(&self, from: Revision) -> Result<HistoryIter, Compacted> {
-        self.metadata.rows.history().since(from)
+        self.metadata.rows.history().iter_from(from)
     }
 
     /// The first revision whose changes are kept.

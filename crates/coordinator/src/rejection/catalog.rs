@@ -1,12 +1,12 @@
 //! The reasons for rejecting names, schemas, aliases and partitions.
 
-use quorate_state::codes;
+use quorate_state::coded_enum;
 use quorate_types::limits::{
     ARRAY_CAPACITY_MAX, BINARY_DIMENSION_MAX, DESCRIPTION_BYTES_MAX, DIMENSION_MAX, DIMENSION_MIN,
     FIELDS_MAX, VARCHAR_BYTES_MAX, VECTOR_FIELDS_MAX,
 };
 
-codes! {
+coded_enum! {
     /// The kind of object that a name belongs to.
     NameKind {
         Database = 1 => "database",
@@ -19,7 +19,7 @@ codes! {
     }
 }
 
-codes! {
+coded_enum! {
     /// Why a name is invalid.
     NameViolation {
         Empty = 1 => "is empty",
@@ -32,7 +32,7 @@ codes! {
     }
 }
 
-codes! {
+coded_enum! {
     /// Why a schema is invalid.
     SchemaViolation {
         NoFields = 1 => "it has no fields",
@@ -85,7 +85,7 @@ impl SchemaViolation {
     }
 }
 
-codes! {
+coded_enum! {
     /// How a collection conflicts with an alias.
     AliasConflict {
         NameTaken = 1 => "an alias already has this name; choose another or drop the alias",
@@ -94,7 +94,7 @@ codes! {
     }
 }
 
-codes! {
+coded_enum! {
     /// Why a partition cannot be created or dropped.
     PartitionProtection {
         Default = 1 => "the default partition cannot be dropped",

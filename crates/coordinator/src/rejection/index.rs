@@ -1,8 +1,8 @@
 //! The reasons for rejecting indexes.
 
-use quorate_state::codes;
+use quorate_state::coded_enum;
 
-codes! {
+coded_enum! {
     /// Why an index definition is invalid. The message follows the name of the offending field or parameter.
     IndexViolation {
         NoField = 1 => "the collection has no such field",
@@ -18,7 +18,7 @@ codes! {
     }
 }
 
-codes! {
+coded_enum! {
     /// How an index conflicts with an existing one.
     IndexConflict {
         NameTaken = 1 => "another index already has this name; choose another",

@@ -1,11 +1,11 @@
 //! The kinds of work item, and what identifies an item.
 
-use quorate_state::{FixedKey, code_key, codes};
+use quorate_state::{FixedKey, code_key, coded_enum};
 
 use crate::object_id::{CollectionId, IndexId, QueryReplicaId, SegmentId};
 use crate::session::WorkerKind;
 
-codes! {
+coded_enum! {
     /// The kind of a work item.
     WorkKind {
         DataChannel = 1 => "data channel",

@@ -5,14 +5,14 @@
 //! job, with [`start`]. The leader proposes the steps.
 
 use quorate_format::v1;
-use quorate_state::{FixedKey, Rows, Table, TableTag, code_key, codes, stored_row};
+use quorate_state::{FixedKey, Rows, Table, TableTag, code_key, coded_enum, stored_row};
 
 use crate::object_id::CollectionId;
 use crate::txn::Txn;
 
 pub(crate) const JOBS: Table<(JobKind, (CollectionId, u64)), Progress> = Table::new(TableTag::Job);
 
-codes! {
+coded_enum! {
     /// The kind of a background job, with a description of what the job processes.
     JobKind {
         BackfillChannels = 1 => "channels for collections from before feature level 5",
@@ -92,7 +92,7 @@ pub(crate) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
 }
 
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Job> + use<'_, R> {
-    rows.scan(JOBS.start(), None).map(|(key, _)| {
+    rows.scan(JOBS.table_prefix(), None).map(|(key, _)| {
         let ((kind, (collection, target_id)), _) =
             <(JobKind, (CollectionId, u64))>::read(&key[1..]).expect("a stored row decodes");
         Job {

@@ -154,7 +154,7 @@ pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<WorkerState> {
 
 /// All workers in id order, including departed ones that still have assignments.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = WorkerState> + use<'_, R> {
-    let found = WORKERS.scan(rows, WORKERS.start(), None);
+    let found = WORKERS.scan(rows, WORKERS.table_prefix(), None);
     found.map(|(_, worker)| worker)
 }
 
@@ -194,7 +194,7 @@ pub(crate) fn assignments_of_kind<R: Rows>(
 }
 
 pub(crate) fn list(rows: &impl Rows, page: &PageRequest) -> Result<Page<WorkerState>, Rejection> {
-    page.read(WORKERS, rows, WORKERS.start(), |worker| worker)
+    page.read(WORKERS, rows, WORKERS.table_prefix(), |worker| worker)
 }
 
 pub(crate) fn list_assignments(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::{BoxFuture, Clock};
-use quorate_kv::{KvAuthRule, KvRequirement};
+use quorate_kv::{KvAuthError, KvRequirement};
 use quorate_replica::Replica;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -62,7 +62,7 @@ impl TokenChecker {
     fn prompt_for_login(&self, credentials: &Credentials, denied: Denied) -> Denied {
         match denied {
             Denied::NotPermitted(_) if self.guard.certificate_user(credentials).is_some() => {
-                Denied::NotPermitted(KvAuthRule::UserEmpty)
+                Denied::NotPermitted(KvAuthError::UserEmpty)
             }
             other => other,
         }

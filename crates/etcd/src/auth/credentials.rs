@@ -37,7 +37,7 @@ impl Credentials {
     /// The token, if this cluster signed it and its user's password is unchanged. It may have expired.
     pub(super) fn verified_token(&self, image: &StateImage) -> Option<Token> {
         let auth = image.kv_auth();
-        let token = token::verify(auth.secret()?, self.token.as_deref()?)?;
+        let token = token::verify(auth.signing_key()?, self.token.as_deref()?)?;
         auth.current_user(&token.caller).is_some().then_some(token)
     }
 }

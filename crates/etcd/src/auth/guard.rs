@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::Clock;
-use quorate_kv::{KvAuthRule, KvCaller, KvRequirement, KvSecret};
+use quorate_kv::{KvAuthError, KvCaller, KvRequirement, KvSigningKey};
 use quorate_machine::StateImage;
 use quorate_replica::Unavailable;
 use tokio::time::Instant;
@@ -53,8 +53,8 @@ impl AuthGuard {
         self.clock.synchronize(replica, deadline).await;
     }
 
-    pub(super) fn issue_token(&self, secret: &KvSecret, caller: &KvCaller) -> String {
-        token::issue(secret, caller, self.clock.issue_ms())
+    pub(super) fn issue_token(&self, signing_key: &KvSigningKey, caller: &KvCaller) -> String {
+        token::issue(signing_key, caller, self.clock.issue_ms())
     }
 
     /// A new token and its lifetime. `None` if authentication is off or the caller has no signed token.
@@ -72,16 +72,16 @@ impl AuthGuard {
             &KvRequirement::Authenticated,
             deadline,
         );
-        let (Some(_), Some(old), Some(secret)) = (
+        let (Some(_), Some(old), Some(signing_key)) = (
             caller.await?,
             credentials.verified_token(&image),
-            image.kv_auth().secret(),
+            image.kv_auth().signing_key(),
         ) else {
             return Ok(None);
         };
         self.synchronize_clock(replica, deadline).await;
         // The old auth revision is kept, so a password change invalidates both tokens.
-        Ok(Some((self.issue_token(secret, &old.caller), self.usage.ttl)))
+        Ok(Some((self.issue_token(signing_key, &old.caller), self.usage.ttl)))
     }
 
     pub(super) fn certificate_user(&self, credentials: &Credentials) -> Option<KvCaller> {
@@ -95,7 +95,7 @@ impl AuthGuard {
         if let Some(caller) = self.certificate_user(credentials) {
             return match image.kv_auth().user(&caller.user) {
                 Some(_) => Ok(Some(caller)),
-                None => Err(Denied::NotPermitted(KvAuthRule::PermissionDenied)),
+                None => Err(Denied::NotPermitted(KvAuthError::PermissionDenied)),
             };
         }
         let is_live = |token: &Token| {

@@ -37,7 +37,7 @@ use quorate_api::etcdserverpb::{
     ResponseHeader,
 };
 use quorate_host::entropy;
-use quorate_kv::{KvAuthChange, KvAuthRule, KvCaller, KvPassword, KvReply, KvRequirement, KvSecret};
+use quorate_kv::{KvAuthChange, KvAuthError, KvCaller, KvPassword, KvReply, KvRequirement, KvSigningKey};
 use quorate_machine::{Command, Reply, StateImage};
 use quorate_state::feature::ETCD_OPERATIONS;
 use tokio::runtime::Handle;
@@ -141,18 +141,18 @@ impl<R: ReplicaApi> Auth<R> {
     }
 
     /// The key that signs auth tokens. A cluster imported from etcd gets the key at its first login.
-    async fn signing_key(&self, image: &StateImage, deadline: Instant) -> Result<KvSecret, Status> {
-        if let Some(secret) = image.kv_auth().secret() {
-            return Ok(secret.clone());
+    async fn signing_key(&self, image: &StateImage, deadline: Instant) -> Result<KvSigningKey, Status> {
+        if let Some(signing_key) = image.kv_auth().signing_key() {
+            return Ok(signing_key.clone());
         }
-        let secret = random_signing_key();
-        let command = Command::from(KvAuthChange::InitSecret { secret });
+        let signing_key = random_signing_key();
+        let command = Command::from(KvAuthChange::InitSigningKey { signing_key });
         replica_api::propose(&self.replica, command, deadline).await?;
-        // A concurrent login may have set a different key first.
+        // A concurrent login may have set a different signing key first.
         let image = self.current_image(deadline).await?;
         image
             .kv_auth()
-            .secret()
+            .signing_key()
             .cloned()
             .ok_or_else(error::unexpected_reply)
     }
@@ -164,16 +164,16 @@ enum NewPassword {
     Hashed(String),
 }
 
-fn random_signing_key() -> KvSecret {
-    let secret = [entropy::random_u128(), entropy::random_u128()].map(u128::to_be_bytes);
-    KvSecret(secret.concat().into())
+fn random_signing_key() -> KvSigningKey {
+    let signing_key = [entropy::random_u128(), entropy::random_u128()].map(u128::to_be_bytes);
+    KvSigningKey(signing_key.concat().into())
 }
 
 #[tonic::async_trait]
 impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     async fn auth_enable(&self, request: Request<AuthEnableRequest>) -> RpcResult<AuthEnableResponse> {
-        let secret = random_signing_key();
-        let change = KvAuthChange::Enable { secret };
+        let signing_key = random_signing_key();
+        let change = KvAuthChange::Enable { signing_key };
         let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthEnableResponse { header }))
     }
@@ -214,7 +214,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         if !is_correct.map_err(|_| error::too_many_requests())? {
             return Err(error::auth_failed());
         }
-        let secret = self.signing_key(&image, deadline).await?;
+        let signing_key = self.signing_key(&image, deadline).await?;
         self.guard.synchronize_clock(&self.replica, deadline).await;
         // Use the auth revision at which the password was read, so that a concurrent password change
         // invalidates the token.
@@ -224,7 +224,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         };
         Ok(Response::new(AuthenticateResponse {
             header: Some(self.header(&image)),
-            token: self.guard.issue_token(&secret, &caller),
+            token: self.guard.issue_token(&signing_key, &caller),
         }))
     }
 
@@ -259,7 +259,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             .authorized_read(request.metadata(), &KvRequirement::User(name))
             .await?;
         let user = image.kv_auth().user(name);
-        let user = user.ok_or_else(|| error::auth(KvAuthRule::UserNotFound))?;
+        let user = user.ok_or_else(|| error::auth(KvAuthError::UserNotFound))?;
         let roles = user.roles.clone();
         Ok(Response::new(AuthUserGetResponse { header, roles }))
     }
@@ -341,7 +341,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             .authorized_read(request.metadata(), &KvRequirement::Role(role))
             .await?;
         let permissions = image.kv_auth().role(role);
-        let permissions = permissions.ok_or_else(|| error::auth(KvAuthRule::RoleNotFound))?;
+        let permissions = permissions.ok_or_else(|| error::auth(KvAuthError::RoleNotFound))?;
         let perm = convert::permissions(permissions);
         Ok(Response::new(AuthRoleGetResponse { header, perm }))
     }

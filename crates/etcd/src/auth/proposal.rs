@@ -5,7 +5,7 @@
 //! and the caller's user name, and the caller is authorised before each attempt. Even with the secret, a user
 //! can fetch only its own results, and never those of a replica or of the coordinator API.
 
-use quorate_kv::{KvAuthRule, KvCommand, KvRejection};
+use quorate_kv::{KvAuthError, KvCommand, KvRejection};
 use quorate_machine::{Command, Rejection, Reply, RequestId, StateImage};
 use quorate_types::ClientId;
 use ring::digest::{SHA256, digest};
@@ -61,7 +61,7 @@ impl AuthGuard {
             {
                 Ok(reply) => return Ok(reply),
                 Err(Rejection::Kv(KvRejection::Auth {
-                    rule: KvAuthRule::OldRevision | KvAuthRule::UserEmpty,
+                    error: KvAuthError::OldRevision | KvAuthError::UserEmpty,
                 })) => image = replica.read(deadline).await.map_err(error::unavailable)?,
                 Err(rejection) => return Err(error::rejected(rejection)),
             }
@@ -152,7 +152,7 @@ impl AuthGuard {
             Rejection::ClientLimit => return Err(error::rejected(rejection)),
             Rejection::ClientUnknown { .. } => proxy::PROXY_EVICTED,
             Rejection::Kv(KvRejection::Auth {
-                rule: KvAuthRule::OldRevision | KvAuthRule::UserEmpty,
+                error: KvAuthError::OldRevision | KvAuthError::UserEmpty,
             }) => proxy::STALE_LOGIN,
             _ => proxy::REJECTED,
         };

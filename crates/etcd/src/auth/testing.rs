@@ -1,7 +1,7 @@
 //! Test helpers that enable authentication and make requests as a given user.
 
 use bytes::Bytes;
-use quorate_kv::{KvAccess, KvAuthChange, KvCaller, KvPassword, KvPasswordKind, KvPermission, KvSecret};
+use quorate_kv::{KvAccess, KvAuthChange, KvCaller, KvPassword, KvPasswordKind, KvPermission, KvSigningKey};
 use quorate_machine::Command;
 use tonic::Request;
 
@@ -10,8 +10,8 @@ use crate::testing::TestReplica;
 
 const SECRET: &[u8] = &[7; 32];
 
-fn secret() -> KvSecret {
-    KvSecret(Bytes::from_static(SECRET))
+fn signing_key() -> KvSigningKey {
+    KvSigningKey(Bytes::from_static(SECRET))
 }
 
 /// Enables authentication with root, and a user `one` that may read `a` to `m` and write `a` to `c`. No
@@ -48,7 +48,9 @@ pub(crate) fn enable_auth(replica: &TestReplica) {
         grant_role("one", "r"),
         permission(KvAccess::Read, "m"),
         permission(KvAccess::Write, "c"),
-        KvAuthChange::Enable { secret: secret() },
+        KvAuthChange::Enable {
+            signing_key: signing_key(),
+        },
     ];
     replica.apply_all(changes.map(Command::from));
 }
@@ -59,7 +61,7 @@ pub(crate) fn request_as<T>(user: &str, message: T) -> Request<T> {
     if !user.is_empty() {
         let user = user.to_owned();
         let revision = 1_000; // Above the auth revision of any test, so the token is never out of date.
-        let token = AuthGuard::new().issue_token(&secret(), &KvCaller { user, revision });
+        let token = AuthGuard::new().issue_token(&signing_key(), &KvCaller { user, revision });
         let token = token.parse().unwrap();
         request.metadata_mut().insert("token", token);
     }

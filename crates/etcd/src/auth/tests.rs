@@ -409,8 +409,8 @@ async fn a_stale_or_malformed_token_is_rejected_even_without_a_leader() {
         user: "root".to_owned(),
         revision: 1,
     };
-    let secret = auth.replica.image().kv_auth().secret().cloned().unwrap();
-    let token = auth.guard.issue_token(&secret, &root);
+    let signing_key = auth.replica.image().kv_auth().signing_key().cloned().unwrap();
+    let token = auth.guard.issue_token(&signing_key, &root);
     assert_eq!(
         error_of(kv.put(with_token(&token, put_request("a", "1"))).await),
         failure(Code::Unauthenticated, "etcdserver: invalid auth token")

@@ -1,6 +1,6 @@
 //! Signed auth tokens.
 //!
-//! A token cannot be forged or altered without the cluster's signing key. Every replica verifies it locally.
+//! A token cannot be forged or altered without the signing key, and every replica verifies it locally.
 //! etcd's simple token is a number that every member must remember. This token contains the user, the auth
 //! revision of the login and the issue time, so it also works at a new leader or at a replica that missed the
 //! login. [`super::expiry`] decides whether it has expired, and [`super::guard`] checks that its user exists.
@@ -9,7 +9,7 @@
 //! (8 bytes, big-endian, Unix milliseconds), the auth revision (8 bytes, big-endian), the user name, and an
 //! HMAC-SHA-256 of all of these.
 
-use quorate_kv::{KvCaller, KvSecret};
+use quorate_kv::{KvCaller, KvSigningKey};
 use ring::hmac;
 
 /// The headers that carry a token; the first one present is used. HTTP clients use `authorization`.
@@ -29,17 +29,17 @@ pub(super) struct Token {
     pub(super) id: u128,
 }
 
-fn key(secret: &KvSecret) -> hmac::Key {
-    hmac::Key::new(hmac::HMAC_SHA256, &secret.0)
+fn key(signing_key: &KvSigningKey) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, &signing_key.0)
 }
 
-pub(super) fn issue(secret: &KvSecret, caller: &KvCaller, now_ms: u64) -> String {
+pub(super) fn issue(signing_key: &KvSigningKey, caller: &KvCaller, now_ms: u64) -> String {
     let mut token = Vec::with_capacity(PREFIX_BYTES + caller.user.len() + MAC_BYTES);
     token.push(FORMAT);
     token.extend_from_slice(&now_ms.to_be_bytes());
     token.extend_from_slice(&caller.revision.to_be_bytes());
     token.extend_from_slice(caller.user.as_bytes());
-    let mac = hmac::sign(&key(secret), &token);
+    let mac = hmac::sign(&key(signing_key), &token);
     token.extend_from_slice(mac.as_ref());
     base16ct::lower::encode_string(&token)
 }
@@ -54,11 +54,11 @@ pub(super) fn claimed_user(token: &str) -> Option<Vec<u8>> {
     )
 }
 
-/// Parses a token. `None` if it is malformed or was not signed with `secret`.
-pub(super) fn verify(secret: &KvSecret, token: &str) -> Option<Token> {
+/// Parses a token. `None` if it is malformed or was not signed with `signing_key`.
+pub(super) fn verify(signing_key: &KvSigningKey, token: &str) -> Option<Token> {
     let token = base16ct::lower::decode_vec(token).ok()?;
     let (payload, mac) = token.split_at_checked(token.len().checked_sub(MAC_BYTES)?)?;
-    hmac::verify(&key(secret), payload, mac).ok()?;
+    hmac::verify(&key(signing_key), payload, mac).ok()?;
     let (prefix, user) = payload.split_at_checked(PREFIX_BYTES)?;
     let (format, numbers) = prefix.split_first()?;
     if *format != FORMAT {
@@ -82,8 +82,8 @@ mod tests {
 
     use super::*;
 
-    fn secret(byte: u8) -> KvSecret {
-        KvSecret(Bytes::from(vec![byte; 32]))
+    fn signing_key(byte: u8) -> KvSigningKey {
+        KvSigningKey(Bytes::from(vec![byte; 32]))
     }
 
     fn caller(user: &str) -> KvCaller {
@@ -94,28 +94,30 @@ mod tests {
     #[test]
     fn an_issued_token_round_trips() {
         for user in ["root", "", "é"] {
-            let token = issue(&secret(1), &caller(user), 1_234);
+            let token = issue(&signing_key(1), &caller(user), 1_234);
             assert!(token.is_ascii(), "{token}");
-            let verified = verify(&secret(1), &token).expect("the signature is valid");
+            let verified = verify(&signing_key(1), &token).expect("the signature is valid");
             assert_eq!((verified.caller, verified.issued_ms), (caller(user), 1_234));
         }
-        let id = |now_ms| verify(&secret(1), &issue(&secret(1), &caller("a"), now_ms)).map(|token| token.id);
+        let id = |now_ms| {
+            verify(&signing_key(1), &issue(&signing_key(1), &caller("a"), now_ms)).map(|token| token.id)
+        };
         assert_ne!(id(1), id(2));
     }
 
     #[test]
     fn a_modified_token_or_another_secret_fails_verification() {
-        let token = issue(&secret(1), &caller("root"), 1_234);
-        assert_eq!(verify(&secret(2), &token), None);
+        let token = issue(&signing_key(1), &caller("root"), 1_234);
+        assert_eq!(verify(&signing_key(2), &token), None);
         for at in 0..token.len() {
             let mut changed = token.clone().into_bytes();
             changed[at] = if changed[at] == b'0' { b'1' } else { b'0' };
             let changed = String::from_utf8(changed).unwrap();
-            assert_eq!(verify(&secret(1), &changed), None, "{at}");
-            assert_eq!(verify(&secret(1), &token[..at]), None, "{at}");
+            assert_eq!(verify(&signing_key(1), &changed), None, "{at}");
+            assert_eq!(verify(&signing_key(1), &token[..at]), None, "{at}");
         }
         for other in ["", "0", "zz", "AbCdEfGhIjKlMnOp.7", &token.to_uppercase()] {
-            assert_eq!(verify(&secret(1), other), None, "{other}");
+            assert_eq!(verify(&signing_key(1), other), None, "{other}");
         }
     }
 }

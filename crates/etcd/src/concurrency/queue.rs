@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
     TxnRequest, TxnResponse,
 };
-use quorate_kv::{KvOrder, KvRange, KvTarget};
+use quorate_kv::{KvRange, KvSortOrder, KvSortTarget};
 use quorate_machine::{Rejection, StateImage};
 
 use crate::convert::to_u64;
@@ -143,8 +143,8 @@ impl QueueEntry {
             key: self.queue.prefix.clone(),
             range_end: self.queue.end.clone(),
             limit: 1,
-            order: KvOrder::Descend,
-            target: KvTarget::Create,
+            order: KvSortOrder::Descend,
+            target: KvSortTarget::Create,
             keys_only: true,
             // 0 would mean no upper bound.
             max_create_revision: create_revision.saturating_sub(1).max(1),

@@ -3,10 +3,12 @@
 use quorate_api::authpb::Permission;
 use quorate_api::authpb::permission::Type;
 use quorate_api::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest};
-use quorate_kv::{KvAccess, KvAuthChange, KvAuthRule, KvPermission};
+use quorate_kv::{KvAccess, KvAuthChange, KvAuthError, KvPermission};
 
 /// Converts a grant. An unknown permission type is rejected, whereas etcd stores it and it permits nothing.
-pub(crate) fn grant_permission(request: &AuthRoleGrantPermissionRequest) -> Result<KvAuthChange, KvAuthRule> {
+pub(crate) fn grant_permission(
+    request: &AuthRoleGrantPermissionRequest,
+) -> Result<KvAuthChange, KvAuthError> {
     let permission = match &request.perm {
         None => None,
         Some(perm) => Some(KvPermission {
@@ -14,7 +16,7 @@ pub(crate) fn grant_permission(request: &AuthRoleGrantPermissionRequest) -> Resu
                 Ok(Type::Read) => KvAccess::Read,
                 Ok(Type::Write) => KvAccess::Write,
                 Ok(Type::Readwrite) => KvAccess::ReadWrite,
-                Err(_) => return Err(KvAuthRule::InvalidManagement),
+                Err(_) => return Err(KvAuthError::InvalidManagement),
             },
             key: perm.key.clone(),
             range_end: perm.range_end.clone(),
@@ -85,6 +87,6 @@ mod tests {
                 ..Permission::default()
             }),
         };
-        assert_eq!(grant_permission(&request), Err(KvAuthRule::InvalidManagement));
+        assert_eq!(grant_permission(&request), Err(KvAuthError::InvalidManagement));
     }
 }

@@ -61,11 +61,11 @@ impl Members {
     /// As in etcd, an unstarted member has no name and no client URL.
     pub(crate) fn to_proto(&self, scheme: Scheme) -> Vec<pb::Member> {
         let unstarted = self.unstarted.iter().map(|pending| {
-            let address = Some(&pending.new.peer_address).filter(|address| !address.is_empty());
+            let address = Some(&pending.expected.peer_address).filter(|address| !address.is_empty());
             pb::Member {
                 id: pending.node.0,
                 peer_ur_ls: Vec::from_iter(address.map(|address| scheme.peer_url(address))),
-                is_learner: !pending.new.promote,
+                is_learner: !pending.expected.promote,
                 ..pb::Member::default()
             }
         });
@@ -92,7 +92,7 @@ impl Members {
         started.chain(
             self.unstarted
                 .iter()
-                .map(|pending| (pending.node, &pending.new.peer_address)),
+                .map(|pending| (pending.node, &pending.expected.peer_address)),
         )
     }
 }
@@ -174,7 +174,7 @@ pub(crate) fn promotion(id: u64, members: &Members) -> Result<MemberChange, Admi
         .any(|(member, is_voter)| member.node == node && *is_voter);
     match members.unstarted.iter().find(|pending| pending.node == node) {
         None if !is_voter => Ok(promote_change(node)),
-        Some(pending) if !pending.new.promote => Err(AdminError::LearnerNotReady),
+        Some(pending) if !pending.expected.promote => Err(AdminError::LearnerNotReady),
         _ => Err(AdminError::MemberNotLearner),
     }
 }

@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use quorate_kv::{KvCommand, KvDelete, KvOp, KvOrder, KvPut, KvRange, KvTarget, KvTxn};
+use quorate_kv::{KvCommand, KvDelete, KvOp, KvPut, KvRange, KvSortOrder, KvSortTarget, KvTxn};
 use quorate_machine::Command;
 
 use super::{compare, overlap, to_u64};
@@ -31,17 +31,17 @@ impl Limits {
 pub(crate) fn range(request: RangeRequest) -> Result<KvRange, BadRequest> {
     check_key(&request.key)?;
     let order = match SortOrder::try_from(request.sort_order) {
-        Ok(SortOrder::None) => KvOrder::None,
-        Ok(SortOrder::Ascend) => KvOrder::Ascend,
-        Ok(SortOrder::Descend) => KvOrder::Descend,
+        Ok(SortOrder::None) => KvSortOrder::None,
+        Ok(SortOrder::Ascend) => KvSortOrder::Ascend,
+        Ok(SortOrder::Descend) => KvSortOrder::Descend,
         Err(_) => return Err(BadRequest::SortOption),
     };
     let target = match SortTarget::try_from(request.sort_target) {
-        Ok(SortTarget::Key) => KvTarget::Key,
-        Ok(SortTarget::Version) => KvTarget::Version,
-        Ok(SortTarget::Create) => KvTarget::Create,
-        Ok(SortTarget::Mod) => KvTarget::Mod,
-        Ok(SortTarget::Value) => KvTarget::Value,
+        Ok(SortTarget::Key) => KvSortTarget::Key,
+        Ok(SortTarget::Version) => KvSortTarget::Version,
+        Ok(SortTarget::Create) => KvSortTarget::Create,
+        Ok(SortTarget::Mod) => KvSortTarget::Mod,
+        Ok(SortTarget::Value) => KvSortTarget::Value,
         Err(_) => return Err(BadRequest::SortOption),
     };
     let (min_mod_revision, max_mod_revision) = bounds(request.min_mod_revision, request.max_mod_revision);

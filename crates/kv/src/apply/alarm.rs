@@ -7,7 +7,8 @@ use crate::alarm::{self, ALARMS, Alarms, KvAlarm, KvAlarmKind};
 use crate::command::{KvCommand, KvReply};
 use crate::rejection::KvRejection;
 
-/// Rejects a command that an active alarm blocks. Leases still expire, so that dead clients lose their locks.
+/// Rejects a command that an active alarm blocks. Lease expiry, unlike a client's revoke, is never blocked,
+/// so that dead clients lose their locks.
 pub(crate) fn check_not_blocked(rows: &impl Rows, command: &KvCommand) -> Result<(), KvRejection> {
     if !matches!(
         command,

@@ -12,14 +12,14 @@ const RESULT_BYTES_MAX: usize = 64 * 1024;
 /// Added for each row, so that the number of rows that a replica scans is bounded too.
 const ROW_OVERHEAD_BYTES: usize = 64;
 
-pub(crate) enum Budget {
+pub(crate) enum ResultBudget {
     Unlimited,
     BytesLeft(usize),
     Exceeded,
 }
 
-impl Budget {
-    pub(crate) fn at(feature_level: u32) -> Self {
+impl ResultBudget {
+    pub(crate) fn for_feature_level(feature_level: u32) -> Self {
         if feature_level >= feature::BOUNDED_RESULTS {
             Self::BytesLeft(RESULT_BYTES_MAX)
         } else {

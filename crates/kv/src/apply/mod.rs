@@ -61,7 +61,7 @@ fn execute(
         KvCommand::SetAlarm { alarm, active } => alarm::raise_or_clear(rows, *alarm, *active),
         KvCommand::AddPendingMember(new) => pending_member::add(rows, new),
         KvCommand::MovePendingMember { node, peer_address } => {
-            Ok(pending_member::relocate(rows, *node, peer_address))
+            Ok(pending_member::change_peer_address(rows, *node, peer_address))
         }
         KvCommand::RemovePendingMember { node } => Ok(pending_member::remove(rows, *node)),
     }

@@ -5,41 +5,42 @@ use quorate_types::NodeId;
 use quorate_types::limits::PENDING_MEMBERS_MAX;
 
 use crate::command::KvReply;
-use crate::pending_member::{self, NewMember, PENDING, PendingMember};
+use crate::pending_member::{self, NewMember, PENDING_MEMBERS, PendingMember};
 use crate::rejection::KvRejection;
 
 /// Node ids up to this value are reserved for the initial members, and never come from the id counter.
-pub(crate) const FOUNDER_ID_MAX: u64 = 5;
+pub(crate) const INITIAL_MEMBER_ID_MAX: u64 = 5;
 
 /// Reserves a node id. If the same name and address are pending already, nothing changes.
 pub(crate) fn add(txn: &mut Txn<'_>, new: &NewMember) -> Result<KvReply, KvRejection> {
     let pending = pending_member::pending_members(txn);
-    let is_same = |old: &&PendingMember| old.new.name == new.name && old.new.peer_address == new.peer_address;
+    let is_same =
+        |old: &&PendingMember| old.expected.name == new.name && old.expected.peer_address == new.peer_address;
     if let Some(same) = pending.iter().find(is_same) {
         return Ok(changed(same.node, true));
     }
     check_count("unstarted members", pending.len() + 1, PENDING_MEMBERS_MAX)?;
-    txn.counters.last_id = txn.counters.last_id.max(FOUNDER_ID_MAX);
+    txn.counters.last_id = txn.counters.last_id.max(INITIAL_MEMBER_ID_MAX);
     let node = NodeId(txn.next_id());
-    let new = new.clone();
-    PENDING.put(txn, node.0, &PendingMember { node, new });
+    let expected = new.clone();
+    PENDING_MEMBERS.put(txn, node.0, &PendingMember { node, expected });
     Ok(changed(node, false))
 }
 
 /// Changes the peer address that a pending member must have.
-pub(crate) fn relocate(txn: &mut Txn<'_>, node: NodeId, peer_address: &str) -> KvReply {
-    let Some(mut pending) = PENDING.get(txn, node.0) else {
+pub(crate) fn change_peer_address(txn: &mut Txn<'_>, node: NodeId, peer_address: &str) -> KvReply {
+    let Some(mut pending) = PENDING_MEMBERS.get(txn, node.0) else {
         return changed(node, false);
     };
-    peer_address.clone_into(&mut pending.new.peer_address);
-    PENDING.put(txn, node.0, &pending);
+    peer_address.clone_into(&mut pending.expected.peer_address);
+    PENDING_MEMBERS.put(txn, node.0, &pending);
     changed(node, true)
 }
 
 pub(crate) fn remove(txn: &mut Txn<'_>, node: NodeId) -> KvReply {
-    let existed = PENDING.has(txn, node.0);
+    let existed = PENDING_MEMBERS.has(txn, node.0);
     if existed {
-        PENDING.delete(txn, node.0);
+        PENDING_MEMBERS.delete(txn, node.0);
     }
     changed(node, existed)
 }
@@ -59,7 +60,11 @@ mod tests {
 
     #[test]
     fn each_pending_member_gets_an_id_that_is_never_used_again() {
-        assert!(CLUSTER_SIZES.iter().all(|size| *size as u64 <= FOUNDER_ID_MAX));
+        assert!(
+            CLUSTER_SIZES
+                .iter()
+                .all(|size| *size as u64 <= INITIAL_MEMBER_ID_MAX)
+        );
         let (mut store, mut metadata) = (KvStore::default(), Metadata::default());
         let mut apply =
             |command: &KvCommand| store.apply(&mut metadata, None, command).map(|(reply, _)| reply);
@@ -70,7 +75,7 @@ mod tests {
             })
         };
         let remove = |node| KvCommand::RemovePendingMember { node: NodeId(node) };
-        let relocate = |node| KvCommand::MovePendingMember {
+        let change_peer_address = |node| KvCommand::MovePendingMember {
             node: NodeId(node),
             peer_address: "c:1".to_owned(),
         };
@@ -80,9 +85,9 @@ mod tests {
             (add("a:1"), 6, true),
             (remove(6), 6, true),
             (remove(6), 6, false),
-            (relocate(6), 6, false),
+            (change_peer_address(6), 6, false),
             (add("a:1"), 7, false),
-            (relocate(7), 7, true),
+            (change_peer_address(7), 7, true),
             (add("c:1"), 7, true),
         ];
         for (command, node, existed) in steps {

@@ -1,5 +1,5 @@
 //! Executes etcd transactions: chooses the branches, validates their operations, and then applies them.
-//! A row is a key-value pair. `Budget` limits the bytes of rows in a result; rows beyond it are omitted.
+//! A row is a key-value pair. `ResultBudget` limits the bytes of rows in a result; the rest are omitted.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_state::{Row, RowWrite, SharedKey};
 
-use super::budget::Budget;
+use super::budget::ResultBudget;
 use crate::command::KvReply;
 use crate::rejection::KvRejection;
 use crate::store::KvStore;
@@ -17,7 +17,7 @@ use crate::txn::{
 };
 
 pub(crate) fn run(store: &mut KvStore, feature_level: u32, command: &KvTxn) -> Result<KvReply, KvRejection> {
-    let mut budget = Budget::at(feature_level);
+    let mut budget = ResultBudget::for_feature_level(feature_level);
     let path = choose_path(store, command);
     check(store, &path)?;
     let result = execute(store, path, &mut budget)?;
@@ -34,7 +34,7 @@ pub fn read_txn(store: &KvStore, command: &KvTxn) -> Result<KvTxnReply, KvReject
     check(store, &path)?;
     Ok(KvTxnReply {
         revision: store.revision(),
-        result: execute(&mut store.clone(), path, &mut Budget::Unlimited)?,
+        result: execute(&mut store.clone(), path, &mut ResultBudget::Unlimited)?,
         rows_omitted: false,
     })
 }
@@ -119,7 +119,11 @@ fn check_put(store: &KvStore, put: &KvPut) -> Result<(), KvRejection> {
     Ok(())
 }
 
-fn execute(store: &mut KvStore, path: Path<'_>, budget: &mut Budget) -> Result<KvTxnResult, KvRejection> {
+fn execute(
+    store: &mut KvStore,
+    path: Path<'_>,
+    budget: &mut ResultBudget,
+) -> Result<KvTxnResult, KvRejection> {
     let mut results = Vec::with_capacity(path.steps.len());
     for step in path.steps {
         let kind = match step {
@@ -144,7 +148,7 @@ fn execute(store: &mut KvStore, path: Path<'_>, budget: &mut Budget) -> Result<K
     })
 }
 
-fn execute_put(store: &mut KvStore, put: &KvPut, budget: &mut Budget) -> KvResultKind {
+fn execute_put(store: &mut KvStore, put: &KvPut, budget: &mut ResultBudget) -> KvResultKind {
     let current_if = |ignore: bool| ignore.then(|| store.get(&put.key)).flatten();
     // Copy the value: it may be a slice of a large buffer, which a long-lived row would keep in memory.
     let written = RowWrite {
@@ -162,7 +166,7 @@ fn execute_put(store: &mut KvStore, put: &KvPut, budget: &mut Budget) -> KvResul
     }
 }
 
-fn execute_delete(store: &mut KvStore, delete: &KvDelete, budget: &mut Budget) -> KvResultKind {
+fn execute_delete(store: &mut KvStore, delete: &KvDelete, budget: &mut ResultBudget) -> KvResultKind {
     let rows: Vec<(SharedKey, Arc<Row>)> = store
         .current_rows(&delete.key, &delete.range_end)
         .map(|(key, row)| (key.clone(), Arc::clone(row)))
@@ -201,7 +205,7 @@ mod tests {
             ..KvPut::default()
         };
         let mut store = KvStore::default();
-        execute_put(&mut store, &put, &mut Budget::Unlimited);
+        execute_put(&mut store, &put, &mut ResultBudget::Unlimited);
         drop(put);
         assert_eq!(store.get(b"key").map(|row| &row.value[..]), Some(&b"value"[..]));
         assert!(message.is_unique());

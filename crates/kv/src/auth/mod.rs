@@ -18,9 +18,9 @@ use quorate_format::v1;
 use quorate_state::{History, Keyspace, KeyspaceTag, SharedRows, stored_struct};
 use quorate_types::Revision;
 
-use crate::rejection::KvAuthRule;
+use crate::rejection::KvAuthError;
 use ranges::Ranges;
-use row::{AuthSettings, KvAccess, KvPermission, KvSecret, KvUser, SECRET_BYTES};
+use row::{AuthSettings, KvAccess, KvPermission, KvSigningKey, KvUser, SIGNING_KEY_BYTES};
 
 /// The name of the administrator, and of the role that has every permission.
 pub const KV_ROOT: &str = "root";
@@ -36,12 +36,12 @@ const ROLE: u8 = 3;
 #[derive(Debug, Clone)]
 pub struct KvAuth {
     rows: Keyspace<SharedRows>,
-    view: View,
+    decoded: DecodedRows,
 }
 
 /// The decoded rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct View {
+struct DecodedRows {
     settings: AuthSettings,
     users: OrdMap<String, Arc<KvUser>>,
     roles: OrdMap<String, Arc<Role>>,
@@ -78,10 +78,10 @@ pub(crate) enum AuthWrite {
     Role(String, Option<Vec<KvPermission>>),
 }
 
-impl View {
+impl DecodedRows {
     fn new() -> Self {
         Self {
-            settings: AuthSettings::FIRST,
+            settings: AuthSettings::INITIAL,
             users: OrdMap::new(),
             roles: OrdMap::new(),
         }
@@ -116,21 +116,21 @@ impl View {
     }
 
     fn read(rows: &SharedRows) -> Option<Self> {
-        let mut view = Self::new();
+        let mut decoded = Self::new();
         for (key, row) in rows {
             let (table, name) = key.split_first()?;
             let name = std::str::from_utf8(name).ok()?.to_owned();
             match *table {
-                SETTINGS if name.is_empty() => view.settings = AuthSettings::decode(&row.value)?,
-                USER => drop(view.users.insert(name, Arc::new(KvUser::decode(&row.value)?))),
+                SETTINGS if name.is_empty() => decoded.settings = AuthSettings::decode(&row.value)?,
+                USER => drop(decoded.users.insert(name, Arc::new(KvUser::decode(&row.value)?))),
                 ROLE => {
                     let role = Role::new(row::decode_role(&row.value)?);
-                    view.roles.insert(name, Arc::new(role));
+                    decoded.roles.insert(name, Arc::new(role));
                 }
                 _ => return None,
             }
         }
-        Some(view)
+        Some(decoded)
     }
 }
 
@@ -138,16 +138,16 @@ impl KvAuth {
     pub(crate) fn new() -> Self {
         Self {
             rows: rows(INITIAL_REVISION, OrdMap::new()),
-            view: View::new(),
+            decoded: DecodedRows::new(),
         }
     }
 
     /// Restores from a snapshot. Returns `None` if a row cannot be decoded.
     pub(crate) fn from_parts(revision: Revision, stored: SharedRows) -> Option<Self> {
-        let view = View::read(&stored)?;
+        let decoded = DecodedRows::read(&stored)?;
         Some(Self {
             rows: rows(revision, stored),
-            view,
+            decoded,
         })
     }
 
@@ -157,7 +157,7 @@ impl KvAuth {
 
     /// Applies the writes as one revision of the rows.
     pub(crate) fn write(&mut self, writes: impl Iterator<Item = AuthWrite>) {
-        let writes = writes.map(|write| self.view.write(write)).collect();
+        let writes = writes.map(|write| self.decoded.write(write)).collect();
         self.rows.commit(writes);
         // These rows cannot be watched, so they need no history.
         self.rows.discard_history_before(self.rows.revision().next());
@@ -165,55 +165,55 @@ impl KvAuth {
 
     /// Whether the view and the digest match the rows.
     pub(crate) fn is_consistent(&self) -> bool {
-        let decoded = View::read(self.rows.rows());
-        decoded.as_ref() == Some(&self.view) && self.rows.digest() == self.rows.recomputed_digest()
+        let decoded = DecodedRows::read(self.rows.rows());
+        decoded.as_ref() == Some(&self.decoded) && self.rows.digest() == self.rows.recomputed_digest()
     }
 
     pub(crate) fn settings(&self) -> &AuthSettings {
-        &self.view.settings
+        &self.decoded.settings
     }
 
     /// Whether authentication is enabled.
     pub fn is_on(&self) -> bool {
-        self.view.settings.is_on
+        self.decoded.settings.is_on
     }
 
     /// The auth revision, which counts changes to users and roles, starting at 1.
     pub fn revision(&self) -> u64 {
-        self.view.settings.revision
+        self.decoded.settings.revision
     }
 
-    /// The secret that signs tokens, if one has been set.
-    pub fn secret(&self) -> Option<&KvSecret> {
-        self.view.settings.secret.as_ref()
+    /// The key that signs tokens, if one has been set.
+    pub fn signing_key(&self) -> Option<&KvSigningKey> {
+        self.decoded.settings.signing_key.as_ref()
     }
 
     /// A user by its name.
     pub fn user(&self, name: &str) -> Option<&KvUser> {
-        self.view.users.get(name).map(|user| &**user)
+        self.decoded.users.get(name).map(|user| &**user)
     }
 
     /// All users with their names, in name order.
     pub fn users(&self) -> impl Iterator<Item = (&str, &KvUser)> + use<'_> {
-        self.view.users.iter().map(|(name, user)| (&name[..], &**user))
+        self.decoded.users.iter().map(|(name, user)| (&name[..], &**user))
     }
 
-    pub(crate) fn users_len(&self) -> usize {
-        self.view.users.len()
+    pub(crate) fn user_count(&self) -> usize {
+        self.decoded.users.len()
     }
 
     /// The permissions of the role with this name.
     pub fn role(&self, name: &str) -> Option<&[KvPermission]> {
-        self.view.roles.get(name).map(|role| &role.permissions[..])
+        self.decoded.roles.get(name).map(|role| &role.permissions[..])
     }
 
     /// The names of all roles, in ascending order.
     pub fn roles(&self) -> impl Iterator<Item = &str> + use<'_> {
-        self.view.roles.keys().map(|name| &name[..])
+        self.decoded.roles.keys().map(|name| &name[..])
     }
 
-    pub(crate) fn roles_len(&self) -> usize {
-        self.view.roles.len()
+    pub(crate) fn role_count(&self) -> usize {
+        self.decoded.roles.len()
     }
 }
 
@@ -229,8 +229,8 @@ fn key(table: u8, name: &str) -> Bytes {
     Bytes::from(key)
 }
 
-pub(crate) fn is_valid_secret(secret: &KvSecret) -> bool {
-    secret.0.len() == SECRET_BYTES
+pub(crate) fn is_valid_signing_key(signing_key: &KvSigningKey) -> bool {
+    signing_key.0.len() == SIGNING_KEY_BYTES
 }
 
 /// An authenticated user.
@@ -247,7 +247,8 @@ impl KvAuth {
     /// deleted, its password was changed, or authentication was disabled and enabled again.
     pub fn current_user(&self, caller: &KvCaller) -> Option<&KvUser> {
         let user = self.user(&caller.user)?;
-        (caller.revision >= user.since.max(self.settings().enabled_at)).then_some(user)
+        let enabled_at = self.settings().enabled_at_revision;
+        (caller.revision >= user.tokens_valid_from_revision.max(enabled_at)).then_some(user)
     }
 
     /// Checks that the user's roles together grant `access` to the whole range.
@@ -257,8 +258,8 @@ impl KvAuth {
         access: KvAccess,
         key: &[u8],
         range_end: &Bytes,
-    ) -> Result<(), KvAuthRule> {
-        let roles = user.roles.iter().filter_map(|role| self.view.roles.get(role));
+    ) -> Result<(), KvAuthError> {
+        let roles = user.roles.iter().filter_map(|role| self.decoded.roles.get(role));
         let sets = roles.map(|role| -> &Ranges {
             match access {
                 KvAccess::Read => &role.read,
@@ -269,11 +270,11 @@ impl KvAuth {
     }
 }
 
-pub(crate) fn require(is_permitted: bool) -> Result<(), KvAuthRule> {
+pub(crate) fn require(is_permitted: bool) -> Result<(), KvAuthError> {
     if is_permitted {
         Ok(())
     } else {
-        Err(KvAuthRule::PermissionDenied)
+        Err(KvAuthError::PermissionDenied)
     }
 }
 
@@ -288,7 +289,7 @@ mod tests {
     use super::*;
     use crate::auth::row::{KvPassword, KvPasswordKind};
 
-    fn user(since: u64) -> KvUser {
+    fn user(tokens_valid_from_revision: u64) -> KvUser {
         KvUser {
             password: Some(KvPassword {
                 kind: KvPasswordKind::Pbkdf2HmacSha512,
@@ -297,7 +298,7 @@ mod tests {
                 hash: Bytes::from_static(b"hash"),
             }),
             roles: vec!["a".to_owned(), "b".to_owned()],
-            since,
+            tokens_valid_from_revision,
             ..KvUser::default()
         }
     }
@@ -312,8 +313,8 @@ mod tests {
         let settings = AuthSettings {
             is_on: true,
             revision: 9,
-            secret: Some(KvSecret(Bytes::from_static(&[7; SECRET_BYTES]))),
-            enabled_at: 8,
+            signing_key: Some(KvSigningKey(Bytes::from_static(&[7; SIGNING_KEY_BYTES]))),
+            enabled_at_revision: 8,
         };
         let mut auth = KvAuth::new();
         let writes = [
@@ -328,14 +329,14 @@ mod tests {
         let restored = KvAuth::from_parts(auth.rows.revision(), auth.rows.rows().clone());
         let restored = restored.expect("rows that can be read");
         assert_eq!(
-            (&restored.view, restored.rows.digest()),
-            (&auth.view, auth.rows.digest())
+            (&restored.decoded, restored.rows.digest()),
+            (&auth.decoded, auth.rows.digest())
         );
         assert_eq!(restored.settings(), &settings);
         assert_eq!(restored.user("one"), None);
         assert_eq!(restored.user("two"), Some(&user(4)));
         assert_eq!(restored.role("a"), Some(&[permission][..]));
-        auth.view.users = OrdMap::new();
+        auth.decoded.users = OrdMap::new();
         assert!(!auth.is_consistent());
     }
 
@@ -366,8 +367,8 @@ mod tests {
 
     #[test]
     fn debug_output_hides_passwords_and_secrets() {
-        let secret = KvSecret(Bytes::from_static(b"secret"));
-        let formatted = format!("{:?} {secret:?}", user(1));
+        let signing_key = KvSigningKey(Bytes::from_static(b"secret"));
+        let formatted = format!("{:?} {signing_key:?}", user(1));
         assert!(
             !formatted.contains("hash") && !formatted.contains("secret"),
             "{formatted}"

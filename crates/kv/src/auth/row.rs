@@ -1,7 +1,7 @@
 //! The types for users, roles and permissions, and their stored form.
 //!
-//! Decoding returns `None` for an invalid row. Debug output never shows a password hash or a secret. Hashing
-//! a password is slow, so the API layer does it before it proposes a command.
+//! Decoding returns `None` for an invalid row. Debug output never shows a password hash or a signing key.
+//! Hashing a password is slow, so the API layer does it before it proposes a command.
 
 use std::fmt;
 
@@ -11,15 +11,15 @@ use quorate_format::v1;
 use quorate_state::stored::Stored;
 use quorate_state::{stored_numbers, stored_struct, stored_with};
 
-/// The secret that signs tokens.
+/// The key that signs tokens.
 #[derive(Clone, PartialEq, Eq)]
-pub struct KvSecret(pub Bytes);
+pub struct KvSigningKey(pub Bytes);
 
-pub(crate) const SECRET_BYTES: usize = 32;
+pub(crate) const SIGNING_KEY_BYTES: usize = 32;
 
-impl fmt::Debug for KvSecret {
+impl fmt::Debug for KvSigningKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KvSecret(..)")
+        f.write_str("KvSigningKey(..)")
     }
 }
 
@@ -83,7 +83,7 @@ pub struct KvUser {
     /// The user's roles, in ascending order.
     pub roles: Vec<String>,
     /// The auth revision at which the user was created or its password last changed.
-    pub since: u64,
+    pub tokens_valid_from_revision: u64,
 }
 
 impl KvUser {
@@ -153,27 +153,29 @@ pub(crate) fn decode_role(row: &[u8]) -> Option<Vec<KvPermission>> {
 pub(crate) struct AuthSettings {
     pub(crate) is_on: bool,
     pub(crate) revision: u64,
-    pub(crate) secret: Option<KvSecret>,
+    pub(crate) signing_key: Option<KvSigningKey>,
     /// The auth revision at which authentication was last enabled.
-    pub(crate) enabled_at: u64,
+    pub(crate) enabled_at_revision: u64,
 }
 
 impl AuthSettings {
     /// etcd's auth revision starts at 1.
-    pub(crate) const FIRST: Self = Self {
+    pub(crate) const INITIAL: Self = Self {
         is_on: false,
         revision: 1,
-        secret: None,
-        enabled_at: 0,
+        signing_key: None,
+        enabled_at_revision: 0,
     };
 
     pub(crate) fn encode(&self) -> Bytes {
-        let secret = self.secret.as_ref();
+        let signing_key = self.signing_key.as_ref();
         let row = v1::KvAuthRow {
             enabled: self.is_on,
             revision: self.revision,
-            secret: secret.map(|secret| secret.0.clone()).unwrap_or_default(),
-            enabled_at: self.enabled_at,
+            secret: signing_key
+                .map(|signing_key| signing_key.0.clone())
+                .unwrap_or_default(),
+            enabled_at: self.enabled_at_revision,
         };
         Bytes::from(row.encode_to_vec())
     }
@@ -183,15 +185,15 @@ impl AuthSettings {
         Some(Self {
             is_on: row.enabled,
             revision: row.revision,
-            secret: (!row.secret.is_empty()).then_some(KvSecret(row.secret)),
-            enabled_at: row.enabled_at,
+            signing_key: (!row.secret.is_empty()).then_some(KvSigningKey(row.secret)),
+            enabled_at_revision: row.enabled_at,
         })
     }
 }
 
 stored_struct! {
     KvPassword <=> v1::KvPassword { kind, rounds, salt, hash }
-    KvUser <=> v1::KvUserRow { no_password, password, roles, since }
+    KvUser <=> v1::KvUserRow { no_password, password, roles; since: tokens_valid_from_revision }
     KvPermission <=> v1::KvPermission { access, key, range_end }
 }
 
@@ -201,5 +203,5 @@ stored_numbers! {
 }
 
 stored_with! {
-    KvSecret => Bytes, "a secret", |secret| secret.0.clone(), |stored| Some(KvSecret(stored));
+    KvSigningKey => Bytes, "a signing key", |key| key.0.clone(), |stored| Some(KvSigningKey(stored));
 }

@@ -5,7 +5,7 @@ use quorate_state::RowWrite;
 
 use super::*;
 use crate::auth::AuthWrite;
-use crate::auth::row::{AuthSettings, KvPermission, KvSecret};
+use crate::auth::row::{AuthSettings, KvPermission, KvSigningKey};
 use crate::txn::{KvCompare, KvDelete, KvOperand, KvRange, KvRelation};
 
 fn bytes(text: &str) -> Bytes {
@@ -21,19 +21,19 @@ fn state() -> KvStore {
         key: bytes(key),
         range_end: bytes(range_end),
     };
-    let user_with = |roles: &[&str], since| {
+    let user_with = |roles: &[&str], tokens_valid_from_revision| {
         let roles = roles.iter().map(|role| (*role).to_owned()).collect();
         Some(KvUser {
             roles,
-            since,
+            tokens_valid_from_revision,
             ..KvUser::default()
         })
     };
     let settings = AuthSettings {
         is_on: true,
         revision: 8,
-        secret: Some(KvSecret(bytes("s"))),
-        enabled_at: 5,
+        signing_key: Some(KvSigningKey(bytes("s"))),
+        enabled_at_revision: 5,
     };
     let reads = vec![
         permission(KvAccess::Read, "k", ""),
@@ -196,7 +196,7 @@ fn transactions_need_permission_for_every_operation() {
             let want = if want {
                 Ok(())
             } else {
-                Err(KvAuthRule::PermissionDenied)
+                Err(KvAuthError::PermissionDenied)
             };
             assert_eq!(allowed, want, "{name}: {user}");
         }
@@ -205,7 +205,7 @@ fn transactions_need_permission_for_every_operation() {
             Ok(()),
             "{name}: root"
         );
-        assert_eq!(state.permits(None, &need), Err(KvAuthRule::UserEmpty), "{name}");
+        assert_eq!(state.permits(None, &need), Err(KvAuthError::UserEmpty), "{name}");
         assert_eq!(
             KvStore::default().permits(None, &need),
             Ok(()),
@@ -270,7 +270,7 @@ fn outdated_credentials_are_rejected() {
         let want = if want {
             Ok(())
         } else {
-            Err(KvAuthRule::OldRevision)
+            Err(KvAuthError::OldRevision)
         };
         assert_eq!(
             state.permits(Some(&caller), &KvRequirement::Authenticated),

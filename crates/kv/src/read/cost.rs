@@ -34,33 +34,33 @@ impl KvCost {
 
 impl KvStore {
     /// Subtracts the number of keys that `range` visits from `keys_left`. Returns `None` if it visits more.
-    pub fn visit_range(&self, range: &KvRange, keys_left: usize) -> Option<usize> {
+    pub fn keys_left_after_range(&self, range: &KvRange, keys_left: usize) -> Option<usize> {
         let is_past = range.revision != 0 && range.revision < self.revision().0;
         if is_past && !range.range_end.is_empty() {
             // Count versions as an upper bound: a historical read also visits deleted and later-created keys.
             let covered = bounds(&range.key, &range.range_end).into_iter();
             let old = covered.flat_map(|covered| self.old_versions.between(covered));
             let keys_left = keys_left.checked_sub(old.take(keys_left.saturating_add(1)).count())?;
-            return self.visit(&range.key, &range.range_end, keys_left);
+            return self.keys_left_after_scan(&range.key, &range.range_end, keys_left);
         }
-        self.visit(&range.key, &range.range_end, keys_left)
+        self.keys_left_after_scan(&range.key, &range.range_end, keys_left)
     }
 
-    /// Like [`Self::visit_range`], for the compares and the ranges of both branches.
-    pub fn visit_txn(&self, txn: &KvTxn, keys_left: usize) -> Option<usize> {
+    /// Like [`Self::keys_left_after_range`], for the compares and the ranges of both branches.
+    pub fn keys_left_after_txn(&self, txn: &KvTxn, keys_left: usize) -> Option<usize> {
         let mut compares = txn.compares.iter();
         let left = compares.try_fold(keys_left, |left, compare| {
-            self.visit(&compare.key, &compare.range_end, left)
+            self.keys_left_after_scan(&compare.key, &compare.range_end, left)
         })?;
         let mut ops = txn.success.iter().chain(&txn.failure);
         ops.try_fold(left, |left, op| match op {
-            KvOp::Range(range) => self.visit_range(range, left),
-            KvOp::Txn(nested) => self.visit_txn(nested, left),
+            KvOp::Range(range) => self.keys_left_after_range(range, left),
+            KvOp::Txn(nested) => self.keys_left_after_txn(nested, left),
             KvOp::Put(_) | KvOp::Delete(_) => Some(left),
         })
     }
 
-    fn visit(&self, key: &[u8], range_end: &[u8], keys_left: usize) -> Option<usize> {
+    fn keys_left_after_scan(&self, key: &[u8], range_end: &[u8], keys_left: usize) -> Option<usize> {
         keys_left.checked_sub(match range_end {
             [] => 1,
             _ => self

@@ -100,7 +100,10 @@ impl KvHash {
 
 /// The digest of all keys at a revision. `sum` is the wrapping sum of their row digests.
 fn keys_digest(revision: Revision, sum: u128) -> u128 {
-    DigestInput::new(b'k', 24).number(revision.0).wide(sum).digest()
+    DigestInput::new(b'k', 24)
+        .number(revision.0)
+        .number_u128(sum)
+        .digest()
 }
 
 #[cfg(test)]

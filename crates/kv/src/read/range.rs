@@ -15,7 +15,7 @@ use quorate_types::Revision;
 
 use crate::rejection::KvRejection;
 use crate::store::{KvStore, bounds};
-use crate::txn::{KeyRow, KvOrder, KvRange, KvRangeResult, KvTarget};
+use crate::txn::{KeyRow, KvRange, KvRangeResult, KvSortOrder, KvSortTarget};
 
 /// The keys that a transaction has written so far. `None` marks a deletion.
 pub(crate) type Overlay<'a> = BTreeMap<&'a SharedKey, Option<&'a Arc<Row>>>;
@@ -78,10 +78,10 @@ pub(crate) fn fetched_max(range: &KvRange) -> usize {
         || range.max_mod_revision != 0
         || range.min_create_revision != 0
         || range.max_create_revision != 0;
-    let is_in_key_order = range.target == KvTarget::Key && range.order != KvOrder::Descend;
+    let is_in_key_order = range.target == KvSortTarget::Key && range.order != KvSortOrder::Descend;
     // etcd fetches one row more than the limit unless the request has a sort order or revision filters. So a
     // sort target without an order sorts only the first rows by key.
-    if is_in_key_order || (range.order == KvOrder::None && !has_filters) {
+    if is_in_key_order || (range.order == KvSortOrder::None && !has_filters) {
         limit(range).saturating_add(1)
     } else {
         usize::MAX
@@ -104,8 +104,8 @@ fn build_result<'a>(
             row: Arc::clone(row),
         });
     }
-    if range.order == KvOrder::Descend || range.target != KvTarget::Key {
-        let descending = range.order == KvOrder::Descend;
+    if range.order == KvSortOrder::Descend || range.target != KvSortTarget::Key {
+        let descending = range.order == KvSortOrder::Descend;
         result.rows.sort_by(|left, right| {
             let order = compare(range.target, left, right);
             if descending { order.reverse() } else { order }
@@ -137,14 +137,14 @@ pub(crate) fn matches_filters(range: &KvRange, row: &Row) -> bool {
         )
 }
 
-fn compare(target: KvTarget, left: &KeyRow, right: &KeyRow) -> Ordering {
+fn compare(target: KvSortTarget, left: &KeyRow, right: &KeyRow) -> Ordering {
     let by = |number: fn(&Row) -> u64| number(&left.row).cmp(&number(&right.row));
     match target {
-        KvTarget::Key => left.key.cmp(&right.key),
-        KvTarget::Version => by(|row| row.version),
-        KvTarget::Create => by(|row| row.create_revision.0),
-        KvTarget::Mod => by(|row| row.mod_revision.0),
-        KvTarget::Value => left.row.value.cmp(&right.row.value),
+        KvSortTarget::Key => left.key.cmp(&right.key),
+        KvSortTarget::Version => by(|row| row.version),
+        KvSortTarget::Create => by(|row| row.create_revision.0),
+        KvSortTarget::Mod => by(|row| row.mod_revision.0),
+        KvSortTarget::Value => left.row.value.cmp(&right.row.value),
     }
 }
 
@@ -198,20 +198,36 @@ mod tests {
                 },
                 " of 3",
             ),
-            ("descending", by(KvOrder::Descend, KvTarget::Key), "c b a of 3"),
-            ("by creation", by(KvOrder::None, KvTarget::Create), "a b c of 3"),
             (
-                "by mod revision",
-                by(KvOrder::Ascend, KvTarget::Mod),
+                "descending",
+                by(KvSortOrder::Descend, KvSortTarget::Key),
                 "c b a of 3",
             ),
-            ("by value", by(KvOrder::Ascend, KvTarget::Value), "a c b of 3"),
-            ("by version", by(KvOrder::Ascend, KvTarget::Version), "c a b of 3"),
+            (
+                "by creation",
+                by(KvSortOrder::None, KvSortTarget::Create),
+                "a b c of 3",
+            ),
+            (
+                "by mod revision",
+                by(KvSortOrder::Ascend, KvSortTarget::Mod),
+                "c b a of 3",
+            ),
+            (
+                "by value",
+                by(KvSortOrder::Ascend, KvSortTarget::Value),
+                "a c b of 3",
+            ),
+            (
+                "by version",
+                by(KvSortOrder::Ascend, KvSortTarget::Version),
+                "c a b of 3",
+            ),
             (
                 "the most recently modified key",
                 KvRange {
                     limit: 1,
-                    ..by(KvOrder::Descend, KvTarget::Mod)
+                    ..by(KvSortOrder::Descend, KvSortTarget::Mod)
                 },
                 "a of 3, more",
             ),
@@ -252,7 +268,7 @@ mod tests {
                 "a sort target without an order sorts only the first limit + 1 keys",
                 KvRange {
                     limit: 1,
-                    ..by(KvOrder::None, KvTarget::Mod)
+                    ..by(KvSortOrder::None, KvSortTarget::Mod)
                 },
                 "b of 3, more",
             ),

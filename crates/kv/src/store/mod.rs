@@ -13,7 +13,7 @@
 pub(crate) mod compaction;
 pub(crate) mod lease;
 mod memory;
-pub(crate) mod tail;
+pub(crate) mod recently_compacted;
 #[cfg(test)]
 mod tests;
 pub(crate) mod versions;
@@ -30,11 +30,11 @@ use crate::auth::{AuthWrite, KvAuth};
 use crate::rejection::KvRejection;
 use compaction::Compaction;
 use lease::{KvLease, KvLeases, Leases};
-use tail::Tail;
+use recently_compacted::RecentlyCompacted;
 use versions::OldVersions;
 
 /// The revision of an empty store.
-const INITIAL: Revision = Revision(1);
+const INITIAL_REVISION: Revision = Revision(1);
 
 /// The state behind the etcd API. Cloning is O(1).
 #[derive(Debug, Clone)]
@@ -48,19 +48,19 @@ pub struct KvStore {
     /// Copied only when it changes, so that users and roles add no cost to writing a key.
     auth: Arc<KvAuth>,
     /// The most recently compacted change sets.
-    tail: Tail,
+    recently_compacted: RecentlyCompacted,
     compaction: Compaction,
 }
 
 impl Default for KvStore {
     fn default() -> Self {
         Self {
-            rows: Keyspace::new(KeyspaceTag::Kv, INITIAL, INITIAL),
+            rows: Keyspace::new(KeyspaceTag::Kv, INITIAL_REVISION, INITIAL_REVISION),
             old_versions: OldVersions::default(),
             changes: Vec::new(),
             leases: Leases::new(),
             auth: Arc::new(KvAuth::new()),
-            tail: Tail::default(),
+            recently_compacted: RecentlyCompacted::default(),
             compaction: Compaction::default(),
         }
     }
@@ -89,7 +89,7 @@ impl KvStore {
             rows: Keyspace::from_parts(KeyspaceTag::Kv, revision, rows, history),
             old_versions,
             changes: Vec::new(),
-            tail: Tail::default(),
+            recently_compacted: RecentlyCompacted::default(),
             compaction,
         })
     }
@@ -122,10 +122,12 @@ impl KvStore {
     /// The first revision whose changes are still available.
     pub fn history_floor(&self) -> Revision {
         let floor = self.rows.history().floor();
-        self.tail.first().map_or(floor, |first| first.min(floor))
+        self.recently_compacted
+            .first()
+            .map_or(floor, |first| first.min(floor))
     }
 
-    /// The changes from revision `from` on, including recently compacted changes that `tail` still has.
+    /// The changes from revision `from` on, including those in `recently_compacted`.
     pub fn history(
         &self,
         from: Revision,
@@ -135,8 +137,8 @@ impl KvStore {
             return Err(Compacted { floor });
         }
         let history = self.rows.history();
-        let kept = history.since(from.max(history.floor()))?;
-        Ok(self.tail.since(from).chain(kept))
+        let kept = history.iter_from(from.max(history.floor()))?;
+        Ok(self.recently_compacted.iter_from(from).chain(kept))
     }
 
     /// Checks that `revision` is neither compacted nor in the future; 0 means the current revision.
@@ -214,7 +216,7 @@ impl KvStore {
     /// Commits the transaction in progress. Returns `None` if it changed nothing.
     pub(crate) fn commit(&mut self) -> Option<Arc<ChangeSet>> {
         let changes = std::mem::take(&mut self.changes);
-        let set = self.rows.close(changes)?;
+        let set = self.rows.finish_revision(changes)?;
         self.compaction.record(&set);
         Some(set)
     }
@@ -304,7 +306,8 @@ impl KvStore {
         }
         let (history, floor) = (self.rows.history(), Revision(revision).next());
         let dropped = self.compaction.advance(history, Revision(revision));
-        self.tail.extend(history.between(history.floor(), floor));
+        self.recently_compacted
+            .extend(history.between(history.floor(), floor));
         self.rows
             .raise_floor(floor, dropped.changes, dropped.history_bytes);
         Ok(())
@@ -312,13 +315,13 @@ impl KvStore {
 
     /// The changes of the compacted revision itself, if they are known.
     pub fn compacted_set(&self) -> Option<Arc<ChangeSet>> {
-        self.tail.since(self.compacted()).next()
+        self.recently_compacted.iter_from(self.compacted()).next()
     }
 
     /// Sets the changes of the compacted revision, in a store that was just restored.
     pub fn restore_compacted_set(&mut self, changes: Vec<Change>) {
         let (revision, changes) = (self.compacted(), changes.into());
-        self.tail
+        self.recently_compacted
             .extend([Arc::new(ChangeSet { revision, changes })].iter());
     }
 

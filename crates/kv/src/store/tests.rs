@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::read::cost::KvCost;
-use crate::txn::{KvOrder, KvRange};
+use crate::txn::{KvRange, KvSortOrder};
 
 fn put(store: &mut KvStore, key: &'static str, value: &'static str) {
     let written = RowWrite {
@@ -293,7 +293,7 @@ fn the_cost_of_a_range_is_known_before_it_is_read() {
         (
             KvRange {
                 limit: 1,
-                order: KvOrder::Descend,
+                order: KvSortOrder::Descend,
                 ..all()
             },
             (2, 2),
@@ -303,12 +303,18 @@ fn the_cost_of_a_range_is_known_before_it_is_read() {
         assert_eq!(store.range_cost(&range), KvCost { rows, bytes }, "{range:?}");
     }
     assert_eq!(
-        (store.visit_range(&all(), 3), store.visit_range(&all(), 1)),
+        (
+            store.keys_left_after_range(&all(), 3),
+            store.keys_left_after_range(&all(), 1)
+        ),
         (Some(1), None)
     );
     let past = KvRange { revision: 5, ..all() };
     assert_eq!(
-        (store.visit_range(&past, 5), store.visit_range(&past, 4)),
+        (
+            store.keys_left_after_range(&past, 5),
+            store.keys_left_after_range(&past, 4)
+        ),
         (Some(0), None)
     );
 }

@@ -1,8 +1,8 @@
 //! The index of the old versions of etcd keys: the rows that a later put or delete has replaced.
 //!
 //! A row is visible from its `mod_revision` up to, and not including, the revision that replaced it. So at
-//! most one row of a key, current or old, is visible at any revision, and a deletion needs no entry. Compacted
-//! versions stay until they are [freed](super::compaction), but are visible at no readable revision.
+//! most one row of a key, current or old, is visible at any revision, and a deletion needs no entry.
+//! Compacted versions stay until they are [freed](super::compaction), but no read sees them.
 
 use std::ops::Bound;
 use std::sync::Arc;

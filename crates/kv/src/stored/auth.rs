@@ -9,8 +9,8 @@ use crate::command::KvAuthChange;
 
 stored_enum! {
     KvAuthChange <=> StoredChange {
-        Enable { secret } <=> Enable(v1::EnableKvAuth { secret });
-        InitSecret { secret } <=> InitSecret(secret);
+        Enable { signing_key } <=> Enable(v1::EnableKvAuth { secret: signing_key });
+        InitSigningKey { signing_key } <=> InitSecret(signing_key);
         Disable <=> Disable(v1::DisableKvAuth {});
         AddUser { name, no_password, password } <=> AddUser(v1::AddKvUser { name, no_password, password });
         DeleteUser { name } <=> DeleteUser(name);

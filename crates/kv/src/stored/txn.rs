@@ -13,8 +13,8 @@ use quorate_state::{Row, stored_enum, stored_numbers, stored_struct, stored_with
 use quorate_types::Revision;
 
 use crate::txn::{
-    KV_NESTING_MAX, KeyRow, KvCompare, KvDelete, KvOp, KvOperand, KvOrder, KvPut, KvRange, KvRangeResult,
-    KvRelation, KvResult, KvResultKind, KvTarget, KvTxn, KvTxnReply, KvTxnResult,
+    KV_NESTING_MAX, KeyRow, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRange, KvRangeResult, KvRelation,
+    KvResult, KvResultKind, KvSortOrder, KvSortTarget, KvTxn, KvTxnReply, KvTxnResult,
 };
 
 stored_struct! {
@@ -47,8 +47,8 @@ stored_enum! {
 }
 
 stored_numbers! {
-    KvOrder { None, Ascend, Descend }
-    KvTarget { Key, Version, Create, Mod, Value }
+    KvSortOrder { None, Ascend, Descend }
+    KvSortTarget { Key, Version, Create, Mod, Value }
     KvRelation { Equal, Greater, Less, NotEqual }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_kv::{
-    KvAlarm, KvAuth, KvAuthRule, KvCaller, KvCommand, KvCost, KvHash, KvLease, KvLeases, KvRange,
+    KvAlarm, KvAuth, KvAuthError, KvCaller, KvCommand, KvCost, KvHash, KvLease, KvLeases, KvRange,
     KvRangeResult, KvReply, KvRequirement, KvTxn, KvTxnReply, PendingMember,
 };
 use quorate_state::{ChangeSet, Compacted, SharedKey};
@@ -28,12 +28,12 @@ impl StateImage {
 
     /// Whether a range is certain to visit at most `keys_max` keys. The check itself stops at that limit.
     pub fn kv_range_is_short(&self, range: &KvRange, keys_max: usize) -> bool {
-        self.state.kv.visit_range(range, keys_max).is_some()
+        self.state.kv.keys_left_after_range(range, keys_max).is_some()
     }
 
     /// Like [`Self::kv_range_is_short`], for a read-only transaction.
     pub fn kv_txn_is_short(&self, txn: &KvTxn, keys_max: usize) -> bool {
-        self.state.kv.visit_txn(txn, keys_max).is_some()
+        self.state.kv.keys_left_after_txn(txn, keys_max).is_some()
     }
 
     /// The size of the result of [`Self::kv_range`]. Scans the range, and allocates nothing for its rows.
@@ -120,7 +120,7 @@ impl StateImage {
         &self,
         caller: Option<&KvCaller>,
         requirement: &KvRequirement<'_>,
-    ) -> Result<(), KvAuthRule> {
+    ) -> Result<(), KvAuthError> {
         self.state.kv.permits(caller, requirement)
     }
 

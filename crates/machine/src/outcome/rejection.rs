@@ -81,7 +81,7 @@ rejections! {
         LeaseExists { lease: number } = KvLeaseExists
         LeaseLimit {} = KvLeaseLimit
         Alarm { kind: rule } = KvAlarm
-        Auth { rule: rule } = KvAuth
+        Auth { error: rule } = KvAuth
     }
     [Coordinator] CoordinatorRejection {
         InvalidSchema { field: name, rule: rule }

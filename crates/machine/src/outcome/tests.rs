@@ -9,7 +9,7 @@ use quorate_coordinator::{
 };
 use quorate_format::v1::RefusalCode as Code;
 use quorate_kv::{
-    KeyRow, KvAlarmKind, KvAuthRule, KvRangeResult, KvRejection, KvResult, KvResultKind, KvTxnReply,
+    KeyRow, KvAlarmKind, KvAuthError, KvRangeResult, KvRejection, KvResult, KvResultKind, KvTxnReply,
     KvTxnResult,
 };
 use quorate_state::{InvalidParameter, ParameterRule, Row, ValueRule};
@@ -200,9 +200,9 @@ fn rejections() -> Vec<Rejection> {
             why,
         }
     }));
-    all.extend(reject_each(KvAuthRule::ALL, |rule| rule));
+    all.extend(reject_each(KvAuthError::ALL, |rule| rule));
     all.extend(reject_each(ValueRule::ALL, |rule| {
-        InvalidParameter::breaks("p", rule)
+        InvalidParameter::invalid_value("p", rule)
     }));
     all.extend(reject_each(AliasConflict::ALL, |why| {
         CoordinatorRejection::CollectionAliasConflict {

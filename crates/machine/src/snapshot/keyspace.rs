@@ -1,7 +1,7 @@
 //! Collects the rows and changes of one keyspace while a snapshot is read.
 //!
-//! A snapshot repeats keys and rows that the state holds once. They are shared again here, as the memory quota
-//! assumes.
+//! A snapshot repeats keys and rows that the state holds once. They are shared again here, as the memory
+//! quota assumes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ impl<S: RowStorage> PartialKeyspace<S> {
     pub(super) fn add_rows(&mut self, rows: Vec<v1::StoredRow>) -> Result<(), &'static str> {
         for stored in rows {
             let row = stored.row.ok_or("a key without a row")?;
-            if !self.rows.ends_before(&stored.key) {
+            if !self.rows.all_keys_are_below(&stored.key) {
                 return Err("a key that is out of order");
             }
             self.rows.insert_new(&stored.key, row_from_stored(row));
@@ -139,6 +139,7 @@ fn share(stored: v1::Row, known: Option<&SharedEntry>) -> Arc<Row> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
     use proptest::prelude::*;
     use quorate_state::{Keyspace, KeyspaceTag, SharedRows};
 
@@ -149,14 +150,14 @@ mod tests {
         /// With so few keys and values, a transaction often writes the same row twice.
         #[test]
         fn history_is_restored_and_shares_the_current_rows(
-            txns in prop::collection::vec(prop::collection::vec((0..3_u8, prop::option::of(0..2_u8)), 1..7), 1..9),
+            txns in vec(vec((0..3_u8, prop::option::of(0..2_u8)), 1..7), 1..9),
             floor in 2..6_u64,
             omits_previous_rows: bool,
         ) {
             let mut space = Keyspace::<SharedRows>::new(KeyspaceTag::Kv, Revision(1), Revision(1));
             for writes in txns {
-                let writes = writes.into_iter();
-                space.commit(writes.map(|(key, value)| (vec![key].into(), value.map(|value| vec![value].into()))).collect());
+                let bytes = |byte| vec![byte].into();
+                space.commit(writes.into_iter().map(|(key, value)| (bytes(key), value.map(bytes))).collect());
             }
             let floor = Revision(floor);
             space.discard_history_before(floor);
@@ -178,7 +179,8 @@ mod tests {
                 for change in &set.changes {
                     if let Some((key, row)) = rows.get_key_value(&change.key) {
                         prop_assert_eq!(key.as_ptr(), change.key.as_ptr());
-                        prop_assert!(change.after.iter().all(|after| after != row || Arc::ptr_eq(after, row)));
+                        let after = change.after.as_ref();
+                        prop_assert!(after.is_none_or(|after| after != row || Arc::ptr_eq(after, row)));
                     }
                 }
             }

@@ -7,7 +7,7 @@ use quorate_format::v1;
 use quorate_format::v1::snapshot_record::Record;
 use quorate_kv::KvStore;
 use quorate_state::feature::{self, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
-use quorate_state::{Counters, Inconsistency, Keyspace, KeyspaceTag, Metadata, Packed, SharedRows};
+use quorate_state::{Counters, Inconsistency, Keyspace, KeyspaceTag, Metadata, PackedRows, SharedRows};
 use quorate_types::{ClientId, Index, LogTime, Revision};
 
 use super::keyspace::PartialKeyspace;
@@ -151,7 +151,7 @@ struct Reader {
     header: Option<v1::SnapshotHeader>,
     /// The position of the last record's kind in the required order (see `add`), which must not decrease.
     kind: u8,
-    meta: PartialKeyspace<Packed>,
+    meta: PartialKeyspace<PackedRows>,
     kv: PartialKeyspace<SharedRows>,
     leases: PartialKeyspace<SharedRows>,
     auth: PartialKeyspace<SharedRows>,

@@ -31,7 +31,7 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
         rows.push_back((space.tag, space.rows.peekable()));
         let sets = Changes {
             sets: space.changes,
-            history_start: (state.metadata().counters.feature_level >= feature::ROWS_ONCE)
+            history_start: (state.metadata().counters.feature_level >= feature::DEDUPLICATED_SNAPSHOT_ROWS)
                 .then_some(space.history_floor),
             current: None,
         };

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_kv::{
-    KvAccess, KvAuthChange, KvAuthRule, KvCaller, KvCommand, KvOp, KvPassword, KvPasswordKind, KvPermission,
-    KvPut, KvSecret, KvTxn,
+    KvAccess, KvAuthChange, KvAuthError, KvCaller, KvCommand, KvOp, KvPassword, KvPasswordKind, KvPermission,
+    KvPut, KvSigningKey, KvTxn,
 };
 use quorate_types::Revision;
 use quorate_types::limits::{KV_AUTH_NAME_BYTES_MAX, KV_PERMISSION_BYTES_PER_ROLE_MAX};
@@ -23,9 +23,9 @@ fn password(text: &str) -> Option<KvPassword> {
     })
 }
 
-fn enable_auth(secret: u8) -> KvAuthChange {
-    let secret = KvSecret(Bytes::from(vec![secret; 32]));
-    KvAuthChange::Enable { secret }
+fn enable_auth(signing_key: u8) -> KvAuthChange {
+    let signing_key = KvSigningKey(Bytes::from(vec![signing_key; 32]));
+    KvAuthChange::Enable { signing_key }
 }
 
 fn new_user(name: &str) -> KvAuthChange {
@@ -121,38 +121,38 @@ fn image(node: &TestMachine) -> StateImage {
 #[test]
 fn changes_are_validated_and_increment_the_auth_revision() {
     use KvAccess::{Read, ReadWrite};
-    let steps: Vec<(KvAuthChange, Result<u64, KvAuthRule>)> = vec![
-        (enable_auth(1), Err(KvAuthRule::RootUserNotFound)),
-        (new_user(""), Err(KvAuthRule::UserEmpty)),
+    let steps: Vec<(KvAuthChange, Result<u64, KvAuthError>)> = vec![
+        (enable_auth(1), Err(KvAuthError::RootUserNotFound)),
+        (new_user(""), Err(KvAuthError::UserEmpty)),
         (new_user("root"), Ok(2)),
-        (new_user("root"), Err(KvAuthRule::UserExists)),
-        (enable_auth(1), Err(KvAuthRule::RootRoleNotGranted)),
-        (add_to_role("root", "unknown"), Err(KvAuthRule::RoleNotFound)),
-        (add_to_role("unknown", "root"), Err(KvAuthRule::UserNotFound)),
+        (new_user("root"), Err(KvAuthError::UserExists)),
+        (enable_auth(1), Err(KvAuthError::RootRoleNotGranted)),
+        (add_to_role("root", "unknown"), Err(KvAuthError::RoleNotFound)),
+        (add_to_role("unknown", "root"), Err(KvAuthError::UserNotFound)),
         (add_to_role("root", "root"), Ok(3)),
         (add_to_role("root", "root"), Ok(3)),
-        (new_role(""), Err(KvAuthRule::RoleEmpty)),
+        (new_role(""), Err(KvAuthError::RoleEmpty)),
         (new_role("r"), Ok(4)),
-        (new_role("r"), Err(KvAuthRule::RoleExists)),
-        (remove_role("unknown"), Err(KvAuthRule::RoleNotFound)),
+        (new_role("r"), Err(KvAuthError::RoleExists)),
+        (remove_role("unknown"), Err(KvAuthError::RoleNotFound)),
         (allow("r", Read, "b", "d"), Ok(5)),
         (allow("r", Read, "b", "c"), Ok(6)),
         (allow("r", Read, "a", ""), Ok(7)),
         (allow("r", ReadWrite, "b", "c"), Ok(8)),
-        (allow("unknown", Read, "a", ""), Err(KvAuthRule::RoleNotFound)),
-        (allow("r", Read, "", ""), Err(KvAuthRule::InvalidManagement)),
-        (allow("r", Read, "b", "a"), Err(KvAuthRule::InvalidManagement)),
+        (allow("unknown", Read, "a", ""), Err(KvAuthError::RoleNotFound)),
+        (allow("r", Read, "", ""), Err(KvAuthError::InvalidManagement)),
+        (allow("r", Read, "b", "a"), Err(KvAuthError::InvalidManagement)),
         (allow("r", Read, "b", "\0"), Ok(9)),
         (disallow("r", "b", "\0"), Ok(10)),
-        (disallow("r", "b", "\0"), Err(KvAuthRule::PermissionNotGranted)),
-        (disallow("unknown", "b", ""), Err(KvAuthRule::RoleNotFound)),
+        (disallow("r", "b", "\0"), Err(KvAuthError::PermissionNotGranted)),
+        (disallow("unknown", "b", ""), Err(KvAuthError::RoleNotFound)),
         (new_user("ann"), Ok(11)),
         (add_to_role("ann", "r"), Ok(12)),
-        (remove_from_role("ann", "root"), Err(KvAuthRule::RoleNotGranted)),
-        (remove_from_role("unknown", "r"), Err(KvAuthRule::UserNotFound)),
-        (change_password("unknown", "x"), Err(KvAuthRule::UserNotFound)),
+        (remove_from_role("ann", "root"), Err(KvAuthError::RoleNotGranted)),
+        (remove_from_role("unknown", "r"), Err(KvAuthError::UserNotFound)),
+        (change_password("unknown", "x"), Err(KvAuthError::UserNotFound)),
         (change_password("ann", "x"), Ok(13)),
-        (remove_user("unknown"), Err(KvAuthRule::UserNotFound)),
+        (remove_user("unknown"), Err(KvAuthError::UserNotFound)),
         (KvAuthChange::Disable, Ok(13)),
     ];
     let mut node = new_machine();
@@ -185,7 +185,10 @@ fn changes_are_validated_and_increment_the_auth_revision() {
     );
     // `since` is the auth revision of the last password change.
     let entry = image.kv_auth().user("ann").expect("ann was added");
-    assert_eq!((&entry.roles[..], entry.since), (&["r".to_owned()][..], 13));
+    assert_eq!(
+        (&entry.roles[..], entry.tokens_valid_from_revision),
+        (&["r".to_owned()][..], 13)
+    );
     assert_eq!(entry.password, password("x"));
     let without_permission = KvAuthChange::GrantPermission {
         role: "unknown".to_owned(),
@@ -193,7 +196,7 @@ fn changes_are_validated_and_increment_the_auth_revision() {
     };
     assert_eq!(
         apply_change(&mut node, without_permission).0,
-        Err(KvAuthRule::PermissionNotGiven.into())
+        Err(KvAuthError::PermissionNotGiven.into())
     );
 }
 
@@ -218,34 +221,34 @@ fn machine_with_auth() -> TestMachine {
 
 #[test]
 fn commands_need_permission_while_auth_is_enabled() {
-    let denied = |rule: KvAuthRule| Err(rule.into());
+    let denied = |rule: KvAuthError| Err(rule.into());
     let mut node = machine_with_auth();
-    assert_eq!(node.apply(&put("k")), denied(KvAuthRule::UserEmpty));
+    assert_eq!(node.apply(&put("k")), denied(KvAuthError::UserEmpty));
     assert_eq!(
         node.apply(&as_user("ann", 6, put("k"))),
-        denied(KvAuthRule::OldRevision)
+        denied(KvAuthError::OldRevision)
     );
     assert_eq!(
         node.apply(&as_user("unknown", 7, put("k"))),
-        denied(KvAuthRule::OldRevision)
+        denied(KvAuthError::OldRevision)
     );
     assert!(node.apply(&as_user("ann", 7, put("k"))).is_ok());
     assert_eq!(
         node.apply(&as_user("ann", 7, put("l"))),
-        denied(KvAuthRule::PermissionDenied)
+        denied(KvAuthError::PermissionDenied)
     );
     assert!(node.apply(&as_user("root", 7, put("l"))).is_ok());
     let grant = Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 });
-    assert_eq!(node.apply(&grant), denied(KvAuthRule::UserEmpty));
+    assert_eq!(node.apply(&grant), denied(KvAuthError::UserEmpty));
     assert!(node.apply(&as_user("ann", 7, grant)).is_ok());
     let revoke = Command::Kv(KvCommand::RevokeLease { lease: 1 });
-    assert_eq!(node.apply(&revoke), denied(KvAuthRule::UserEmpty));
+    assert_eq!(node.apply(&revoke), denied(KvAuthError::UserEmpty));
     assert!(node.apply(&as_user("ann", 7, revoke)).is_ok());
     let add = Command::from(new_user("bob"));
-    assert_eq!(node.apply(&add), denied(KvAuthRule::UserEmpty));
+    assert_eq!(node.apply(&add), denied(KvAuthError::UserEmpty));
     assert_eq!(
         node.apply(&as_user("ann", 7, add.clone())),
-        denied(KvAuthRule::PermissionDenied)
+        denied(KvAuthError::PermissionDenied)
     );
     assert!(node.apply(&as_user("root", 7, add)).is_ok());
     assert!(node.apply(&create("books")).is_ok());
@@ -295,7 +298,7 @@ fn root_is_protected_while_auth_is_enabled() {
         let case = format!("{change:?}");
         assert_eq!(
             node.apply(&root(change)),
-            Err(KvAuthRule::InvalidManagement.into()),
+            Err(KvAuthError::InvalidManagement.into()),
             "{case}"
         );
     }
@@ -303,15 +306,15 @@ fn root_is_protected_while_auth_is_enabled() {
         node.apply(&root(enable_auth(2))).is_ok(),
         "enabling again is a no-op"
     );
-    let secret = |node: &TestMachine| image(node).kv_auth().secret().cloned();
-    assert_eq!(secret(&node), Some(KvSecret(Bytes::from(vec![1; 32]))));
+    let signing_key = |node: &TestMachine| image(node).kv_auth().signing_key().cloned();
+    assert_eq!(signing_key(&node), Some(KvSigningKey(Bytes::from(vec![1; 32]))));
     assert!(node.apply(&root(KvAuthChange::Disable)).is_ok());
     assert!(node.apply(&put("k")).is_ok(), "permissions are no longer checked");
     assert_eq!(apply_change(&mut node, enable_auth(3)).1, 8);
-    assert_eq!(secret(&node), Some(KvSecret(Bytes::from(vec![3; 32]))));
+    assert_eq!(signing_key(&node), Some(KvSigningKey(Bytes::from(vec![3; 32]))));
     assert_eq!(
         node.apply(&as_user("root", 7, put("k"))),
-        Err(KvAuthRule::OldRevision.into()),
+        Err(KvAuthError::OldRevision.into()),
         "an earlier login is out of date"
     );
     assert!(node.apply(&as_user("root", 8, put("k"))).is_ok());
@@ -319,12 +322,12 @@ fn root_is_protected_while_auth_is_enabled() {
 
 #[test]
 fn permissions_are_checked_when_a_command_is_applied() {
-    let revocations: [(KvAuthChange, KvAuthRule); 5] = [
-        (remove_user("ann"), KvAuthRule::OldRevision),
-        (change_password("ann", "new"), KvAuthRule::OldRevision),
-        (remove_from_role("ann", "writes"), KvAuthRule::PermissionDenied),
-        (disallow("writes", "k", ""), KvAuthRule::PermissionDenied),
-        (remove_role("writes"), KvAuthRule::PermissionDenied),
+    let revocations: [(KvAuthChange, KvAuthError); 5] = [
+        (remove_user("ann"), KvAuthError::OldRevision),
+        (change_password("ann", "new"), KvAuthError::OldRevision),
+        (remove_from_role("ann", "writes"), KvAuthError::PermissionDenied),
+        (disallow("writes", "k", ""), KvAuthError::PermissionDenied),
+        (remove_role("writes"), KvAuthError::PermissionDenied),
     ];
     for (change, rule) in revocations {
         let case = format!("{change:?}");
@@ -358,11 +361,11 @@ fn names_and_permissions_have_size_limits_and_a_passwordless_user_stays_so() {
     let long = "n".repeat(KV_AUTH_NAME_BYTES_MAX + 1);
     assert_eq!(
         apply_change(&mut node, new_user(&long)).0,
-        Err(KvAuthRule::Limit.into())
+        Err(KvAuthError::Limit.into())
     );
     assert_eq!(
         apply_change(&mut node, new_role(&long)).0,
-        Err(KvAuthRule::Limit.into())
+        Err(KvAuthError::Limit.into())
     );
     assert!(apply_change(&mut node, new_user(&long[1..])).0.is_ok());
     assert!(apply_change(&mut node, new_role("r")).0.is_ok());
@@ -373,7 +376,10 @@ fn names_and_permissions_have_size_limits_and_a_passwordless_user_stays_so() {
             .is_ok()
     );
     let one_more = allow("r", KvAccess::Read, "k", "");
-    assert_eq!(apply_change(&mut node, one_more).0, Err(KvAuthRule::Limit.into()));
+    assert_eq!(
+        apply_change(&mut node, one_more).0,
+        Err(KvAuthError::Limit.into())
+    );
     let no_password = KvAuthChange::AddUser {
         name: "p".to_owned(),
         no_password: true,

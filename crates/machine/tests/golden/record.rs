@@ -11,7 +11,7 @@ use quorate_coordinator::{
     CreateCollection, DataType, DefaultValue, ExpireRoleCandidate, Field, RoleHeartbeat, Schema, TransferRole,
 };
 use quorate_kv::{
-    KvAlarm, KvAlarmKind, KvAuthChange, KvCommand, KvOp, KvPassword, KvPut, KvRange, KvSecret, KvTxn,
+    KvAlarm, KvAlarmKind, KvAuthChange, KvCommand, KvOp, KvPassword, KvPut, KvRange, KvSigningKey, KvTxn,
     NewMember,
 };
 use quorate_machine::{Command, Machine, RequestId};
@@ -121,7 +121,7 @@ fn results_around_the_size_limit() -> Vec<LogStep> {
     commands.map(step).into()
 }
 
-/// Writes under each alarm, changes to pending members, a bcrypt hash and the initial secret for auth tokens.
+/// Writes under each alarm, changes to pending members, a bcrypt hash and the first key that signs tokens.
 fn etcd_operations() -> Vec<LogStep> {
     let alarm = |kind, active| {
         Command::Kv(KvCommand::SetAlarm {
@@ -160,8 +160,8 @@ fn etcd_operations() -> Vec<LogStep> {
             no_password: false,
             password: Some(KvPassword::bcrypt(format!("$2a$10${}", "a".repeat(53)).as_bytes()).unwrap()),
         }),
-        Command::from(KvAuthChange::InitSecret {
-            secret: KvSecret(vec![9; 32].into()),
+        Command::from(KvAuthChange::InitSigningKey {
+            signing_key: KvSigningKey(vec![9; 32].into()),
         }),
     ];
     let step = |(command, sequence)| LogStep {

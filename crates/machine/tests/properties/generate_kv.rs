@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_kv::{
     KvAccess, KvAuthChange, KvCaller, KvCommand, KvCompare, KvDelete, KvGrant, KvOp, KvOperand, KvPassword,
-    KvPasswordKind, KvPermission, KvPut, KvRange, KvRelation, KvSecret, KvTxn,
+    KvPasswordKind, KvPermission, KvPut, KvRange, KvRelation, KvSigningKey, KvTxn,
 };
 use quorate_machine::Command;
 use quorate_types::Revision;
@@ -37,9 +37,9 @@ fn permission() -> impl Strategy<Value = KvPermission> {
 }
 
 fn kv_auth_change() -> impl Strategy<Value = KvAuthChange> {
-    let secret = (31usize..33).prop_map(|bytes| KvSecret(Bytes::from(vec![7; bytes])));
+    let signing_key = (31usize..33).prop_map(|bytes| KvSigningKey(Bytes::from(vec![7; bytes])));
     prop_oneof![
-        3 => secret.prop_map(|secret| KvAuthChange::Enable { secret }),
+        3 => signing_key.prop_map(|signing_key| KvAuthChange::Enable { signing_key }),
         1 => Just(KvAuthChange::Disable),
         5 => (user(), prop::bool::weighted(0.2), password()).prop_map(|(name, no_password, password)| {
             KvAuthChange::AddUser { name, no_password, password }

@@ -230,7 +230,7 @@ impl Replica {
         !replaces_voter
             && !pending
                 .iter()
-                .any(|pending| pending.new.promote && pending.started_as(own))
+                .any(|pending| pending.expected.promote && pending.started_as(own))
     }
 
     fn check_readiness(&self, must_vote: bool) -> Readiness {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::packed::Packed;
+use super::packed::PackedRows;
 use super::row::Row;
 use super::storage::RowStorage;
 
@@ -13,7 +13,7 @@ use super::storage::RowStorage;
 const BATCH_ROWS: usize = 256;
 
 /// An owning iterator over the rows with a key prefix.
-pub struct Cursor<S = Packed> {
+pub struct Cursor<S = PackedRows> {
     rows: S,
     prefix: Vec<u8>,
     /// Key of the last row of the batch; `None` before the first batch.
@@ -37,7 +37,7 @@ impl<S: RowStorage> Cursor<S> {
             None => Bound::Included(self.prefix.as_slice()),
         };
         self.rows
-            .owned(from)
+            .iter_owned(from)
             .take_while(|(key, _)| key.starts_with(&self.prefix))
             .take(BATCH_ROWS)
             .collect()

@@ -90,7 +90,7 @@ impl History {
     }
 
     /// The change sets from revision `from` on; none if `from` is in the future.
-    pub fn since(&self, from: Revision) -> Result<HistoryIter, Compacted> {
+    pub fn iter_from(&self, from: Revision) -> Result<HistoryIter, Compacted> {
         if from < self.floor {
             return Err(Compacted { floor: self.floor });
         }
@@ -186,7 +186,7 @@ mod tests {
     }
 
     fn revisions(history: &History, from: u64) -> Result<Vec<u64>, Compacted> {
-        let sets = history.since(Revision(from))?;
+        let sets = history.iter_from(Revision(from))?;
         Ok(sets.map(|set| set.revision.0).collect())
     }
 

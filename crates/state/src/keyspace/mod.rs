@@ -5,7 +5,7 @@
 //!
 //! Keys and values are opaque bytes here; a [`Table`](crate::Table) gives them types. The etcd store uses
 //! separate keyspaces, each with its own revision and history. Those keyspaces store their rows in
-//! [`SharedRows`], while the coordinator's metadata uses [`Packed`].
+//! [`SharedRows`], while the coordinator's metadata uses [`PackedRows`].
 
 pub(crate) mod change_sets;
 pub(crate) mod cursor;
@@ -25,13 +25,13 @@ use quorate_types::Revision;
 use cursor::Cursor;
 use history::History;
 use key::SharedKey;
-use packed::Packed;
+use packed::PackedRows;
 use row::{Change, ChangeSet, KeyspaceTag, Row, RowRef, RowWrite, Write, row_digest};
 use storage::{Put, RowStorage, ScannedKey, SharedRows};
 
 /// The rows, revision, history and digest of one keyspace.
 #[derive(Debug, Clone)]
-pub struct Keyspace<S = Packed> {
+pub struct Keyspace<S = PackedRows> {
     tag: KeyspaceTag,
     revision: Revision,
     rows: S,
@@ -58,7 +58,7 @@ impl<S: RowStorage> Keyspace<S> {
     /// Restores from a snapshot.
     pub fn from_parts(tag: KeyspaceTag, revision: Revision, rows: S, history: History) -> Self {
         let (mut digest, mut bytes) = (0u128, 0);
-        rows.each(|key, row| {
+        rows.for_each_row(|key, row| {
             digest = digest.wrapping_add(row_digest(tag, key, row));
             bytes += row_bytes(key, row);
         });
@@ -122,13 +122,13 @@ impl<S: RowStorage> Keyspace<S> {
     pub fn commit(&mut self, writes: Vec<Write>) -> Option<Arc<ChangeSet>> {
         let write = |(key, value): Write| self.write(&key, value.map(|value| RowWrite { value, lease: 0 }));
         let changes = writes.into_iter().filter_map(write).collect();
-        let set = self.close(changes)?;
+        let set = self.finish_revision(changes)?;
         self.history.trim();
         Some(set)
     }
 
     /// Applies one write of the next revision. Returns `None` if it changes nothing. The caller must pass all
-    /// changes to [`Keyspace::close`], or drop the keyspace.
+    /// changes to [`Keyspace::finish_revision`], or drop the keyspace.
     pub fn write(&mut self, key: &[u8], written: Option<RowWrite>) -> Option<Change> {
         let revision = self.revision.next();
         let (key, before, after) = match written {
@@ -154,7 +154,7 @@ impl<S: RowStorage> Keyspace<S> {
     }
 
     /// Completes the next revision. If there are no changes, keeps the current revision and returns `None`.
-    pub fn close(&mut self, changes: Vec<Change>) -> Option<Arc<ChangeSet>> {
+    pub fn finish_revision(&mut self, changes: Vec<Change>) -> Option<Arc<ChangeSet>> {
         if changes.is_empty() {
             return None;
         }
@@ -187,7 +187,7 @@ impl<S: RowStorage> Keyspace<S> {
     pub fn recomputed_digest(&self) -> u128 {
         let mut sum = 0u128;
         self.rows
-            .each(|key, row| sum = sum.wrapping_add(row_digest(self.tag, key, row)));
+            .for_each_row(|key, row| sum = sum.wrapping_add(row_digest(self.tag, key, row)));
         sum
     }
 }
@@ -200,7 +200,7 @@ impl Keyspace {
     /// A copy of the rows at a later revision, without history.
     #[must_use]
     pub fn at_revision(&self, revision: Revision) -> Self {
-        let mut rows = Packed::default();
+        let mut rows = PackedRows::default();
         for (key, row) in self.drain() {
             rows.insert_new(&key, Arc::unwrap_or_clone(row));
         }

@@ -25,17 +25,17 @@ const PAGE_BYTES: usize = 2_048;
 /// A page is split when an update makes it longer than this. Rows often grow a little after insertion, and
 /// `PAGE_BYTES` would then split each full page into two half-empty ones. No page with several rows exceeds
 /// this size, so a row offset fits in two bytes.
-const GROWN_PAGE_BYTES: usize = 2 * PAGE_BYTES;
+const PAGE_BYTES_MAX: usize = 2 * PAGE_BYTES;
 
 /// Rows packed into pages.
 #[derive(Debug, Clone, Default)]
-pub struct Packed {
+pub struct PackedRows {
     /// Ordered by first key. No page is empty.
     pages: OrdSet<Page>,
     rows: usize,
 }
 
-impl Packed {
+impl PackedRows {
     pub(crate) fn value(&self, key: &[u8]) -> Option<&[u8]> {
         self.find(key).map(|(page, at)| page.entry(at).1.value)
     }
@@ -120,23 +120,23 @@ fn pack_pages(rows: &[EncodedRow<'_>], split_index: Option<usize>, bytes: usize)
     });
     let split_index = split_index.or(middle).unwrap_or(0).clamp(1, rows.len() - 1);
     let (left, right) = rows.split_at(split_index);
-    let mut pages = pack_pages(left, None, GROWN_PAGE_BYTES);
-    pages.extend(pack_pages(right, None, GROWN_PAGE_BYTES));
+    let mut pages = pack_pages(left, None, PAGE_BYTES_MAX);
+    pages.extend(pack_pages(right, None, PAGE_BYTES_MAX));
     pages
 }
 
 /// The rows of a page. The values share the page's memory, and the keys share one new allocation.
-fn owned(page: &Page) -> impl Iterator<Item = (Bytes, Arc<Row>)> + use<'_> {
+fn owned_rows(page: &Page) -> impl Iterator<Item = (Bytes, Arc<Row>)> + use<'_> {
     let keys: Vec<_> = (0..page.len()).flat_map(|at| page.entry(at).0).collect();
     let (values, mut keys) = (page.shared_body(), Bytes::from(keys.concat()));
     (0..page.len()).map(move |at| {
         let (key, row) = page.entry(at);
         let key = keys.split_to(key[0].len() + key[1].len());
-        (key, Arc::new(row.owned(values.slice_ref(row.value))))
+        (key, Arc::new(row.to_row(values.slice_ref(row.value))))
     })
 }
 
-impl RowStorage for Packed {
+impl RowStorage for PackedRows {
     fn row(&self, key: &[u8]) -> Option<Arc<Row>> {
         self.find(key).map(|(page, at)| page.copy(at))
     }
@@ -154,7 +154,7 @@ impl RowStorage for Packed {
             };
         };
         let (at, exists, bytes_max) = match page.find(key) {
-            Ok(at) => (at, true, GROWN_PAGE_BYTES),
+            Ok(at) => (at, true, PAGE_BYTES_MAX),
             Err(at) => (at, false, PAGE_BYTES),
         };
         let before = exists.then(|| page.copy(at));
@@ -202,7 +202,7 @@ impl RowStorage for Packed {
             };
             // Merging can shorten the common key prefix, so the rows may need more than one page.
             let rows = [first.encoded_rows(), second.encoded_rows()].concat();
-            let pages = pack_pages(&rows, None, GROWN_PAGE_BYTES);
+            let pages = pack_pages(&rows, None, PAGE_BYTES_MAX);
             self.replace(&page, pages);
         } else {
             self.replace(&page, vec![shrunk]);
@@ -214,12 +214,12 @@ impl RowStorage for Packed {
         self.rows
     }
 
-    fn ends_before(&self, key: &[u8]) -> bool {
+    fn all_keys_are_below(&self, key: &[u8]) -> bool {
         let last = self.pages.get_max();
         last.is_none_or(|page| page.find(key) == Err(page.len()))
     }
 
-    fn each(&self, mut visit: impl FnMut(&[u8], RowRef<'_>)) {
+    fn for_each_row(&self, mut visit: impl FnMut(&[u8], RowRef<'_>)) {
         for page in self.pages.iter() {
             for (key, row) in (0..page.len()).map(|at| page.entry(at)) {
                 visit(&join_key(key), row);
@@ -228,13 +228,13 @@ impl RowStorage for Packed {
     }
 
     /// The values share the memory of their page, so holding one keeps that page alive.
-    fn owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)> {
+    fn iter_owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)> {
         let (pages, before) = self.pages_from(from);
-        pages.flat_map(owned).skip(before)
+        pages.flat_map(owned_rows).skip(before)
     }
 
     fn drain(self) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<> {
         let pages = self.pages.into_iter();
-        pages.flat_map(|page| owned(&page).collect::<Vec<_>>())
+        pages.flat_map(|page| owned_rows(&page).collect::<Vec<_>>())
     }
 }

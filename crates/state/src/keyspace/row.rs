@@ -212,7 +212,7 @@ impl<'a> RowRef<'a> {
     }
 
     /// Converts to an owned row. `value` must equal the borrowed value.
-    pub(crate) fn owned(&self, value: Bytes) -> Row {
+    pub(crate) fn to_row(self, value: Bytes) -> Row {
         Row {
             value,
             create_revision: self.create_revision,

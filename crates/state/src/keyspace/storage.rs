@@ -43,13 +43,13 @@ pub trait RowStorage: Clone + Default {
     fn row_count(&self) -> usize;
 
     /// Whether every stored key is less than `key`.
-    fn ends_before(&self, key: &[u8]) -> bool;
+    fn all_keys_are_below(&self, key: &[u8]) -> bool;
 
     /// Visits all keys and rows in key order.
-    fn each(&self, visit: impl FnMut(&[u8], RowRef<'_>));
+    fn for_each_row(&self, visit: impl FnMut(&[u8], RowRef<'_>));
 
     /// The rows from `from` on, in key order, as owned values.
-    fn owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)>;
+    fn iter_owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)>;
 
     /// All rows in key order. Each is released once it has been returned, so an iterator over an old state
     /// keeps only its unread rows in memory.
@@ -112,15 +112,15 @@ impl RowStorage for SharedRows {
         self.len()
     }
 
-    fn ends_before(&self, key: &[u8]) -> bool {
+    fn all_keys_are_below(&self, key: &[u8]) -> bool {
         self.get_max().is_none_or(|(last, _)| &last[..] < key)
     }
 
-    fn each(&self, mut visit: impl FnMut(&[u8], RowRef<'_>)) {
+    fn for_each_row(&self, mut visit: impl FnMut(&[u8], RowRef<'_>)) {
         self.iter().for_each(|(key, row)| visit(key, RowRef::new(row)));
     }
 
-    fn owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)> {
+    fn iter_owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)> {
         let rows = self.range::<_, [u8]>((from, Bound::Unbounded));
         rows.map(|(key, row)| (key.to_bytes(), Arc::clone(row)))
     }

@@ -22,7 +22,7 @@ pub(crate) fn authorize(
     let joiner = applicant.member(NodeId(0)); // It has no node id yet.
     let reserved = pending
         .iter()
-        .find(|pending| pending.new.matches(&joiner) && joined_node(view, pending).is_none());
+        .find(|pending| pending.expected.matches(&joiner) && joined_node(view, pending).is_none());
     let is_same = |member: &Member| {
         member.name == joiner.name
             && member.peer_address == joiner.peer_address
@@ -54,7 +54,7 @@ pub(crate) enum PendingStep {
 pub(crate) fn next_step(view: &ClusterView, pending: &[PendingMember]) -> Option<PendingStep> {
     pending.iter().find_map(|pending| {
         let node = joined_node(view, pending)?;
-        if !pending.new.promote || view.voters.contains(&node) {
+        if !pending.expected.promote || view.voters.contains(&node) {
             return Some(PendingStep::Complete(pending.node));
         }
         let promotion = MemberChange {
@@ -117,7 +117,7 @@ mod tests {
         };
         PendingMember {
             node: NodeId(node),
-            new,
+            expected: new,
         }
     }
 

@@ -208,7 +208,7 @@ impl Page {
     /// Copies the row at `at`, so that it does not keep the page alive.
     pub(crate) fn copy(&self, at: usize) -> Arc<Row> {
         let (_, row) = self.entry(at);
-        Arc::new(row.owned(Bytes::copy_from_slice(row.value)))
+        Arc::new(row.to_row(Bytes::copy_from_slice(row.value)))
     }
 
     /// The page's memory, for values that share it.

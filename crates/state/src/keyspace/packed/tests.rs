@@ -1,4 +1,4 @@
-//! Compares packed rows with a plain map, and checks how full the pages are.
+//! Checks `PackedRows`, which stores rows in pages, against a `BTreeMap`, and checks how full the pages are.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ fn row(value: &[u8], created: u64, modified: u64, version: u64) -> Row {
 }
 
 /// Puts a row, and returns the previous one.
-fn put(packed: &mut Packed, key: &Bytes, row: &Row) -> Option<Arc<Row>> {
-    let Put { before, after, .. } = packed.put(&key, |_| row.clone());
+fn put(packed: &mut PackedRows, key: &Bytes, row: &Row) -> Option<Arc<Row>> {
+    let Put { before, after, .. } = packed.put(key, |_| row.clone());
     assert_eq!(*after, *row);
     before
 }
@@ -42,22 +42,22 @@ fn packed_rows_round_trip() {
     ];
     for (name, key, row) in cases {
         let key = Bytes::copy_from_slice(key);
-        let mut packed = Packed::default();
+        let mut packed = PackedRows::default();
         assert_eq!(put(&mut packed, &key, &row), None, "{name}");
         assert_eq!(packed.row(&key).as_deref(), Some(&row), "{name}");
         assert_eq!(packed.value(&key), Some(&row.value[..]), "{name}");
-        let owned: Vec<_> = packed.owned(Bound::Unbounded).collect();
+        let owned: Vec<_> = packed.iter_owned(Bound::Unbounded).collect();
         assert_eq!(owned, [(key.clone(), Arc::new(row))], "{name}");
         assert!(packed.take(&key).is_some(), "{name}");
         assert_eq!((packed.row(&key), packed.row_count()), (None, 0), "{name}");
     }
 }
 
-fn check_pages(packed: &Packed) {
+fn check_pages(packed: &PackedRows) {
     let mut last: Option<Vec<u8>> = None;
     for page in packed.pages.iter() {
         assert!(page.len() > 0);
-        assert!(page.len() == 1 || page.size() <= GROWN_PAGE_BYTES);
+        assert!(page.len() == 1 || page.size() <= PAGE_BYTES_MAX);
         for at in 0..page.len() {
             let key = Some(page.entry(at).0.concat());
             assert!(last < key, "keys ascend, within a page and from one to the next");
@@ -89,8 +89,8 @@ proptest! {
         ]), 1..600),
         from in 0_u16..300,
     ) {
-        let (mut packed, mut map) = (Packed::default(), BTreeMap::new());
-        let mut older = None;
+        let (mut packed, mut map) = (PackedRows::default(), BTreeMap::new());
+        let mut midway_snapshot = None;
         for (at, (number, length)) in writes.iter().enumerate() {
             let key = Bytes::from(key(*number));
             if let Some(length) = length {
@@ -102,15 +102,15 @@ proptest! {
                 prop_assert_eq!(packed.take(&key).map(|(_, row)| row), map.remove(&key));
             }
             if at == writes.len() / 2 {
-                older = Some((packed.clone(), map.clone()));
+                midway_snapshot = Some((packed.clone(), map.clone()));
             }
         }
         let from = key(from);
-        for (packed, map) in older.into_iter().chain([(packed, map)]) {
+        for (packed, map) in midway_snapshot.into_iter().chain([(packed, map)]) {
             check_pages(&packed);
             prop_assert_eq!(packed.row_count(), map.len());
             let last = map.last_key_value().map(|(key, _)| &key[..]);
-            prop_assert_eq!(packed.ends_before(&from), last.is_none_or(|last| last < &from[..]));
+            prop_assert_eq!(packed.all_keys_are_below(&from), last.is_none_or(|last| last < &from[..]));
             for bounds in [Bound::Unbounded, Bound::Included(&from[..]), Bound::Excluded(&from[..])] {
                 let want = map.range::<[u8], _>((bounds, Bound::Unbounded));
                 let want: Vec<_> = want.map(|(key, row)| (key.clone(), Arc::clone(row))).collect();
@@ -118,10 +118,10 @@ proptest! {
                 let values: Vec<_> = values.map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
                 let wanted = want.iter().map(|(key, row)| (key.to_vec(), row.value.to_vec()));
                 prop_assert_eq!(values, wanted.collect::<Vec<_>>());
-                prop_assert_eq!(packed.owned(bounds).collect::<Vec<_>>(), want);
+                prop_assert_eq!(packed.iter_owned(bounds).collect::<Vec<_>>(), want);
             }
             let mut all = Vec::new();
-            packed.each(|key, row| all.push((key.to_vec(), row.mod_revision)));
+            packed.for_each_row(|key, row| all.push((key.to_vec(), row.mod_revision)));
             let want = map.iter().map(|(key, row)| (key.to_vec(), row.mod_revision));
             prop_assert_eq!(all, want.collect::<Vec<_>>());
             for number in 0_u16..300 {
@@ -132,7 +132,7 @@ proptest! {
     }
 }
 
-/// Includes keys that are equal in the 24 zero-padded bytes that pages compare first.
+/// Pages first compare a 24-byte, zero-padded key prefix. Some of these keys tie on it.
 #[test]
 fn pages_are_ordered_by_their_first_keys() {
     let long = [7; 30];
@@ -168,7 +168,7 @@ fn pages_are_ordered_by_their_first_keys() {
 fn pages_are_well_filled_for_any_insertion_order() {
     const ROWS: u32 = 20_000;
     let fill = |order: &dyn Fn(u32) -> (u32, u64)| {
-        let mut packed = Packed::default();
+        let mut packed = PackedRows::default();
         let mut bytes = 0;
         for number in 0..ROWS {
             let (key, revision) = order(number);
@@ -201,7 +201,7 @@ fn pages_are_well_filled_for_any_insertion_order() {
 #[test]
 fn common_key_prefix_is_stored_once_per_page() {
     const ROWS: usize = 10_000;
-    let mut packed = Packed::default();
+    let mut packed = PackedRows::default();
     for number in 0..ROWS as u32 {
         let key = [&[1; 30][..], &number.to_be_bytes()].concat();
         put(&mut packed, &Bytes::from(key), &row(&[7; 10], 1, 1, 1));
@@ -213,7 +213,7 @@ fn common_key_prefix_is_stored_once_per_page() {
 
 #[test]
 fn small_pages_are_merged() {
-    let mut packed = Packed::default();
+    let mut packed = PackedRows::default();
     let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
     for number in 0..10_000 {
         put(&mut packed, &key(number), &row(&[0; 40], 1, 1, 1));
@@ -233,7 +233,7 @@ fn small_pages_are_merged() {
 
 #[test]
 fn drained_pages_are_freed() {
-    let mut packed = Packed::default();
+    let mut packed = PackedRows::default();
     for number in 0..10_000u32 {
         put(
             &mut packed,
@@ -241,7 +241,7 @@ fn drained_pages_are_freed() {
             &row(&[7; 40], 1, 1, 1),
         );
     }
-    let all: Vec<_> = packed.owned(Bound::Unbounded).collect();
+    let all: Vec<_> = packed.iter_owned(Bound::Unbounded).collect();
     let pages: Vec<_> = packed.pages.iter().map(Page::downgrade).collect();
     let kept = || pages.iter().filter(|page| page.strong_count() > 0).count();
     let (half, mut drained) = (all.len() / 2, packed.drain());

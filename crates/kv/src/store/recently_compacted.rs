@@ -1,8 +1,8 @@
-//! The tail: the most recently compacted change sets (one per revision), kept for slow watchers.
+//! The most recently compacted change sets (one per revision), kept for slow watchers.
 //!
-//! The tail has no gaps from its first revision up to the compacted one, and is bounded in sets and bytes. It
-//! is not part of the digest, and no command sees it. A snapshot keeps only its last set, because a watch may
-//! start at that revision.
+//! They have no gaps up to the compacted revision, and are bounded in number and bytes. They are not part of
+//! the digest, and no command sees them. A snapshot keeps only the last set, because a watch may start at
+//! that revision.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ const SETS_MAX: usize = 4_096;
 const BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Tail {
+pub(crate) struct RecentlyCompacted {
     sets: ChangeSets,
     bytes: usize,
 }
 
-impl Tail {
+impl RecentlyCompacted {
     /// Adds the sets that a compaction dropped, which must be in revision order.
     pub(crate) fn extend<'a>(&mut self, dropped: impl DoubleEndedIterator<Item = &'a Arc<ChangeSet>>) {
         // A compaction may drop millions of sets, so add only the newest. If a set exceeds a limit, the
@@ -47,7 +47,7 @@ impl Tail {
     }
 
     /// The sets from revision `from` on.
-    pub(crate) fn since(&self, from: Revision) -> HistoryIter {
+    pub(crate) fn iter_from(&self, from: Revision) -> HistoryIter {
         self.sets.iter_from(from)
     }
 }
@@ -71,40 +71,40 @@ mod tests {
         revisions.map(|revision| Arc::new(set(revision))).collect()
     }
 
-    fn revisions_in(tail: &Tail) -> Vec<u64> {
-        tail.since(Revision(0)).map(|set| set.revision.0).collect()
+    fn revisions_in(recent: &RecentlyCompacted) -> Vec<u64> {
+        recent.iter_from(Revision(0)).map(|set| set.revision.0).collect()
     }
 
     #[test]
     fn newest_sets_are_kept_across_compactions() {
-        let mut tail = Tail::default();
-        assert_eq!((tail.first(), revisions_in(&tail)), (None, vec![]));
-        tail.extend(sets(2..5, 1).iter());
-        tail.extend([].iter());
-        tail.extend(sets(5..7, 1).iter());
+        let mut recent = RecentlyCompacted::default();
+        assert_eq!((recent.first(), revisions_in(&recent)), (None, vec![]));
+        recent.extend(sets(2..5, 1).iter());
+        recent.extend([].iter());
+        recent.extend(sets(5..7, 1).iter());
         assert_eq!(
-            (tail.first(), revisions_in(&tail)),
+            (recent.first(), revisions_in(&recent)),
             (Some(Revision(2)), vec![2, 3, 4, 5, 6])
         );
-        assert_eq!(tail.since(Revision(6)).count(), 1);
+        assert_eq!(recent.iter_from(Revision(6)).count(), 1);
         let last = 6 + SETS_MAX as u64;
-        tail.extend(sets(7..=last, 1).iter());
+        recent.extend(sets(7..=last, 1).iter());
         assert_eq!(
-            (tail.first(), revisions_in(&tail).len()),
+            (recent.first(), revisions_in(&recent).len()),
             (Some(Revision(7)), SETS_MAX)
         );
-        tail.extend(sets(last + 1..=last + 1, 1).iter());
-        assert_eq!((tail.first(), tail.bytes), (Some(Revision(8)), SETS_MAX));
-        tail.extend(sets(last + 2..last + 9_999, 1).iter());
-        assert_eq!(revisions_in(&tail).len(), SETS_MAX);
+        recent.extend(sets(last + 1..=last + 1, 1).iter());
+        assert_eq!((recent.first(), recent.bytes), (Some(Revision(8)), SETS_MAX));
+        recent.extend(sets(last + 2..last + 9_999, 1).iter());
+        assert_eq!(revisions_in(&recent).len(), SETS_MAX);
     }
 
     #[test]
     fn the_byte_limit_evicts_large_sets() {
-        let mut tail = Tail::default();
-        tail.extend(sets(2..12, BYTES_MAX / 4).iter());
-        assert_eq!(revisions_in(&tail), [8, 9, 10, 11]);
-        tail.extend(sets(12..13, BYTES_MAX + 1).iter());
-        assert_eq!((revisions_in(&tail), tail.bytes), (vec![], 0));
+        let mut recent = RecentlyCompacted::default();
+        recent.extend(sets(2..12, BYTES_MAX / 4).iter());
+        assert_eq!(revisions_in(&recent), [8, 9, 10, 11]);
+        recent.extend(sets(12..13, BYTES_MAX + 1).iter());
+        assert_eq!((revisions_in(&recent), recent.bytes), (vec![], 0));
     }
 }
