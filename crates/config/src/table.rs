@@ -50,7 +50,7 @@ pub const SETTINGS: &[Setting] = &[
         "This replica's name in the list of replicas. Defaults to the host name up to the first dot"),
     setting("replicas", "LIST", None,
         "All replicas (1, 3 or 5), separated by commas; give every replica the same value. An entry is \
-         `NAME=HOST`, with ports 2379 (clients), 2380 (peers) and 2382 (crash detection), or \
+         `NAME=HOST`, with ports 2379 (clients), 2380 (peers) and 2382 (liveness links), or \
          `NAME=HOST:CLIENTS/PEERS/LIVENESS`"),
     setting("peers-dns", "DOMAIN", None,
         "The domain of a StatefulSet's headless service, in place of `--replicas`. The replica `NAME-1` is \

@@ -128,7 +128,7 @@ impl Audit {
                 self.counts.sessions += 1;
                 self.sessions.push(session.id);
                 self.workers
-                    .extend(session.worker_id.map(|worker| (worker, session.id)));
+                    .extend(session.work_as.map(|worker| (worker, session.id)));
                 self.last_epoch = self.last_epoch.max(session.epoch.0);
                 self.expect_index_row(session::worker_key(&session), session.id.0);
             }
@@ -140,7 +140,7 @@ impl Audit {
             | TableTag::Checkpoint
             | TableTag::DroppedSegment => self.segments.visit_row(key, value)?,
             TableTag::Index | TableTag::SegmentIndex => {
-                self.last_id = self.last_id.max(index::audit::visit_row(key, value)?);
+                self.last_id = self.last_id.max(index::audit::decode_row_id(key, value)?);
             }
             TableTag::ChannelUse => channel::is_valid_row(key, value).then_some(())?,
             TableTag::TimestampBound => timestamp::is_valid_row(key, value).then_some(())?,

@@ -13,6 +13,7 @@ mod audit;
 mod catalog;
 mod command;
 mod data;
+mod deprecated;
 mod elected_role;
 #[cfg(test)]
 mod fixture;

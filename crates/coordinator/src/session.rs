@@ -58,19 +58,19 @@ pub struct Session {
     pub worker: Worker,
     pub ttl_ms: u64,
     pub opened_at: LogTime,
-    /// The id under which the worker accepts assignments; `None` for a proxy, and below feature level 5.
-    pub worker_id: Option<WorkerId>,
+    /// The worker id under which it accepts assignments; `None` for a proxy, and below feature level 5.
+    pub work_as: Option<WorkerId>,
 }
 
 impl Session {
     /// The worker id, or the session id if the session has no worker id.
     pub fn worker_or_session_id(&self) -> WorkerId {
-        self.worker_id.unwrap_or(WorkerId(self.id.0))
+        self.work_as.unwrap_or(WorkerId(self.id.0))
     }
 }
 
 stored_row! {
-    Session <=> v1::SessionRow { epoch, worker, ttl_ms, worker_id; opened_at_ms: opened_at }
+    Session <=> v1::SessionRow { epoch, worker, ttl_ms; opened_at_ms: opened_at, worker_id: work_as }
     key LeaseId = id => [id];
 }
 

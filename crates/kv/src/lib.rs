@@ -11,6 +11,7 @@ mod apply;
 mod audit;
 mod auth;
 mod command;
+mod deprecated;
 mod import;
 mod pending_member;
 mod permission;

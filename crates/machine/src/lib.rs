@@ -27,6 +27,7 @@ mod machine;
 mod outcome;
 mod rejection;
 mod reply;
+mod resource_change;
 mod snapshot;
 mod state;
 #[cfg(test)]
@@ -40,4 +41,5 @@ pub use machine::{ApplyResult, DecodedEntry, Machine, Restorer};
 pub use outcome::{decode_outcome, encode_outcome};
 pub use rejection::Rejection;
 pub use reply::{Outcome, Reply};
+pub use resource_change::ResourceChange;
 pub use snapshot::read::RestoreError;

@@ -382,7 +382,7 @@ fn segment_costs() {
     let job = Job {
         kind: JobKind::DropCollectionSegments,
         collection,
-        target_id: 0,
+        part: 0,
     };
     run(
         "dropping the collection",

@@ -88,15 +88,15 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
             if state.active_moves.len() >= context.limits.moves_in_flight || !context.can_add_move() {
                 return true;
             }
-            if assignment.must_release || state.is_moving_or_cooling_down(work) {
+            if assignment.release || state.is_moving_or_cooling_down(work) {
                 continue;
             }
             let work_state = image
                 .work_state(work)
                 .filter(|work_state| !work_state.is_moving());
             let Some(work_state) = work_state else { continue };
-            if work_state.pinned_until > context.now {
-                context.run_again_at(work_state.pinned_until);
+            if work_state.stays_until > context.now {
+                context.run_again_at(work_state.stays_until);
                 continue;
             }
             // `from` and `to` are indexes into `pool.live`.

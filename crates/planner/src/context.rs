@@ -227,11 +227,7 @@ impl<'a> Context<'a> {
             }
             let replica = QueryReplicaId(work.parts().1); // The second part of the item's key.
             // The current worker, the target of a move, and the previous worker that has yet to release it.
-            let workers = [
-                work_state.holder,
-                work_state.next_holder,
-                work_state.former_holder,
-            ];
+            let workers = [work_state.holder, work_state.next, work_state.former];
             serving.extend(workers.into_iter().flatten().map(|worker| (worker, replica)));
         }
         serving
@@ -256,7 +252,7 @@ impl<'a> Context<'a> {
             let (kind, collection, scope) = key;
             image
                 .work_items_of_scope(kind, collection, scope)
-                .flat_map(|(_, work_state)| [work_state.holder, work_state.next_holder])
+                .flat_map(|(_, work_state)| [work_state.holder, work_state.next])
                 .filter_map(|worker| pool.index_of(worker?))
                 .collect()
         })

@@ -54,7 +54,7 @@ pub(crate) fn move_away(
     assignment: &Assignment,
 ) -> MoveOutcome {
     let work = assignment.work;
-    if assignment.must_release || state.is_moving_or_cooling_down(work) {
+    if assignment.release || state.is_moving_or_cooling_down(work) {
         return MoveOutcome::Handled;
     }
     if state.active_moves.len() >= context.limits.moves_in_flight || !context.can_add_move() {
@@ -66,7 +66,7 @@ pub(crate) fn move_away(
     };
     if work_state.is_moving() || work_state.holder != Some(worker) {
         // An earlier leader started this move, or the assignment is moving to this worker.
-        if let (Some(from), Some(to)) = (work_state.holder, work_state.next_holder) {
+        if let (Some(from), Some(to)) = (work_state.holder, work_state.next) {
             let weight = work_state.weight;
             state.active_moves.insert(work, InFlightMove { from, to, weight });
         }

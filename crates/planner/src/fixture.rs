@@ -85,7 +85,7 @@ impl TestCluster {
             ttl_ms: 10_000,
         }));
         let session = self.image().session_of(kind, name).expect("the session is open");
-        let worker_id = session.worker_id.expect("the worker accepts assignments");
+        let worker_id = session.work_as.expect("the worker accepts assignments");
         self.worker_ids.insert(name.to_owned(), worker_id);
     }
 
@@ -268,7 +268,7 @@ impl TestCluster {
             let epoch = image.session(session).expect("the session is live").epoch;
             let reports = image.assignments(worker.id).map(|assignment| WorkReport {
                 work: assignment.work,
-                status: if assignment.must_release {
+                status: if assignment.release {
                     WorkStatus::Released
                 } else {
                     WorkStatus::Held {

@@ -24,8 +24,8 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         }
         last = Some(item);
         // An item that has failed backs off.
-        if item.assignable_at > context.now {
-            context.run_again_at(item.assignable_at);
+        if item.free_at > context.now {
+            context.run_again_at(item.free_at);
             continue;
         }
         let (collection, replica, _) = item.work.parts();

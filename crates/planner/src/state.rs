@@ -52,7 +52,7 @@ impl PlannerState {
             };
             // The move is in flight until the previous holder has released the assignment, because until then
             // it counts in the load of both workers.
-            if work_state.next_holder == Some(moving.to) || work_state.former_holder == Some(moving.from) {
+            if work_state.next == Some(moving.to) || work_state.former == Some(moving.from) {
                 return true;
             }
             if work_state.holder == Some(moving.from) {

@@ -237,7 +237,7 @@ fn planning_cost_on_a_large_state() {
 
     let (session, epoch) = nodes[7];
     let image = cluster.machine.image();
-    let dying = image.session(session).unwrap().worker_id.unwrap();
+    let dying = image.session(session).unwrap().work_as.unwrap();
     let segment_count = image.worker(dying).unwrap().load(WorkKind::QuerySegment).count;
     drop(image);
     cluster.apply(&Command::from(CloseSession { session, epoch }));
@@ -257,7 +257,7 @@ fn planning_cost_on_a_large_state() {
 
 fn confirm_assignments(cluster: &mut TestCluster, session: LeaseId, epoch: Epoch) {
     let image = cluster.machine.image();
-    let worker = image.session(session).unwrap().worker_id.unwrap();
+    let worker = image.session(session).unwrap().work_as.unwrap();
     let reports: Vec<_> = image
         .assignments(worker)
         .map(|assignment| WorkReport {

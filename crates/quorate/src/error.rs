@@ -75,7 +75,7 @@ impl fmt::Display for Port {
         f.write_str(match self {
             Self::Clients => "clients",
             Self::Peers => "peers",
-            Self::Liveness => "crash detection",
+            Self::Liveness => "liveness links",
             Self::Http => "HTTP",
         })
     }

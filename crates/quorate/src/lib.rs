@@ -68,6 +68,7 @@ pub mod recovery {
 pub use quorate_etcd::limits::{REQUEST_BYTES_CEILING, TXN_OPS_MAX};
 pub use quorate_etcd::{ETCD_RELEASE, LeasePolicy, LeasePolicyError};
 pub use quorate_host::{Clock, Network, SystemClock, Tcp};
+pub use quorate_machine::ResourceChange;
 pub use quorate_replica::{
     AutoCompaction, ChangeReason, ConfigError, Fault, Leader, LeaderChange, Leadership, MemberChange,
     MemberConfig, MemberError, Profile, Readiness, Relocation, Replica, Role, SnapshotEvery, Status,

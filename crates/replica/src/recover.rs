@@ -361,7 +361,7 @@ mod tests {
     /// The directory of a follower of node 1 with three entries, of which one is known to be committed.
     async fn survivor(path: &Path) {
         let store = DiskStore::open(path, DiskOptions::default()).await.unwrap();
-        let incarnation = store.metadata().incarnation;
+        let incarnation = store.facts().incarnation;
         let identity = Identity {
             incarnation,
             ..identity()
@@ -408,7 +408,7 @@ mod tests {
         assert_eq!(recovered.member.peer_address, "old:1");
 
         let store = DiskStore::open(dir.path(), DiskOptions::default()).await.unwrap();
-        let identity = store.metadata().identity.unwrap();
+        let identity = store.facts().identity.unwrap();
         assert_eq!(
             (identity.cluster, identity.incarnation),
             (recovered.cluster, incarnation)
@@ -431,7 +431,7 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(kept.log_state().last, Some(at(2)));
-        assert_eq!(kept.metadata().identity.unwrap().cluster, ClusterId(1));
+        assert_eq!(kept.facts().identity.unwrap().cluster, ClusterId(1));
         kept.close().await;
         // A recovered directory can be recovered again.
         let again = Recovery::open(dir.path(), &name()).unwrap();

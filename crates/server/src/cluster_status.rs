@@ -87,7 +87,7 @@ impl ClusterStatus {
         (self.supporter_count(leader) >= self.majority()).then_some(leader)
     }
 
-    /// Counts the leader itself, the voters with a crash-detection connection to it (`linked`), and the
+    /// Counts the leader itself, the voters with a liveness link to it (`linked`), and the
     /// voters that report it as their leader.
     fn supporter_count(&self, leader: &MemberStatus) -> usize {
         let peers = leader.status().map_or(&[][..], |status| &status.peers);

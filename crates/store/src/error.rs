@@ -77,12 +77,12 @@ pub enum StoreError {
         wanted: Box<Identity>,
     },
     /// The identity is for a different directory.
-    #[error("the identity is for data directory {requested}, but this directory is {actual}")]
-    WrongIncarnation {
+    #[error("the identity is for data directory {named}, but this directory is {is}")]
+    OtherDirectory {
         /// The incarnation (unique directory id) that the identity names.
-        requested: Incarnation,
+        named: Incarnation,
         /// This directory's incarnation.
-        actual: Incarnation,
+        is: Incarnation,
     },
     /// A membership is larger than [`MEMBERSHIP_BYTES_MAX`](crate::limits::MEMBERSHIP_BYTES_MAX).
     #[error("a membership of {bytes} bytes is too large; the limit is {max}", max = crate::limits::MEMBERSHIP_BYTES_MAX)]
@@ -112,10 +112,10 @@ pub enum SnapshotError {
         announced: u64,
     },
     /// The transfer was finished before all bytes had arrived.
-    #[error("a snapshot of {announced} bytes ended after {received} bytes")]
+    #[error("a snapshot of {announced} bytes ended after {arrived} bytes")]
     Incomplete {
         /// The number of bytes received.
-        received: u64,
+        arrived: u64,
         /// The announced size.
         announced: u64,
     },

@@ -8,7 +8,6 @@
 //! The store does not interpret what it holds: an entry is a position, a kind and bytes; a membership is
 //! bytes; a snapshot is a sequence of byte records.
 
-mod deprecated;
 mod disk;
 mod error;
 mod identity;

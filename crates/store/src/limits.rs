@@ -9,7 +9,7 @@ pub const RECORD_BYTES_MAX: usize = quorate_types::limits::SNAPSHOT_RECORD_BYTES
 pub const MEMBERSHIP_BYTES_MAX: usize = 48 * 1024;
 /// The number of recent memberships that the store keeps.
 pub const MEMBERSHIPS_KEPT: usize = 32;
-/// Queued bytes at which [`wait_for_capacity`](crate::Store::wait_for_capacity) makes callers wait.
+/// Queued bytes at which [`Store::room`](crate::Store::room) makes callers wait.
 pub const QUEUE_BYTES_SOFT: usize = 64 * 1024 * 1024;
 /// The hard limit on queued bytes. Exceeding it, by ignoring the backpressure, stops the store.
 pub const QUEUE_BYTES_HARD: usize = 256 * 1024 * 1024;

@@ -34,9 +34,9 @@ impl StoreMetadata {
     /// Sets the identity, unless the directory has a different one. Returns whether it changed.
     pub(crate) fn set_identity(&mut self, identity: Identity) -> Result<bool, StoreError> {
         if identity.incarnation != self.incarnation {
-            return Err(StoreError::WrongIncarnation {
-                requested: identity.incarnation,
-                actual: self.incarnation,
+            return Err(StoreError::OtherDirectory {
+                named: identity.incarnation,
+                is: self.incarnation,
             });
         }
         match &self.identity {
@@ -94,7 +94,7 @@ mod tests {
         };
         assert!(matches!(
             metadata.set_identity(other_directory),
-            Err(StoreError::WrongIncarnation { .. })
+            Err(StoreError::OtherDirectory { .. })
         ));
         assert!(metadata.set_identity(identity(1)).unwrap());
         assert!(!metadata.set_identity(identity(1)).unwrap());

@@ -79,12 +79,12 @@ pub trait Store: Send + Sync + 'static {
     /// Appends entries to the log. They are readable when this returns, and durable when `done` gets `Ok`.
     ///
     /// Positions must continue the log without a gap; an empty log accepts any first index. Await
-    /// [`Self::wait_for_capacity`] first.
+    /// [`Self::room`] first.
     fn append(&self, entries: Vec<Entry>, done: WriteCallback);
 
-    /// Applies backpressure: resolves immediately unless [`crate::limits::QUEUE_BYTES_SOFT`] bytes are
-    /// waiting for the disk. Also resolves if the store has stopped.
-    fn wait_for_capacity(&self) -> BoxFuture<'_, ()>;
+    /// Waits for capacity in the write queue: resolves immediately unless [`crate::limits::QUEUE_BYTES_SOFT`]
+    /// bytes are waiting for the disk. Also resolves if the store has stopped.
+    fn room(&self) -> BoxFuture<'_, ()>;
 
     /// Saves the vote. A vote below the saved one is a broken invariant and stops the store.
     fn save_vote(&self, vote: Vote, done: WriteCallback);
@@ -135,7 +135,7 @@ pub trait Store: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Box<dyn SnapshotReceiver>, StoreError>>;
 
     /// Returns the metadata of the data directory. Cheap.
-    fn metadata(&self) -> StoreMetadata;
+    fn facts(&self) -> StoreMetadata;
 
     /// Sets the directory's identity, which can be done only once. Durable when this returns. Fails with
     /// [`StoreError::IdentityTaken`] when the directory already has a different identity.
@@ -156,8 +156,6 @@ pub trait Store: Send + Sync + 'static {
     /// Flushes all accepted writes and stops the store's threads. Later calls fail with
     /// [`StoreError::Closed`].
     fn close(&self) -> BoxFuture<'_, ()>;
-
-    crate::deprecated::former_store_methods!();
 }
 
 #[cfg(test)]

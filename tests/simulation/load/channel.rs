@@ -114,8 +114,7 @@ impl ChannelConsumer {
         Ok(())
     }
 
-    /// Reports a row under an ended or wrong epoch. The row tracker marks it as `forged`, which means that
-    /// the cluster must never count the row.
+    /// Reports a row under an ended or wrong epoch. The cluster must never count that row.
     async fn report_with_stale_epoch(&self, segment: &v1::Segment) -> Result<(), Error> {
         let mut fence = self.fence;
         fence.epoch.0 -= 1;

@@ -89,7 +89,7 @@ json_view! {
 
     struct PeerView from peer: v1::PeerStatus {
         node_id: u64,
-        /// Whether the replica has a crash-detection connection to this peer.
+        /// Whether the replica has a liveness link to this peer.
         linked: bool,
         round_trip_us: u64,
         matched_index: u64,

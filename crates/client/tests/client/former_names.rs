@@ -11,3 +11,7 @@ const _: fn(&Catalog) -> Result<CatalogStanding, Error> = |catalog| {
     Ok(CatalogStanding { revision, age })
 };
 const _: Option<<quorate_client::v1::AllocIdRequest as quorate_client::Numbered>::Answer> = None;
+
+fn _numbers_a_write<T: quorate_client::Numbered>(write: T, id: quorate_client::v1::RequestId) -> T {
+    write.numbered(id)
+}

@@ -1,7 +1,7 @@
 //! Converts the assignments that are sent to workers, and the reports that workers send back.
 
 use quorate_api::v1;
-use quorate_api::v1::work_report::Said as ProtoReport;
+use quorate_api::v1::work_report::Said as ProtoStatus;
 use quorate_coordinator::{
     Assignment, BuiltIndex, CollectionId, IndexId, QueryReplicaId, SegmentId, WorkItemId, WorkKind,
     WorkReport, WorkStatus,
@@ -62,7 +62,7 @@ fn work_from_proto(message: &v1::Work) -> Result<WorkItemId, Malformed> {
     };
     // Reject ids that this kind does not use: the sender must have meant a different work item.
     if work_to_proto(work) != *message {
-        return Err(Malformed::new("kind", "does not use all of the ids that are set"));
+        return Err(Malformed::new("kind", "does not use one of the ids that are set"));
     }
     Ok(work)
 }
@@ -72,10 +72,10 @@ pub(crate) fn to_proto(image: &StateImage, assignment: &Assignment) -> v1::Assig
     let mut message = v1::Assignment {
         work: Some(work_to_proto(assignment.work)),
         generation: assignment.generation,
-        release: assignment.must_release,
+        release: assignment.release,
         ..Default::default()
     };
-    if assignment.must_release {
+    if assignment.release {
         return message;
     }
     let collection = assignment.work.collection();
@@ -120,15 +120,15 @@ fn report(report: v1::WorkReport) -> Result<WorkReport, Malformed> {
     let work = work_from_proto(&work).map_err(|malformed| malformed.nested_in("work"))?;
     // `said` is the protobuf oneof with the status. `Held` means that the worker is serving the item.
     let status = match report.said.ok_or_else(|| Malformed::missing("said"))? {
-        ProtoReport::Held(generation) => WorkStatus::Held { generation },
-        ProtoReport::Released(_) => WorkStatus::Released,
+        ProtoStatus::Held(generation) => WorkStatus::Held { generation },
+        ProtoStatus::Released(_) => WorkStatus::Released,
         // The state machine truncates a reason that is too long.
-        ProtoReport::Failed(why) => WorkStatus::Failed { why },
-        ProtoReport::Built(_) if work.kind() != WorkKind::IndexTask => {
+        ProtoStatus::Failed(why) => WorkStatus::Failed { why },
+        ProtoStatus::Built(_) if work.kind() != WorkKind::IndexTask => {
             return Err(Malformed::new("built", "is valid only for an index task"));
         }
         // The file count is not checked here: too many files fail the task, not the stream.
-        ProtoReport::Built(v1::BuiltIndex { files, bytes }) => WorkStatus::Built(BuiltIndex { files, bytes }),
+        ProtoStatus::Built(v1::BuiltIndex { files, bytes }) => WorkStatus::Built(BuiltIndex { files, bytes }),
     };
     Ok(WorkReport { work, status })
 }
@@ -177,7 +177,7 @@ mod tests {
             let [channel, ..] = work_items();
             let mut report = v1::WorkReport {
                 work: Some(work_to_proto(channel)),
-                said: Some(ProtoReport::Held(0)),
+                said: Some(ProtoStatus::Held(0)),
             };
             change(&mut report);
             reports_from_proto(vec![v1::WorkReport::clone(&report)])
@@ -206,7 +206,7 @@ mod tests {
             ),
             (
                 "a built index reported for a channel",
-                with_report(|report| report.said = Some(ProtoReport::Built(v1::BuiltIndex::default()))),
+                with_report(|report| report.said = Some(ProtoStatus::Built(v1::BuiltIndex::default()))),
                 "reports[0].built",
             ),
             (

@@ -31,11 +31,11 @@ proto_messages! {
     IndexProgress => v1::IndexProgress {
         index, state, total_rows, indexed_rows, segments, indexed_segments, failed_segments;
         pending_rows: self.total_rows.saturating_sub(self.indexed_rows.saturating_add(self.failed_rows)),
-        failure: self.last_failure,
+        failure: self.why,
     }
     SegmentIndex => v1::SegmentIndexState {
         rows, state;
-        segment_id: self.segment, failure: self.last_failure,
+        segment_id: self.segment, failure: self.why,
         files: self.built.files, bytes: self.built.bytes,
     }
 }

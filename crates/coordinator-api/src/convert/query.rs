@@ -22,7 +22,7 @@ proto_messages! {
     ShardLeadership => v1::ShardLeadership {
         shard, epoch;
         collection_id: self.collection, replica_id: self.replica, worker_id: self.worker,
-        leaving: self.is_releasing,
+        leaving: self.is_leaving,
     }
     Load => v1::Load {
         replicas;
@@ -32,7 +32,7 @@ proto_messages! {
         partition_ids: match self.partitions {
             LoadedPartitions::AllExcept(ids) | LoadedPartitions::Only(ids) => Vec::from_iter(ids),
         },
-        since_ms: self.loaded_at,
+        since_ms: self.since,
     }
     QueryReplica => v1::LoadedReplica { resource_group; replica_id: self.id }
     ResourceGroup => v1::ResourceGroup { name, replicas; created_at_ms: self.created_at }
@@ -171,7 +171,7 @@ impl_reads! {
             rows: segment.rows,
             node: segment.worker.and_then(|worker| query_node_of(image, worker)),
             served: segment.is_served,
-            leaving: segment.is_releasing,
+            leaving: segment.is_leaving,
             failure: segment.failure,
         };
         let (segments, next_token) = page::read_with(self.page.as_ref(), list, convert)?;
@@ -191,7 +191,7 @@ impl_reads! {
 
     CheckBalanceStatusRequest -> CheckBalanceStatusResponse {
         let balance = image.balance();
-        respond { suspended: balance.paused, since_ms: balance.changed_at.0 }
+        respond { suspended: balance.paused, since_ms: balance.since.0 }
     }
 }
 
@@ -230,7 +230,7 @@ fn find_load(image: &StateImage, database: &str, name: &str) -> Result<(Collecti
 /// The combined load progress. Each argument counts the items that are needed and those already served.
 fn progress(shards: ServedCount, segments: ServedCount) -> v1::LoadProgress {
     let all = shards.plus(segments);
-    let state = if all.served == all.total {
+    let state = if all.served == all.wanted {
         v1::LoadState::Loaded
     } else {
         v1::LoadState::Loading
@@ -239,9 +239,9 @@ fn progress(shards: ServedCount, segments: ServedCount) -> v1::LoadProgress {
         state: state.into(),
         percent: all.percent(),
         // The casts cannot overflow: a collection has at most 16 shards and 16 replicas.
-        shards: shards.total as u32,
+        shards: shards.wanted as u32,
         shards_served: shards.served as u32,
-        segments: segments.total,
+        segments: segments.wanted,
         segments_served: segments.served,
     }
 }
@@ -275,7 +275,7 @@ fn loaded_collection(image: &StateImage, collection: Collection) -> Option<v1::L
         name: collection.name,
         replicas: load.replicas.len() as u32,
         progress: Some(total_progress(&image.load_progress(&load))),
-        since_ms: load.loaded_at.0,
+        since_ms: load.since.0,
         partly: !load.partitions.is_all(),
     })
 }
@@ -310,7 +310,7 @@ fn shard_leaders(image: &StateImage, collection: Collection, load: &Load) -> Vec
 
 fn node(session: Session) -> v1::QueryNode {
     v1::QueryNode {
-        worker_id: session.worker_id.map_or(0, |worker_id| worker_id.0),
+        worker_id: session.work_as.map_or(0, |worker_id| worker_id.0),
         name: session.worker.name,
         address: session.worker.address,
         zone: session.worker.zone,

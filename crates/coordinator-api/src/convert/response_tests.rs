@@ -346,7 +346,7 @@ fn index_progress_counts_pending_rows_and_names_the_types() {
         segments: 9,
         indexed_segments: 5,
         failed_segments: 2,
-        last_failure: owned("disk full"),
+        why: owned("disk full"),
     };
     let progress: v1::IndexProgress = progress.into_proto();
     assert_eq!(progress.pending_rows, 30);

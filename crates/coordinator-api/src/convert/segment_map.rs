@@ -49,7 +49,7 @@ impl<'a> SegmentMapBuilder<'a> {
     }
 
     pub(crate) fn add_segment(&mut self, segment: ShardSegment) {
-        let (place, worker_id) = match segment.location {
+        let (place, worker_id) = match segment.place {
             SegmentLocation::Growing => (ProtoPlace::Growing, 0),
             SegmentLocation::ShardLeader => (ProtoPlace::Leader, 0),
             SegmentLocation::Node(node) if self.add_node(node) => (ProtoPlace::Node, node.0),

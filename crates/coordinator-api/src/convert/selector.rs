@@ -61,7 +61,7 @@ impl WorkerSelector {
         let kinds = WorkerKind::ALL
             .iter()
             .filter(|other| kind.is_none_or(|kind| kind == **other));
-        let named = kinds.filter_map(|kind| image.session_of(*kind, name)?.worker_id);
+        let named = kinds.filter_map(|kind| image.session_of(*kind, name)?.work_as);
         match named.collect::<Vec<_>>()[..] {
             [] => Err(WorkerLookupError::NotFound(name.clone())),
             [worker_id] => Ok(worker_id),

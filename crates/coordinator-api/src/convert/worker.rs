@@ -55,7 +55,7 @@ fn worker(image: &StateImage, worker: WorkerState) -> v1::WorkerInfo {
 fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssignment {
     v1::WorkAssignment {
         held: assignment.is_held(epoch),
-        release: assignment.must_release,
+        release: assignment.release,
         work: Some(work_to_proto(assignment.work)),
     }
 }

@@ -143,7 +143,7 @@ impl Workers {
         let state = image.work_state(work);
         if state
             .as_ref()
-            .is_some_and(|state| state.next_holder.or(state.holder) == Some(to))
+            .is_some_and(|state| state.next.or(state.holder) == Some(to))
         {
             return Ok(true);
         }

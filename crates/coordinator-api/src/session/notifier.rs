@@ -58,7 +58,7 @@ impl DeferredReleases {
         assignment: &Assignment,
     ) -> bool {
         let work = assignment.work;
-        if !assignment.must_release || self.ready.contains(&work) {
+        if !assignment.release || self.ready.contains(&work) {
             self.waiting.remove(&work);
             return false;
         }
@@ -102,7 +102,7 @@ fn is_held_in_session(image: &StateImage, worker: WorkerId, assignment: &Assignm
     let session = image
         .worker(worker)
         .and_then(|worker| image.session(worker.session?));
-    session.is_some_and(|session| session.epoch == assignment.confirmed_epoch)
+    session.is_some_and(|session| session.epoch == assignment.held_epoch)
 }
 
 impl Notifier {

@@ -123,7 +123,7 @@ impl UpdateBatch {
                     }
                     // A worker drops what a full list omits, so an item whose release is deferred is
                     // listed as still assigned.
-                    assigned.must_release &= !defer_release(image, &assigned);
+                    assigned.release &= !defer_release(image, &assigned);
                     Self::add_assignment(image, &assigned, message, &mut self.full_maps);
                 }
                 if remaining.next().is_none() {
@@ -155,7 +155,7 @@ impl UpdateBatch {
         full_maps: &mut Vec<(WorkItemId, Option<SegmentId>)>,
     ) {
         message.assignments.push(assignment::to_proto(image, assigned));
-        if assigned.work.kind() == WorkKind::QueryChannel && !assigned.must_release {
+        if assigned.work.kind() == WorkKind::QueryChannel && !assigned.release {
             full_maps.push((assigned.work, None));
         }
     }
@@ -200,7 +200,7 @@ impl UpdateBatch {
         }
         // The shard may have been reassigned since the change.
         let assigned = image.assignment(self.worker, shard_id);
-        if assigned.is_some_and(|assigned| !assigned.must_release) {
+        if assigned.is_some_and(|assigned| !assigned.release) {
             message.shards.push(map.finish());
         }
         Some(())

@@ -89,7 +89,7 @@ pub(crate) fn reporting_worker(
     session: LeaseId,
     epoch: Epoch,
 ) -> Result<Option<WorkerId>, Rejection> {
-    session::require_live(rows, session, epoch).map(|session| session.worker_id)
+    session::require_live(rows, session, epoch).map(|session| session.work_as)
 }
 
 /// While a channel is moving, its old worker still consumes it.

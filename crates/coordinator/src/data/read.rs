@@ -181,12 +181,12 @@ fn build_channel(rows: &impl Rows, parent: &Collection, shard: u32) -> Option<Ch
         let live = work::worker::get(rows, id)
             .and_then(|worker| worker.session)
             .and_then(|id| session::get(rows, id));
-        // `confirmed_epoch` is the epoch of the session in which the worker last confirmed the assignment.
+        // `held_epoch` is the epoch of the session in which the worker last confirmed the assignment.
         let assignment = work::worker::assignment(rows, id, work);
-        if assignment.is_some_and(|assignment| assignment.must_release) {
+        if assignment.is_some_and(|assignment| assignment.release) {
             state = ChannelState::ToRelease;
         } else if live.is_some()
-            && assignment.map(|assignment| assignment.confirmed_epoch) == live.as_ref().map(|live| live.epoch)
+            && assignment.map(|assignment| assignment.held_epoch) == live.as_ref().map(|live| live.epoch)
         {
             state = ChannelState::Watched;
         }

@@ -30,7 +30,7 @@ pub(crate) fn decode_summary((collection, id): (CollectionId, SegmentId), bytes:
 stored_row! {
     Segment <=> v1::SegmentRow {
         shard, state, rows, bytes, version, rows_max, rows_assigned, checkpoint, compacted_from, binlogs;
-        partition_id: partition, created_at_ms: created_at, since_ms: state_changed_at,
+        partition_id: partition, created_at_ms: created_at, since_ms: since,
         assigned_until_ms: assigned_until
     }
     key (CollectionId, SegmentId) = (collection, id) => [collection, id];
@@ -55,7 +55,8 @@ pub struct Segment {
     /// Incremented whenever binlogs are added, so that a concurrent compaction detects them.
     pub version: u32,
     pub created_at: LogTime,
-    pub state_changed_at: LogTime,
+    /// The log time at which `state` last changed.
+    pub since: LogTime,
     /// The capacity in rows; 0 once it is flushed.
     pub rows_max: u64,
     /// The number of rows reserved for proxies; 0 once it is flushed.
@@ -89,7 +90,7 @@ impl Segment {
             bytes: 0,
             version: 0,
             created_at: now,
-            state_changed_at: now,
+            since: now,
             rows_max: 0,
             rows_assigned: 0,
             assigned_until: LogTime(0),
@@ -121,7 +122,7 @@ impl Segment {
 
     /// Sets the state. The caller has checked the transition.
     pub(crate) fn set_state(&mut self, next: SegmentState, now: LogTime) {
-        (self.state, self.state_changed_at) = (next, now);
+        (self.state, self.since) = (next, now);
         if !next.is_unflushed() {
             (self.rows_max, self.rows_assigned, self.assigned_until) = (0, 0, LogTime(0));
         }

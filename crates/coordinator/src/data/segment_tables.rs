@@ -92,7 +92,7 @@ pub(crate) fn growing_key(segment: &Segment) -> Option<(CollectionId, (Partition
 
 pub(crate) fn dropped_key(segment: &Segment) -> Option<(u64, (CollectionId, SegmentId))> {
     let is_dropped = segment.state == SegmentState::Dropped;
-    is_dropped.then_some((segment.state_changed_at.0, (segment.collection, segment.id)))
+    is_dropped.then_some((segment.since.0, (segment.collection, segment.id)))
 }
 
 pub(crate) fn put(txn: &mut Txn<'_>, segment: &Segment) {

@@ -65,10 +65,10 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
     if !is_gone {
         return WorkReply::Reclaimed { done: 0, more: false };
     }
-    // `confirmed_epoch` is 0 until the worker confirms that it has begun the item.
+    // `held_epoch` is 0 until the worker confirms that it has begun the item.
     let mut batch: Vec<_> = ASSIGNMENTS
         .scan(txn, ASSIGNMENTS.prefix(id), None)
-        .map(|(_, assignment)| (assignment.work, assignment.confirmed_epoch != Epoch(0)))
+        .map(|(_, assignment)| (assignment.work, assignment.held_epoch != Epoch(0)))
         .take(RECLAIMED_PER_COMMAND_MAX + 1)
         .collect();
     let more = batch.len() > RECLAIMED_PER_COMMAND_MAX;

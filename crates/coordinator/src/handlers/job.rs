@@ -1,4 +1,4 @@
-//! Runs the steps of background jobs. `job.target_id` is the id of a collection replica, a partition or an
+//! Runs the steps of background jobs. `job.part` is the id of a collection replica, a partition or an
 //! index, or for `SealSegments` the highest segment id to seal. The `Backfill` jobs run once, after an
 //! upgrade from a version that assigned no work to workers. They create the channels of the existing
 //! collections, and register the existing sessions as workers.
@@ -17,21 +17,22 @@ pub(crate) fn step(txn: &mut Txn<'_>, job: Job) -> bool {
     let Some(Progress { mut cursor }) = JOBS.get(txn, job.key()) else {
         return true;
     };
+    let target_id = job.part;
     for _ in 0..JOB_STEP_OBJECTS_MAX {
         let next = match job.kind {
             JobKind::BackfillChannels => channel::create_channels_of_next_collection(txn, cursor),
             JobKind::BackfillWorkers => session::register_next_worker(txn, cursor),
-            JobKind::LoadReplicas => load::reconcile_next(txn, job.collection, job.target_id, cursor),
-            JobKind::ReleaseReplicas => load::release_next(txn, job.collection, job.target_id, cursor),
+            JobKind::LoadReplicas => load::reconcile_next(txn, job.collection, target_id, cursor),
+            JobKind::ReleaseReplicas => load::release_next(txn, job.collection, target_id, cursor),
             JobKind::DropCollectionSegments => drop_segments::drop_next(txn, job.collection, None, cursor),
             JobKind::DropPartitionSegments => {
-                let partition = Some(PartitionId(job.target_id));
+                let partition = Some(PartitionId(target_id));
                 drop_segments::drop_next(txn, job.collection, partition, cursor)
             }
-            JobKind::SealSegments => flush::seal_next(txn, job.collection, job.target_id, cursor),
+            JobKind::SealSegments => flush::seal_next(txn, job.collection, target_id, cursor),
             JobKind::FlushAll => flush::flush_next(txn, cursor),
-            JobKind::BuildIndex => build::build_next(txn, job.collection, IndexId(job.target_id), cursor),
-            JobKind::RemoveIndex => build::remove_next(txn, job.collection, IndexId(job.target_id), cursor),
+            JobKind::BuildIndex => build::build_next(txn, job.collection, IndexId(target_id), cursor),
+            JobKind::RemoveIndex => build::remove_next(txn, job.collection, IndexId(target_id), cursor),
         };
         let Some(next) = next else {
             JOBS.delete(txn, job.key());

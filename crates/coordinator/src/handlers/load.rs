@@ -59,7 +59,7 @@ pub(crate) fn load(txn: &mut Txn<'_>, command: &LoadCollection) -> Result<QueryR
         collection: collection.id,
         partitions: selected,
         replicas: assign_groups(txn, replicas, groups),
-        loaded_at: before.as_ref().map_or(txn.log_time, |load| load.loaded_at),
+        since: before.as_ref().map_or(txn.log_time, |load| load.since),
     };
     put(txn, &collection, before.as_ref(), &load);
     if !has_same_partitions {

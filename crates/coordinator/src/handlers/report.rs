@@ -23,7 +23,7 @@ pub(crate) fn report(
     epoch: Epoch,
     reports: &[WorkReport],
 ) -> Result<WorkReply, Rejection> {
-    let worker = session::require_live(txn, session, epoch)?.worker_id;
+    let worker = session::require_live(txn, session, epoch)?.work_as;
     let is_applied = |report: &WorkReport| {
         worker
             .and_then(|worker| apply_report(txn, worker, epoch, report))
@@ -49,9 +49,9 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
     let mut after = before.clone();
     match &report.status {
         WorkStatus::Held { generation } => {
-            (assignment.confirmed_epoch, assignment.confirmed_generation) = (epoch, *generation);
+            (assignment.held_epoch, assignment.held_generation) = (epoch, *generation);
             ASSIGNMENTS.put(txn, (worker, work), &assignment);
-            if !assignment.is_held(epoch) || assignment.must_release {
+            if !assignment.is_held(epoch) || assignment.release {
                 return Some(());
             }
             if work.kind().is_task() {

@@ -1,5 +1,5 @@
 //! Opens, closes and expires worker sessions. From feature level (cluster version) `WORK` on, a session also
-//! has a worker id, under which it receives assignments.
+//! has a worker id, `work_as`, under which it receives assignments.
 
 use quorate_state::{ValueRule, check_count, check_length, check_range, feature};
 use quorate_types::check_address;
@@ -65,7 +65,7 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
 
     let mut worker_id = None;
     if let Some(old) = replaced {
-        worker_id = remove(txn, old).and_then(|old| old.worker_id);
+        worker_id = remove(txn, old).and_then(|old| old.work_as);
         lease::revoke(txn, old);
     }
     let id = lease::grant(txn, *ttl_ms).id;
@@ -78,7 +78,7 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
         worker: worker.clone(),
         ttl_ms: *ttl_ms,
         opened_at: txn.log_time,
-        worker_id,
+        work_as: worker_id,
     };
     if let Some(worker) = worker_id {
         work::worker::record_new_session(txn, worker, &session);
@@ -114,7 +114,7 @@ pub(crate) fn close(txn: &mut Txn<'_>, command: &CloseSession) -> Result<Reply, 
 /// Removes the session of a lease, if there is one. The caller deletes the lease. The worker's assignments
 /// are taken back and reassigned later.
 pub(crate) fn end(txn: &mut Txn<'_>, id: LeaseId) {
-    if let Some(worker) = remove(txn, id).and_then(|session| session.worker_id) {
+    if let Some(worker) = remove(txn, id).and_then(|session| session.work_as) {
         work::worker::record_session_end(txn, worker);
     }
 }
@@ -132,9 +132,9 @@ fn remove(txn: &mut Txn<'_>, id: LeaseId) -> Option<Session> {
 pub(crate) fn register_next_worker(txn: &mut Txn<'_>, cursor: u64) -> Option<u64> {
     let after = SESSIONS.key(LeaseId(cursor));
     let (_, mut session) = SESSIONS.scan(txn, SESSIONS.table_prefix(), Some(&after)).next()?;
-    if session.worker_id.is_none() && session.worker.kind != WorkerKind::Proxy {
+    if session.work_as.is_none() && session.worker.kind != WorkerKind::Proxy {
         let worker = session.worker_or_session_id();
-        session.worker_id = Some(worker);
+        session.work_as = Some(worker);
         work::worker::record_new_session(txn, worker, &session);
         SESSIONS.put(txn, session.id, &session);
     }

@@ -14,9 +14,10 @@ use crate::work;
 use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::job::{self, JobKind};
 
-/// Decodes an index definition or a segment's build results, and returns its index or segment id. Returns
-/// `None` if it is invalid.
-pub(crate) fn visit_row(key: &[u8], value: &[u8]) -> Option<u64> {
+const BEFORE_FIRST_SEGMENT: SegmentId = SegmentId(0);
+
+/// The index id of an index definition, or the segment id of build results. `None` if the row is invalid.
+pub(crate) fn decode_row_id(key: &[u8], value: &[u8]) -> Option<u64> {
     match TableTag::of(key)? {
         TableTag::Index => definition::decode_row(key, value).map(|index| index.id.0),
         TableTag::SegmentIndex => {
@@ -31,7 +32,7 @@ pub(crate) fn visit_row(key: &[u8], value: &[u8]) -> Option<u64> {
 /// Checks all index definitions, tasks and results. `collections` must be all collections, in id order.
 pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), Inconsistency> {
     let jobs: BTreeSet<_> = job::all(rows)
-        .map(|job| (job.kind, job.collection, job.target_id))
+        .map(|job| (job.kind, job.collection, job.part))
         .collect();
     let has_job = |kind, collection, index: IndexId| jobs.contains(&(kind, collection, index.0));
     let (mut names, mut indexed_fields) = (BTreeSet::new(), BTreeSet::new());
@@ -56,13 +57,15 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
         }
         versions.insert((index.collection, index.id), index.version);
         if !has_job(JobKind::BuildIndex, index.collection, index.id) {
-            let segments = segment::of_collection(rows, index.collection, SegmentId(0));
+            let segments = segment::of_collection(rows, index.collection, BEFORE_FIRST_SEGMENT);
             let to_build = segments.filter(|segment| {
                 segment.state == SegmentState::Flushed && build::needs_build(&index, segment)
             });
             expected.extend(to_build.map(|segment| (index.collection, segment.id, index.id)));
         }
     }
+    // The error's message is "{what} {id} is inconsistent with related rows".
+    let segment_error = |what: &'static str, SegmentId(id): SegmentId| Inconsistency::Object { what, id };
     // An unexpected task or result is valid while a job builds or removes its index, unless duplicated. Only
     // then is its segment looked up, because a lookup for every result in the state would be slow.
     let mut unexpected = BTreeSet::new();
@@ -80,10 +83,8 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
         let key = (collection, segment, index);
         let is_valid =
             expected.remove(&key) || (unexpected.insert(key) && (is_being_dropped() || is_being_built()));
-        is_valid.then_some(()).ok_or(Inconsistency::Object {
-            what: "an index of segment",
-            id: segment.0,
-        })
+        let error = segment_error("an unexpected index task or result of segment", segment);
+        is_valid.then_some(()).ok_or(error)
     };
     for (collection, row) in build::all(rows) {
         for result in row.results {
@@ -93,30 +94,23 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
                     .get(&(collection, result.index))
                     .is_none_or(|version| *version == result.version);
             if !is_version_valid {
-                let what = "the version of an index of segment";
-                let id = row.segment.0;
-                return Err(Inconsistency::Object { what, id });
+                return Err(segment_error("an index version of segment", row.segment));
             }
         }
     }
-    for (task, work_state) in work::of_kind(rows, WorkKind::IndexTask) {
-        if let (
-            false,
-            WorkItemId::IndexTask {
-                collection,
-                segment,
-                index,
-            },
-        ) = (work_state.retired, task)
+    // A retired task is no longer needed, and only waits for its worker to release it.
+    for (task, _) in work::of_kind(rows, WorkKind::IndexTask).filter(|(_, state)| !state.retired) {
+        if let WorkItemId::IndexTask {
+            collection,
+            segment,
+            index,
+        } = task
         {
             check_build(collection, segment, index)?;
         }
     }
     match expected.first() {
-        Some((_, segment, _)) => Err(Inconsistency::Object {
-            what: "the missing index of segment",
-            id: segment.0,
-        }),
+        Some((_, segment, _)) => Err(segment_error("a missing index of segment", *segment)),
         None => Ok(()),
     }
 }

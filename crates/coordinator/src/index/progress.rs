@@ -40,7 +40,7 @@ pub struct SegmentIndex {
     pub rows: u64,
     pub state: IndexState,
     /// The message of the last failure; empty if there was none.
-    pub last_failure: String,
+    pub why: String,
     /// The built index. It has no files if the build is unfinished or not needed.
     pub built: BuiltIndex,
 }
@@ -61,7 +61,7 @@ pub struct IndexProgress {
     /// The number of segments whose build was abandoned.
     pub failed_segments: u64,
     /// The last failure message of one of the unfinished builds; empty if there is none.
-    pub last_failure: String,
+    pub why: String,
 }
 
 impl IndexProgress {
@@ -75,7 +75,7 @@ impl IndexProgress {
             segments: 0,
             indexed_segments: 0,
             failed_segments: 0,
-            last_failure: String::new(),
+            why: String::new(),
         }
     }
 
@@ -98,8 +98,8 @@ impl IndexProgress {
         if self.state != IndexState::Failed {
             self.state = state;
         }
-        if !segment.last_failure.is_empty() {
-            self.last_failure = segment.last_failure;
+        if !segment.why.is_empty() {
+            self.why = segment.why;
         }
     }
 }
@@ -123,7 +123,7 @@ fn segment_state(
         segment: segment.id,
         rows: segment.rows,
         state,
-        last_failure: failure,
+        why: failure,
         built,
     }
 }

@@ -152,7 +152,7 @@ impl QueryAudit {
     fn check_segments(&self, rows: &impl Rows) -> Result<(), Inconsistency> {
         let jobs: BTreeSet<_> = job::all(rows)
             .filter(|job| matches!(job.kind, JobKind::LoadReplicas | JobKind::ReleaseReplicas))
-            .map(|job| (job.collection, QueryReplicaId(job.target_id)))
+            .map(|job| (job.collection, QueryReplicaId(job.part)))
             .collect();
         let partition_exists =
             |segment: &Segment| partition::get(rows, segment.collection, segment.partition).is_some();

@@ -22,7 +22,8 @@ pub struct Load {
     pub partitions: LoadedPartitions,
     /// The replicas, in id order. Never empty.
     pub replicas: Vec<QueryReplica>,
-    pub loaded_at: LogTime,
+    /// The log time at which the collection was loaded. A later change of the load does not update it.
+    pub since: LogTime,
 }
 
 /// One served copy of a collection.

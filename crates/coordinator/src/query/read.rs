@@ -19,14 +19,14 @@ use crate::work::served::LiveEpochs;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ServedCount {
     /// The number that should be served, counted once for each replica.
-    pub total: u64,
+    pub wanted: u64,
     /// The number that are served.
     pub served: u64,
 }
 
 impl ServedCount {
     fn count(&mut self, is_served: bool) {
-        self.total += 1;
+        self.wanted += 1;
         self.served += u64::from(is_served);
     }
 
@@ -34,14 +34,14 @@ impl ServedCount {
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
-            total: self.total + other.total,
+            wanted: self.wanted + other.wanted,
             served: self.served + other.served,
         }
     }
 
     /// The progress from 0 to 100. It is 100 only when nothing is missing.
     pub fn percent(self) -> u32 {
-        match self.total {
+        match self.wanted {
             0 => 100,
             total => (self.served * 100 / total) as u32,
         }
@@ -97,7 +97,8 @@ pub struct ServedSegment {
     /// The number of rows; 0 if the segment is purged and a node has yet to release it.
     pub rows: u64,
     pub is_served: bool,
-    pub is_releasing: bool,
+    /// Whether the replica no longer needs the segment, so that its node must release (unload) it.
+    pub is_leaving: bool,
     /// The node that serves it or is loading it; `None` if it is unassigned.
     pub worker: Option<WorkerId>,
     /// Why the last attempt to load it failed.
@@ -167,7 +168,7 @@ pub(crate) fn leaders(rows: &impl Rows, load: &Load) -> Vec<ShardLeader> {
 /// serves.
 pub(crate) fn nodes(rows: &impl Rows, collection: CollectionId) -> Vec<(QueryReplicaId, Session)> {
     session::of_kind(rows, WorkerKind::QueryNode)
-        .filter_map(|node| Some((work::replica_served_by(rows, node.worker_id?, collection)?, node)))
+        .filter_map(|node| Some((work::replica_served_by(rows, node.work_as?, collection)?, node)))
         .collect()
 }
 
@@ -185,7 +186,7 @@ pub(crate) fn segments(
             segment: id,
             rows: segment::row_count(rows, collection, id),
             is_served: server.is_some(),
-            is_releasing: work_state.retired,
+            is_leaving: work_state.retired,
             worker: server.or(work_state.holder),
             failure: work_state.failure,
         }

@@ -45,8 +45,8 @@ pub(crate) struct NodeTransfer {
 pub struct BalanceSetting {
     /// Whether rebalancing is paused. Unassigned work is still placed, and draining nodes are still emptied.
     pub paused: bool,
-    /// The log time of the last change; 0 if there was none.
-    pub changed_at: LogTime,
+    /// The log time at which `paused` last changed; 0 if it never has.
+    pub since: LogTime,
 }
 
 fn or_default(name: &str) -> &str {
@@ -135,8 +135,8 @@ pub(crate) fn transfer_node(txn: &mut Txn<'_>, command: &TransferNode) -> Result
 
 pub(crate) fn pause_balance(txn: &mut Txn<'_>, paused: bool) -> QueryReply {
     if balance(txn).paused != paused {
-        let changed_at = txn.log_time;
-        BALANCE.put(txn, (), &BalanceSetting { paused, changed_at });
+        let since = txn.log_time;
+        BALANCE.put(txn, (), &BalanceSetting { paused, since });
     }
     QueryReply::BalancePaused { paused }
 }

@@ -27,7 +27,7 @@ impl Value<CollectionId> for Load {
             all_but: ids_are_excluded,
             partitions: partitions.iter().map(|id| id.0).collect(),
             replicas: self.replicas.iter().map(replica).collect(),
-            since_ms: self.loaded_at.0,
+            since_ms: self.since.0,
         }
         .encode_to_vec()
     }
@@ -47,7 +47,7 @@ impl Value<CollectionId> for Load {
                 LoadedPartitions::Only(partitions)
             },
             replicas: row.replicas.into_iter().map(replica).collect(),
-            loaded_at: LogTime(row.since_ms),
+            since: LogTime(row.since_ms),
         })
     }
 }
@@ -59,7 +59,7 @@ stored_row! {
     ResourceGroup <=> v1::ResourceGroupRow { replicas; created_at_ms: created_at }
     key String = name => [name];
 
-    BalanceSetting <=> v1::BalanceRow { paused; since_ms: changed_at }
+    BalanceSetting <=> v1::BalanceRow { paused; since_ms: since }
     key () = () => [];
 
     NodeTransfer <=> v1::NodeGroupRow { resource_group }

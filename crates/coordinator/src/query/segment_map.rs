@@ -25,7 +25,8 @@ pub struct ShardSegment {
     pub partition: PartitionId,
     /// The number of rows; 0 until the segment is flushed.
     pub rows: u64,
-    pub location: SegmentLocation,
+    /// Where the segment is searched.
+    pub place: SegmentLocation,
 }
 
 /// Where a segment is searched.
@@ -82,7 +83,7 @@ fn to_shard_segment(rows: &impl Rows, replica: QueryReplicaId, segment: &Segment
         } else {
             segment.rows
         },
-        location: location(rows, replica, segment)?,
+        place: location(rows, replica, segment)?,
     })
 }
 
@@ -106,7 +107,7 @@ pub(crate) fn unflushed<R: Rows>(
         segment: segment.id,
         partition: segment.partition,
         rows: 0,
-        location: SegmentLocation::Growing,
+        place: SegmentLocation::Growing,
     })
 }
 
@@ -130,7 +131,7 @@ pub(crate) fn flushed<R: Rows>(
 /// The shard's leader in a replica, and the worker that the shard is moving to.
 pub(crate) fn leaders(rows: &impl Rows, shard: WorkItemId) -> Vec<WorkerId> {
     let work_state = work::work_state(rows, shard).filter(|work_state| !work_state.retired);
-    let workers = work_state.map(|work_state| [work_state.holder, work_state.next_holder]);
+    let workers = work_state.map(|work_state| [work_state.holder, work_state.next]);
     workers.into_iter().flatten().flatten().collect()
 }
 

@@ -28,7 +28,7 @@ impl CoordinatorState {
         work::of_collection(&self.metadata.rows, kind, collection)
     }
 
-    /// Like [`Self::work_items`], for one `scope`: the id of a query replica, or of an indexed segment.
+    /// Like [`Self::work_items`], for one `scope`: a replica id for query work, a segment id for index tasks.
     pub fn work_items_of_scope(
         &self,
         kind: WorkKind,
@@ -38,10 +38,10 @@ impl CoordinatorState {
         work::of_scope(&self.metadata.rows, kind, collection, scope)
     }
 
-    /// The unassigned items of a kind, in placement order, each with the time from which it is assignable.
+    /// The unassigned items of a kind, highest priority first, each with the time when it becomes assignable.
     pub fn unassigned_work(&self, kind: WorkKind) -> impl Iterator<Item = (LogTime, WorkItemId)> + use<'_> {
         self.unassigned_work_after(kind, None)
-            .map(|item| (item.assignable_at, item.work))
+            .map(|item| (item.free_at, item.work))
     }
 
     /// Like [`Self::unassigned_work`], with priorities, and starting after `after`, which need not be
@@ -59,7 +59,7 @@ impl CoordinatorState {
         work::worker::get(&self.metadata.rows, id)
     }
 
-    /// All workers that accept assignments, in id order, including departed ones that still have some.
+    /// All workers that can have assignments, in id order. One that has left stays until it holds none.
     pub fn workers(&self) -> impl Iterator<Item = WorkerState> + use<'_> {
         work::worker::all(&self.metadata.rows)
     }

@@ -43,7 +43,7 @@ impl CoordinatorState {
         match TableTag::of(&change.key)? {
             TableTag::Assignment => {
                 let (old, new) = decode_both(change, |key, value| ASSIGNMENTS.decode(key, value));
-                let desired = |assignment: &Assignment| (assignment.must_release, assignment.generation);
+                let desired = |assignment: &Assignment| (assignment.release, assignment.generation);
                 let ((worker, work), _) = <(WorkerId, WorkItemId)>::read(&change.key[1..])?;
                 if old.as_ref().map(desired) != new.as_ref().map(desired) {
                     updates.push((worker, WorkerUpdate::Assignment(work)));

@@ -55,7 +55,7 @@ impl WorkAudit {
             let kind = work.kind();
             for (worker, must_release) in work_state.assigned_workers(kind.is_exclusive()) {
                 let is_valid = self.assignments.remove(&(worker, *work)).is_some_and(|actual| {
-                    (actual.must_release, actual.generation) == (must_release, work_state.generation)
+                    (actual.release, actual.generation) == (must_release, work_state.generation)
                 });
                 if !is_valid {
                     return inconsistent("an assignment of worker", worker.0);

@@ -138,7 +138,7 @@ stored_struct! {
     WorkMove <=> v1::WorkMove { work, from, to }
     WorkReport <=> v1::WorkReport { work; said: status }
     BuiltIndex <=> v1::BuiltIndex { files, bytes }
-    Job <=> v1::StepChore { kind; collection_id: collection, part: target_id }
+    Job <=> v1::StepChore { kind, part; collection_id: collection }
 }
 
 stored_with! {

@@ -38,7 +38,7 @@ pub struct Job {
     /// The collection; 0 if the job is not about one.
     pub collection: CollectionId,
     /// The id of the partition, replica or index, or the highest segment id to seal; 0 for other jobs.
-    pub target_id: u64,
+    pub part: u64,
 }
 
 /// A job's next step continues after the id `cursor`. The stored format calls a job a chore.
@@ -53,7 +53,7 @@ stored_row! {
 
 impl Job {
     pub(crate) fn key(self) -> (JobKind, (CollectionId, u64)) {
-        (self.kind, (self.collection, self.target_id))
+        (self.kind, (self.collection, self.part))
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Job> + use<'_, R> {
         Job {
             kind,
             collection,
-            target_id,
+            part: target_id,
         }
     })
 }

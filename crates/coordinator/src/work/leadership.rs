@@ -26,7 +26,7 @@ pub struct ShardLeadership {
     /// The epoch of the reporting session.
     pub epoch: Epoch,
     /// Whether the node must release the shard, because the shard has a new leader or is no longer loaded.
-    pub is_releasing: bool,
+    pub is_leaving: bool,
 }
 
 pub(crate) fn is_leadership_key(key: &[u8]) -> bool {
@@ -55,8 +55,8 @@ pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<ShardLeadership> {
         replica,
         shard,
         worker,
-        epoch: assignment.confirmed_epoch,
-        is_releasing: assignment.must_release,
+        epoch: assignment.held_epoch,
+        is_leaving: assignment.release,
     })
 }
 

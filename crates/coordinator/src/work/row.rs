@@ -23,45 +23,43 @@ pub struct Assignment {
     /// The work item.
     pub work: WorkItemId,
     /// Whether the worker must give the item up.
-    pub must_release: bool,
+    pub release: bool,
     /// The version of the item's content that the worker should load.
     pub generation: u32,
     /// The epoch in which the worker last confirmed that it holds the item; 0 if it never has. Each session
     /// has a new epoch, so an old epoch means that the worker has restarted since.
-    pub confirmed_epoch: Epoch,
+    pub held_epoch: Epoch,
     /// The generation that the worker confirmed.
-    pub confirmed_generation: u32,
+    pub held_generation: u32,
 }
 
 impl Assignment {
     /// Whether the worker has ever confirmed that it holds the item. No session has epoch 0.
     pub(crate) fn was_confirmed(&self) -> bool {
-        self.confirmed_epoch != Epoch(0)
+        self.held_epoch != Epoch(0)
     }
 
     /// Whether the worker has confirmed the current generation in `epoch`, the epoch of its current session.
     pub fn is_held(&self, epoch: Epoch) -> bool {
-        self.confirmed_epoch == epoch && self.confirmed_generation == self.generation
+        self.held_epoch == epoch && self.held_generation == self.generation
     }
 }
 
 pub(crate) fn queue_key(work: WorkItemId, work_state: &WorkState) -> (WorkKind, (QueueOrder, WorkItemId)) {
     (
         work.kind(),
-        ((u32::MAX - work_state.priority, work_state.assignable_at.0), work),
+        ((u32::MAX - work_state.priority, work_state.free_at.0), work),
     )
 }
 
 stored_row! {
     WorkState <=> v1::WorkRow {
-        holder, retired, generation, weight, priority, failures, failure;
-        next: next_holder, former: former_holder, free_at_ms: assignable_at, stays_until_ms: pinned_until
+        holder, next, former, retired, generation, weight, priority, failures, failure;
+        free_at_ms: free_at, stays_until_ms: stays_until
     }
     key WorkItemId = _ => [];
 
-    Assignment <=> v1::AssignmentRow {
-        generation; release: must_release, held_epoch: confirmed_epoch, held_generation: confirmed_generation
-    }
+    Assignment <=> v1::AssignmentRow { generation, release, held_epoch, held_generation }
     key (WorkerId, WorkItemId) = (_, work) => [work];
 }
 
@@ -116,20 +114,20 @@ fn scan<'a, R: Rows>(
 pub struct UnassignedWork {
     /// Items with a higher priority come first.
     pub priority: u32,
-    /// The log time at which it became unassigned, or at which its backoff ends.
-    pub assignable_at: LogTime,
+    /// The log time from which it can be assigned: when it became unassigned, or when its backoff ends.
+    pub free_at: LogTime,
     /// The work item.
     pub work: WorkItemId,
 }
 
 /// The unassigned work items of a kind in placement order, resuming after `after`. Items in backoff are
-/// included, with an `assignable_at` in the future.
+/// included, with a `free_at` in the future.
 pub(crate) fn unassigned<R: Rows>(
     rows: &R,
     kind: WorkKind,
     after: Option<UnassignedWork>,
 ) -> impl Iterator<Item = UnassignedWork> + use<'_, R> {
-    let queue_key = |item: UnassignedWork| ((u32::MAX - item.priority, item.assignable_at.0), item.work);
+    let queue_key = |item: UnassignedWork| ((u32::MAX - item.priority, item.free_at.0), item.work);
     let after = after.map(|item| UNASSIGNED.key((kind, queue_key(item))));
     rows.scan(UNASSIGNED.prefix(kind), after.as_deref())
         .map(|(key, _)| {
@@ -137,7 +135,7 @@ pub(crate) fn unassigned<R: Rows>(
                 <(WorkKind, (QueueOrder, WorkItemId))>::read(&key[1..]).expect("a stored row decodes");
             UnassignedWork {
                 priority: u32::MAX - inverted_priority,
-                assignable_at: LogTime(assignable_at),
+                free_at: LogTime(assignable_at),
                 work,
             }
         })

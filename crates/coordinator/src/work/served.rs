@@ -26,7 +26,7 @@ impl LiveEpochs {
         let server = assigned.find(|(worker, _)| {
             let live = self.live_epoch(rows, *worker);
             let assignment = ASSIGNMENTS.get(rows, (*worker, work));
-            assignment.is_some_and(|assignment| Some(assignment.confirmed_epoch) == live)
+            assignment.is_some_and(|assignment| Some(assignment.held_epoch) == live)
         });
         server.map(|(worker, _)| worker)
     }
@@ -56,7 +56,7 @@ pub(crate) fn served_segments(
             continue;
         };
         let assigned = worker::assignments_of_kind(rows, worker.id, WorkKind::QuerySegment, Some(collection));
-        let confirmed = assigned.filter(|assigned| assigned.confirmed_epoch == session.epoch);
+        let confirmed = assigned.filter(|assigned| assigned.held_epoch == session.epoch);
         held.extend(confirmed.map(|assigned| {
             let (_, replica, segment) = assigned.work.parts();
             (QueryReplicaId(replica), SegmentId(segment))

@@ -18,9 +18,9 @@ pub struct WorkState {
     /// The worker that the item is assigned to.
     pub holder: Option<WorkerId>,
     /// The worker that the item is moving to.
-    pub next_holder: Option<WorkerId>,
+    pub next: Option<WorkerId>,
     /// The previous holder, which has yet to release the item.
-    pub former_holder: Option<WorkerId>,
+    pub former: Option<WorkerId>,
     /// Whether the item is no longer needed. It is deleted once its last worker has released it.
     pub retired: bool,
     /// Rises when the item's content has changed and must be reloaded.
@@ -29,14 +29,14 @@ pub struct WorkState {
     pub weight: u64,
     /// Items with a higher priority are placed first.
     pub priority: u32,
-    /// The log time at which the item became unassigned, or at which its backoff ends.
-    pub assignable_at: LogTime,
+    /// The log time from which the item can be assigned: when it became unassigned, or when its backoff ends.
+    pub free_at: LogTime,
     /// The number of consecutive failures.
     pub failures: u32,
     /// The worker's message for the last failure.
     pub failure: String,
     /// After a manual move, the balancer leaves the item in place until this log time.
-    pub pinned_until: LogTime,
+    pub stays_until: LogTime,
 }
 
 /// Why a move is rejected.
@@ -54,7 +54,7 @@ impl WorkState {
 
     /// Whether the item is moving from one worker to another.
     pub fn is_moving(&self) -> bool {
-        self.next_holder.is_some() || self.former_holder.is_some()
+        self.next.is_some() || self.former.is_some()
     }
 
     pub(crate) fn can_be_deleted(&self) -> bool {
@@ -62,9 +62,7 @@ impl WorkState {
     }
 
     fn workers(&self) -> impl Iterator<Item = WorkerId> {
-        [self.holder, self.next_holder, self.former_holder]
-            .into_iter()
-            .flatten()
+        [self.holder, self.next, self.former].into_iter().flatten()
     }
 
     /// The workers that have an assignment for the item, and whether each must release it. A worker that
@@ -72,12 +70,12 @@ impl WorkState {
     pub(crate) fn assigned_workers(&self, exclusive: bool) -> impl Iterator<Item = (WorkerId, bool)> + use<> {
         let holder = self
             .holder
-            .map(|worker| (worker, self.retired || (exclusive && self.next_holder.is_some())));
+            .map(|worker| (worker, self.retired || (exclusive && self.next.is_some())));
         let next = self
-            .next_holder
+            .next
             .filter(|_| !exclusive)
             .map(|worker| (worker, self.retired));
-        let former = self.former_holder.map(|worker| (worker, true));
+        let former = self.former.map(|worker| (worker, true));
         [holder, next, former].into_iter().flatten()
     }
 
@@ -92,19 +90,19 @@ impl WorkState {
             return Err(MoveError::Outdated);
         }
         match from {
-            // `assignable_at` has no meaning now, and a zero saves space in millions of rows.
-            None => (self.holder, self.assignable_at) = (Some(to), LogTime(0)),
-            Some(_) => self.next_holder = Some(to),
+            // `free_at` has no meaning now, and a zero saves space in millions of rows.
+            None => (self.holder, self.free_at) = (Some(to), LogTime(0)),
+            Some(_) => self.next = Some(to),
         }
-        self.pinned_until = pinned_until;
+        self.stays_until = pinned_until;
         Ok(())
     }
 
     /// Records that a worker holds the item. If the item was moving to that worker, it becomes the holder.
     pub(crate) fn record_held(&mut self, exclusive: bool, worker: WorkerId) {
-        if !exclusive && self.next_holder == Some(worker) {
-            self.former_holder = self.holder.replace(worker);
-            self.next_holder = None;
+        if !exclusive && self.next == Some(worker) {
+            self.former = self.holder.replace(worker);
+            self.next = None;
         }
         (self.failures, self.failure) = (0, String::new());
     }
@@ -112,10 +110,10 @@ impl WorkState {
     /// Records that a worker has released the item, or is gone. If it was the holder, the next or the former
     /// worker takes over, or else the item becomes unassigned.
     pub(crate) fn unassign(&mut self, worker: WorkerId, now: LogTime) {
-        if self.next_holder.or(self.holder) == Some(worker) {
-            self.pinned_until = LogTime(0);
+        if self.next.or(self.holder) == Some(worker) {
+            self.stays_until = LogTime(0);
         }
-        for slot in [&mut self.next_holder, &mut self.former_holder] {
+        for slot in [&mut self.next, &mut self.former] {
             if *slot == Some(worker) {
                 *slot = None;
             }
@@ -140,7 +138,7 @@ impl WorkState {
     pub(crate) fn retire(&mut self, exclusive: bool) {
         self.retired = true;
         if exclusive {
-            self.next_holder = None;
+            self.next = None;
         }
     }
 
@@ -154,9 +152,9 @@ impl WorkState {
 
     /// Makes the next or else the former worker the holder. Without either, the item becomes unassigned.
     fn choose_holder(&mut self, now: LogTime) {
-        self.holder = self.next_holder.take().or(self.former_holder.take());
+        self.holder = self.next.take().or(self.former.take());
         if self.holder.is_none() {
-            self.assignable_at = now;
+            self.free_at = now;
         }
     }
 }
@@ -179,7 +177,7 @@ mod tests {
             .collect();
         parts.sort_unstable();
         if work_state.needs_worker() {
-            parts.push(format!("free at {}", work_state.assignable_at.0));
+            parts.push(format!("free at {}", work_state.free_at.0));
         }
         if work_state.can_be_deleted() {
             parts.push("deletable".into());
@@ -342,7 +340,7 @@ mod tests {
             assign(None, A)(&mut work_state);
             assign(Some(A), B)(&mut work_state);
             step(&mut work_state);
-            assert_eq!(work_state.pinned_until, LogTime(want), "{name}");
+            assert_eq!(work_state.stays_until, LogTime(want), "{name}");
         }
     }
 
@@ -353,9 +351,9 @@ mod tests {
             work_state.record_failure(A, "", LogTime(0));
         }
         // A was not the holder, so its failures are counted but set no backoff.
-        assert_eq!((work_state.failures, work_state.assignable_at), (100, LogTime(0)));
+        assert_eq!((work_state.failures, work_state.free_at), (100, LogTime(0)));
         assign(None, A)(&mut work_state);
         work_state.record_failure(A, "", LogTime(u64::MAX));
-        assert_eq!(work_state.assignable_at, LogTime(u64::MAX));
+        assert_eq!(work_state.free_at, LogTime(u64::MAX));
     }
 }

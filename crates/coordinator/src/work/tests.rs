@@ -92,7 +92,7 @@ fn channel_state(state: &TestState) -> String {
         return "gone".into();
     };
     let id = |id: Option<WorkerId>| id.map_or("-".into(), |id| id.to_string());
-    format!("{} then {}", id(work_state.holder), id(work_state.next_holder))
+    format!("{} then {}", id(work_state.holder), id(work_state.next))
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn restarted_worker_keeps_its_assignments_and_must_confirm_them_again() {
     let session = image
         .session(restarted.session.expect("the worker has a session"))
         .expect("the session exists");
-    assert_eq!((session.worker_id, session.epoch), (Some(A), Epoch(3)));
+    assert_eq!((session.work_as, session.epoch), (Some(A), Epoch(3)));
     let assignment = image.assignments(A).next().expect("A keeps its assignment");
     assert!(assignment.is_held(Epoch(1)) && !assignment.is_held(session.epoch));
     let late = state.apply(&send_report(2, 1, 0, held(0)));

@@ -15,7 +15,7 @@ use crate::txn::Txn;
 pub(crate) fn create_or_update(txn: &mut Txn<'_>, work: WorkItemId, weight: u64, priority: u32) {
     let before = WORK_ITEMS.get(txn, work);
     let mut after = before.clone().unwrap_or_else(|| WorkState {
-        assignable_at: txn.log_time,
+        free_at: txn.log_time,
         ..WorkState::default()
     });
     (after.weight, after.priority) = (weight, priority);
@@ -85,14 +85,14 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
             (None, _) => worker::add_load(txn, worker, kind, after.weight),
         }
         let (confirmed_epoch, confirmed_generation) = existing.as_ref().map_or((Epoch(0), 0), |existing| {
-            (existing.confirmed_epoch, existing.confirmed_generation)
+            (existing.held_epoch, existing.held_generation)
         });
         let assignment = Assignment {
             work,
-            must_release,
+            release: must_release,
             generation: after.generation,
-            confirmed_epoch,
-            confirmed_generation,
+            held_epoch: confirmed_epoch,
+            held_generation: confirmed_generation,
         };
         ASSIGNMENTS.replace(txn, (worker, work), existing.as_ref(), &assignment);
     }

@@ -254,7 +254,7 @@ fn work_command() -> impl Strategy<Value = WorkCommand> {
     let job = (job, target).prop_map(|(kind, (collection, target_id))| Job {
         kind,
         collection: CollectionId(collection),
-        target_id,
+        part: target_id,
     });
     prop_oneof![
         6 => prop::collection::vec(work_move.clone(), 0..60).prop_map(|moves| WorkCommand::Assign { moves }),

@@ -122,7 +122,7 @@ pub(crate) fn session(session: &Session) -> String {
         opened_at,
         ttl_ms,
         // The worker id is not shown: scripts run at feature levels that do not assign work.
-        worker_id: _,
+        work_as: _,
     } = session;
     format!(
         "session {id} epoch {epoch} of {} {} since {opened_at}, ttl {ttl_ms}",

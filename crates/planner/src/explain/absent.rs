@@ -140,7 +140,7 @@ pub(super) fn interim_serving_note(context: &Context<'_>, work: WorkItemId) -> O
         );
     }
     let routed = context.image.shard_segment(shard, segment);
-    match routed.map(|routed| routed.location) {
+    match routed.map(|routed| routed.place) {
         Some(SegmentLocation::ShardLeader) => Some(shard_leader_sentence(context, shard)),
         Some(SegmentLocation::Unavailable) => Some("Meanwhile searches miss its rows.".to_owned()),
         Some(SegmentLocation::Growing | SegmentLocation::Node(_)) => None,

@@ -120,7 +120,7 @@ fn explain_one(context: &mut Context<'_>, work: WorkItemId) -> Explanation {
         _ if work_state.retired => (AssignmentState::Retiring, explain_retiring(context, &work_state)),
         None => explain_unassigned(context, work, &work_state),
         Some(holder) => match work_state
-            .next_holder
+            .next
             .filter(|_| context.pool.index_of(holder).is_some())
         {
             Some(next) => (
@@ -142,7 +142,7 @@ fn explain_one(context: &mut Context<'_>, work: WorkItemId) -> Explanation {
         work,
         state,
         holder: work_state.holder,
-        next: work_state.next_holder,
+        next: work_state.next,
         sentences: sentences
             .iter()
             .map(|sentence| phrases::capitalize(sentence))
@@ -151,11 +151,7 @@ fn explain_one(context: &mut Context<'_>, work: WorkItemId) -> Explanation {
 }
 
 fn explain_retiring(context: &Context<'_>, work_state: &WorkState) -> Vec<String> {
-    let workers = [
-        work_state.holder,
-        work_state.next_holder,
-        work_state.former_holder,
-    ];
+    let workers = [work_state.holder, work_state.next, work_state.former];
     let names: Vec<_> = workers
         .into_iter()
         .flatten()
@@ -180,8 +176,8 @@ fn explain_unassigned(
             "No worker holds this assignment"
         }
     };
-    if work_state.assignable_at > context.now {
-        let left_ms = work_state.assignable_at.0 - context.now.0;
+    if work_state.free_at > context.now {
+        let left_ms = work_state.free_at.0 - context.now.0;
         let sentence = format!("{no_holder}; it will be retried in {}.", seconds(left_ms));
         return (AssignmentState::AwaitingRetry, vec![sentence]);
     }
@@ -233,7 +229,7 @@ fn explain_moving(
         .is_some_and(|index| context.pool.live[index].draining);
     let why = if is_draining {
         format!("It is moving because {from} is draining.")
-    } else if work_state.pinned_until > context.now {
+    } else if work_state.stays_until > context.now {
         "It was moved manually.".to_owned()
     } else {
         "It is moving to balance the load or to free a node for another replica.".to_owned()
@@ -262,7 +258,7 @@ fn explain_assigned(
         None => format!("It is assigned to {worker}."),
     };
     let mut sentences = vec![how];
-    if let Some(former) = work_state.former_holder {
+    if let Some(former) = work_state.former {
         let former = worker_name(context, former);
         sentences.push(format!("{former} held it before and has not released it yet."));
     }
@@ -278,9 +274,9 @@ fn explain_assigned(
 fn confirmation_sentence(worker: &str, assignment: Assignment, epoch: Epoch) -> String {
     if assignment.is_held(epoch) {
         format!("{worker} holds it.")
-    } else if assignment.confirmed_epoch == Epoch(0) {
+    } else if assignment.held_epoch == Epoch(0) {
         format!("It is assigned to {worker}, which has not confirmed it yet.")
-    } else if assignment.confirmed_epoch != epoch {
+    } else if assignment.held_epoch != epoch {
         format!("{worker} held it before restarting and has not confirmed it again yet.")
     } else {
         format!("{worker} holds an older generation of it and has not confirmed the new one yet.")
@@ -310,8 +306,8 @@ fn why_it_stays(context: &mut Context<'_>, work: WorkItemId, work_state: &WorkSt
                 no_eligible_worker(&ineligible, kind.worker_kind())
             )
         }
-        _ if work_state.pinned_until > context.now => {
-            phrases::pinned_by_manual_move(work_state.pinned_until.0 - context.now.0)
+        _ if work_state.stays_until > context.now => {
+            phrases::pinned_by_manual_move(work_state.stays_until.0 - context.now.0)
         }
         Some(_) if context.image.balance().paused => "It stays there because balancing is paused.".to_owned(),
         Some(to) if is_worth_moving(context, work, index, to, work_state.weight) => {

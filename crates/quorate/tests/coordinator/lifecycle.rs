@@ -75,7 +75,7 @@ async fn startup_errors_are_one_line_and_leave_no_port_open() {
     // `ReservedPorts` still holds the ports and this builder does not use it, so binding fails.
     let taken = line(builder().start().await);
     let want = format!(
-        "the address {} (for crash detection) is in use; stop",
+        "the address {} (for liveness links) is in use; stop",
         member.liveness_address
     );
     assert!(taken.starts_with(&want) && !taken.contains('\n'), "{taken}");

@@ -23,6 +23,7 @@ mod joining;
 mod lifecycle;
 mod login;
 mod redirect;
+mod released_api;
 mod request_ids;
 mod roles;
 mod sessions;

@@ -46,7 +46,7 @@ async fn find_position(store: &dyn Store, index: Index) -> Result<Option<Positio
 
 /// The file's metadata, with the membership as of `last` if this replica still has it.
 fn meta(store: &dyn Store, last: Position) -> SnapshotMeta {
-    let memberships = store.metadata().memberships;
+    let memberships = store.facts().memberships;
     let effective = memberships
         .into_iter()
         .rfind(|record| record.position.index <= last.index);

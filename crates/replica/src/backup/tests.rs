@@ -311,7 +311,7 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
         assert_ne!(restored.cluster, ClusterId(7), "the cluster id is new");
         let path = fixture.directory.path().join(name);
         let store = DiskStore::open(&path, DiskOptions::default()).await.unwrap();
-        let identity = store.metadata().identity.unwrap();
+        let identity = store.facts().identity.unwrap();
         assert_eq!(
             (identity.cluster, identity.node),
             (restored.cluster, restored.node)

@@ -130,7 +130,7 @@ pub enum FailoverStep {
     /// This replica has itself detected that the leader failed.
     Detected,
     /// A majority of voters has reported the leader's failure.
-    MajorityConfirmed,
+    Witnessed,
     /// This replica has started an election.
     Candidate,
     /// A majority has voted for this replica.
@@ -145,7 +145,7 @@ impl FailoverStep {
     pub fn name(self) -> &'static str {
         match self {
             Self::Detected => "detected",
-            Self::MajorityConfirmed => "witnessed",
+            Self::Witnessed => "witnessed",
             Self::Candidate => "candidate",
             Self::Elected => "elected",
             Self::FirstCommit => "first_commit",

@@ -89,7 +89,8 @@ pub(crate) struct LatestMembers {
 impl Consensus {
     /// Waits until Raft has appended or rejected `entries`, but not for the commit.
     pub(crate) async fn submit(&self, entries: Vec<Bytes>) -> SubmitOutcome {
-        self.store.wait_for_capacity().await;
+        let write_queue_has_capacity = self.store.room();
+        write_queue_has_capacity.await;
         submit(&self.raft, entries).await
     }
 

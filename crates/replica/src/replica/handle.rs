@@ -197,8 +197,8 @@ impl Replica {
     /// Cheap once it is.
     #[must_use]
     pub fn is_loading(&self) -> bool {
-        matches!(self.components(), Err(Unavailable::NotLeader { .. }))
-            && self.inner.store.metadata().identity.is_some()
+        let directory_has_identity = || self.inner.store.facts().identity.is_some();
+        matches!(self.components(), Err(Unavailable::NotLeader { .. })) && directory_has_identity()
     }
 
     /// Subscribes to the revision of the etcd keyspace. Each revision is published once it can be read. Waits

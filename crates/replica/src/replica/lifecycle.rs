@@ -57,7 +57,7 @@ impl Replica {
         listeners: Listeners,
         mut host: NetworkAndClock,
     ) -> Self {
-        let metadata = store.metadata();
+        let metadata = store.facts();
         let boot = BootId(entropy::random_u128());
         let bootstrap = Bootstrap::new(&config, metadata.incarnation, metadata.identity.as_ref(), boot);
         let others = config.listed.iter().filter(|listed| listed.name != config.name);
@@ -91,7 +91,7 @@ impl Replica {
         let liveness = listener::serve(
             listeners.liveness,
             identities,
-            bootstrap.on_early_dial(),
+            bootstrap.on_dial_before_join(),
             Arc::clone(&inner.peer_table),
             inner.liveness.stop_token(),
         );

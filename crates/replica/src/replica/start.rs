@@ -44,7 +44,8 @@ impl StartupTask {
             .bootstrap
             .find_cluster(&**store, &self.host.network)
             .await?;
-        if store.metadata().identity.is_none() {
+        let directory_has_identity = store.facts().identity.is_some();
+        if !directory_has_identity {
             store
                 .save_identity(plan.identity.clone())
                 .await

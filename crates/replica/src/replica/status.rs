@@ -98,7 +98,7 @@ pub struct Status {
 pub struct PeerStatus {
     /// Its node id.
     pub node: NodeId,
-    /// Whether the crash-detection connection to it is up.
+    /// Whether the liveness link to it is up.
     pub linked: bool,
     /// The median of recent round-trip times on that connection.
     pub round_trip: Option<Duration>,
@@ -135,7 +135,7 @@ impl Replica {
             },
             leadership: inner.leadership.borrow().clone(),
             members: Vec::new(),
-            boot_count: inner.store.metadata().boots,
+            boot_count: inner.store.facts().boots,
             uptime: inner.started.elapsed(),
             last_log: None,
             committed: None,

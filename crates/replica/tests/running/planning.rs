@@ -72,7 +72,7 @@ async fn acknowledge(cluster: &TestCluster, name: &str) {
     let Some(session) = session(&image, name) else {
         return;
     };
-    let Some(worker_id) = session.worker_id else {
+    let Some(worker_id) = session.work_as else {
         return;
     };
     let status = |release, generation| match release {
@@ -81,7 +81,7 @@ async fn acknowledge(cluster: &TestCluster, name: &str) {
     };
     let reports = image.assignments(worker_id).map(|assignment| WorkReport {
         work: assignment.work,
-        status: status(assignment.must_release, assignment.generation),
+        status: status(assignment.release, assignment.generation),
     });
     let report = WorkCommand::Report {
         session: session.id,
@@ -100,7 +100,7 @@ async fn wait_for_channels(cluster: &TestCluster, want: &[(&str, u64)]) {
             }
             let leader = cluster.leader().await;
             let image = cluster.replica(leader).read(in_30s()).await.unwrap();
-            let count = |name: &str| Some(image.worker(session(&image, name)?.worker_id?)?.load(KIND).count);
+            let count = |name: &str| Some(image.worker(session(&image, name)?.work_as?)?.load(KIND).count);
             if want.iter().all(|(name, channels)| count(name) == Some(*channels)) {
                 return;
             }

@@ -70,7 +70,7 @@ pub(super) fn find(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) 
             _ => {}
         }
     }
-    check_crash_detection(&mut warnings, collected);
+    check_liveness_links(&mut warnings, collected);
     check_data(&mut warnings, collected, alarms);
     add_self_reported(&mut warnings, collected);
     check_versions(&mut warnings, collected);
@@ -92,7 +92,7 @@ fn check_leader(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64
             "If the other voters are running, this replica is cut off from them: open another replica's \
              console. If they are lost for good, see `quorate recover --help`."
         } else {
-            "If this lasts, check that the replicas reach each other's peer and crash-detection ports."
+            "If this lasts, check that the replicas reach each other's peer and liveness ports."
         };
         let reason = cluster.why_leaderless();
         let reason = reason.strip_prefix("no leader: ").unwrap_or(&reason);
@@ -184,8 +184,8 @@ fn check_ready(warnings: &mut Warnings, collected: &ClusterReports, replica: &Me
     }
 }
 
-/// Warns about broken crash-detection connections. Skips unreachable members, which have their own warning.
-fn check_crash_detection(warnings: &mut Warnings, collected: &ClusterReports) {
+/// Warns about broken liveness links. Skips unreachable members, which have their own warning.
+fn check_liveness_links(warnings: &mut Warnings, collected: &ClusterReports) {
     for (replica, report) in reports(collected) {
         for peer in report.status.peers.iter().filter(|peer| !peer.linked) {
             let mut members = collected.cluster.replicas.iter();
@@ -195,7 +195,7 @@ fn check_crash_detection(warnings: &mut Warnings, collected: &ClusterReports) {
                 let (name, address) = (other.name(), &other.member.liveness_address);
                 warnings.add(
                     Severity::Warning,
-                    format!("Replica {} has no crash-detection connection to {name}", replica.name()),
+                    format!("Replica {} has no liveness link to {name}", replica.name()),
                     format!("Check that it can connect to {address}. Until then, it detects a crash of {name} only by timeout."),
                 );
             }
@@ -369,7 +369,7 @@ mod tests {
             ),
             (
                 |reports| report_of(reports, 1).status.peers[1].linked = false,
-                &["a has no crash-detection connection to c -> Check that it can connect to 10.0.0.3:2382"],
+                &["a has no liveness link to c -> Check that it can connect to 10.0.0.3:2382"],
             ),
             (
                 |reports| report_of(reports, 3).status.state_digest = vec![7; 16],

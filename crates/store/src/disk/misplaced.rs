@@ -91,7 +91,7 @@ mod tests {
     async fn open(root: &Path) -> Result<bool, String> {
         let opened = DiskStore::open(root, DiskOptions::default()).await;
         let store = opened.map_err(|error| format!("{error:?}"))?;
-        let has_identity = store.metadata().identity.is_some();
+        let has_identity = store.facts().identity.is_some();
         store.close().await;
         Ok(has_identity)
     }

@@ -157,7 +157,7 @@ impl Store for DiskStore {
             .submit(done, |view, sequence| view.append(entries, sequence).map(Some));
     }
 
-    fn wait_for_capacity(&self) -> BoxFuture<'_, ()> {
+    fn room(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.log_queue.wait_for_capacity())
     }
 
@@ -223,7 +223,7 @@ impl Store for DiskStore {
         })
     }
 
-    fn metadata(&self) -> StoreMetadata {
+    fn facts(&self) -> StoreMetadata {
         self.shared.metadata()
     }
 

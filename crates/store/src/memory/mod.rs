@@ -125,7 +125,7 @@ impl Store for MemoryStore {
             .submit(done, |view, sequence| view.append(entries, sequence).map(Some));
     }
 
-    fn wait_for_capacity(&self) -> BoxFuture<'_, ()> {
+    fn room(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.handle.log_queue.wait_for_capacity())
     }
 
@@ -201,7 +201,7 @@ impl Store for MemoryStore {
         })
     }
 
-    fn metadata(&self) -> StoreMetadata {
+    fn facts(&self) -> StoreMetadata {
         self.handle.disk.lock().durable.metadata.clone()
     }
 

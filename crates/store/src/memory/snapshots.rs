@@ -180,9 +180,9 @@ impl SnapshotReceiver for Receiver {
         Box::pin(async move {
             let bytes = {
                 let mut transfer = self.lock()?;
-                let (received, announced) = (len(&transfer.bytes), self.id.bytes);
-                if received < announced {
-                    return Err(SnapshotError::Incomplete { received, announced }.into());
+                let (arrived, announced) = (len(&transfer.bytes), self.id.bytes);
+                if arrived < announced {
+                    return Err(SnapshotError::Incomplete { arrived, announced }.into());
                 }
                 transfer.id = None;
                 Bytes::from(std::mem::take(&mut transfer.bytes))

@@ -226,7 +226,7 @@ async fn failing_metadata() {
     drop(store);
     device.power_on();
     let store = open(&path, small_chunks()).await.unwrap();
-    assert_eq!(store.metadata().memberships.len(), 1);
+    assert_eq!(store.facts().memberships.len(), 1);
     store.close().await;
 }
 

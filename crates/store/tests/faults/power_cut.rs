@@ -80,10 +80,8 @@ fn power_cuts() {
         let path = device.path().join("data");
         let store: Arc<dyn Store> = Arc::new(DiskStore::open(&path, small_chunks()).await.unwrap());
         verify(&store, &acknowledged).await.unwrap();
-        assert!(
-            store.metadata().boots > rounds(12),
-            "the metadata counts every open"
-        );
+        let metadata = store.facts();
+        assert!(metadata.boots > rounds(12), "the metadata counts every open");
         store.close().await;
     });
     for kind in KINDS {
@@ -123,7 +121,7 @@ fn metadata_alone() {
         device.power_on();
         runtime().block_on(async {
             let store = DiskStore::open(&path, small_chunks()).await.unwrap();
-            let metadata = store.metadata();
+            let metadata = store.facts();
             let found = metadata
                 .memberships
                 .last()
@@ -160,7 +158,7 @@ fn first_opens() {
         runtime().block_on(async {
             let store = DiskStore::open(&path, small_chunks()).await;
             let store = store.unwrap_or_else(|error| panic!("round {round}, opened {opened}: {error}"));
-            assert!(store.metadata().boots > u64::from(opened), "round {round}");
+            assert!(store.facts().boots > u64::from(opened), "round {round}");
             store.close().await;
         });
     }

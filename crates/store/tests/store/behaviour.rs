@@ -61,7 +61,8 @@ async fn a_new_store_is_empty(storage: Storage) {
     assert_eq!(read_all(&store).await, []);
     assert_eq!(store.snapshot(), None);
     assert!(store.open_snapshot().await.unwrap().is_none());
-    assert_eq!((store.metadata().identity, store.metadata().boots), (None, 1));
+    let metadata = store.facts();
+    assert_eq!((metadata.identity, metadata.boots), (None, 1));
     assert!(store.fault().borrow().is_none());
 }
 
@@ -297,7 +298,8 @@ async fn a_closed_store_rejects_every_call(storage: Storage) {
     ] {
         assert!(matches!(error, StoreError::Closed), "{error}");
     }
-    store.wait_for_capacity().await; // This must not block on a closed store.
+    let write_queue_has_capacity = store.room();
+    write_queue_has_capacity.await; // This must not block on a closed store.
 }
 
 async fn a_snapshot_is_read_as_it_was_written(storage: Storage) {
@@ -522,7 +524,7 @@ pub(crate) fn identity(store: &dyn Store, node: u64) -> Identity {
     Identity {
         cluster: ClusterId(9),
         node: NodeId(node),
-        incarnation: store.metadata().incarnation,
+        incarnation: store.facts().incarnation,
         name: MemberName::new("quorate-0").unwrap(),
     }
 }
@@ -532,20 +534,21 @@ async fn boots_are_counted_and_the_identity_is_set_once(storage: Storage) {
     for boot in 1..=3 {
         let store = storage.open().await;
         let (own, other) = (identity(&*store, 1), identity(&*store, 2));
-        assert_eq!(store.metadata().boots, boot);
+        let boot_count = store.facts().boots;
+        assert_eq!(boot_count, boot);
         assert_eq!(
             *incarnation.get_or_insert(own.incarnation),
             own.incarnation,
             "a directory keeps its incarnation"
         );
-        assert_eq!(store.metadata().identity, (boot > 1).then(|| own.clone()));
+        assert_eq!(store.facts().identity, (boot > 1).then(|| own.clone()));
         store.save_identity(own.clone()).await.unwrap();
         let error = store.save_identity(other).await.unwrap_err();
         assert!(
             error.to_string().contains("belongs to quorate-0 (node 1 of"),
             "{error}"
         );
-        assert_eq!(store.metadata().identity, Some(own));
+        assert_eq!(store.facts().identity, Some(own));
         store.close().await;
     }
 }
@@ -562,7 +565,7 @@ async fn memberships_are_remembered(storage: Storage) {
     for _ in 0..2 {
         store.close().await;
         let store = storage.open().await;
-        let history = store.metadata().memberships;
+        let history = store.facts().memberships;
         let positions: Vec<Position> = history.iter().map(|record| record.position).collect();
         let want: Vec<Position> = (8..39).map(|n| pos(1, n)).chain([pos(2, 39)]).collect();
         assert_eq!(positions, want);

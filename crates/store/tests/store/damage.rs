@@ -40,7 +40,7 @@ async fn populated_dir(purged: Option<u64>) -> tempfile::TempDir {
     dir
 }
 
-/// The contents of all files, except those that opening may modify: the lock and sled's files.
+/// The contents of all files, except those that opening may modify: the lock and the database `facts.sled`.
 fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     let mut pending = vec![dir.to_owned()];
@@ -117,8 +117,8 @@ async fn torn_write_is_truncated_and_the_log_continues() {
 }
 
 #[tokio::test]
-async fn interrupted_start_of_a_chunk_is_repeated() {
-    // The last chunk has only a part of its checkpoint. It may also have an empty successor.
+async fn a_log_chunk_whose_creation_was_interrupted_is_created_again() {
+    // The last chunk has only a part of the record that starts each chunk. An empty chunk may follow it.
     for (kept, zeros, successor) in [(0, 0, false), (0, 0, true), (30, 0, true), (0, 600, false)] {
         let dir = populated_dir(None).await;
         let log = dir.path().join("log");
@@ -154,8 +154,8 @@ async fn interrupted_removal_of_purged_chunks_is_completed() {
     let after = content(&log);
     let removed: Vec<_> = before.iter().filter(|(path, _)| !path.exists()).collect();
     assert_eq!(removed.len(), 2);
-    for left in [&removed[..], &removed[1..]] {
-        for (path, bytes) in left {
+    for leftover_chunks in [&removed[..], &removed[1..]] {
+        for (path, bytes) in leftover_chunks {
             fs::write(path, bytes).unwrap();
         }
         let store = open(dir.path()).await.unwrap();
@@ -311,8 +311,9 @@ async fn a_damaged_identity_is_rejected_and_a_missing_one_is_written_again() {
     }
     fs::remove_file(&path).unwrap();
     let store = open(dir.path()).await.unwrap();
+    let recovered_metadata = store.facts();
     assert_eq!(
-        (store.metadata().identity, store.metadata().boots),
+        (recovered_metadata.identity, recovered_metadata.boots),
         (Some(identity(&*store, 1)), 2)
     );
     assert!(path.exists());
@@ -339,8 +340,9 @@ async fn a_damaged_metadata_database_is_rebuilt_from_the_other_files() {
     fs::write(metadata.join("conf"), b"not a configuration").unwrap();
     fs::write(metadata.join("db"), vec![9; 100_000]).unwrap();
     let store = open(dir.path()).await.unwrap();
+    let recovered_metadata = store.facts();
     assert_eq!(
-        (store.metadata().identity, store.metadata().boots),
+        (recovered_metadata.identity, recovered_metadata.boots),
         (Some(identity(&*store, 1)), 2)
     );
     assert_eq!(store.snapshot().unwrap().id.last, Some(pos(1, 9)));
@@ -348,8 +350,9 @@ async fn a_damaged_metadata_database_is_rebuilt_from_the_other_files() {
     assert!(dir.path().join("facts.sled.damaged-1").exists());
     fs::remove_dir_all(&metadata).unwrap();
     let store = open(dir.path()).await.unwrap();
+    let recovered_metadata = store.facts();
     assert_eq!(
-        (store.metadata().identity, store.metadata().boots),
+        (recovered_metadata.identity, recovered_metadata.boots),
         (Some(identity(&*store, 1)), 3)
     );
 }

@@ -32,7 +32,8 @@ async fn crash_loses_unacknowledged_writes() {
     assert_eq!(read_all(&reopened).await, entries(1, 0..3));
     assert_eq!(reopened.log_state().vote, Some(vote(1, false)));
     assert_eq!(reopened.log_state().committed, None);
-    assert_eq!(reopened.metadata().boots, 2);
+    let metadata = reopened.facts();
+    assert_eq!(metadata.boots, 2);
     drop(store);
     append(&reopened, entries(1, 3..4)).await.unwrap();
 }
@@ -68,7 +69,7 @@ async fn crash_loses_partial_snapshots_and_unsaved_metadata() {
         records(500),
         "the complete snapshot survives"
     );
-    assert!(store.metadata().memberships.is_empty());
+    assert!(store.facts().memberships.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,7 +111,8 @@ async fn stalled_disk_applies_backpressure() {
     let store = storage(&disk).open().await;
     disk.stall(true);
     let mut index = 0;
-    while timeout(Duration::from_millis(1), store.wait_for_capacity())
+    let wait_for_capacity = || store.room();
+    while timeout(Duration::from_millis(1), wait_for_capacity())
         .await
         .is_ok()
     {
@@ -120,7 +122,7 @@ async fn stalled_disk_applies_backpressure() {
     }
     assert_eq!(index, 64, "64 MiB are queued");
     disk.stall(false);
-    store.wait_for_capacity().await;
+    wait_for_capacity().await;
     append(&store, vec![crate::support::entry(1, index)])
         .await
         .unwrap();
@@ -205,12 +207,13 @@ async fn wiped_disk_has_a_new_incarnation() {
     let disk = MemoryDisk::new();
     let store = storage(&disk).open().await;
     append(&store, entries(1, 0..2)).await.unwrap();
-    let before = store.metadata();
+    let metadata_before = store.facts();
     disk.wipe();
     let store = storage(&disk).open().await;
     assert_eq!(store.log_state(), quorate_store::LogState::default());
-    assert_ne!(store.metadata().incarnation, before.incarnation);
-    assert_eq!(store.metadata().boots, 1);
+    let metadata = store.facts();
+    assert_ne!(metadata.incarnation, metadata_before.incarnation);
+    assert_eq!(metadata.boots, 1);
 }
 
 #[test]

@@ -95,7 +95,8 @@ pub fn callback() -> (WriteCallback, oneshot::Receiver<Result<(), StoreError>>) 
 
 /// Appends entries and waits until they are durable. The next three helpers do the same for other writes.
 pub async fn append(store: &Arc<dyn Store>, entries: Vec<Entry>) -> Result<(), StoreError> {
-    store.wait_for_capacity().await;
+    let write_queue_has_capacity = store.room();
+    write_queue_has_capacity.await;
     let (done, result) = callback();
     store.append(entries, done);
     result.await.expect("the callback is called")

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::{entry_of, meta, pos, read_all, read_snapshot, records, vote};
 
-/// A kind of write. Each variant documents the number that identifies its acknowledgement.
+/// A kind of write. An acknowledged write is recorded as a number, whose meaning depends on its kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WriteKind {
     /// The index of the last appended entry.
@@ -30,7 +30,7 @@ pub const KINDS: [WriteKind; 4] = [
     WriteKind::Membership,
 ];
 
-/// The highest acknowledged number of each kind.
+/// The latest acknowledged number of each kind.
 #[derive(Debug, Clone, Default)]
 pub struct Acknowledged(Arc<Mutex<BTreeMap<WriteKind, u64>>>);
 
@@ -153,9 +153,10 @@ pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Resu
         return Err("the snapshot does not hold what was written".to_owned());
     }
     if state.purged > covers || state.committed > state.last {
-        return Err(format!("{state:?} with a snapshot up to {covers:?}"));
+        let fault = "the log is purged beyond the snapshot, or committed beyond its end";
+        return Err(format!("{fault}: {state:?}, snapshot up to {covers:?}"));
     }
-    let memberships = store.metadata().memberships;
+    let memberships = store.facts().memberships;
     at_least(
         WriteKind::Membership,
         memberships.last().map(|record| record.position.index.0),

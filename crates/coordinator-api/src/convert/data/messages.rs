@@ -23,7 +23,7 @@ proto_messages! {
         partition_id: self.partition,
         deleted_rows: self.deleted_rows(),
         created_at_ms: self.created_at,
-        since_ms: self.state_changed_at,
+        since_ms: self.since,
         assigned_until_ms: self.assigned_until,
         binlogs: binlogs(&self),
     }

@@ -220,7 +220,7 @@ fn segments_are_listed_in_pages_or_by_their_ids() {
     let states = |items: &[SegmentIndex]| -> Vec<_> {
         items
             .iter()
-            .map(|item| (item.segment, item.state, item.last_failure.clone()))
+            .map(|item| (item.segment, item.state, item.why.clone()))
             .collect()
     };
     let first = list(&[], 3, "");

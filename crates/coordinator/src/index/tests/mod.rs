@@ -171,7 +171,7 @@ impl Scenario {
         let image = self.state.image();
         let all = image.index_progress("", "books", "").expect("a collection");
         let format_one = |progress: &IndexProgress| {
-            let (indexed, total, why) = (progress.indexed_rows, progress.total_rows, &progress.last_failure);
+            let (indexed, total, why) = (progress.indexed_rows, progress.total_rows, &progress.why);
             format!("{:?} {indexed}/{total} {why}", progress.state)
                 .trim_end()
                 .to_owned()

@@ -164,14 +164,14 @@ impl Scenario {
             }
             let to_report = |assignment: Assignment| WorkReport {
                 work: assignment.work,
-                status: if assignment.must_release {
+                status: if assignment.release {
                     WorkStatus::Released
                 } else {
                     let generation = assignment.generation;
                     WorkStatus::Held { generation }
                 },
             };
-            let worker = node.worker_id.expect("the node has a worker id");
+            let worker = node.work_as.expect("the node has a worker id");
             let reports = image.assignments(worker).map(to_report).collect();
             let (session, epoch) = (node.id, node.epoch);
             self.run(&Command::Work(WorkCommand::Report {
@@ -201,7 +201,7 @@ impl Scenario {
             let leaders = image.shard_leaders(load.as_ref().expect("the collection is loaded"));
             let leaders = leaders.iter().filter(|leader| leader.replica == replica.id);
             let page = image.list_served_segments(self.books, replica.id, &PageRequest::default());
-            let segment = |segment: &ServedSegment| match (segment.is_served, segment.is_releasing) {
+            let segment = |segment: &ServedSegment| match (segment.is_served, segment.is_leaving) {
                 (true, false) => format!(" {}", segment.rows),
                 (false, false) => format!(" ({})", segment.rows),
                 (_, true) => format!(" {}x", segment.rows),

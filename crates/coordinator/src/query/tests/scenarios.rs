@@ -45,17 +45,17 @@ fn segment_flushed_during_a_load_is_served_exactly_once() {
     let image = scenario.image();
     let load = image.load(scenario.books).expect("the collection is loaded");
     let progress = image.load_progress(&load);
-    let (total, served) = (2 * (count + 1), 2 * (count + 1));
+    let (wanted, served) = (2 * (count + 1), 2 * (count + 1));
     assert_eq!(
         progress.partitions,
-        BTreeMap::from([(late.partition, ServedCount { total, served })])
+        BTreeMap::from([(late.partition, ServedCount { wanted, served })])
     );
     assert_eq!(
         (
             scenario.load_percent(),
             image.work_items(WorkKind::QuerySegment, scenario.books).count() as u64
         ),
-        (100, total)
+        (100, wanted)
     );
 }
 
@@ -258,8 +258,7 @@ fn replicas_and_nodes_move_between_groups() {
     let mut scenario = Scenario::new(&[("q1", "g"), ("q2", "h"), ("q3", "nowhere")]);
     let groups = |scenario: &Scenario| -> Vec<String> {
         let image = scenario.image();
-        let group =
-            |node: &Session| image.resource_group_of(node.worker_id.expect("the node has a worker id"));
+        let group = |node: &Session| image.resource_group_of(node.work_as.expect("the node has a worker id"));
         nodes(&image).iter().filter_map(group).collect()
     };
     let replicas = |scenario: &Scenario| -> Vec<(u64, String)> {
@@ -318,7 +317,7 @@ fn replicas_and_nodes_move_between_groups() {
     assert!(!scenario.image().balance().paused);
     scenario.run(&pause(true));
     let paused = scenario.image().balance();
-    assert!(paused.paused && paused.changed_at > LogTime(0));
+    assert!(paused.paused && paused.since > LogTime(0));
     scenario.run(&pause(true));
     assert_eq!(scenario.image().balance(), paused);
 }

@@ -214,7 +214,7 @@ impl Model {
                     .scenario
                     .image()
                     .session_of(WorkerKind::QueryNode, NODES[node]);
-                let worker_id = to.and_then(|session| session.worker_id);
+                let worker_id = to.and_then(|session| session.work_as);
                 if let Some(((work, from), to)) = self.pick_assigned(pick).zip(worker_id) {
                     let from = Some(from);
                     let moves = vec![WorkMove { work, from, to }];
@@ -263,7 +263,7 @@ impl Model {
                     WorkerUpdate::Assignment(shard) if shard.kind() == WorkKind::QueryChannel => {
                         let leads = image
                             .assignment(worker, shard)
-                            .is_some_and(|assignment| !assignment.must_release);
+                            .is_some_and(|assignment| !assignment.release);
                         if leads {
                             self.maps.insert((worker, shard), full_map(&image, shard));
                         } else {
@@ -335,7 +335,7 @@ fn segments_without_a_work_item_are_listed_as_unavailable() {
             model.send_updates();
         }
         let segments = model.maps.values().flat_map(BTreeMap::values);
-        segments.map(|segment| segment.location).collect::<Vec<_>>()
+        segments.map(|segment| segment.place).collect::<Vec<_>>()
     };
     // No background job runs, so the shards get leaders while no segment has a work item.
     let loaded = [

@@ -84,7 +84,7 @@ impl Watcher {
         live.retain(|leadership| {
             self.live_epochs.contains(&leadership.epoch) && is_loaded(leadership.replica)
         });
-        live.sort_by_key(|leadership| !leadership.is_releasing);
+        live.sort_by_key(|leadership| !leadership.is_leaving);
         let leaders = live
             .iter()
             .map(|leadership| ((leadership.shard, leadership.replica), leadership.worker));
@@ -114,7 +114,7 @@ fn move_away(scenario: &mut Scenario, from: &str, to: &str) {
     let image = scenario.image();
     let id = |name: &str| {
         let node = nodes(&image).into_iter().find(|node| node.worker.name == name);
-        node.and_then(|node| node.worker_id)
+        node.and_then(|node| node.work_as)
             .expect("the node has a worker id")
     };
     let (from, to) = (id(from), id(to));

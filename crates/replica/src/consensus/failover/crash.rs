@@ -192,7 +192,7 @@ impl CrashElection {
         } = decision;
         // For a silent leader, mark `Detected` only now: without a majority, a suspicion starts no failover.
         self.timeline.mark(FailoverStep::Detected);
-        self.timeline.mark(FailoverStep::MajorityConfirmed);
+        self.timeline.mark(FailoverStep::Witnessed);
         tracing::info!(
             leader = %member_name(&self.raft, leader_term.leader),
             leader_node = leader_term.leader.0,

@@ -253,7 +253,8 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             .vote
             .is_none_or(|vote| vote.node != self.me)
         {
-            self.disk_waits.wait(self.store.wait_for_capacity()).await;
+            let write_queue_has_capacity = self.store.room();
+            self.disk_waits.wait(write_queue_has_capacity).await;
         }
         if let Some(last) = entries.last() {
             self.last_index.send_replace(last.position.index.0);

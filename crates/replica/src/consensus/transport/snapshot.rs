@@ -46,7 +46,7 @@ fn to_status(error: StoreError) -> Status {
         StoreError::Fault(_)
         | StoreError::Closed
         | StoreError::IdentityTaken { .. }
-        | StoreError::WrongIncarnation { .. }
+        | StoreError::OtherDirectory { .. }
         | StoreError::MembershipTooLarge { .. } => Status::unavailable(text),
     }
 }

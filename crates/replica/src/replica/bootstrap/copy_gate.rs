@@ -152,7 +152,8 @@ impl CopyGate<'_> {
     /// after a crash during replay.
     async fn stored_members(&self) -> Result<Vec<Member>, StoreError> {
         let store = &self.check.store;
-        let mut members = applied_members(&store.metadata().memberships, store.snapshot().as_ref());
+        let memberships = store.facts().memberships;
+        let mut members = applied_members(&memberships, store.snapshot().as_ref());
         let is_here =
             |member: &Member| member.node == self.check.me.node && self.is_configured(&member.peer_address);
         if members.iter().any(is_here) {

@@ -39,7 +39,7 @@ use super::components::Components;
 use crate::base::config::{MemberConfig, ReplicaConfig};
 use crate::base::fault::Fault;
 use crate::consensus::liveness::ProcessIdentity;
-use crate::consensus::liveness::listener::OnEarlyDial;
+use crate::consensus::liveness::listener::OnDialBeforeJoin;
 use crate::consensus::transport::caller::Caller;
 use crate::consensus::transport::identify::{PeerIdentity, identify_peer};
 use crate::consensus::transport::{convert, wire};
@@ -174,7 +174,7 @@ impl Bootstrap {
     }
 
     /// The liveness listener's callback for members that connect before this replica has a cluster.
-    pub(crate) fn on_early_dial(self: &Arc<Self>) -> OnEarlyDial {
+    pub(crate) fn on_dial_before_join(self: &Arc<Self>) -> OnDialBeforeJoin {
         let bootstrap = Arc::clone(self);
         Arc::new(move |member: ProcessIdentity, source| {
             bootstrap
@@ -230,8 +230,9 @@ impl Bootstrap {
         store: &dyn Store,
         network: &Arc<dyn Network>,
     ) -> Result<StartPlan, Fault> {
-        let members = || applied_members(&store.metadata().memberships, store.snapshot().as_ref());
-        let directory = match store.metadata().identity {
+        let store_metadata = || store.facts();
+        let members = || applied_members(&store_metadata().memberships, store.snapshot().as_ref());
+        let directory = match store_metadata().identity {
             Some(directory)
                 if self.etcd_membership && may_rename(&self.name, &directory, &self.listed, &members()) =>
             {

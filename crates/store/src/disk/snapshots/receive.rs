@@ -130,9 +130,9 @@ impl SnapshotReceiver for Receiver {
     fn finish(mut self: Box<Self>) -> BoxFuture<'static, Result<Snapshot, StoreError>> {
         Box::pin(async move {
             let partial = self.partial.take().ok_or(SnapshotError::Cancelled)?;
-            let (received, announced) = (partial.received, self.id.bytes);
-            if received < announced {
-                return Err(SnapshotError::Incomplete { received, announced }.into());
+            let (arrived, announced) = (partial.received, self.id.bytes);
+            if arrived < announced {
+                return Err(SnapshotError::Incomplete { arrived, announced }.into());
             }
             let (thread, id, path, transfer_id) = (self.thread.clone(), self.id, self.path, self.transfer_id);
             self.thread
