@@ -31,7 +31,7 @@ fn a_large_delete_and_compaction_cause_no_leader_change() {
             };
             kv.txn(txn).await.unwrap();
         }
-        let load = cluster.start_load("bulk").await;
+        let load = cluster.start_workload("bulk").await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let before = cluster.leader_and_term().await;
 
@@ -50,6 +50,6 @@ fn a_large_delete_and_compaction_cause_no_leader_change() {
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let after = cluster.leader_and_term().await;
         leader_check.unchanged(before, after, "during the bulk work");
-        cluster.check_load_without_failures(load).await;
+        cluster.check_workload_without_failures(load).await;
     });
 }

@@ -12,7 +12,7 @@ use crate::support::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("killed").await;
+    let load = cluster.start_workload("killed").await;
     load.progress(200, LONG_TIMEOUT).await.unwrap();
     for _ in 0..3 {
         let leader = cluster.leader().await;
@@ -22,14 +22,14 @@ async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
         cluster.restart(leader).await;
         load.progress(50, LONG_TIMEOUT).await.unwrap();
     }
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[test]
 fn kill_9_of_a_follower_fails_no_call_and_keeps_the_leader() {
     run_with_stable_leader(STALL_LIMIT, async |leader_check| {
         let cluster = TestCluster::start(3).await;
-        let load = cluster.start_load("follower").await;
+        let load = cluster.start_workload("follower").await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let before = cluster.leader_and_term().await;
         for follower in cluster.followers().await {
@@ -39,7 +39,7 @@ fn kill_9_of_a_follower_fails_no_call_and_keeps_the_leader() {
         }
         let after = cluster.leader_and_term().await;
         leader_check.unchanged(before, after, "after a follower failed");
-        cluster.check_load_without_failures(load).await;
+        cluster.check_workload_without_failures(load).await;
     });
 }
 
@@ -47,7 +47,7 @@ fn kill_9_of_a_follower_fails_no_call_and_keeps_the_leader() {
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn five_replicas_survive_the_loss_of_the_leader_and_a_follower() {
     let cluster = TestCluster::start(5).await;
-    let load = cluster.start_load("five").await;
+    let load = cluster.start_workload("five").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let leader = cluster.leader().await;
     let other = cluster.followers().await[0];
@@ -60,27 +60,27 @@ async fn five_replicas_survive_the_loss_of_the_leader_and_a_follower() {
     }
     cluster.ready(LONG_TIMEOUT).await.unwrap();
     load.progress(50, LONG_TIMEOUT).await.unwrap();
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_replica_keeps_acknowledged_writes_across_crashes() {
     let cluster = TestCluster::start(1).await;
-    let load = cluster.start_load("single").await;
+    let load = cluster.start_workload("single").await;
     for _ in 0..3 {
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let only = &cluster.processes()[0];
         kill(only).await;
         cluster.restart(only).await;
     }
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 /// Calls that hang at the paused leader must be retried elsewhere, and its resumption must do no harm.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_leader_is_replaced_and_resumes_harmlessly() {
     let cluster = TestCluster::start_with(3, |config| config.profile("lan")).await;
-    let load = cluster.start_load("paused").await;
+    let load = cluster.start_workload("paused").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     for _ in 0..3 {
         let leader = cluster.leader().await;
@@ -91,7 +91,7 @@ async fn paused_leader_is_replaced_and_resumes_harmlessly() {
         cluster.ready(LONG_TIMEOUT).await.unwrap();
         load.progress(50, LONG_TIMEOUT).await.unwrap();
     }
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[test]
@@ -99,7 +99,7 @@ async fn paused_leader_is_replaced_and_resumes_harmlessly() {
 fn a_follower_that_hangs_fails_no_call_and_keeps_the_leader() {
     run_with_stable_leader(LAN_STALL_LIMIT, async |leader_check| {
         let cluster = TestCluster::start_with(3, |config| config.profile("lan")).await;
-        let load = cluster.start_load("hanging").await;
+        let load = cluster.start_workload("hanging").await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let before = cluster.leader_and_term().await;
         let follower = cluster.followers().await[0];
@@ -110,14 +110,14 @@ fn a_follower_that_hangs_fails_no_call_and_keeps_the_leader() {
         let after = cluster.leader_and_term().await;
         load.progress(50, LONG_TIMEOUT).await.unwrap();
         leader_check.unchanged(before, after, "after a follower failed");
-        cluster.check_load_without_failures(load).await;
+        cluster.check_workload_without_failures(load).await;
     });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_replicas_crash_at_once_and_recover() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("all").await;
+    let load = cluster.start_workload("all").await;
     for _ in 0..2 {
         load.progress(150, LONG_TIMEOUT).await.unwrap();
         for process in cluster.processes() {
@@ -130,7 +130,7 @@ async fn all_replicas_crash_at_once_and_recover() {
         cluster.ready(LONG_TIMEOUT).await.unwrap();
     }
     load.progress(50, LONG_TIMEOUT).await.unwrap();
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

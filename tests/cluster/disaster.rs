@@ -107,7 +107,7 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup.snap");
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("backup").await;
+    let load = cluster.start_workload("backup").await;
     load.progress(150, LONG_TIMEOUT).await.unwrap();
     let client = cluster.client().unwrap();
     create_database(&client, "acknowledged_before").await;
@@ -117,7 +117,7 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
     create_database(&client, "acknowledged_after").await;
     load.progress(50, LONG_TIMEOUT).await.unwrap();
     client.close().await;
-    cluster.check_load(load).await;
+    cluster.check_workload(load).await;
     drop(cluster);
 
     let found = run_for_json(&["snapshot", "inspect", path_text(&file)]);
@@ -158,13 +158,13 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
     assert!(!has_database(&client, "acknowledged_after").await);
     client.close().await;
     // The restored cluster is fully functional: it serves load, and survives a leader crash and restart.
-    let load = other.start_load("restored").await;
+    let load = other.start_workload("restored").await;
     load.progress(50, LONG_TIMEOUT).await.unwrap();
     let leader = other.leader().await;
     kill(leader).await;
     load.progress(50, LONG_TIMEOUT).await.unwrap();
     other.restart(leader).await;
-    other.check_load(load).await;
+    other.check_workload(load).await;
 }
 
 /// A replica that runs as a single-member cluster. Dropping it kills it.
@@ -265,9 +265,9 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
             .argument("--snapshot-keep=10")
     })
     .await;
-    let load = cluster.start_load("recover").await;
+    let load = cluster.start_workload("recover").await;
     load.progress(150, LONG_TIMEOUT).await.unwrap();
-    cluster.check_load(load).await;
+    cluster.check_workload(load).await;
     let followers = cluster.followers().await;
     let (survivor, old_member) = (followers[0], followers[1]);
     let client = cluster.client().unwrap();

@@ -80,7 +80,7 @@ fn garbage_on_every_port_while_the_cluster_serves() {
     run_with_stable_leader(STALL_LIMIT, async |leader_check| {
         let cluster = TestCluster::start(3).await;
         let before = cluster.leader_and_term().await;
-        let load = cluster.start_load("hostile").await;
+        let load = cluster.start_workload("hostile").await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
 
         let mut slow_streams = Vec::new();
@@ -114,7 +114,7 @@ fn garbage_on_every_port_while_the_cluster_serves() {
             assert!(ended.is_ok(), "{port:?} keeps a connection without a handshake");
         }
         cluster.assert_no_crash();
-        cluster.check_load_without_failures(load).await;
+        cluster.check_workload_without_failures(load).await;
         let after = cluster.leader_and_term().await;
         leader_check.unchanged(before, after, "after garbage on the ports");
     });

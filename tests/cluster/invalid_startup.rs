@@ -190,7 +190,7 @@ async fn data_directory_of_another_replica_is_rejected() {
     drop(others);
 
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("foreign").await;
+    let load = cluster.start_workload("foreign").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let victim = cluster.followers().await[0];
     kill(victim).await;
@@ -223,14 +223,14 @@ async fn data_directory_of_another_replica_is_rejected() {
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     std::fs::rename(&own_data, victim.data_dir()).unwrap();
     cluster.restart(victim).await;
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 /// Corruption that a checksum detects stops only the affected replica.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("damage").await;
+    let load = cluster.start_workload("damage").await;
     load.progress(300, LONG_TIMEOUT).await.unwrap();
     let victim = cluster.followers().await[0];
     terminate(victim).await;
@@ -255,5 +255,5 @@ async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
 
     std::fs::write(&chunk, good).unwrap();
     cluster.restart(victim).await;
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }

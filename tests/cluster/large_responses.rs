@@ -9,7 +9,7 @@ use tonic::transport::Channel;
 
 use crate::support::{LONG_TIMEOUT, TestCluster, channel, wait_until};
 
-const KEYS: usize = 12;
+const KEYS: usize = 12; // Together, the values exceed the 16 MiB limit of a snapshot record.
 const VALUE_BYTES: usize = 1_500_000;
 
 fn kv_client(process: &Process) -> KvClient<Channel> {
@@ -73,16 +73,16 @@ async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_repli
         assert_eq!(full_value_counts.collect::<Vec<_>>(), want);
     }
 
-    // The follower that forwarded the transaction forwards no later write, so the transaction's large
-    // result is still cached when each replica takes its next snapshot.
+    // The replicated state keeps a forwarded write's result until that follower forwards its next write. So
+    // write through the other follower, and the large result is still there for each replica's next snapshot.
     let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
     let status = async |process: &Process| client.cluster().status(process.node()).await.unwrap();
-    let deleted_at = status(followers[0]).await.applied_index;
+    let delete_index = status(followers[0]).await.applied_index;
     for process in cluster.processes() {
         wait_until(async || {
             other_kv.put(put("tick".to_owned(), 1)).await.unwrap();
             assert_eq!(process.state(), ProcessState::Running, "{}", process.log_tail());
-            status(process).await.snapshot_index >= deleted_at
+            status(process).await.snapshot_index >= delete_index
         })
         .await;
     }

@@ -78,7 +78,7 @@ async fn assert_removed(process: &Process) {
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn cluster_grows_to_five_and_shrinks_to_three() {
     let mut cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("grow").await;
+    let load = cluster.start_workload("grow").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     cluster.add().unwrap();
     cluster.add().unwrap();
@@ -116,14 +116,14 @@ async fn cluster_grows_to_five_and_shrinks_to_three() {
     let process = cluster.process_by_name(other);
     process.start().unwrap();
     assert_removed(process).await;
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn member_update_changes_the_address_of_every_replica() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("move").await;
+    let load = cluster.start_workload("move").await;
     let endpoint = format!("http://{}", cluster.followers().await[0].client_address());
     let mut etcd = ClusterClient::connect(endpoint).await.unwrap();
     // Change the host and change it back, because the final check uses the original addresses.
@@ -140,13 +140,13 @@ async fn member_update_changes_the_address_of_every_replica() {
             load.progress(100, LONG_TIMEOUT).await.unwrap();
         }
     }
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_wiped_replica_rejoins_under_a_new_id() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("wipe").await;
+    let load = cluster.start_workload("wipe").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let (before, _) = members(&cluster).await;
     for process in cluster.processes() {
@@ -174,13 +174,13 @@ async fn each_wiped_replica_rejoins_under_a_new_id() {
         after.iter().all(|(_, node)| *node > 3),
         "no id is used again: {after:?}"
     );
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_replace_works_and_removal_never_risks_the_quorum() {
     let mut cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("replace").await;
+    let load = cluster.start_workload("replace").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     cluster.add().unwrap();
     let old = cluster.followers().await[0].name().to_owned();
@@ -208,16 +208,16 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
     expect_failure(&cluster, &["member", "remove", others[1]], "2 voters").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     cluster.restart(down).await;
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn cluster_without_quorum_is_recovered_and_grows_again() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("before").await;
+    let load = cluster.start_workload("before").await;
     load.progress(300, LONG_TIMEOUT).await.unwrap();
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
     let databases = expect_success(&cluster, &["catalog", "database", "list"]).await;
     for process in cluster.processes() {
         kill(process).await;
@@ -253,7 +253,7 @@ async fn cluster_without_quorum_is_recovered_and_grows_again() {
         databases
     );
     cluster.ready(LONG_TIMEOUT).await.unwrap();
-    let load = cluster.start_load("after").await;
+    let load = cluster.start_workload("after").await;
     load.progress(300, LONG_TIMEOUT).await.unwrap();
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }

@@ -5,20 +5,20 @@ use crate::support::{LONG_TIMEOUT, TestCluster, assert_exit_code, kill, terminat
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_of_the_leader_fails_no_call() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("term").await;
+    let load = cluster.start_workload("term").await;
     load.progress(150, LONG_TIMEOUT).await.unwrap();
     let leader = cluster.leader().await;
     terminate(leader).await;
     assert_exit_code(leader, 0);
     load.progress(150, LONG_TIMEOUT).await.unwrap();
     cluster.restart(leader).await;
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_fails_no_call() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("rolling").await;
+    let load = cluster.start_workload("rolling").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     for process in cluster.processes() {
         terminate(process).await;
@@ -26,13 +26,13 @@ async fn a_rolling_restart_fails_no_call() {
         cluster.restart(process).await;
         load.progress(50, LONG_TIMEOUT).await.unwrap();
     }
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_reaches_its_target_and_fails_no_call() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("transfer").await;
+    let load = cluster.start_workload("transfer").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let client = cluster.client().unwrap();
     for _ in 0..2 {
@@ -56,13 +56,13 @@ async fn leadership_transfer_reaches_its_target_and_fails_no_call() {
         .unwrap_err();
     assert!(error.to_string().contains("77"), "{error}");
     client.close().await;
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_picks_another_replica_when_the_target_hangs() {
     let cluster = TestCluster::start(3).await;
-    let load = cluster.start_load("hung").await;
+    let load = cluster.start_workload("hung").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let followers = cluster.followers().await;
     let (hung, other) = (followers[0], followers[1]);
@@ -74,7 +74,7 @@ async fn leadership_transfer_picks_another_replica_when_the_target_hangs() {
     hung.resume().unwrap();
     cluster.ready(LONG_TIMEOUT).await.unwrap();
     client.close().await;
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,7 +85,7 @@ async fn lagging_replica_catches_up_from_a_snapshot() {
             .argument("--snapshot-keep=10")
     })
     .await;
-    let load = cluster.start_load("snapshot").await;
+    let load = cluster.start_workload("snapshot").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let client = cluster.client().unwrap();
     let lagging = cluster.followers().await[0];
@@ -106,7 +106,7 @@ async fn lagging_replica_catches_up_from_a_snapshot() {
     }
     cluster.restart(lagging).await;
     load.progress(50, LONG_TIMEOUT).await.unwrap();
-    cluster.check_load_without_failures(load).await;
+    cluster.check_workload_without_failures(load).await;
     let status = client.cluster().status(lagging.node()).await.unwrap();
     assert!(status.snapshot_index > last, "{status:?}");
     client.close().await;

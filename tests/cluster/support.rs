@@ -118,7 +118,7 @@ pub(crate) fn run_with_stable_leader(stall_limit: Duration, test: impl AsyncFn(&
     });
 }
 
-/// Makes the replicas close a connection that ignores pings after seconds instead of hours.
+/// Shortens the keepalive, so that the replicas close a silent connection within seconds, not hours.
 pub(crate) fn short_keepalive(config: ClusterConfig) -> ClusterConfig {
     config
         .argument("--grpc-keepalive-interval=2s")
@@ -234,7 +234,7 @@ impl TestCluster {
             .collect()
     }
 
-    pub(crate) async fn start_load(&self, prefix: &str) -> Load {
+    pub(crate) async fn start_workload(&self, prefix: &str) -> Load {
         let options = LoadOptions {
             prefix: prefix.to_owned(),
             // A call may have to wait for a restart of the whole cluster on a busy machine.
@@ -245,7 +245,7 @@ impl TestCluster {
     }
 
     /// Stops the workload. Checks that nothing was lost, duplicated or stale, and that all replicas agree.
-    pub(crate) async fn check_load(&self, load: Load) -> Recorded {
+    pub(crate) async fn check_workload(&self, load: Load) -> Recorded {
         let recorded = load.finish(LONG_TIMEOUT).await.unwrap();
         let violations = recorded.violations();
         let (writes, reads) = (recorded.record.acknowledged(), recorded.record.reads.len());
@@ -262,9 +262,9 @@ impl TestCluster {
         recorded
     }
 
-    /// Like [`Self::check_load`], and also checks that no call failed.
-    pub(crate) async fn check_load_without_failures(&self, load: Load) {
-        let recorded = self.check_load(load).await;
+    /// Like [`Self::check_workload`], and also checks that no call failed.
+    pub(crate) async fn check_workload_without_failures(&self, load: Load) {
+        let recorded = self.check_workload(load).await;
         assert_eq!(recorded.record.failed(), Vec::<String>::new());
     }
 

@@ -146,7 +146,7 @@ impl Traffic {
         };
         let (stop, stopped) = watch::channel(false);
         Self {
-            coordinator: cluster.start_load("upgrade").await,
+            coordinator: cluster.start_workload("upgrade").await,
             etcd: EtcdLoad::start(&cluster.seeds(), options, LONG_TIMEOUT)
                 .await
                 .unwrap(),
@@ -164,7 +164,7 @@ impl Traffic {
         self.stop.send_replace(true);
         let outputs = self.etcdctl.await.unwrap();
         let etcd = self.etcd.finish(LONG_TIMEOUT).await.unwrap();
-        cluster.check_load_without_failures(self.coordinator).await;
+        cluster.check_workload_without_failures(self.coordinator).await;
 
         println!(
             "{} puts by etcdctl, {} other etcd calls",

@@ -36,7 +36,7 @@ fn full_disk(choose: impl Fn(&TestCluster, usize) -> usize + Sync) {
     with_cluster(config, async |cluster| {
         let leader = cluster.leader().await;
         let full_host = choose(cluster, leader);
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         disks[full_host].fill().unwrap();
         let code = cluster.processes()[full_host].exited(LONG_TIMEOUT).await.unwrap();
@@ -67,7 +67,7 @@ fn full_disk(choose: impl Fn(&TestCluster, usize) -> usize + Sync) {
         cluster.processes()[full_host].start().unwrap();
         cluster.leader().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
-        cluster.check_load(load).await;
+        cluster.check_workload(load).await;
     });
 }
 
@@ -88,7 +88,7 @@ fn killed_while_its_disk_hangs() {
     });
     with_cluster(config, async |cluster| {
         let old = cluster.leader().await;
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let process = &cluster.processes()[old];
         let pid = process.pid().unwrap();
@@ -123,7 +123,7 @@ fn killed_while_its_disk_hangs() {
         process.exited(LONG_TIMEOUT).await.unwrap();
         process.start().unwrap();
         cluster.leader().await;
-        cluster.check_load(load).await;
+        cluster.check_workload(load).await;
     });
 }
 

@@ -35,7 +35,7 @@ fn assert_leader_survives(disconnected: &[usize], rules: impl Fn(usize, &[usize]
     with_stable_cluster(async |cluster, leader_check| {
         let leader = cluster.leader().await;
         let followers = cluster.hosts_except(&[leader]);
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let leader_term = cluster.leader_term(leader).await;
         cluster.network().apply(&rules(leader, &followers)).unwrap();
@@ -51,7 +51,7 @@ fn assert_leader_survives(disconnected: &[usize], rules: impl Fn(usize, &[usize]
         for follower in &followers {
             wait_for_link_up(cluster, *follower, leader).await;
         }
-        cluster.check_load(load).await;
+        cluster.check_workload(load).await;
         cluster.expect_leader_term(leader_check, leader_term).await;
     });
 }
@@ -127,7 +127,7 @@ fn dead_behind_a_silent_link() {
     with_cluster(lan_config(), async |cluster| {
         let leader = cluster.leader().await;
         let followers = cluster.hosts_except(&[leader]);
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let (from, to) = (Ports::From(LIVENESS_PORT), Ports::To(LIVENESS_PORT));
         let (follower, old) = (Host(followers[0]), Host(leader));
@@ -146,6 +146,6 @@ fn dead_behind_a_silent_link() {
         cluster.network().heal().unwrap();
         cluster.processes()[leader].start().unwrap();
         cluster.leader().await;
-        cluster.check_load(load).await;
+        cluster.check_workload(load).await;
     });
 }

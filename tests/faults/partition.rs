@@ -62,7 +62,7 @@ fn leader_in_the_minority() {
     with_cluster(lan_config(), async |cluster| {
         let leader = cluster.leader().await;
         let others = cluster.hosts_except(&[leader]);
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(200, LONG_TIMEOUT).await.unwrap();
         cluster.network().isolate(leader).unwrap();
         let cut = Instant::now();
@@ -81,7 +81,7 @@ fn leader_in_the_minority_of_five() {
         let leader = cluster.leader().await;
         let companion = cluster.hosts_except(&[leader])[0];
         let others = cluster.hosts_except(&[leader, companion]);
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         for one in [leader, companion] {
             for other in &others {
@@ -99,7 +99,7 @@ fn leader_in_the_majority() {
     with_stable_cluster(async |cluster, leader_check| {
         let leader = cluster.leader().await;
         let isolated = cluster.hosts_except(&[leader])[0];
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let leader_term = cluster.leader_term(leader).await;
         cluster.network().isolate(isolated).unwrap();
@@ -118,7 +118,7 @@ fn leader_in_the_majority() {
         cluster.wait_for_health(isolated, ServingStatus::Serving).await;
         cluster.leader().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
-        cluster.check_load(load).await;
+        cluster.check_workload(load).await;
         cluster.expect_leader_term(leader_check, leader_term).await;
     });
 }
@@ -128,7 +128,7 @@ fn leader_one_way(cut: impl Fn(&Network, usize, usize) + Sync) {
     with_cluster(lan_config(), async |cluster| {
         let leader = cluster.leader().await;
         let others = cluster.hosts_except(&[leader]);
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(200, LONG_TIMEOUT).await.unwrap();
         let cut_at = Instant::now();
         for other in &others {
@@ -154,7 +154,7 @@ fn follower_one_way(cut: impl Fn(&Network, usize, usize) + Sync) {
     with_stable_cluster(async |cluster, leader_check| {
         let leader = cluster.leader().await;
         let follower = cluster.hosts_except(&[leader])[0];
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let leader_term = cluster.leader_term(leader).await;
         for other in cluster.hosts_except(&[follower]) {
@@ -185,7 +185,7 @@ fn one_link_left() {
     with_stable_cluster(async |cluster, leader_check| {
         let leader = cluster.leader().await;
         let others = cluster.hosts_except(&[leader]);
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
         let leader_term = cluster.leader_term(leader).await;
         cluster.network().cut(Host(leader), Host(others[0])).unwrap();
@@ -209,7 +209,7 @@ fn one_link_left() {
 /// Isolates each new leader in turn, and heals the network once it has been replaced.
 fn partitions_in_a_row() {
     with_cluster(lan_config(), async |cluster| {
-        let load = cluster.start_load().await;
+        let load = cluster.start_workload().await;
         for _ in 0..4 {
             let leader = cluster.leader().await;
             cluster.network().isolate(leader).unwrap();
@@ -221,6 +221,6 @@ fn partitions_in_a_row() {
         }
         cluster.leader().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
-        cluster.check_load(load).await;
+        cluster.check_workload(load).await;
     });
 }

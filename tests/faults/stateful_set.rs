@@ -47,7 +47,7 @@ async fn load(cluster: &NetnsCluster) -> Load {
 }
 
 /// Checks that nothing was lost, duplicated or stale, that no call failed, and that all replicas agree.
-async fn check_load(cluster: &NetnsCluster, load: Load) {
+async fn check_workload(cluster: &NetnsCluster, load: Load) {
     let recorded = load.finish(LONG_TIMEOUT).await.unwrap();
     let violations = recorded.violations();
     assert!(
@@ -101,7 +101,7 @@ fn third_pod_comes_late() {
         let load = load(cluster).await;
         load.progress(300, LONG_TIMEOUT).await.unwrap();
         assert_eq!(wait_for_cluster(cluster).await.0, original_id);
-        check_load(cluster, load).await;
+        check_workload(cluster, load).await;
     });
 }
 
@@ -155,6 +155,6 @@ fn wiped_moved_and_killed() {
             process.start().unwrap();
         }
         same_cluster().await;
-        check_load(cluster, load).await;
+        check_workload(cluster, load).await;
     });
 }

@@ -87,7 +87,7 @@ impl TestCluster {
             .expect("the leader is replaced in time")
     }
 
-    pub(crate) async fn start_load(&self) -> Load {
+    pub(crate) async fn start_workload(&self) -> Load {
         let options = LoadOptions {
             deadline: LONG_TIMEOUT,
             ..LoadOptions::default()
@@ -153,12 +153,12 @@ impl TestCluster {
         self.network().heal().unwrap();
         self.leader().await;
         load.progress(100, LONG_TIMEOUT).await.unwrap();
-        self.check_load(load).await;
+        self.check_workload(load).await;
     }
 
     /// Stops the workload, and checks that nothing was lost, duplicated or stale, that no call failed, and
     /// that all replicas agree.
-    pub(crate) async fn check_load(&self, load: Load) {
+    pub(crate) async fn check_workload(&self, load: Load) {
         let recorded = load.finish(LONG_TIMEOUT).await.unwrap();
         let violations = recorded.violations();
         let (writes, reads) = (recorded.record.acknowledged(), recorded.record.reads.len());

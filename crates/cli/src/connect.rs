@@ -87,16 +87,12 @@ impl ConnectionFlags {
             Some(credentials) => client.credentials(credentials),
             None => client,
         };
-        client
-            .connect()
-            .map_err(|error| Failure::Usage(format!("--{error}")))
+        client.connect().map_err(flag_error)
     }
 
     fn credentials(&self) -> Result<Option<Credentials>, Failure> {
         match (&self.user, self.password_file.as_deref()) {
-            (Some(user), file) => Credentials::parse(user, file)
-                .map(Some)
-                .map_err(|error| Failure::Usage(format!("--{error}"))),
+            (Some(user), file) => Credentials::parse(user, file).map(Some).map_err(flag_error),
             (None, Some(_)) => Err(Failure::Usage(
                 "--password-file needs --user or QUORATE_USER".to_owned(),
             )),
@@ -180,9 +176,14 @@ pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Re
     runtime.block_on(command.boxed_local())
 }
 
+/// The client library's message starts with the name of the invalid option, which is also the flag's name.
+fn flag_error(error: impl std::fmt::Display) -> Failure {
+    Failure::Usage(format!("--{error}"))
+}
+
 /// Waits until any replica responds, even in a cluster without a leader.
 pub(crate) async fn wait_for_any_replica(client: &Client) -> Result<(), Failure> {
-    let stale = client.stale_root();
+    let stale_catalog = client.stale_root();
     let request = v1::ListDatabasesRequest {
         page: Some(v1::Page {
             rows: 1,
@@ -191,7 +192,7 @@ pub(crate) async fn wait_for_any_replica(client: &Client) -> Result<(), Failure>
     };
     let has_responded = async {
         // On an error, wait forever: `client.ready()` below reports why the cluster is unreachable.
-        if stale.list_databases(request).await.is_err() {
+        if stale_catalog.list_databases(request).await.is_err() {
             pending::<()>().await;
         }
     };

@@ -64,7 +64,7 @@ struct Preflight {
     /// The size that the StatefulSet is about to get: 3 or 5
     #[arg(long, value_name = "COUNT", value_parser = parse_size)]
     replicas: usize,
-    /// The name of a recovery that is about to be configured
+    /// The name of a recovery that is about to be configured; the same name as for --rebuild
     #[arg(long, value_name = "NAME")]
     recovery: Option<String>,
     /// How long to wait for a cluster that cannot be scaled down yet: milliseconds, or a duration such as 30s
@@ -78,7 +78,7 @@ struct Preflight {
 
 #[derive(Debug, clap::Args)]
 struct Prepare {
-    /// Identifies the restore or recovery: letters, digits and hyphens
+    /// The name of the restore or recovery, as in `reconcile --rebuild`: letters, digits and hyphens
     #[arg(long, value_name = "KEY", value_parser = parse_key)]
     key: String,
     /// The progress of the restore or recovery, as `reconcile` has stored it in the ConfigMap
@@ -92,7 +92,7 @@ struct Prepare {
         requires = "peers_dns"
     )]
     restore: Option<PathBuf>,
-    /// Start this far above every earlier revision, and compact there; 0 keeps the revision and history
+    /// Raise the revision this far above every earlier one, and compact the history; 0 does neither
     #[arg(long, value_name = "AMOUNT", default_value_t = 0)]
     bump_revision: u64,
     /// Recover from this pod's data; any other pod starts empty
@@ -132,7 +132,7 @@ struct Target {
 /// The rebuild that the Helm release requests: a restore from a backup, or a recovery from one pod.
 #[derive(Debug, clap::Args)]
 struct RebuildFlags {
-    /// The restore or recovery that may be started, as the pod template names it
+    /// The name of the restore or recovery to start if it has not run yet; the pods get it as --key
     #[arg(long, value_name = "NAME")]
     rebuild: Option<String>,
     /// The backup file for --rebuild, which is verified before the restore starts

@@ -37,9 +37,9 @@ impl Timestamps {
     }
 
     /// Allocates `count` (1 to 262,144) consecutive timestamps as raw numbers; [`Timestamp`] decodes them.
-    /// Fails with [`Error::Invalid`] if `count` is out of range. Fails with [`Error::Refused`] if the cluster's
-    /// feature level is too low or the leader's clock is implausible. Fails with [`Error::Unavailable`] if the
-    /// deadline expires; retrying is safe.
+    /// Fails with [`Error::Invalid`] if `count` is out of range. Fails with [`Error::Refused`] if a replica
+    /// runs a version without timestamps, or if the leader's clock is implausible. Fails with
+    /// [`Error::Unavailable`] if the deadline expires; retrying is safe.
     pub async fn take(&self, count: u32) -> Result<Range<u64>, Error> {
         if !(1..=TIMESTAMPS_PER_REQUEST_MAX).contains(&count) {
             let message = format!("must be from 1 to {TIMESTAMPS_PER_REQUEST_MAX}, but is {count}");
@@ -96,7 +96,7 @@ impl TimestampSource {
             Failure::Redirected(hint) => self.router.on_redirect(route, hint, &self.core.topology),
             Failure::Overloaded { retry_after } => self.router.back_off(route, retry_after).await,
             Failure::Ambiguous => self.router.on_failure(route),
-            // The server lacks the method or sent an undecodable response. Try another, unless it leads.
+            // This follower lacks the method or sent an undecodable response, so try another replica.
             Failure::Protocol(_) if !route.is_leader => self.router.on_failure(route),
             Failure::Final(error) | Failure::Protocol(error) => return Err(error),
             Failure::ClientUnknown | Failure::ResultEvicted => {
@@ -117,10 +117,9 @@ impl RangeSource for TimestampSource {
             let Some(route) = self.router.next_route().await else {
                 return Err(Error::closed(Outcome::NotExecuted));
             };
-            let attempt = self
-                .core
-                .topology
-                .probe_if_late(request_range(&mut self.stream, &route, count));
+            let response = request_range(&mut self.stream, &route, count);
+            // If the response is slow, check whether the leader has changed.
+            let attempt = self.core.topology.probe_if_late(response);
             match self.router.run_attempt(&route, attempt).await {
                 AttemptResult::Completed(Ok(first)) => {
                     self.router.reset_backoff();
@@ -130,7 +129,7 @@ impl RangeSource for TimestampSource {
                     self.stream = None;
                     self.handle_failure(&route, &status).await?;
                 }
-                // Drop the stream: a late response on it would be mistaken for the next request's response.
+                // The route changed. Drop the stream, or its late response would be taken for the next one.
                 AttemptResult::Superseded => self.stream = None,
                 AttemptResult::Closed => return Err(Error::closed(Outcome::NotExecuted)),
             }

@@ -77,7 +77,7 @@ pub(crate) fn membership(error: MemberError) -> Status {
         MemberError::QuorumAtRisk { .. } | MemberError::LastVoter => {
             "etcdserver: re-configuration failed due to not enough started members"
         }
-        // etcd has no equivalent errors. `Even` means an even number of voters.
+        // etcd has no errors for too many members, an even voter count, a name in use or a bad address.
         MemberError::TooMany { .. }
         | MemberError::Even { .. }
         | MemberError::RunsAlready { .. }
@@ -120,7 +120,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         Rejection::Kv(KvRejection::Auth { error: violated }) => auth(violated),
         // Some member runs an older version that cannot apply the command.
         Rejection::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),
-        // The cached result of a forwarded write was evicted, so the outcome is unknown.
+        // The result that was kept to deduplicate a forwarded write was evicted, so the outcome is unknown.
         Rejection::ClientUnknown { .. } | Rejection::SequenceTooOld { .. } => timed_out(),
         Rejection::ClientResultsLimit | Rejection::ClientLimit | Rejection::Kv(KvRejection::LeaseLimit) => {
             too_many_requests()
@@ -213,8 +213,8 @@ pub(crate) fn unavailable(unavailable: Unavailable) -> Status {
     }
 }
 
-/// Ends a stream that has watches created without a leader, once authentication turns out to be on. Clients
-/// then create the watches again, and their permissions are checked.
+/// Without a leader, a watch is accepted on auth settings that may be stale. If authentication was in fact
+/// on, this error ends the stream. Clients then create the watches again, and their permissions are checked.
 pub(crate) fn watches_unauthorized() -> Status {
     Status::unavailable("etcdserver: authentication was enabled; create the watch again")
 }

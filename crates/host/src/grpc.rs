@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use crate::diagnosis::{DiagnosticStream, LastReadError};
-use crate::keepalive::{KeepaliveStream, NO_PING_TIMEOUT, TrafficCounter};
+use crate::keepalive::{KeepaliveStream, PING_TIMEOUT_OFF, TrafficCounter};
 use crate::network::{Listener, Network, Stream};
 
 /// The endpoint for `host:port`, with the settings that all Quorate channels share.
@@ -75,7 +75,7 @@ pub fn connect_lazy_with_keepalive(
     });
     let endpoint = endpoint
         .http2_keep_alive_interval(ping_after)
-        .keep_alive_timeout(NO_PING_TIMEOUT);
+        .keep_alive_timeout(PING_TIMEOUT_OFF);
     (endpoint.connect_with_connector_lazy(connector), traffic)
 }
 

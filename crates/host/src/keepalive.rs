@@ -1,7 +1,7 @@
 //! Distinguishes a dead HTTP/2 peer from one on a slow link.
 //!
 //! hyper sends the pings, but its timeout ends a connection whose ping or pong merely waits behind other
-//! data. So that timeout is set to [`NO_PING_TIMEOUT`], and [`KeepaliveStream`] detects dead peers.
+//! data. So that timeout is set to [`PING_TIMEOUT_OFF`], and [`KeepaliveStream`] detects dead peers.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -16,7 +16,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use crate::socket::{Socket, TcpCounters};
 
 /// A timeout that in practice never fires, but is small enough not to overflow the clock.
-pub const NO_PING_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+pub const PING_TIMEOUT_OFF: Duration = Duration::from_secs(365 * 86_400);
 /// Traffic up to this rate is not progress, because pings and periodic status messages alone can cause it.
 const BYTES_PER_SECOND_MIN: f64 = 1_024.0;
 

@@ -1,4 +1,4 @@
-//! Checks the rows that the etcd store keeps in the metadata: alarms and pending members.
+//! Checks the etcd store's metadata rows: alarms, and pending members (added, but not started yet).
 
 use quorate_state::{Inconsistency, Metadata};
 
@@ -19,11 +19,10 @@ pub fn audit_rows(metadata: &Metadata) -> Result<(), Inconsistency> {
         let member = PENDING_MEMBERS
             .decode(&key, value)
             .ok_or_else(|| unreadable(&key, value))?;
-        let is_allocated = member.node.0 <= metadata.counters.last_id;
+        let node_id = member.node.0;
+        let is_allocated = node_id <= metadata.counters.last_id;
         if !is_allocated {
-            return Err(Inconsistency::Counter {
-                number: member.node.0,
-            });
+            return Err(Inconsistency::Counter { number: node_id });
         }
     }
     Ok(())

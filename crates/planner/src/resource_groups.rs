@@ -25,23 +25,23 @@ pub(crate) fn scan(context: &mut Context<'_>, state: &mut PlannerState) {
         return;
     }
     let image = context.image;
-    let mut loads = image.loads_after(state.group_scan_cursor);
-    for load in loads.by_ref().take(COLLECTIONS_PER_RUN) {
-        state.group_scan_cursor = load.collection;
-        let replicas = load.replicas.iter();
+    let mut loaded_collections = image.loads_after(state.group_scan_cursor);
+    for loaded in loaded_collections.by_ref().take(COLLECTIONS_PER_RUN) {
+        state.group_scan_cursor = loaded.collection;
+        let replicas = loaded.replicas.iter();
         let groups: BTreeMap<_, _> = replicas
             .map(|replica| (replica.id, &replica.resource_group))
             .collect();
-        for (worker, replica) in context.served_replicas(load.collection) {
-            let (Some(index), Some(group)) = (context.pool.index_of(worker), groups.get(&replica)) else {
+        for (worker, replica) in context.served_replicas(loaded.collection) {
+            let (Some(slot), Some(group)) = (context.pool.index_of(worker), groups.get(&replica)) else {
                 continue;
             };
-            if !context.is_in_group(index, group) {
-                context.misplaced_workers.push((index, load.collection));
+            if !context.is_in_group(slot, group) {
+                context.misplaced_workers.push((slot, loaded.collection));
             }
         }
     }
-    if loads.next().is_none() {
+    if loaded_collections.next().is_none() {
         state.group_scan_cursor = 0.into();
     }
     state.group_scan_at = LogTime(context.now.0.saturating_add(INTERVAL_MS));

@@ -24,7 +24,7 @@ use tonic::Status;
 use crate::call::CallKind;
 use crate::caller::Caller;
 use crate::grpc::{self, LEASE_GRANT, LEASE_KEEP_ALIVE};
-use crate::limits::FENCED_LEASES_MAX;
+use crate::limits::RENEWED_CHILD_LEASES_MAX;
 use crate::upstream::Upstream;
 
 const RENEWALS_PER_TTL: u32 = 10;
@@ -71,7 +71,7 @@ impl Fence {
             let message = "quorate proxy --fence-ttl chooses the ids of leases; ask for the id 0";
             return Err(Status::invalid_argument(message));
         }
-        if self.leases().len() >= FENCED_LEASES_MAX {
+        if self.leases().len() >= RENEWED_CHILD_LEASES_MAX {
             return Err(grpc::too_many_requests());
         }
         // The id's prefix tells the leader never to shorten or extend this lease.

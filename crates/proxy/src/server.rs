@@ -16,7 +16,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate_host::{
-    BoxFuture, KeepaliveStream, Listener, NO_PING_TIMEOUT, Network, Stream, Tcp, open_files_max,
+    BoxFuture, KeepaliveStream, Listener, Network, PING_TIMEOUT_OFF, Stream, Tcp, open_files_max,
 };
 use quorate_server::{Protocol, accept, detect_protocol};
 use quorate_tls::{ClientFiles, ClientTls};
@@ -275,7 +275,7 @@ async fn serve_client(shared: Arc<ProxyState>, stream: Stream) {
                 .max_concurrent_streams(2 * CALLS_MAX)
                 .max_pending_accept_reset_streams(CALLS_MAX as usize)
                 .keep_alive_interval(ping_every)
-                .keep_alive_timeout(NO_PING_TIMEOUT)
+                .keep_alive_timeout(PING_TIMEOUT_OFF)
                 .serve_connection(io, service);
             let mut connection = Box::pin(connection);
             let ended = run(connection.as_mut(), stopping, |connection| {

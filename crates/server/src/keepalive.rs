@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_host::{Connection, KeepaliveStream, NO_PING_TIMEOUT, Socket};
+use quorate_host::{Connection, KeepaliveStream, PING_TIMEOUT_OFF, Socket};
 
 use crate::limits::{
     KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, PING_INTERVAL, PING_INTERVAL_MAX, PING_INTERVAL_PER_TASK,
@@ -26,7 +26,7 @@ impl Keepalive {
     #[must_use]
     pub fn new(interval: Duration, timeout: Duration) -> Self {
         let [interval, timeout] =
-            [interval, timeout].map(|time| time.clamp(Duration::from_secs(1), NO_PING_TIMEOUT));
+            [interval, timeout].map(|time| time.clamp(Duration::from_secs(1), PING_TIMEOUT_OFF));
         Self { interval, timeout }
     }
 

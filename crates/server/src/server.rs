@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::Router;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use quorate_host::{Listener, NO_PING_TIMEOUT, ServedConnection, Stream, open_files_max};
+use quorate_host::{Listener, PING_TIMEOUT_OFF, ServedConnection, Stream, open_files_max};
 use quorate_replica::Replica;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
@@ -141,7 +141,7 @@ impl Server {
             http_routes: routers.client_port,
             streams_max: STREAMS_PER_CONNECTION_MAX,
             keepalive: server.options.keepalive,
-            tasks: server.clients.clone(),
+            client_tasks: server.clients.clone(),
             draining: server.draining.clone(),
             abort: abort.clone(),
         };
@@ -225,7 +225,7 @@ struct ConnectionHandler {
     http_routes: Router,
     streams_max: u32,
     keepalive: Keepalive,
-    tasks: TaskTracker,
+    client_tasks: TaskTracker,
     draining: CancellationToken,
     abort: CancellationToken,
 }
@@ -258,7 +258,7 @@ impl ConnectionHandler {
                 (ended.await, recorder)
             }
             Protocol::Http2 => {
-                let ping_interval = self.keepalive.ping_interval(self.tasks.len());
+                let ping_interval = self.keepalive.ping_interval(self.client_tasks.len());
                 let stream = self
                     .keepalive
                     .monitor(stream, socket, ping_interval, served.connection());
@@ -291,7 +291,7 @@ impl ConnectionHandler {
         let (client, min_age_reached) = (served.connection(), sleep(GOAWAY_AGE_MIN));
         let goaway = async {
             client.go_away_requested().await;
-            min_age_reached.await;
+            min_age_reached.await; // A requested GOAWAY waits until the connection is old enough.
         };
         tokio::select! {
             ended = &mut connection => return Some((ended, false)),
@@ -304,7 +304,7 @@ impl ConnectionHandler {
 
     fn http2_builder(&self, open: TaskTracker, ping_interval: Duration) -> http2::Builder<StreamExecutor> {
         let mut builder = http2::Builder::new(StreamExecutor {
-            tasks: self.tasks.clone(),
+            tasks: self.client_tasks.clone(),
             open_streams: open,
         });
         builder
@@ -319,7 +319,7 @@ impl ConnectionHandler {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .keep_alive_interval(ping_interval)
-            .keep_alive_timeout(NO_PING_TIMEOUT);
+            .keep_alive_timeout(PING_TIMEOUT_OFF);
         builder
     }
 }
@@ -331,8 +331,8 @@ fn http1_builder() -> http1::Builder {
         .header_read_timeout(CLIENT_HTTP1_IDLE_MAX)
         .max_buf_size(CLIENT_HEADER_BYTES_MAX as usize)
         .max_headers(CLIENT_HEADERS_MAX)
-        // Without vectored writes, hyper copies a body and drops it, which releases a JSON gateway response's
-        // share of the memory budget before it is sent.
+        // A JSON response counts against a memory limit until its body is dropped. Without vectored writes,
+        // hyper would copy the body and drop it before sending it.
         .writev(true)
         // Match etcd's header case, for clients that compare `Transfer-Encoding` literally.
         .title_case_headers(true)
@@ -361,7 +361,7 @@ mod tests {
             http_routes: Router::new(),
             streams_max: 3,
             keepalive: Keepalive::default(),
-            tasks: tasks.clone(),
+            client_tasks: tasks.clone(),
             draining: CancellationToken::new(),
             abort: CancellationToken::new(),
         };

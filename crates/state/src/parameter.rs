@@ -27,8 +27,7 @@ pub enum ParameterRule {
 }
 
 coded_enum! {
-    /// How a value is invalid. Each message follows the parameter's name. A role is a named leader election
-    /// among external processes: its holder is the winner, and its standbys are the other candidates.
+    /// How a value is invalid. Each message follows the parameter's name.
     ValueRule {
         Empty = 1 => "is empty",
         NotVisibleAscii = 2 => "may contain only visible ASCII characters, no spaces",
@@ -39,12 +38,13 @@ coded_enum! {
         OnlyWithPartitionKey = 7 => "needs a schema with a partition key",
         Unchanged = 8 => "is the same as the current name",
         BadToken = 9 => "is not a page token of this listing; start again without one",
-        /// The request's floor (the lowest sequence number that the client may still retry) is too high.
+        /// A client numbers its requests, and sends as `floor` the lowest number that it may still retry.
         AboveOwnSequence = 10 => "is greater than the request's own sequence",
         MixedPartitionOrShard = 20 => "are not all in the same partition and shard",
         CompactionAddsRows = 21 => "have more rows than the inputs",
         IdNotAllocated = 22 => "was never allocated; allocate ids first",
         Duplicate = 23 => "are named twice",
+        /// A role is an election among external processes. Its holder has won; the others are its standbys.
         BadRoleName = 30 => "may contain only letters, digits and the characters ._:/@-",
         UnknownRole = 31 => "names no role that has candidates",
         VacantRole = 32 => "names a role that has no holder",

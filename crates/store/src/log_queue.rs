@@ -1,8 +1,8 @@
 //! The queue between the log's callers and its writer.
 //!
-//! All writes share one queue, so they reach the disk in call order. Each callback runs exactly once, in that
-//! order, with no lock held. The first fault fails all queued and future requests. The writer, a thread or a
-//! task, takes a [`Batch`], makes it durable with one flush, and reports the result.
+//! All writes share one queue, so they reach the disk in call order. Each callback runs exactly once, with no
+//! lock held; successes are reported in call order. The first fault fails all queued and future requests. The
+//! writer, a thread or a task, takes a [`Batch`], makes it durable with one flush, and reports the result.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

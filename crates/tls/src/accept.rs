@@ -138,9 +138,9 @@ impl AcceptedStream {
 
 impl FailureLog {
     fn record(&self, from: Option<SocketAddr>, error: &io::Error) {
-        let due = warning_reason(error).filter(|why| self.is_due(from.map(|from| from.ip()), why));
+        let warning = warning_reason(error).filter(|why| self.is_due(from.map(|from| from.ip()), why));
         let from = from.map_or_else(|| "unknown".to_owned(), |from| from.to_string());
-        match due {
+        match warning {
             Some(why) => tracing::warn!(from, why, "rejected an incoming TLS connection"),
             None => tracing::debug!(from, %error, "an incoming connection closed during the TLS handshake"),
         }

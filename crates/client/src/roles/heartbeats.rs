@@ -1,6 +1,7 @@
 //! The background task that sends the heartbeats with which a candidate wins and keeps an elected role.
 //!
-//! Each heartbeat is sent on time even if earlier ones have no response, so a stuck one delays nothing.
+//! A *grant* is one candidate's tenure of the role, with a fencing token and a deadline. Each heartbeat is
+//! sent on time even if earlier ones have no response, so a stuck one delays nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,20 +85,20 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
     let mut in_flight = FuturesUnordered::<BoxFuture<'static, HeartbeatResult>>::new();
     // Holds at most one long poll.
     let mut polls = FuturesUnordered::<BoxFuture<'static, bool>>::new();
-    let (mut due, mut last_confirmed) = (Instant::now(), request.sequence);
+    let (mut next_beat_at, mut last_confirmed) = (Instant::now(), request.sequence);
     loop {
         let state = *shared.state.borrow();
         let live_grant = match state {
             RoleState::Active(grant) | RoleState::Stopping(grant) => Some(grant),
             RoleState::Standby | RoleState::Lost(_) => None,
         };
-        let deadline = live_grant.map_or(due, |grant| Instant::from_std(grant.deadline));
+        let deadline = live_grant.map_or(next_beat_at, |grant| Instant::from_std(grant.deadline));
         // A lost grant is not renewed, so that it expires even if the application never releases it.
         let is_lost = matches!(state, RoleState::Lost(_));
         tokio::select! {
             biased;
             () = sleep_until(deadline), if live_grant.is_some() => shared.update(|state, _| state.to_lost()),
-            _ = settings.changed() => due = Instant::now(),
+            _ = settings.changed() => next_beat_at = Instant::now(),
             Some((sequence, sent_at, result)) = in_flight.next() => {
                 if sequence <= last_confirmed {
                     continue;
@@ -108,19 +109,19 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
                 let ack = HeartbeatAck { response, sent_at: sent_at.into_std(), ttl };
                 shared.update(|state, settings| state.on_ack(ack, Instant::now().into_std(), settings));
                 if response.holds {
-                    due = due.min(sent_at + ttl / HOLDER_BEATS_PER_TTL);
+                    next_beat_at = next_beat_at.min(sent_at + ttl / HOLDER_BEATS_PER_TTL);
                 } else if response.token == 0 && request.eligible {
                     // A fencing token of 0 means that the role is vacant.
-                    due = due.min(sent_at + VACANT_RETRY_INTERVAL);
+                    next_beat_at = next_beat_at.min(sent_at + VACANT_RETRY_INTERVAL);
                 }
                 if polls.is_empty() {
                     polls.push(long_poll(caller.clone(), &request.role, response));
                 }
             }
             Some(poll_succeeded) = polls.next() => if poll_succeeded {
-                due = Instant::now();
+                next_beat_at = Instant::now();
             },
-            () = sleep_until(due), if !is_lost => {
+            () = sleep_until(next_beat_at), if !is_lost => {
                 let Settings { eligible, priority, preempt_after_ms, released_token } =
                     *settings.borrow_and_update();
                 (request.eligible, request.released_token) = (eligible, released_token);
@@ -129,7 +130,8 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
                 let (caller, request, sent_at) = (caller.clone(), request.clone(), Instant::now());
                 let sending = async move { (request.sequence, sent_at, send(&caller, &request, ttl).await) };
                 in_flight.push(sending.boxed());
-                due = sent_at + ttl / live_grant.map_or(STANDBY_BEATS_PER_TTL, |_| HOLDER_BEATS_PER_TTL);
+                let beats_per_ttl = live_grant.map_or(STANDBY_BEATS_PER_TTL, |_| HOLDER_BEATS_PER_TTL);
+                next_beat_at = sent_at + ttl / beats_per_ttl;
             }
         }
     }

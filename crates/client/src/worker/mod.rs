@@ -231,7 +231,7 @@ impl WorkerBuilder {
     /// and returns the result. If the assignment changes, it runs again with a higher generation and must
     /// replace the assignment in place. If the assignment is revoked while the handler runs, its future is
     /// dropped and `on_revoke` cleans up. A handler that returns an error must clean up first. The [`Fence`]
-    /// is the session's fencing token, and [`Taken`] is the handler's result.
+    /// is the session's fencing token. The result, [`Taken`], is `()` or, for an index task, the built index.
     #[must_use]
     pub fn on_assign<F, R, T>(mut self, on_assign: F) -> Self
     where
@@ -247,9 +247,9 @@ impl WorkerBuilder {
     }
 
     /// Sets the handler that starts leading a shard; for shards, it replaces `on_assign`. It must load the
-    /// segments that the segment map puts here, consume the channel from its checkpoint, and return once
-    /// it can search both. The [`Shard`] handle tracks where the other segments are searched; keep it until
-    /// the assignment is revoked.
+    /// segments that the [`ShardView`](crate::ShardView) places on this node, consume the channel from its
+    /// checkpoint, and return once it can search both. The [`Shard`] handle tracks where the other segments
+    /// are searched; keep it until the assignment is revoked.
     #[must_use]
     pub fn on_lead<F, R>(mut self, on_lead: F) -> Self
     where
@@ -291,7 +291,7 @@ impl WorkerBuilder {
             .session(self.worker, self.ttl)
             .with_assignments(Arc::clone(&assignments));
         let session = opening.open().await?;
-        let (states, state) = watch::channel(WorkerState::new(*session.state().borrow(), false));
+        let (state_sender, states) = watch::channel(WorkerState::new(*session.state().borrow(), false));
         let runner = HandlerRunner {
             assignments: Arc::clone(&assignments),
             handlers: Arc::new(self.handlers),
@@ -300,14 +300,14 @@ impl WorkerBuilder {
                 epoch: session.epoch(),
             },
             session: session.state(),
-            states,
+            state_sender,
             concurrency: self.concurrency,
         };
         self.client.handle.core().spawn(runner.run());
         Ok(Worker {
             session,
             assignments,
-            states: state,
+            states,
         })
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct HandlerRunner {
     /// The session id and epoch, which the handlers attach to their writes.
     pub(super) fence: Fence,
     pub(super) session: watch::Receiver<SessionState>,
-    pub(super) states: watch::Sender<WorkerState>,
+    pub(super) state_sender: watch::Sender<WorkerState>,
     /// How many handlers of each kind, taking and releasing, may run at once.
     pub(super) concurrency: usize,
 }
@@ -69,7 +69,7 @@ impl HandlerRunner {
             let state = WorkerState::new(state, draining);
             // Notify subscribers even if the session was disconnected too briefly for this loop to see.
             let changed_meanwhile = std::mem::take(&mut changed);
-            self.states
+            self.state_sender
                 .send_if_modified(|known| std::mem::replace(known, state) != state || changed_meanwhile);
             if state.is_over() {
                 break;
@@ -94,7 +94,7 @@ impl HandlerRunner {
             }
         }
         active.running.shutdown().await;
-        if *self.states.borrow() == WorkerState::Fenced {
+        if *self.state_sender.borrow() == WorkerState::Fenced {
             (self.handlers.on_fenced)().await;
         }
     }

@@ -188,12 +188,12 @@ impl WriteSender {
     /// Reports a late response to the topology, as the leader may be gone. Returns the next check time.
     fn check_late(&self) -> Instant {
         let now = Instant::now();
-        let due = self
+        let late_at = self
             .in_flight
             .oldest()
             .map(|oldest| oldest.submitted_at + LATE_THRESHOLD);
-        match due {
-            Some(due) if due > now => due,
+        match late_at {
+            Some(late_at) if late_at > now => late_at,
             _ => {
                 self.core.topology.report_late_response();
                 now + LATE_THRESHOLD

@@ -132,12 +132,12 @@ impl ChangeWatch {
             if !self.is_synced && self.watcher.is_synced() {
                 return self.mark_synced();
             }
-            let due = self.last_sent + PROGRESS_INTERVAL;
+            let progress_at = self.last_sent + PROGRESS_INTERVAL;
             let first = tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return cancelled(WatchCancelled::Stopped),
                 first = self.watcher.next() => first,
-                () = sleep_until(due) => return self.message(Vec::new()),
+                () = sleep_until(progress_at) => return self.message(Vec::new()),
             };
             let first = match first {
                 Ok(first) => first,

@@ -1,5 +1,5 @@
 //! Table-driven tests of the commands that load collections and manage resource groups. A case is (label,
-//! setup commands, command under test, expected reply or error). The group name "" means the default group.
+//! setup commands, command under test, expected reply or error). The default group can be given as "".
 
 mod harness;
 mod scenarios;
@@ -189,7 +189,7 @@ fn collections_and_partitions_are_loaded_and_released() {
             "Query(Released { existed: false })",
         ),
         (
-            "all partitions released, one by one",
+            "releasing a collection whose partitions were all released",
             loaded(vec![release(&["p"]), release(&["_default"])]),
             release(&[]),
             "Query(Released { existed: false })",

@@ -54,7 +54,7 @@ impl TokenClock {
         wall_ms.min(self.leader_ms(wall_ms))
     }
 
-    /// Samples the leader's clock. If that fails, the wall clock is used alone.
+    /// Samples the leader's clock. If that fails, the previous sample is used for as long as it is valid.
     pub(super) async fn synchronize<R: ReplicaApi>(&self, replica: &R, deadline: Instant) {
         let (taken_at, term) = (Instant::now(), replica.header_fields().term);
         let latest = *self.sample();

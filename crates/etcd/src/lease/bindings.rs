@@ -1,12 +1,11 @@
 //! Tracks which leases are bound to which connection at one replica.
 //!
 //! A lease is bound to a connection once a keepalive stream that renewed it has been open for a second, so a
-//! one-off renewal binds nothing. The lease stays bound for [`CLOSE_WINDOW`] after the client closes that
-//! stream, because an exiting program closes its streams just before its connection. If the server ends the
-//! stream, the binding is removed at once, because the client will move to another replica. When a connection
-//! ends, its bound leases are orphaned, and may be revoked early. A lease is not orphaned while an open
-//! stream on another connection to this replica renews it. [`super::bursts`] and
-//! [`super::outbox`] handle a broken connection.
+//! one-off renewal binds nothing. When a connection ends, its bound leases are orphaned, and may be revoked
+//! early. That includes a lease whose stream the client closed within the last [`CLOSE_WINDOW`], because an
+//! exiting program closes its streams just before its connection. If the server ends the stream, the lease is
+//! unbound at once, because the client will move to another replica. A lease is not orphaned while an open
+//! stream on another connection to this replica renews it.
 //!
 //! Times are durations since an arbitrary start, so this module needs no clock.
 
@@ -15,26 +14,26 @@ use std::time::Duration;
 
 use crate::limits::LEASES_BOUND_MAX;
 
-/// A lease stays bound for this long after its stream closes. If the connection is still open then, the
+/// A lease can be orphaned for this long after its stream closes. If the connection is still open then, the
 /// client evidently wants the lease to run to its TTL.
 pub(super) const CLOSE_WINDOW: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Bindings {
-    /// How long a binding is kept after its last stream has closed.
+    /// How long an entry outlives its last stream, so that a new leader can still be sent its last renewal.
     retention: Duration,
     /// Keyed by connection and lease.
-    by_connection: BTreeMap<(u64, i64), Binding>,
+    by_connection: BTreeMap<(u64, i64), TrackedLease>,
     /// The same pairs, ordered by lease.
     by_lease: BTreeSet<(i64, u64)>,
     /// The number of bound leases of each connection that has any.
     bound_connections: BTreeMap<u64, usize>,
-    /// The close time, connection and lease of bindings without an open stream, oldest first.
+    /// The close time, connection and lease of entries without an open stream, oldest first.
     closed: VecDeque<(Duration, u64, i64)>,
 }
 
 #[derive(Debug)]
-struct Binding {
+struct TrackedLease {
     /// The number of the connection's open streams that renewed the lease.
     streams: usize,
     is_bound: bool,
@@ -62,55 +61,56 @@ impl Bindings {
             }
             self.by_lease.insert((lease, connection));
         }
-        let binding = self.by_connection.entry((connection, lease)).or_insert(Binding {
+        let entry = self.by_connection.entry((connection, lease));
+        let tracked = entry.or_insert(TrackedLease {
             streams: 0,
             is_bound: false,
             renewed_at: now,
             closed_at: None,
         });
-        binding.streams += 1;
-        binding.renewed_at = now;
-        binding.closed_at = None;
+        tracked.streams += 1;
+        tracked.renewed_at = now;
+        tracked.closed_at = None;
         true
     }
 
     pub(super) fn record_renewal(&mut self, connection: u64, lease: i64, now: Duration) {
-        if let Some(binding) = self.by_connection.get_mut(&(connection, lease)) {
-            binding.renewed_at = now;
+        if let Some(tracked) = self.by_connection.get_mut(&(connection, lease)) {
+            tracked.renewed_at = now;
         }
     }
 
     /// Binds the lease, once its stream has been open for long enough.
     pub(super) fn bind(&mut self, connection: u64, lease: i64) {
-        if let Some(binding) = self.by_connection.get_mut(&(connection, lease))
-            && !binding.is_bound
+        if let Some(tracked) = self.by_connection.get_mut(&(connection, lease))
+            && !tracked.is_bound
         {
-            binding.is_bound = true;
+            tracked.is_bound = true;
             *self.bound_connections.entry(connection).or_default() += 1;
         }
     }
 
     /// Records that the client closed a stream, with or without its connection.
     pub(super) fn close_by_client(&mut self, connection: u64, lease: i64, now: Duration) {
-        if let Some(binding) = self.by_connection.get_mut(&(connection, lease)) {
-            binding.streams = binding.streams.saturating_sub(1);
-            if binding.streams == 0 {
-                binding.closed_at = Some(now);
+        if let Some(tracked) = self.by_connection.get_mut(&(connection, lease)) {
+            tracked.streams = tracked.streams.saturating_sub(1);
+            if tracked.streams == 0 {
+                tracked.closed_at = Some(now);
                 self.closed.push_back((now, connection, lease));
             }
         }
     }
 
     pub(super) fn close_by_server(&mut self, connection: u64, lease: i64) {
-        if let Some(binding) = self.by_connection.get_mut(&(connection, lease)) {
-            binding.streams = binding.streams.saturating_sub(1);
-            if binding.streams == 0 {
+        if let Some(tracked) = self.by_connection.get_mut(&(connection, lease)) {
+            tracked.streams = tracked.streams.saturating_sub(1);
+            if tracked.streams == 0 {
                 self.remove(connection, lease);
             }
         }
     }
 
-    /// Returns the leases that the ended connection orphans, or `None` if no lease was bound to it.
+    /// Returns the leases that the ended connection orphans, or `None` if none of its entries was ever bound.
     pub(super) fn remove_connection(&mut self, connection: u64, now: Duration) -> Option<Vec<i64>> {
         let had_bound_leases = self.bound_connections.contains_key(&connection);
         let leases: Vec<i64> = self
@@ -120,9 +120,9 @@ impl Bindings {
             .collect();
         let mut orphans = Vec::new();
         for lease in leases {
-            let binding = &self.by_connection[&(connection, lease)];
+            let tracked = &self.by_connection[&(connection, lease)];
             let is_recent = |closed_at| now.saturating_sub(closed_at) <= CLOSE_WINDOW;
-            let is_bound = binding.is_bound && binding.closed_at.is_none_or(is_recent);
+            let is_bound = tracked.is_bound && tracked.closed_at.is_none_or(is_recent);
             self.remove(connection, lease);
             if is_bound && !self.has_open_stream(lease) {
                 orphans.push(lease);
@@ -135,20 +135,20 @@ impl Bindings {
         self.bound_connections.len()
     }
 
-    /// The connection, lease and last renewal time of each binding.
+    /// The connection, lease and last renewal time of each entry.
     pub(super) fn last_renewals(&self) -> impl Iterator<Item = (u64, i64, Duration)> + use<'_> {
-        let bindings = self.by_connection.iter();
-        bindings.map(|((connection, lease), binding)| (*connection, *lease, binding.renewed_at))
+        let entries = self.by_connection.iter();
+        entries.map(|((connection, lease), tracked)| (*connection, *lease, tracked.renewed_at))
     }
 
-    /// Removes the bindings whose last stream closed more than the retention period ago.
+    /// Removes the entries whose last stream closed more than the retention period ago.
     pub(super) fn sweep(&mut self, now: Duration) {
         while let Some((closed_at, connection, lease)) = self.closed.front().copied()
             && closed_at + self.retention < now
         {
             self.closed.pop_front();
-            let binding = self.by_connection.get(&(connection, lease));
-            if binding.is_some_and(|binding| binding.closed_at == Some(closed_at)) {
+            let tracked = self.by_connection.get(&(connection, lease));
+            if tracked.is_some_and(|tracked| tracked.closed_at == Some(closed_at)) {
                 self.remove(connection, lease);
             }
         }
@@ -157,17 +157,17 @@ impl Bindings {
     fn has_open_stream(&self, lease: i64) -> bool {
         let mut connections = self.by_lease.range((lease, u64::MIN)..=(lease, u64::MAX));
         connections.any(|(_, connection)| {
-            let binding = self.by_connection.get(&(*connection, lease));
-            binding.is_some_and(|binding| binding.streams > 0)
+            let tracked = self.by_connection.get(&(*connection, lease));
+            tracked.is_some_and(|tracked| tracked.streams > 0)
         })
     }
 
     fn remove(&mut self, connection: u64, lease: i64) {
         self.by_lease.remove(&(lease, connection));
-        let Some(binding) = self.by_connection.remove(&(connection, lease)) else {
+        let Some(tracked) = self.by_connection.remove(&(connection, lease)) else {
             return;
         };
-        if binding.is_bound
+        if tracked.is_bound
             && let Some(count) = self.bound_connections.get_mut(&connection)
         {
             *count -= 1;

@@ -260,7 +260,7 @@ async fn a_client_stalled_past_a_compaction_is_cancelled() {
     let (mut client, mut active) = (fixture.client(), fixture.client());
     client.create(watch_from_now("a", "")).await;
     active.create(watch_from_now("a", "")).await;
-    // This overflows the stream's queue, and exceeds the recent changes that survive a compaction.
+    // This overflows the stream's queue, and the buffer that keeps recently compacted changes for watches.
     let count = 6_000;
     for number in 0..count {
         fixture.replica.put(&[("a", "1")]);
@@ -299,7 +299,7 @@ async fn watches_created_during_writes_receive_every_event_once_and_in_order() {
                 2 => number * 90 + 2,
                 _ => number * 90 + 20,
             };
-            let key = if number % 2 == 0 {
+            let request = if number % 2 == 0 {
                 watch_from_now("a", "")
             } else {
                 watch_from_now("", "\0")
@@ -307,7 +307,7 @@ async fn watches_created_during_writes_receive_every_event_once_and_in_order() {
             client
                 .create(WatchCreateRequest {
                     start_revision: start,
-                    ..key
+                    ..request
                 })
                 .await;
             let mut next = start;
@@ -557,8 +557,8 @@ async fn exceeding_a_limit_gets_a_specific_error() {
 #[tokio::test]
 async fn a_watch_needs_read_permission_for_all_its_keys() {
     let fixture = serve(TestReplica::new()).await;
-    let mut before = fixture.client();
-    before.create(watch_from_now("a", "\0")).await;
+    let mut pre_auth = fixture.client();
+    pre_auth.create(watch_from_now("a", "\0")).await;
     enable_auth(&fixture.replica);
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     let invalid = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
@@ -574,7 +574,7 @@ async fn a_watch_needs_read_permission_for_all_its_keys() {
     let (mut unknown, mut anonymous) = (fixture.client_as("none"), fixture.client_as(""));
     assert_eq!(unknown.create_rejected(watch_from_now("a", "")).await, invalid);
     assert_eq!(anonymous.create_rejected(watch_from_now("a", "")).await, no_user);
-    assert_eq!(before.expect_progress().await, 1, "an existing watch continues");
+    assert_eq!(pre_auth.expect_progress().await, 1, "an older watch continues");
     let compacted = anonymous.create_rejected(watch_from_rev("a", "", -1)).await;
     assert!(compacted.contains("compacted"), "{compacted}");
 }

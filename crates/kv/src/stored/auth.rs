@@ -25,6 +25,7 @@ stored_enum! {
     }
 }
 
+// Wraps the oneof in its message. The arguments are the name in decoding errors, the encoder and the decoder.
 stored_with! {
     KvAuthChange => v1::KvAuthChange, "a change of users",
         |change| v1::KvAuthChange { change: change.to_stored() },

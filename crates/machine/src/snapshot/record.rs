@@ -15,6 +15,7 @@ pub(crate) struct StreamChecksum {
     pub(crate) rows: u64,
     pub(crate) changes: u64,
     pub(crate) clients: u64,
+    /// The results that are cached to deduplicate retries. The stored format calls them `answers`.
     pub(crate) results: u64,
     hash: Xxh3,
 }
@@ -27,11 +28,11 @@ impl StreamChecksum {
         self.hash.update(record);
     }
 
-    pub(crate) fn trailer(&self, digest: u128) -> v1::SnapshotTrailer {
+    pub(crate) fn trailer(&self, state_digest: u128) -> v1::SnapshotTrailer {
         v1::SnapshotTrailer {
             records: self.records,
             checksum: Bytes::copy_from_slice(&self.hash.digest128().to_be_bytes()),
-            digest: Bytes::copy_from_slice(&digest.to_be_bytes()),
+            digest: Bytes::copy_from_slice(&state_digest.to_be_bytes()),
             rows: self.rows,
             changes: self.changes,
             clients: self.clients,
@@ -48,14 +49,14 @@ pub(crate) fn change_to_stored(
     history_start: Option<Revision>,
 ) -> v1::StoredChange {
     let (before, after) = (change.before.as_deref(), change.after.as_deref());
-    let follows = history_start
+    let omits_before = history_start
         .is_some_and(|history_start| before.is_some_and(|before| before.mod_revision >= history_start));
     v1::StoredChange {
         revision: revision.0,
         key: change.key.to_bytes(),
-        before: before.filter(|_| !follows).map(v1::Row::from),
+        before: before.filter(|_| !omits_before).map(v1::Row::from),
         after: after.map(v1::Row::from),
-        follows,
+        follows: omits_before,
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct TestCluster {
     disks: BTreeMap<usize, MemoryDisk>,
     pub(crate) nodes: BTreeMap<usize, Node>,
     pub(crate) snapshot: SnapshotEvery,
-    pub(crate) orphan_grace: Option<Duration>,
+    pub(crate) orphan_grace: Option<Duration>, // How long a lease outlives its broken connection.
     /// How far all clocks are ahead of the machine's.
     pub(crate) clock_ahead_ms: Arc<AtomicU64>,
     pub(crate) dial_delay: Duration,

@@ -31,7 +31,7 @@ struct Cluster {
 impl Cluster {
     async fn start(orphan_grace: Option<Duration>) -> Self {
         let network = TestNetwork::new();
-        let replicas = paused::cluster_with_grace(&network, &[Profile::Zone; 3], orphan_grace).await;
+        let replicas = paused::cluster_with_orphan_grace(&network, &[Profile::Zone; 3], orphan_grace).await;
         let grant = Command::Kv(KvCommand::GrantLease {
             lease: LEASE,
             ttl_s: TTL_S,

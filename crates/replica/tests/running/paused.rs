@@ -45,7 +45,8 @@ pub(crate) async fn cluster_with_stores(
     make_first_replica_leader(replicas).await
 }
 
-pub(crate) async fn cluster_with_grace(
+/// `orphan_grace` is how long an etcd lease outlives its client's broken connection; `None` means its TTL.
+pub(crate) async fn cluster_with_orphan_grace(
     network: &Arc<TestNetwork>,
     profiles: &[Profile],
     orphan_grace: Option<Duration>,
@@ -53,18 +54,18 @@ pub(crate) async fn cluster_with_grace(
     let mut replicas = Vec::new();
     for index in 0..profiles.len() {
         let (store, snapshot) = (store(&MemoryDisk::new()), SnapshotEvery::default());
-        replicas.push(start_with_grace(network, profiles, index, store, snapshot, orphan_grace).await);
+        replicas.push(start_with_orphan_grace(network, profiles, index, store, snapshot, orphan_grace).await);
     }
     make_first_replica_leader(replicas).await
 }
 
 async fn make_first_replica_leader(replicas: Vec<Replica>) -> Vec<Replica> {
-    let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
-    let first = poll_until("a leader", || (0..replicas.len()).find(serves)).await;
+    let is_leader = |index: &usize| replicas[*index].leadership().borrow().serving;
+    let elected = poll_until("a leader", || (0..replicas.len()).find(is_leader)).await;
     sleep(Duration::from_secs(3)).await;
-    if first != 0 {
+    if elected != 0 {
         let (_, node) = replicas[0].identity().unwrap();
-        replicas[first]
+        replicas[elected]
             .transfer_leadership(Some(node), in_30s())
             .await
             .unwrap();
@@ -90,10 +91,10 @@ pub(crate) async fn start(
     store: Arc<dyn Store>,
     snapshot: SnapshotEvery,
 ) -> Replica {
-    start_with_grace(network, profiles, index, store, snapshot, None).await
+    start_with_orphan_grace(network, profiles, index, store, snapshot, None).await
 }
 
-async fn start_with_grace(
+async fn start_with_orphan_grace(
     network: &Arc<TestNetwork>,
     profiles: &[Profile],
     index: usize,

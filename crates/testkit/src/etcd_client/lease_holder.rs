@@ -1,4 +1,4 @@
-//! A client that keeps a lease alive across reconnects.
+//! A client that keeps a lease alive across reconnects, and returns the reason once the lease is lost.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn keep_lease_alive(endpoint: &str, lease: i64) -> String {
     loop {
         match keep_on_one_connection(endpoint, lease).await {
-            Ok(lost) => return lost,
+            Ok(reason) => return reason,
             Err(_) => sleep(RECONNECT_DELAY).await,
         }
     }

@@ -24,18 +24,18 @@ use super::peer_table::PeerTable;
 /// A cluster of five needs four connections. The remainder allows for overlapping reconnects.
 const CONNECTIONS_MAX: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A connection without a probe for this long is closed, because its other end has gone without closing it.
+/// A connection that is silent for this long is closed, because its other end has gone without closing it.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// A callback for each member that connects before this replica has a cluster. It gets the member's identity
 /// and source IP address.
-pub(crate) type OnEarlyDial = Arc<dyn Fn(ProcessIdentity, Option<IpAddr>) + Send + Sync>;
+pub(crate) type OnDialBeforeJoin = Arc<dyn Fn(ProcessIdentity, Option<IpAddr>) + Send + Sync>;
 
 /// Accepts links until `stop`. Handshakes get no response while the replica has no cluster (`me` is `None`).
 pub(crate) async fn serve(
     mut listener: Listener,
     me: watch::Receiver<Option<ProcessIdentity>>,
-    on_early_dial: OnEarlyDial,
+    on_dial_before_join: OnDialBeforeJoin,
     peer_table: Arc<PeerTable>,
     stop: CancellationToken,
 ) {
@@ -61,7 +61,7 @@ pub(crate) async fn serve(
             connections.spawn(serve_link(
                 stream,
                 me.clone(),
-                Arc::clone(&on_early_dial),
+                Arc::clone(&on_dial_before_join),
                 Arc::clone(&peer_table),
                 Arc::clone(&last_warned),
             ));
@@ -73,7 +73,7 @@ pub(crate) async fn serve(
 async fn serve_link(
     mut stream: Stream,
     me: watch::Receiver<Option<ProcessIdentity>>,
-    on_early_dial: OnEarlyDial,
+    on_dial_before_join: OnDialBeforeJoin,
     peer_table: Arc<PeerTable>,
     last_warned: Arc<Mutex<Option<(ClusterId, NodeId)>>>,
 ) {
@@ -87,7 +87,7 @@ async fn serve_link(
     };
     let (me, source) = (*me.borrow(), stream.remote().map(|remote| remote.ip()));
     let Some(me) = me else {
-        on_early_dial(theirs, source);
+        on_dial_before_join(theirs, source);
         return;
     };
     let sent = timeout(HANDSHAKE_TIMEOUT, send(&mut stream, &hello::encode_hello(&me))).await;
@@ -105,10 +105,10 @@ async fn serve_link(
         }
         return;
     }
-    let _open = peer_table.track_connection(theirs.boot);
+    let _open = peer_table.track_connection(theirs.boot); // `boot` identifies one run of the peer's process.
     let mut frame = [0; FRAME_BYTES];
     while let Ok(Ok(_)) = timeout(SILENCE_MAX, stream.read_exact(&mut frame)).await {
-        // Each probe renews the hint.
+        // Note the peer's IP address on every frame, to dial it there if its host name resolves wrongly.
         if let Some(source) = source {
             peer_table.peer_ips.add_hint(theirs.node, source);
         }

@@ -105,7 +105,7 @@ impl StoreBuilder<TypeConfig, RaftLog, SuiteMachine, tempfile::TempDir> for OnDi
     }
 }
 
-/// openraft would treat a discarded snapshot as a disk failure, and stop the replica.
+/// The store discards a snapshot older than its newest. If that were an error, openraft would stop.
 #[tokio::test]
 async fn a_superseded_snapshot_is_not_a_failure() {
     let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).expect("opens");

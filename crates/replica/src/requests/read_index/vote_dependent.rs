@@ -23,11 +23,11 @@ impl<T> VoteDependent<T> {
     /// Returns the value if the follower's vote confirms it. `voted_for` must be read after the response has
     /// arrived.
     pub(crate) fn confirm_with(self, voted_for: Option<LeaderTerm>) -> Option<T> {
-        let follows = |leader_term: LeaderTerm| {
+        let has_vote = |leader_term: LeaderTerm| {
             quorate_types::planted_bug!(OwnVoteNotChecked => return true;); // A bug that only tests can enable.
             voted_for == Some(leader_term)
         };
-        self.required_vote.is_none_or(follows).then_some(self.value)
+        self.required_vote.is_none_or(has_vote).then_some(self.value)
     }
 }
 

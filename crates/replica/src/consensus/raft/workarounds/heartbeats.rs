@@ -27,7 +27,7 @@ type Request = AppendEntriesRequest<TypeConfig>;
 
 /// An index that no log reaches.
 const BEYOND_THE_LOG: u64 = u64::MAX / 2;
-/// How long to wait for openraft to accept a leader lease renewal. Not longer than any heartbeat interval.
+/// The timeout of a heartbeat that only renews the leader's lease. No heartbeat interval is shorter.
 const RENEWAL_TIMEOUT: Duration = Duration::from_millis(20);
 
 pub(crate) fn respond(
@@ -40,7 +40,7 @@ pub(crate) fn respond(
     tokio::spawn(forward_to_raft(raft.clone(), install_lock, accepted));
     requests.flat_map(move |request| {
         if is_acceptable(&store.log_state(), &request) && latest.send(Some(request.clone())).is_ok() {
-            return stream::iter([Ok(Ok(None))]).boxed();
+            return stream::iter([Ok(Ok(None))]).boxed(); // Success, acknowledging no entry.
         }
         raft.stream_append(stream::iter([request])).boxed()
     })

@@ -22,11 +22,11 @@ pub(crate) async fn run(raft: Raft, timing: Timing, silence_of: impl Fn(LeaderTe
     let server = raft.server_metrics();
     loop {
         beats.tick().await;
-        let (is_leader, follows) = {
+        let (is_leader, leader_term) = {
             let server = server.borrow_watched();
             (server.state == ServerState::Leader, leader_term_of(&server.vote))
         };
-        let silence = follows.and_then(&silence_of);
+        let silence = leader_term.and_then(&silence_of);
         let is_heard = silence.is_some_and(|silence| silence < timing.election_min);
         raft.runtime_config().tick(!is_leader && !is_heard);
         if is_leader && raft.trigger().heartbeat().await.is_err() {
