@@ -329,9 +329,13 @@ fn into_message<T>(result: Result<Response<T>, Status>) -> Result<T, Status> {
         .map_err(error::from_internal_call)
 }
 
-async fn sleep_or_pend(duration: Option<Duration>) {
-    match duration {
-        Some(duration) => sleep(duration).await,
-        None => std::future::pending().await,
+/// Not an `async fn`, so that the deadline is computed at once, and not at the first poll.
+fn sleep_or_pend(duration: Option<Duration>) -> impl Future<Output = ()> {
+    let timer = duration.map(sleep);
+    async move {
+        match timer {
+            Some(timer) => timer.await,
+            None => std::future::pending().await,
+        }
     }
 }

@@ -129,6 +129,15 @@ async fn a_waiter_that_times_out_leaves_no_key() {
     assert!(fixture.has("l/1") && !fixture.has("l/2"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_timeout_runs_before_it_is_first_polled() {
+    let began = tokio::time::Instant::now();
+    let timed_out = sleep_or_pend(Some(Duration::from_secs(60)));
+    sleep(Duration::from_secs(45)).await; // Stands for a slow write of the waiter's key.
+    timed_out.await;
+    assert_eq!(began.elapsed().as_secs(), 60);
+}
+
 #[tokio::test]
 async fn a_waiter_whose_key_is_deleted_fails_at_once() {
     let fixture = LockFixture::with_leases(&[1, 2, 3]);
