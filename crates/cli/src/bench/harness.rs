@@ -8,14 +8,8 @@ use clap::{Args, ValueEnum};
 use quorate_bench::{BenchError, Progress};
 use quorate_types::format_error_chain;
 
+use crate::about;
 use crate::exit::Failure;
-
-/// The commit that the binary was built from. It is recorded at build time, because the benchmark may run in
-/// another checkout.
-const BUILD_COMMIT: &str = match option_env!("QUORATE_COMMIT") {
-    Some(commit) => commit,
-    None => "unknown",
-};
 
 /// Options for printing and recording the result.
 #[derive(Debug, Args)]
@@ -24,8 +18,8 @@ pub(super) struct ResultFlags {
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
 
-    /// Commit to record with the result [default: the value of QUORATE_COMMIT at build time]
-    #[arg(long, value_name = "COMMIT", default_value = BUILD_COMMIT, hide_default_value = true)]
+    /// Commit to record with the result [default: the commit that `quorate version` prints]
+    #[arg(long, value_name = "COMMIT", default_value = about::commit(), hide_default_value = true)]
     pub(super) commit: String,
 
     /// Output format
