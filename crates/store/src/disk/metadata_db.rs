@@ -47,6 +47,8 @@ pub(super) struct DurableSled {
     /// `None` only during drop.
     sled: Option<sled::Db>,
     file: File,
+    /// The database's directory, for error messages.
+    pub(super) path: PathBuf,
 }
 
 impl Drop for DurableSled {
@@ -98,6 +100,7 @@ impl DurableSled {
         let sled = Self {
             sled: Some(sled),
             file,
+            path: path.to_owned(),
         };
         sled.sync_new_files(path).map_err(MetadataError::Io)?;
         Ok(sled)

@@ -281,15 +281,21 @@ fn save_metadata(
     metadata: &StoreMetadata,
 ) -> Result<(), OpenError> {
     write_identity(&directory.identity, sled, metadata)
-        .map_err(|error| OpenError::io("writing", &directory.identity, error))
+        .map_err(|(path, error)| OpenError::io("writing", path, error))
 }
 
-pub(super) fn write_identity(path: &Path, sled: &DurableSled, metadata: &StoreMetadata) -> io::Result<()> {
+/// Writes the identity file at `path`, and then its copy in sled. An error comes with the path that failed.
+pub(super) fn write_identity<'a>(
+    path: &'a Path,
+    sled: &'a DurableSled,
+    metadata: &StoreMetadata,
+) -> Result<(), (&'a Path, io::Error)> {
     let file = IdentityFile {
         incarnation: metadata.incarnation,
         identity: metadata.identity.clone(),
         boots: metadata.boots,
     };
-    replace_file(path, file.encode().as_bytes())?;
+    replace_file(path, file.encode().as_bytes()).map_err(|error| (path, error))?;
     sled.write(encode_metadata(metadata))
+        .map_err(|error| (sled.path.as_path(), error))
 }

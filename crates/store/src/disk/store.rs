@@ -233,7 +233,7 @@ impl Store for DiskStore {
             let mut metadata = files_state.metadata.clone();
             if metadata.set_identity(identity)? {
                 open::write_identity(&files_state.identity_path, &files_state.sled, &metadata)
-                    .map_err(|error| files.fail_store("writing", &files_state.identity_path, error))?;
+                    .map_err(|(path, error)| files.fail_store("writing", path, error))?;
                 files_state.set_metadata(metadata);
             }
             Ok(())
@@ -252,8 +252,7 @@ impl Store for DiskStore {
             let batch =
                 metadata_db::encode_memberships(&files_state.metadata.memberships, &metadata.memberships);
             let written = files_state.sled.write(batch);
-            written
-                .map_err(|error| files.fail_store("writing metadata", &files_state.identity_path, error))?;
+            written.map_err(|error| files.fail_store("writing metadata", &files_state.sled.path, error))?;
             files_state.set_metadata(metadata);
             Ok(())
         }))

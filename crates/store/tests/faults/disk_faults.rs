@@ -218,6 +218,7 @@ async fn failing_metadata() {
         .unwrap_err();
     assert!(matches!(error, StoreError::Fault(_)), "{error}");
     assert!(error.to_string().contains("while writing metadata"), "{error}");
+    assert!(error.to_string().contains("facts.sled"), "{error}");
     assert!(
         append(&store, entries(1, 0..1)).await.is_err(),
         "the whole store has stopped"

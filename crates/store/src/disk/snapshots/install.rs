@@ -24,10 +24,10 @@ pub(super) fn install(
     let directory = files_state.snapshots.directory.clone();
     let to = directory.join(file_name(snapshot.id.last));
     // After a failure from here on, it is unknown which snapshot would survive a crash, so stop the store.
-    let installed = fs::rename(from, &to)
-        .and_then(|()| sync_directory(&directory))
-        .and_then(|()| files_state.sled.write(encode_snapshot(snapshot.id)));
+    let installed = fs::rename(from, &to).and_then(|()| sync_directory(&directory));
     installed.map_err(|error| thread.fail_store("installing a snapshot", &directory, error))?;
+    let recorded = files_state.sled.write(encode_snapshot(snapshot.id));
+    recorded.map_err(|error| thread.fail_store("writing metadata", &files_state.sled.path, error))?;
     let older = files_state.snapshots.newest.replace(to.clone());
     files_state.shared.set_newest_snapshot(Some(snapshot.clone()));
     if let Some(older) = older.filter(|older| *older != to)
