@@ -348,7 +348,7 @@ mod tests {
     }
 
     /// Waking sled itself cannot be tested deterministically: the disk must fail between two writes a few
-    /// microseconds apart. `tests/faults/power_cut.rs` hits that case rarely.
+    /// microseconds apart. `crates/store/tests/faults/power_cut.rs` hits that case rarely.
     #[test]
     fn wake_is_called_until_the_wait_ends() {
         let (sender, receiver) = mpsc::channel();
