@@ -39,25 +39,12 @@ static PUBLIC_METHODS: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
     paths.map(|path| path.parse().expect("a path")).collect()
 });
 
+/// Read from the service's definition, so that no method is left out.
 static PEER_METHODS: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
-    let methods = [
-        "Identify",
-        "Join",
-        "Append",
-        "Vote",
-        "PreVote",
-        "TransferLeader",
-        "ReportDown",
-        "SnapshotOffset",
-        "InstallSnapshot",
-        "Digest",
-        "Propose",
-        "ReadIndex",
-        "AskLeases",
-        "ChangeMembers",
-    ];
+    let lines = include_str!("../../../proto/quorate/peer/v1/peer.proto").lines();
+    let methods = lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
     let paths = methods.map(|method| format!("/quorate.peer.v1.Peer/{method}"));
-    paths.map(|path| path.parse().expect("a path")).into()
+    paths.map(|path| path.parse().expect("a path")).collect()
 });
 
 /// Calls the client port, and checks that the replica keeps serving and its state stays consistent.
