@@ -25,7 +25,7 @@ const ABBREVIATIONS: [(&str, &str); 6] = [
     ("first_commit", "commit"),
     ("acknowledged", "ack"),
 ];
-const KEY_HELP: &str = "1-5  k kill  K leader  w worker  s stop  c cont  t term  r start  l lead  q quit";
+const KEY_HELP: &str = "1-5:pick k:kill K:leader w:worker s:pause c:resume t:stop r:start l:lead q:quit";
 
 pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     let mut lines = header(state);

@@ -146,6 +146,7 @@ fn a_screen_of_three_replicas_at_80_columns() {
     }
     assert_eq!(lines.len(), 24);
     assert_eq!(lines[23], KEY_HELP, "the key help fits on the last line");
+    assert!(KEY_HELP.contains("s:pause c:resume t:stop"));
 }
 
 #[test]
