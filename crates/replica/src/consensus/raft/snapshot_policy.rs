@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 
 /// A state of at most this size is snapshotted whenever openraft asks.
 const SMALL_BYTES: u64 = 1024 * 1024;
-/// A restart applies one entry in about the time that it reads this much of a snapshot. An estimate: a small
-/// put takes 7 us to apply (`perf`), perhaps 10 us with the log read, and a snapshot loads at about 100 MB/s.
+/// A rough ratio: a restart reads and applies one entry in about the time that it loads this many bytes of a
+/// snapshot.
 const BYTES_PER_ENTRY: u64 = 1_000;
 /// Bounds on the number of entries after which a large state is snapshotted. The minimum is etcd's.
 const ENTRIES: RangeInclusive<u64> = 100_000..=200_000;
