@@ -83,13 +83,12 @@ impl LeaderServices {
 
     fn start_term(&self, term: Term, services: &mut JoinSet<()>, term_ended: &CancellationToken) {
         tracing::info!(term = term.0, "starting the leader's background tasks");
-        let image = self.context.applied_state.image();
-        run_blocking(|| self.lessor.start_term(term, &image));
+        let start_revision = leases::lessor::start_timers(&self.context, &self.lessor, term);
         services.spawn(leases::lessor::run(
             self.context.clone(),
             Arc::clone(&self.lessor),
             term,
-            image.revision(),
+            start_revision,
             term_ended.clone(),
         ));
         services.spawn(leases::handover::run(

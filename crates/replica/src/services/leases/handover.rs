@@ -72,7 +72,7 @@ async fn inherit_idle_times(context: &JobContext, lessor: &Lessor, term: Term) {
     };
     while lessor.has_unrenewed_leases() {
         if let Some(idle) = fetch_idle_leases(context, lessor, previous).await {
-            run_blocking(|| lessor.subtract_idle_times(&idle));
+            lessor.subtract_idle_times(&idle).await;
             return;
         }
         sleep(RETRY_PAUSE).await;
@@ -86,7 +86,7 @@ async fn fetch_idle_leases(
     previous: LeaderTerm,
 ) -> Option<Vec<IdleLease>> {
     if previous.leader == context.me {
-        return lessor.idle_leases_in(previous.term);
+        return run_blocking(|| lessor.idle_leases_in(previous.term));
     }
     let member = {
         let members = context.members.borrow();
@@ -104,7 +104,9 @@ async fn fetch_idle_leases(
         term: previous.term.0,
     });
     match timeout(CALL_TIMEOUT, client.idle_leases(request)).await.ok()? {
-        Ok(response) => Some(convert::decode_idle_leases(response.into_inner())),
+        Ok(response) => Some(run_blocking(|| {
+            convert::decode_idle_leases(response.into_inner())
+        })),
         Err(status) if status.code() == Code::Unimplemented => Some(Vec::new()),
         Err(status) => {
             tracing::debug!(%status, "could not get the lease timers of the previous leader");

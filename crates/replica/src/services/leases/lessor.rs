@@ -25,6 +25,7 @@ use quorate_machine::{Command, StateImage};
 use quorate_types::limits::SESSION_RESUME_DELAY_MS_MAX;
 use quorate_types::{NodeId, Revision, Term};
 use tokio::sync::Notify;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -40,6 +41,8 @@ use crate::state::watch::WatchCancelled;
 
 /// The limit on leases that one command expires. Any others follow in the next command.
 const EXPIRIES_PER_COMMAND: usize = 1_024;
+/// The number of idle times that are subtracted before other tasks can run.
+const IDLE_TIMES_PER_STEP: usize = 1_024;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// After a leader change, each lease gets up to this fraction of its TTL as jitter.
@@ -70,9 +73,10 @@ pub(crate) fn session_resume_time(sessions: u64) -> Duration {
 #[derive(Debug)]
 pub(crate) struct Lessor {
     started: Instant,
+    /// The consensus thread waits for this lock, so it is never held for work on all leases.
     running: Mutex<Option<TermTimers>>,
-    /// The last term that this replica led, and the leases that were not renewed in it. Locked after
-    /// `running`.
+    /// The last term that this replica led, and the leases that were not renewed in it. Locked before
+    /// `running`, and for the whole start or end of a term, so only inside [`run_blocking`].
     last_term: Mutex<Option<(Term, Vec<IdleLease>)>>,
     /// An etcd lease expires this long after its holder's connection broke. With `None`, connections are
     /// ignored.
@@ -210,6 +214,8 @@ impl Lessor {
         quorate_types::planted_bug!(StaleLeaderExpires => if self.running().is_some() {
             return;
         });
+        let mut last_term = self.last_term();
+        self.stop_timers(&mut last_term);
         let now = self.now();
         let mut timers = LeaseTimers::new(now);
         let mut start = |lease, ttl: Duration, from| {
@@ -225,18 +231,13 @@ impl Lessor {
         for lease in timed_leases.iter() {
             start(LeaseKey::Kv(lease.grant), ttl(lease), now);
         }
-        let mut running = self.running();
         // The timers restart within a term after a lost majority, or when the leader's watch of session
         // changes has fallen behind.
-        let earlier = match (running.as_ref(), &*self.last_term()) {
-            (Some(running), _) => Some(running.timers.idle_leases(running.confirmed_at)),
-            (None, Some((last, idle))) if *last == term => Some(idle.clone()),
-            (None, _) => None,
-        };
-        for (lease, idle) in earlier.iter().flatten() {
+        let earlier = last_term.as_ref().filter(|(last, _)| *last == term);
+        for (lease, idle) in earlier.iter().flat_map(|(_, idle)| idle) {
             timers.subtract_idle_time(*lease, *idle, now);
         }
-        *running = Some(TermTimers {
+        *self.running() = Some(TermTimers {
             term,
             first_started: earlier.is_none().then_some(now),
             confirmed_at: now,
@@ -253,9 +254,14 @@ impl Lessor {
 
     pub(crate) fn end_term(&self) {
         quorate_types::planted_bug!(StaleLeaderExpires => return;);
-        let mut running = self.running();
-        if let Some(ended) = running.take() {
-            *self.last_term() = Some((ended.term, ended.timers.idle_leases(ended.confirmed_at)));
+        self.stop_timers(&mut self.last_term());
+    }
+
+    /// Stops the timers, if they run, and records their idle leases in `last_term`.
+    fn stop_timers(&self, last_term: &mut Option<(Term, Vec<IdleLease>)>) {
+        let ended = self.running().take();
+        if let Some(ended) = ended {
+            *last_term = Some((ended.term, ended.timers.idle_leases(ended.confirmed_at)));
         }
     }
 
@@ -275,26 +281,33 @@ impl Lessor {
     /// The leases that were not renewed while this replica led `term`; empty if it does not remember that
     /// term. `None` while its timers still run in that term.
     pub(crate) fn idle_leases_in(&self, term: Term) -> Option<Vec<IdleLease>> {
-        let running = self.running();
-        if running.as_ref().is_some_and(|running| running.term == term) {
+        let last_term = self.last_term();
+        if self
+            .running()
+            .as_ref()
+            .is_some_and(|running| running.term == term)
+        {
             return None;
         }
-        match &*self.last_term() {
+        match &*last_term {
             Some((last, idle)) if *last == term => Some(idle.clone()),
             _ => Some(Vec::new()),
         }
     }
 
     /// Shortens the timers by the idle times that the previous leader reported.
-    pub(crate) fn subtract_idle_times(&self, idle: &[IdleLease]) {
-        if let Some(running) = self.running().as_mut()
-            && let Some(first_started) = running.first_started
-        {
-            for (lease, idle) in idle {
-                running.timers.subtract_idle_time(*lease, *idle, first_started);
+    pub(crate) async fn subtract_idle_times(&self, idle: &[IdleLease]) {
+        for step in idle.chunks(IDLE_TIMES_PER_STEP) {
+            if let Some(running) = self.running().as_mut()
+                && let Some(first_started) = running.first_started
+            {
+                for (lease, idle) in step {
+                    running.timers.subtract_idle_time(*lease, *idle, first_started);
+                }
             }
+            self.wake.notify_one();
+            yield_now().await;
         }
-        self.wake.notify_one();
     }
 
     fn on_session_opened(&self, lease: Lease) {
@@ -419,6 +432,16 @@ impl Lessor {
     }
 }
 
+/// Starts the timers from the current state, and returns the revision of that state.
+pub(crate) fn start_timers(context: &JobContext, lessor: &Lessor, term: Term) -> Revision {
+    // The image is dropped in here too, because it may by then be the last owner of much replaced state.
+    run_blocking(|| {
+        let image = context.applied_state.image();
+        lessor.start_term(term, &image);
+        image.revision()
+    })
+}
+
 /// Proposes expiries, and tracks new and ended leases, for one term. `start_revision` identifies the state
 /// that the timers were started from. A watch from a later revision would miss the sessions opened in
 /// between.
@@ -448,9 +471,7 @@ pub(crate) async fn run(
                 Err(WatchCancelled::Stopped) => return,
                 // The watch fell too far behind. Restart the timers from the current state.
                 Err(WatchCancelled::Compacted { .. }) => {
-                    let image = context.applied_state.image();
-                    run_blocking(|| lessor.start_term(term, &image));
-                    match context.watches.watch(image.revision().next()) {
+                    match context.watches.watch(start_timers(&context, &lessor, term).next()) {
                         Ok(fresh) => watcher = fresh,
                         Err(_) => return,
                     }
@@ -505,8 +526,11 @@ async fn expire(context: &JobContext, lessor: &Lessor) {
     if !grants.is_empty() {
         let leases: Vec<_> = grants.iter().copied().map(LeaseKey::Kv).collect();
         let orphans = lessor.orphans_among(&grants);
-        let image = context.applied_state.image();
-        let keys = |lease: &KvGrant| image.kv_lease_keys(lease.lease).take(KEYS_COUNTED_MAX).count();
+        // No image may outlive the proposal: this thread would then free all that the expiry deleted.
+        let keys = |lease: &KvGrant| {
+            let image = context.applied_state.image();
+            image.kv_lease_keys(lease.lease).take(KEYS_COUNTED_MAX).count()
+        };
         let orphans: Vec<_> = orphans.iter().map(|lease| (lease.lease, keys(lease))).collect();
         let expiry = Command::Kv(KvCommand::ExpireLeases { grants });
         if propose(context, lessor, expiry, &leases).await {

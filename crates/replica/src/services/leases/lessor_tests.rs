@@ -137,7 +137,7 @@ async fn repeated_reconnect_periods_do_not_keep_a_session_alive() {
     for term in 1.. {
         lessor.start_term(Term(term), &image);
         let idle = lessor.idle_leases_in(Term(term - 1));
-        lessor.subtract_idle_times(&idle.expect("an earlier term"));
+        lessor.subtract_idle_times(&idle.expect("an earlier term")).await;
         advance(reconnect_period / 2).await;
         lessor.record_confirmed_leadership(Instant::now());
         if !lessor.take_due(&[]).is_empty() {
@@ -177,7 +177,33 @@ async fn timers_that_restart_within_a_term_ignore_the_previous_leader() {
     assert_eq!(lessor.idle_leases_in(Term(2)), None, "term 2 is still running");
     let ttl = lessor.renew(session, Instant::now()).expect("renews");
     lessor.start_term(Term(2), &image);
-    lessor.subtract_idle_times(&[(LeaseKey::Session(session), ttl)]);
+    lessor
+        .subtract_idle_times(&[(LeaseKey::Session(session), ttl)])
+        .await;
     advance(ttl / 2).await;
     assert_eq!(lessor.take_due(&[]), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_times_are_subtracted_in_steps_and_spare_a_lease_renewed_in_between() {
+    let image = with_sessions(IDLE_TIMES_PER_STEP as u64 + 2);
+    let mut sessions: Vec<_> = image.leases().map(|lease| lease.id).collect();
+    let ttl = Duration::from_millis(SESSION_TTL_MS_MIN);
+    let idle: Vec<_> = sessions.iter().map(|id| (LeaseKey::Session(*id), ttl)).collect();
+    let lessor = Lessor::new(None, OrphanCounters::default());
+    lessor.start_term(Term(2), &image);
+    let ttl_ends = |id| lessor.running().as_ref()?.timers.ttl_ends(LeaseKey::Session(id));
+    let renewed = sessions.pop().expect("a session");
+    let renew = async {
+        assert_eq!(
+            ttl_ends(sessions[0]),
+            Some(Duration::ZERO),
+            "the first step has run"
+        );
+        assert!(ttl_ends(renewed) >= Some(ttl), "the second step has not");
+        lessor.renew(renewed, Instant::now());
+    };
+    tokio::join!(biased; lessor.subtract_idle_times(&idle), renew);
+    assert!(sessions.iter().all(|id| ttl_ends(*id) == Some(Duration::ZERO)));
+    assert_eq!(ttl_ends(renewed), Some(ttl));
 }
