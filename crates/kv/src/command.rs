@@ -75,10 +75,10 @@ impl KvCommand {
         }
     }
 
-    /// Whether the time to apply the command can grow with the size of the store.
+    /// Whether the command can take long to apply.
     pub fn is_bulk(&self) -> bool {
         match self {
-            Self::Txn(txn) => txn.scans_a_range(),
+            Self::Txn(txn) => txn.is_bulk(),
             Self::Compact { .. } | Self::RevokeLease { .. } => true,
             Self::ExpireLeases { grants } => !grants.is_empty(),
             _ => false,

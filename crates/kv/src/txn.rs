@@ -16,6 +16,9 @@ use quorate_types::Revision;
 /// must reject it.
 pub const KV_NESTING_MAX: usize = 32;
 
+/// A transaction with more compares and operations than this is bulk. etcd's default limit allows 384.
+const INLINE_OPERATIONS_MAX: usize = 1_024;
+
 /// An etcd transaction: runs `success` if all compares are true, and `failure` otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KvTxn {
@@ -47,14 +50,29 @@ impl KvTxn {
         })
     }
 
-    /// Whether the transaction compares or deletes a range of keys. Range reads do not count, because the
-    /// limit on the size of a result bounds them.
-    pub(crate) fn scans_a_range(&self) -> bool {
+    /// Whether the transaction can take long to apply.
+    pub(crate) fn is_bulk(&self) -> bool {
+        self.scans() || self.operation_count() > INLINE_OPERATIONS_MAX
+    }
+
+    /// The number of compares and operations in both branches, including nested ones.
+    fn operation_count(&self) -> usize {
+        let counts = self.success.iter().chain(&self.failure).map(|op| match op {
+            KvOp::Txn(txn) => 1 + txn.operation_count(),
+            KvOp::Range(_) | KvOp::Put(_) | KvOp::Delete(_) => 1,
+        });
+        self.compares.len() + counts.sum::<usize>()
+    }
+
+    /// Whether the transaction visits a range of keys, or the history. A read's limit does not bound its
+    /// scan, because the result counts all keys in the range.
+    fn scans(&self) -> bool {
         self.compares.iter().any(|compare| !compare.range_end.is_empty())
             || self.success.iter().chain(&self.failure).any(|op| match op {
                 KvOp::Delete(delete) => !delete.range_end.is_empty(),
-                KvOp::Txn(txn) => txn.scans_a_range(),
-                KvOp::Range(_) | KvOp::Put(_) => false,
+                KvOp::Txn(txn) => txn.scans(),
+                KvOp::Range(range) => !range.range_end.is_empty() || range.revision != 0,
+                KvOp::Put(_) => false,
             })
     }
 
@@ -256,4 +274,57 @@ pub struct KvRangeResult {
 pub struct KeyRow {
     pub key: Bytes,
     pub row: Arc<Row>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_scans_and_very_long_transactions_are_bulk() {
+        let read = |range_end: &'static str, revision| {
+            KvOp::Range(KvRange {
+                range_end: range_end.into(),
+                revision,
+                limit: 1,
+                ..KvRange::default()
+            })
+        };
+        let delete = |range_end: &'static str| {
+            KvOp::Delete(KvDelete {
+                range_end: range_end.into(),
+                ..KvDelete::default()
+            })
+        };
+        let txn = |puts, failure| KvTxn {
+            compares: vec![KvCompare {
+                key: "a".into(),
+                range_end: Bytes::new(),
+                relation: KvRelation::Equal,
+                operand: KvOperand::Mod(1),
+            }],
+            success: vec![KvOp::Put(KvPut::default()); puts],
+            failure,
+        };
+        let nested = |puts, failure| txn(puts, vec![KvOp::Txn(txn(puts, failure))]);
+        let cases = [
+            ("compare and put, or get", txn(1, vec![read("", 0)]), false),
+            ("128 puts", txn(128, vec![]), false),
+            ("delete of one key", txn(1, vec![delete("")]), false),
+            ("range delete", txn(1, vec![delete("z")]), true),
+            ("range read", txn(1, vec![read("z", 0)]), true),
+            ("get at a past revision", txn(1, vec![read("", 7)]), true),
+            ("nested range read", nested(1, vec![read("z", 0)]), true),
+            ("at the limit", txn(INLINE_OPERATIONS_MAX - 1, vec![]), false),
+            ("over the limit", txn(INLINE_OPERATIONS_MAX, vec![]), true),
+            (
+                "over the limit together",
+                nested(INLINE_OPERATIONS_MAX / 2, vec![]),
+                true,
+            ),
+        ];
+        for (name, txn, is_bulk) in cases {
+            assert_eq!(txn.is_bulk(), is_bulk, "{name}");
+        }
+    }
 }

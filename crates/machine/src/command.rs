@@ -53,6 +53,17 @@ impl Command {
         }
     }
 
+    /// Whether the command can take long to apply.
+    pub(crate) fn is_bulk(&self) -> bool {
+        match self {
+            Self::Kv(command) => command.is_bulk(),
+            Self::Coordinator(command) => command.is_bulk(),
+            Self::AsUser(_, command) => command.is_bulk(),
+            Self::EvictClients { .. } => true,
+            Self::RegisterClient { .. } | Self::RaiseFeatureLevel { .. } => false,
+        }
+    }
+
     /// The feature level that the command needs.
     pub(crate) fn feature_level(&self) -> u32 {
         match self {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_coordinator::CoordinatorState;
-use quorate_kv::KvCommand;
 use quorate_state::ChangeSet;
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{Index, LogTime, Revision};
@@ -26,6 +25,9 @@ use crate::reply::Outcome;
 use crate::digest;
 use crate::snapshot::read::{RecordDecoder, RestoreError, Trust, read};
 use crate::state::State;
+
+/// An entry that is larger than this is bulk, whatever its command.
+const INLINE_ENTRY_BYTES_MAX: usize = 1024 * 1024;
 
 /// The state machine of one replica.
 #[derive(Debug, Clone)]
@@ -48,18 +50,29 @@ pub struct ApplyResult {
 pub struct DecodedEntry {
     index: Index,
     entry: Entry,
+    is_large: bool,
 }
 
 impl DecodedEntry {
     /// Decodes the entry at `index`. Fails if it is unreadable or too new, which must stop the replica.
     pub fn new(index: Index, entry: &[u8]) -> Result<Self, ApplyError> {
+        let is_large = Self::is_large(entry);
         let entry = entry::decode(index, entry, FEATURE_LEVEL_MAX)?;
-        Ok(Self { index, entry })
+        Ok(Self {
+            index,
+            entry,
+            is_large,
+        })
     }
 
-    /// Whether the time to apply the entry can grow with the size of the state.
+    /// Whether the encoded `entry` can take long even to decode.
+    pub fn is_large(entry: &[u8]) -> bool {
+        entry.len() > INLINE_ENTRY_BYTES_MAX
+    }
+
+    /// Whether the entry can take long to apply. This selects a thread, and never affects the result.
     pub fn is_bulk(&self) -> bool {
-        self.entry.command.as_kv().is_some_and(KvCommand::is_bulk)
+        self.is_large || self.entry.command.is_bulk()
     }
 }
 
@@ -99,7 +112,7 @@ impl Machine {
     /// Like [`Machine::apply`], for an entry that the caller has decoded.
     pub fn apply_decoded(
         &mut self,
-        DecodedEntry { index, entry }: DecodedEntry,
+        DecodedEntry { index, entry, .. }: DecodedEntry,
     ) -> Result<ApplyResult, ApplyError> {
         self.check_next(index)?;
         if let Command::RaiseFeatureLevel { level } = entry.command {
@@ -232,10 +245,57 @@ fn rejected(rejection: Rejection) -> ApplyResult {
 
 #[cfg(test)]
 mod tests {
+    use quorate_coordinator::{AllocId, CoordinatorCommand, LeaseId, QueryCommand};
+    use quorate_kv::{KvOp, KvPut, KvTxn};
     use quorate_state::feature;
 
     use super::*;
-    use crate::fixture::{TestMachine, create};
+    use crate::fixture::{TestMachine, create, create_with, drop_collection};
+
+    #[test]
+    fn large_entries_and_commands_with_much_work_are_bulk() {
+        let put = |bytes| {
+            let put = KvPut {
+                key: "a".into(),
+                value: vec![0; bytes].into(),
+                ..KvPut::default()
+            };
+            Command::from(KvTxn {
+                success: vec![KvOp::Put(put)],
+                ..KvTxn::default()
+            })
+        };
+        let expire = |count| {
+            Command::from(CoordinatorCommand::ExpireLeases {
+                ids: (1..=count).map(LeaseId).collect(),
+            })
+        };
+        let drop_group = QueryCommand::DropResourceGroup { name: "a".to_owned() };
+        let cases = [
+            ("put of 64 KiB", put(64 * 1024), false),
+            ("large put", put(INLINE_ENTRY_BYTES_MAX), true),
+            ("allocate ids", AllocId { count: 1_000 }.into(), false),
+            ("create a collection", create("a"), false),
+            (
+                "create many partitions",
+                create_with("a", |create| create.partitions = 4_096),
+                true,
+            ),
+            ("drop a collection", drop_collection("a"), true),
+            ("drop a resource group", drop_group.into(), true),
+            ("expire one session", expire(1), false),
+            ("expire many sessions", expire(1_024), true),
+            (
+                "evict clients",
+                Command::EvictClients { clients: Vec::new() },
+                true,
+            ),
+        ];
+        for (name, command, is_bulk) in cases {
+            let entry = DecodedEntry::new(Index(0), &command.encode(1, None)).expect(name);
+            assert_eq!(entry.is_bulk(), is_bulk, "{name}");
+        }
+    }
 
     #[test]
     fn genesis_has_the_default_database_and_revision_one() {

@@ -110,9 +110,14 @@ impl StateMachine {
                     self.chunk_bytes = 0;
                     self.chunk_end.send_replace(index);
                 }
-                let applied = DecodedEntry::new(index, &command.0).and_then(|entry| {
+                let decode = || DecodedEntry::new(index, &command.0);
+                let decoded = if DecodedEntry::is_large(&command.0) {
+                    run_blocking(decode)
+                } else {
+                    decode()
+                };
+                let applied = decoded.and_then(|entry| {
                     if entry.is_bulk() {
-                        // The time to apply this entry can grow with the size of the state.
                         self.applied_state
                             .change_blocking(|machine| machine.apply_decoded(entry))
                     } else {
