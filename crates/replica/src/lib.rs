@@ -62,5 +62,7 @@ pub use services::leases::request::{HolderEvent, HolderEventKind, KvLeaseTime};
 pub use services::leases::sessions::{SessionGrant, Sessions};
 pub use services::roles::RoleElections;
 pub use services::timestamps::{ClockSkew, TimestampError};
+#[doc(hidden)]
+pub use state::applied::run_blocking;
 pub use state::quota::KvSpace;
 pub use state::watch::{WatchCancelled, Watcher};

@@ -74,7 +74,7 @@ impl Drop for Waiter<'_> {
 }
 
 /// Runs blocking work. On a multi-threaded runtime, the other tasks of this thread move to another thread.
-pub(crate) fn run_blocking<T>(task: impl FnOnce() -> T) -> T {
+pub fn run_blocking<T>(task: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => block_in_place(task),
         _ => task(),

@@ -20,7 +20,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use quorate_host::Stream;
-use quorate_replica::{Fault, Readiness, Replica};
+use quorate_replica::{Fault, Readiness, Replica, run_blocking};
 use quorate_types::format_error_chain;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -162,8 +162,10 @@ async fn version(State(state): State<Arc<HandlerState>>) -> Response {
 async fn metrics_page(State(state): State<Arc<HandlerState>>, headers: HeaderMap) -> Response {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     let format = accept.map_or(Format::OpenMetrics, Format::negotiate);
-    let text = metrics::text(&state.replica, &state.routes, &state.environment);
-    respond(StatusCode::OK, format.content_type(), format.convert(text))
+    // The page counts open files and unassigned work, and the HTTP port shares its thread with consensus.
+    let text =
+        run_blocking(|| format.convert(metrics::text(&state.replica, &state.routes, &state.environment)));
+    respond(StatusCode::OK, format.content_type(), text)
 }
 
 async fn status_page(State(replica): State<Replica>) -> Response {
