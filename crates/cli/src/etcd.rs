@@ -45,11 +45,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let member = Member::read(flags, &Vec::from_iter(std::env::vars_os())).map_err(Failure::Usage)?;
     let builder = builder(&member);
     builder.check().map_err(|error| serve::to_failure(&error))?;
-    serve::log::start(&member.settings.log_filter, member.settings.log_json)?;
+    let log = serve::log::start_non_blocking(&member.settings.log_filter, member.settings.log_json)?;
     for warning in &member.warnings {
         tracing::warn!("{warning}");
     }
-    serve::run_replica(builder, None)
+    serve::run_replica(builder, None, &log)
 }
 
 fn builder(member: &Member) -> Builder {

@@ -21,6 +21,7 @@ mod kubernetes;
 mod leader;
 mod load;
 mod loaded;
+mod log_queue;
 mod member;
 mod output;
 mod placement;

@@ -113,7 +113,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
             arguments.listen
         )));
     }
-    serve::log::start(&arguments.log, false)?;
+    serve::log::start(&arguments.log, false, std::io::stderr)?;
     let settings = Settings {
         listen: arguments.listen,
         http: arguments.http,

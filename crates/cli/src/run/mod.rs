@@ -4,8 +4,8 @@
 mod file;
 mod flags;
 mod keepalived;
-mod log;
 
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use futures_util::FutureExt;
@@ -14,10 +14,9 @@ use quorate_supervisor::{ClientFactory, Error, Settings};
 use tokio::runtime::Builder;
 
 use self::flags::{CheckFlags, RoleFlags};
-use self::log::NonBlockingLog;
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
-use crate::output::text::escape_control_chars;
+use crate::log_queue::NonBlockingLog;
 
 const AFTER_HELP: &str = "\
 Every candidate host runs the same command. One is elected to hold the role; the others are standbys.
@@ -77,7 +76,14 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     // Use one thread, so that a hung supervisor also stops renewing its lease, and loses the role.
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
-    let log = NonBlockingLog::start()?;
+    let log = NonBlockingLog::start(false)?;
+    let writer = log.clone();
+    tracing_subscriber::fmt()
+        .with_env_filter("off,quorate_supervisor=info")
+        .with_writer(move || writer.clone())
+        .with_ansi(io::stderr().is_terminal())
+        .with_target(false)
+        .init();
     let result = runtime.block_on(async {
         match supervisor(arguments).map_err(Failure::Usage)?.await {
             Ok(code) => Ok(code),
@@ -86,13 +92,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
             Err(Error::Cluster(error)) => Err(Failure::from(*error)),
         }
     });
-    // Send the error through the log, because writing to standard error directly could block forever.
-    let code = result.unwrap_or_else(|failure| {
-        log.send(format!("quorate: {}\n", escape_control_chars(&failure.to_string())).into_bytes());
-        failure.code()
-    });
-    log.drain();
-    std::process::exit(code.into())
+    log.exit(result)
 }
 
 fn supervisor(arguments: Arguments) -> Result<LocalBoxFuture<'static, Result<u8, Error>>, String> {

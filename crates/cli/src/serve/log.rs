@@ -6,19 +6,32 @@ use std::io::IsTerminal;
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
 use tracing_subscriber::registry::LookupSpan;
 
 use crate::exit::Failure;
+use crate::log_queue::NonBlockingLog;
 
 /// Fields that stay strings in JSON even if they consist of digits.
 const TEXT_FIELDS: [&str; 4] = ["message", "name", "path", "voters"];
 
+/// Like [`start`], through a queue, so that a blocked standard error cannot stop a replica's heartbeats.
+pub(crate) fn start_non_blocking(filter: &str, json: bool) -> Result<NonBlockingLog, Failure> {
+    let log = NonBlockingLog::start(json)?;
+    let writer = log.clone();
+    start(filter, json, move || writer.clone())?;
+    Ok(log)
+}
+
 /// Starts logging with a filter from [`quorate_config::log_filter::parse`].
-pub(crate) fn start(filter: &str, json: bool) -> Result<(), Failure> {
+pub(crate) fn start(
+    filter: &str,
+    json: bool,
+    writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
+) -> Result<(), Failure> {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr);
+        .with_writer(writer);
     let started = if json {
         let lines = lines.json().flatten_event(true);
         lines.map_event_format(NumericFields).try_init()

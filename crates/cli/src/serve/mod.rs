@@ -17,6 +17,7 @@ use quorate_config::Settings;
 use quorate_config::environment::Environment;
 
 use crate::exit::Failure;
+use crate::log_queue::NonBlockingLog;
 use flags::SettingFlags;
 pub(crate) use process::raise_open_files_limit;
 pub(crate) use run::to_failure;
@@ -60,7 +61,7 @@ pub(crate) fn read_settings(
 
 pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(), Failure> {
     let settings = read_settings(arguments.flags, environment, arguments.config.as_deref())?;
-    log::start(&settings.log_filter, settings.log_json)?;
+    let log = log::start_non_blocking(&settings.log_filter, settings.log_json)?;
     for unknown in environment.unknown() {
         tracing::warn!("{unknown}");
     }
@@ -71,18 +72,22 @@ pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(),
             "no replicas are listed; running a single replica without fault tolerance"
         );
     }
-    run_replica(Builder::from_settings(&settings), arguments.stop_with_parent)
+    run_replica(
+        Builder::from_settings(&settings),
+        arguments.stop_with_parent,
+        &log,
+    )
 }
 
-/// Prepares the process, and runs the replica until a signal or a fatal error.
-pub(crate) fn run_replica(builder: Builder, stop_with_parent: Option<u32>) -> Result<(), Failure> {
+/// Prepares the process, runs the replica until a signal or a fatal error, and exits.
+pub(crate) fn run_replica(builder: Builder, stop_with_parent: Option<u32>, log: &NonBlockingLog) -> ! {
     process::raise_open_files_limit();
-    if let Some(parent) = stop_with_parent {
-        process::stop_with_parent(parent)?;
+    if let Some(Err(failure)) = stop_with_parent.map(process::stop_with_parent) {
+        log.exit(Err(failure));
     }
-    process::exit_on_panic();
+    process::exit_on_panic(log.clone());
     crate::allocator::switch_to_huge_pages_when_large();
-    run::run(builder)
+    log.exit(run::run(builder).map(|()| 0))
 }
 
 #[cfg(test)]

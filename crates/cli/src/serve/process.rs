@@ -6,6 +6,7 @@ use std::os::unix::process::parent_id;
 use rustix::process::{Resource, Signal, getrlimit, setrlimit};
 
 use crate::exit::Failure;
+use crate::log_queue::NonBlockingLog;
 
 /// Enough for ten thousand watchers and the peer connections.
 const OPEN_FILES_TARGET: u64 = 65_536;
@@ -66,15 +67,18 @@ pub(crate) fn raise_open_files_limit() {
 /// Exits the process when any task panics. A panic is a broken invariant, and peers take over faster from a
 /// dead process than from one that hangs. The store's threads are exempt: the store catches their panics, and
 /// reports them as disk faults.
-pub(crate) fn exit_on_panic() {
+pub(crate) fn exit_on_panic(log: NonBlockingLog) {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if quorate::current_thread_catches_panics() {
             tracing::warn!(%panic, "the store caught a panic");
             return;
         }
-        default(panic);
         tracing::error!(%panic, "internal error; restart the replica and report this bug");
+        // The default hook writes to standard error directly, so it would hang if the log is blocked.
+        if log.drain() {
+            default(panic);
+        }
         std::process::exit(FATAL_ERROR_EXIT_CODE);
     }));
 }

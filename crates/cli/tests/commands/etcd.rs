@@ -1,6 +1,7 @@
 //! Tests of the binary run under the name `etcd`, with etcd's flags, environment variables and config file.
 
 mod http;
+mod log;
 mod members;
 
 use std::fs::{self, File};
