@@ -149,7 +149,7 @@ impl ChangeWatch {
                 .notify_at
                 .is_some_and(|notify_at| self.watcher.next_revision() > notify_at);
             // Changes of unselected kinds need no message; the next progress message covers their revisions.
-            if !events.is_empty() || is_progress_requested || Instant::now() >= due {
+            if !events.is_empty() || is_progress_requested || Instant::now() >= progress_at {
                 return self.message(events);
             }
         }

@@ -44,7 +44,7 @@ enum Step {
     Move(usize, usize),
     /// The node of this segment reports that it has lost it.
     Lose(usize),
-    StepJobs,
+    RunJobs,
     LoadPartition(usize),
     ReleasePartition(usize),
     SetReplicas(u32),
@@ -64,7 +64,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Reclaim),
         5 => (any(), 0usize..4).prop_map(|(segment, node)| Step::Move(segment, node)),
         2 => any().prop_map(Step::Lose),
-        4 => Just(Step::StepJobs),
+        4 => Just(Step::RunJobs),
         1 => partition().prop_map(Step::LoadPartition),
         1 => partition().prop_map(Step::ReleasePartition),
         1 => (1u32..3).prop_map(Step::SetReplicas),
@@ -234,7 +234,7 @@ impl Model {
                     }));
                 }
             }
-            Step::StepJobs => {
+            Step::RunJobs => {
                 for job in self.scenario.image().jobs().collect::<Vec<_>>() {
                     self.scenario.run(&Command::Work(WorkCommand::Step(job)));
                 }
@@ -363,7 +363,7 @@ fn segments_without_a_work_item_are_listed_as_unavailable() {
         locations(&mut model, &[Step::DropSegment(0)]),
         [SegmentLocation::Unavailable]
     );
-    let served = locations(&mut model, &[Step::StepJobs, Step::Assign, Step::Report(None)]);
+    let served = locations(&mut model, &[Step::RunJobs, Step::Assign, Step::Report(None)]);
     assert!(matches!(served[..], [SegmentLocation::Node(_)]), "{served:?}");
 }
 
