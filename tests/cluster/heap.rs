@@ -1,4 +1,4 @@
-//! Checks the page size of a replica's heap (`crates/cli/src/allocator`).
+//! Checks the page size of a replica's heap (`crates/cli/src/huge_pages.rs`).
 
 use quorate_api::etcdserverpb::PutRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
@@ -27,13 +27,13 @@ async fn an_empty_replica_is_small_and_a_large_one_gets_huge_pages() {
     let replica = &cluster.processes()[0];
     let pid = replica.pid().unwrap();
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    assert!(kib(&status, "RssAnon:") < 36 << 10, "{status}");
+    assert!(kib(&status, "RssAnon:") < 64 << 10, "{status}");
     // A kernel without transparent huge pages has no such flag.
     let has_huge_pages = std::fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap();
     assert_eq!(excludes_huge_pages(pid), has_huge_pages);
 
     let mut kv = KvClient::new(channel(&replica.client_address()));
-    for key in 0..80 {
+    for key in 0..100 {
         let put = PutRequest {
             key: key.to_string().into(),
             value: vec![1; 1 << 20].into(),

@@ -4,7 +4,6 @@
 //! one line. This is a library only so that tests can reach it; nothing here is a stable interface.
 
 mod about;
-pub mod allocator;
 mod balance;
 mod bench;
 mod catalog;
@@ -16,6 +15,7 @@ mod etcd;
 mod exit;
 mod flag_rules;
 mod fork;
+pub mod huge_pages;
 mod index;
 mod kubernetes;
 mod leader;

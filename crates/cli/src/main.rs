@@ -2,12 +2,10 @@
 
 use std::process::ExitCode;
 
-use quorate_cli::allocator::{self, Allocator};
-
 #[global_allocator]
-static ALLOCATOR: Allocator = Allocator;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    allocator::start_with_small_pages();
+    quorate_cli::huge_pages::start_with_small_pages();
     quorate_cli::main()
 }

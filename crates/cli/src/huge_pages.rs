@@ -13,7 +13,7 @@
 )]
 
 use std::ffi::{c_int, c_long};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fs, ptr, thread};
 
@@ -21,7 +21,7 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// The length of the heap's start. An empty replica's allocations are spread over about 200 MiB.
 const HEAP_START_BYTES: usize = 256 << 20;
 /// A heap with more resident memory than this is large.
-const SMALL_HEAP_KIB_MAX: u64 = 64 << 10;
+const SMALL_HEAP_KIB_MAX: u64 = 80 << 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Linux's `madvise` values. The libc crate lacks some of them on other targets.
@@ -36,50 +36,46 @@ const _: () = assert!(
     "mimalloc has changed: look up the number of mi_option_minimal_purge_size in its mimalloc.h"
 );
 
-/// The address of the heap's start while it uses ordinary pages, and 0 otherwise.
-static SMALL_PAGES_AT: AtomicUsize = AtomicUsize::new(0);
+/// The address of the heap's start. It is set only on Linux.
+static HEAP_START: OnceLock<usize> = OnceLock::new();
 
 /// Excludes the heap's start from huge pages. Call this first.
 pub fn start_with_small_pages() {
-    // Safety: each call sets one integer in the allocator's option table; any thread may do so at any time.
-    unsafe {
-        libmimalloc_sys::mi_option_set_enabled(libmimalloc_sys::mi_option_large_os_pages, true);
-        // Returning less than a huge page to the kernel would split that page for good.
-        libmimalloc_sys::mi_option_set(MINIMAL_PURGE_SIZE, (HUGE_PAGE_BYTES / 1024) as c_long);
-    }
     if cfg!(target_os = "linux") {
-        // One of the process's first allocations is in the heap's first huge page.
+        // The process's first allocations are at the heap's start.
         let first_allocation = std::hint::black_box(Box::new(0_u8));
         let start = ptr::from_ref(&*first_allocation).addr() / HUGE_PAGE_BYTES * HUGE_PAGE_BYTES;
-        advise(start, MADV_NOHUGEPAGE);
-        SMALL_PAGES_AT.store(start, Ordering::Relaxed);
+        advise(*HEAP_START.get_or_init(|| start), MADV_NOHUGEPAGE);
     }
-}
-
-pub(super) fn uses_small_pages() -> bool {
-    SMALL_PAGES_AT.load(Ordering::Relaxed) != 0
 }
 
 /// Starts a thread that waits until the heap is large, and then moves the heap's start into huge pages.
-pub(crate) fn switch_to_huge_pages_when_large() {
-    if !uses_small_pages() {
+pub(crate) fn switch_when_heap_is_large() {
+    let Some(&start) = HEAP_START.get() else {
         return;
-    }
-    let switch = || {
+    };
+    let wait_and_switch = move || {
         while resident_heap_kib().is_some_and(|kib| kib <= SMALL_HEAP_KIB_MAX) {
             thread::sleep(CHECK_INTERVAL);
         }
-        let start = SMALL_PAGES_AT.swap(0, Ordering::Relaxed);
-        advise(start, MADV_HUGEPAGE);
-        // `MADV_COLLAPSE` would override the administrator. Before Linux 6.1 it fails, and the kernel
-        // converts the existing pages in the background instead.
-        let setting = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
-        if setting.is_ok_and(|setting| !setting.contains("[never]")) {
-            advise(start, MADV_COLLAPSE);
-        }
+        switch(start);
     };
-    if let Err(error) = thread::Builder::new().name("huge-pages".to_owned()).spawn(switch) {
+    let thread = thread::Builder::new().name("huge-pages".to_owned());
+    if let Err(error) = thread.spawn(wait_and_switch) {
         tracing::warn!(%error, "cannot enable huge pages; failover after a crash may be slower");
+    }
+}
+
+fn switch(start: usize) {
+    // Returning less than a huge page to the kernel would split that page for good.
+    // Safety: this sets one integer in the allocator's option table; any thread may do so at any time.
+    unsafe { libmimalloc_sys::mi_option_set(MINIMAL_PURGE_SIZE, (HUGE_PAGE_BYTES / 1024) as c_long) };
+    advise(start, MADV_HUGEPAGE);
+    // `MADV_COLLAPSE` would override the administrator's setting. Before Linux 6.1 it fails, and the kernel
+    // converts the existing pages in the background instead.
+    let setting = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    if setting.is_ok_and(|setting| !setting.contains("[never]")) {
+        advise(start, MADV_COLLAPSE);
     }
 }
 
