@@ -1,7 +1,7 @@
 //! Runs the steps of a test script against one system (etcd or Quorate), and tracks its streams and ids.
 //!
-//! Steps rotate through the endpoints. A serializable read goes to the previous step's endpoint, because its
-//! result at any other would depend on timing. The module `comparison` compares the two systems.
+//! Steps rotate through the endpoints. A serializable read goes to the previous step's endpoint, which must
+//! show that step's write. The module `comparison` compares the two systems.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,6 +29,8 @@ pub(crate) struct ScriptRunner {
     etcdctls: Vec<Etcdctl>,
     /// The index of the endpoint that was used last.
     endpoint: usize,
+    /// Whether that endpoint has served a write or a linearizable read, and so has applied every earlier step.
+    is_endpoint_current: bool,
     streams: BTreeMap<String, Stream>,
     calls: BTreeMap<String, JoinHandle<Result<DynamicMessage, Status>>>,
     /// The lease and member ids that the script's `let` steps saved, by variable name.
@@ -48,6 +50,7 @@ impl ScriptRunner {
                 .map(|address| Etcdctl::new(etcd_dir, address))
                 .collect(),
             endpoint: 0,
+            is_endpoint_current: false,
             streams: BTreeMap::new(),
             calls: BTreeMap::new(),
             saved_ids: BTreeMap::new(),
@@ -60,6 +63,11 @@ impl ScriptRunner {
     pub(crate) async fn run_step(&mut self, step: &Step) -> Vec<Response> {
         if !step.is_serializable_read() {
             self.endpoint = (self.endpoint + 1) % self.clients.len();
+            self.is_endpoint_current = false;
+        } else if !self.is_endpoint_current
+            && let Err(why) = self.sync_replicas().await
+        {
+            return vec![Response::single("script", why)];
         }
         self.token = step.token.as_ref().map(|name| {
             let token = self.tokens.get(name);
@@ -186,6 +194,7 @@ impl ScriptRunner {
         match mode {
             CallMode::NextReplica => {
                 let response = self.call_at(self.endpoint, call).await?;
+                self.is_endpoint_current |= response.is_ok() && call.method.parent_service().name() == "KV";
                 Ok(vec![flatten_result(&response)])
             }
             CallMode::EveryReplica => {
