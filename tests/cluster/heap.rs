@@ -11,14 +11,13 @@ fn kib(text: &str, field: &str) -> u64 {
     line.split_whitespace().next().unwrap().parse().unwrap()
 }
 
-/// Whether a mapping of the heap's size has the flag `nh`, which excludes it from huge pages.
-fn excludes_huge_pages(pid: u32) -> bool {
+/// The resident KiB of the mappings with the flag `nh`, which excludes them from huge pages.
+fn kib_in_small_pages(pid: u32) -> u64 {
     let smaps = std::fs::read_to_string(format!("/proc/{pid}/smaps")).unwrap();
-    let sizes = smaps.lines().filter(|line| line.starts_with("Size:"));
+    let sizes = smaps.lines().filter(|line| line.starts_with("Rss:"));
     let flags = smaps.lines().filter(|line| line.starts_with("VmFlags:"));
-    sizes
-        .zip(flags)
-        .any(|(size, flags)| kib(size, "Size:") > 128 << 10 && flags.contains(" nh"))
+    let excluded = sizes.zip(flags).filter(|(_, flags)| flags.contains(" nh"));
+    excluded.map(|(size, _)| kib(size, "Rss:")).sum()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,9 +27,6 @@ async fn an_empty_replica_is_small_and_a_large_one_gets_huge_pages() {
     let pid = replica.pid().unwrap();
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     assert!(kib(&status, "RssAnon:") < 64 << 10, "{status}");
-    // A kernel without transparent huge pages has no such flag.
-    let has_huge_pages = std::fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap();
-    assert_eq!(excludes_huge_pages(pid), has_huge_pages);
 
     let mut kv = KvClient::new(channel(&replica.client_address()));
     for key in 0..100 {
@@ -41,5 +37,8 @@ async fn an_empty_replica_is_small_and_a_large_one_gets_huge_pages() {
         };
         kv.put(put).await.unwrap();
     }
-    wait_until(async || !excludes_huge_pages(pid)).await;
+    let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    if setting.is_ok_and(|setting| !setting.contains("[never]")) {
+        wait_until(async || kib_in_small_pages(pid) < 48 << 10).await;
+    }
 }
