@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_config::address::{Endpoint, endpoints, http_address};
 use quorate_config::value;
 use quorate_proxy::{Error, Proxy, Settings};
+use quorate_supervisor::{is_program_stopped, run_program};
 use tokio::runtime::Builder;
 
 use crate::connect::{seed_addresses, tls_files};
@@ -19,12 +20,12 @@ Give the client only the proxy's address. When a replica fails, the proxy switch
 calls without applying a write twice, and continues watches, keepalives, locks and elections.
 
 If a PROGRAM is given, the proxy runs it and forwards signals to it. When the program exits, the proxy
-revokes the program's leases and exits with the same code. With --fence-ttl, the program is killed if
-it freezes or is cut off from the cluster, and its leases end just afterwards.
+revokes the program's leases and exits with the same code. With --fence-ttl, the program is suspended
+while its leases cannot be renewed, and a waiting standby takes over after that TTL.
 
 Examples:
   quorate proxy --seeds 10.0.0.1,10.0.0.2,10.0.0.3
-  quorate proxy --seeds 10.0.0.1,10.0.0.2,10.0.0.3 --fence-ttl 3s -- milvus run mixcoord";
+  quorate proxy --seeds 10.0.0.1,10.0.0.2,10.0.0.3 --fence-ttl 3s -- milvus run rootcoord";
 
 /// The value of one `--seeds`, which may be repeated.
 type Endpoints = Vec<Endpoint>;
@@ -64,8 +65,8 @@ pub(crate) struct Arguments {
     #[arg(long, env = "QUORATE_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
-    /// Give the program's leases this TTL, from 2s to 60s, and let the proxy renew them. Kill the program
-    /// just before they can expire, or when it does not respond to pings
+    /// Let a standby take over when the program has been frozen or cut off for this long, from 2s to 60s.
+    /// The program is suspended before that, and resumed if it still has its leases
     #[arg(long, env = "QUORATE_FENCE_TTL", value_name = "DURATION", requires = "program", value_parser = fence_ttl)]
     fence_ttl: Option<Duration>,
 
@@ -135,7 +136,8 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
 
 /// Runs the proxy until `program` exits or, without a program, until a signal. Returns the exit code.
 async fn serve(settings: Settings, program: &[OsString]) -> Result<u8, Failure> {
-    let proxy = Proxy::start(settings).await.map_err(|error| match error {
+    let fence_ttl = settings.fence_ttl.unwrap_or_default();
+    let mut proxy = Proxy::start(settings).await.map_err(|error| match error {
         Error::Tls(_) => Failure::Usage(error.to_string()),
         Error::Listen(..) => Failure::Failed(error.to_string()),
     })?;
@@ -144,7 +146,7 @@ async fn serve(settings: Settings, program: &[OsString]) -> Result<u8, Failure> 
             Signals::new()?.next().await;
             Ok(0)
         }
-        _ => match quorate_supervisor::run_program(program, proxy.kill_deadlines()).await {
+        _ => match run_program(program, proxy.start_fence(is_program_stopped), fence_ttl).await {
             Ok(code) => {
                 proxy.revoke_child_leases().await;
                 Ok(code)

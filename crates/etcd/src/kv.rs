@@ -24,6 +24,7 @@ use crate::large_response::{Budgeted, ChunkStream, ChunkedMessage, Responder, ap
 use crate::limits::SHORT_READ_KEYS;
 use crate::rejection::BadRequest;
 use crate::replica_api::{ReplicaApi, propose};
+use crate::standby::{self, Contender};
 
 pub(crate) struct Kv<R> {
     pub(crate) replica: R,
@@ -39,6 +40,7 @@ struct Call {
     deadline: Instant,
     response_deadline: Instant,
     gate: CutOffGate,
+    contender: Contender,
 }
 
 impl Call {
@@ -48,6 +50,7 @@ impl Call {
             deadline: deadline::of(request.metadata()),
             response_deadline: deadline::for_response(request.metadata()),
             gate: CutOffGate::of(request),
+            contender: Contender::of(request),
         }
     }
 }
@@ -109,7 +112,9 @@ impl<R: ReplicaApi> Kv<R> {
         let revision = image.kv_revision();
         let read = |image: &StateImage| image.kv_range(&range).map_err(error::rejected);
         if image.kv_range_is_short(&range, SHORT_READ_KEYS) {
-            return Ok((revision, Budgeted::small(read(&image)?)));
+            let result = read(&image)?;
+            call.contender.on_read(&self.replica, &range, &result);
+            return Ok((revision, Budgeted::small(result)));
         }
         let cost = |image: &StateImage| image.kv_range_cost(&range);
         let budgeted = self
@@ -147,9 +152,11 @@ impl<R: ReplicaApi> Kv<R> {
         whole: fn(&HeaderFields, KvTxnReply) -> Option<M>,
         encoded: fn(&HeaderFields, KvTxnReply) -> Option<ChunkedMessage>,
     ) -> RpcResult<M> {
-        let txn = match &command {
-            Command::Kv(KvCommand::Txn(txn)) if txn.returns_rows() => Some(txn.clone()),
-            _ => None,
+        let (txn, claimed_key) = match &command {
+            Command::Kv(KvCommand::Txn(txn)) => {
+                (txn.returns_rows().then(|| txn.clone()), standby::claimed_key(txn))
+            }
+            _ => (None, None),
         };
         let result = self
             .guard
@@ -157,6 +164,9 @@ impl<R: ReplicaApi> Kv<R> {
         let Reply::Kv(KvReply::Txn(reply)) = result.await? else {
             return Err(error::unexpected_reply());
         };
+        if let Some(key) = claimed_key.filter(|_| !reply.result.succeeded) {
+            call.contender.on_failed_claim(&self.replica, &key);
+        }
         let (fields, revision) = (self.replica.header_fields(), reply.revision);
         let without_response = |cause| applied_without_response(revision, &cause);
         let budgeted = match txn {

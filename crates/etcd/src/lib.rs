@@ -12,8 +12,8 @@
 //! |---|---|
 //! | Assembly | `routes`, `settings` |
 //! | Services built on other services | `lock` and `election`, and `concurrency`, the wait queue that they share |
-//! | Services | `kv`, `watch`, `lease`, `cluster`, `maintenance` |
-//! | Shared by the services | `auth` (also a service), `large_response`, and `gate`, which sends clients away from a cut-off replica |
+//! | Services | `kv`, `watch`, `lease`, `cluster`, `maintenance`, `proxy_calls` |
+//! | Shared by the services | `auth` (also a service), `large_response`, `standby`, and `gate`, which sends clients away from a cut-off replica |
 //! | Interface to the replica | `replica_api`, `admin_api` |
 //! | Messages and errors, without I/O | `convert`, `error`, `rejection` |
 //! | Request headers and limits | `deadline`, `require_leader`, `proxy`, `limits` |
@@ -36,11 +36,13 @@ pub mod limits;
 mod lock;
 mod maintenance;
 pub mod proxy;
+mod proxy_calls;
 mod rejection;
 mod replica_api;
 mod require_leader;
 mod routes;
 mod settings;
+mod standby;
 #[cfg(test)]
 mod testing;
 mod watch;

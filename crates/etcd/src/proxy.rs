@@ -2,7 +2,7 @@
 //!
 //! A replica that does not know these headers ignores them, so the proxy first calls [`HELLO_PATH`].
 
-/// A call without messages. It succeeds at a replica that supports all calls and headers in this module.
+/// A call without messages. It succeeds at a replica that supports request ids, token renewal and end markers.
 pub const HELLO_PATH: &str = "/quorate.proxy.v1.Proxy/Hello";
 
 /// A call without messages that exchanges the caller's valid token for a new one, in the two headers below.
@@ -30,3 +30,55 @@ pub const PROXY_EVICTED: &str = "expired";
 /// A header of a keepalive stream: a lease id whose renewal makes the replica end the stream. The stream's
 /// leases are then not revoked early if the proxy's connection breaks.
 pub const END_MARKER_HEADER: &str = "quorate-end-marker";
+
+/// A header of a write with a request id: lease ids, separated by commas. The write is rejected with "lease not
+/// found" unless they all exist when it is applied. A cluster below feature level 11 ignores it.
+pub const REQUIRED_LEASES_HEADER: &str = "quorate-required-leases";
+/// The most leases that one write may require.
+pub const REQUIRED_LEASES_MAX: usize = 16;
+
+/// A header of every call of a fenced program: one of the lease ids that the program can get.
+pub const FENCED_PROGRAM_HEADER: &str = "quorate-fenced-program";
+
+/// A call with an empty request that returns [`Features`]. Releases before 0.4.0 do not implement it.
+pub const FEATURES_PATH: &str = "/quorate.proxy.v1.Proxy/Features";
+
+/// How the cluster treats leases.
+#[derive(Clone, Copy, prost::Message)]
+pub struct Features {
+    /// Every leader serves [`HEARTBEAT_PATH`].
+    #[prost(bool, tag = "1")]
+    pub has_evictions: bool,
+    /// The replica ends the leases of a silent client early.
+    #[prost(bool, tag = "2")]
+    pub has_lease_policy: bool,
+}
+
+/// A call that defers the eviction of a fenced program. That needs no login, because it only lets the lease
+/// last for its TTL, as any other does. With a login that may renew the lease, the call also does that.
+pub const HEARTBEAT_PATH: &str = "/quorate.proxy.v1.Proxy/Heartbeat";
+
+/// The request of [`HEARTBEAT_PATH`].
+#[derive(Clone, Copy, prost::Message)]
+pub struct HeartbeatRequest {
+    /// A lease of the program.
+    #[prost(int64, tag = "1")]
+    pub lease: i64,
+    /// How long the program has not responded to the proxy.
+    #[prost(uint64, tag = "2")]
+    pub unresponsive_ms: u64,
+}
+
+/// The response of [`HEARTBEAT_PATH`].
+#[derive(Clone, Copy, prost::Message)]
+pub struct HeartbeatResponse {
+    /// The rest of the lease's TTL. It is absent if the lease has ended or the program is replaced.
+    #[prost(uint64, optional, tag = "1")]
+    pub left_ms: Option<u64>,
+    /// The program is unresponsive and a standby waits, so the proxy must kill it.
+    #[prost(bool, tag = "2")]
+    pub is_replaced: bool,
+    /// The login may not renew the lease.
+    #[prost(bool, tag = "3")]
+    pub is_login_rejected: bool,
+}

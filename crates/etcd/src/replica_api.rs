@@ -5,7 +5,7 @@
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_kv::KvCommand;
 use quorate_machine::{Command, Outcome, Reply, RequestId, StateImage};
-use quorate_replica::{HolderEvent, KvLeaseTime, KvSpace, Leadership, Replica, Unavailable};
+use quorate_replica::{FencedProgram, HolderEvent, KvLeaseTime, KvSpace, Leadership, Replica, Unavailable};
 use quorate_types::Revision;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -61,6 +61,14 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     fn report_holder_event(
         &self,
         event: HolderEvent,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<(), Unavailable>> + Send;
+
+    /// Reports to the leader that a live client waits for a key of a fenced program's `lease`.
+    fn report_standby(
+        &self,
+        lease: i64,
+        standby: Option<FencedProgram>,
         deadline: Instant,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
@@ -154,6 +162,15 @@ impl ReplicaApi for Replica {
 
     async fn report_holder_event(&self, event: HolderEvent, deadline: Instant) -> Result<(), Unavailable> {
         Replica::report_holder_event(self, event, deadline).await
+    }
+
+    async fn report_standby(
+        &self,
+        lease: i64,
+        standby: Option<FencedProgram>,
+        deadline: Instant,
+    ) -> Result<(), Unavailable> {
+        Replica::report_standby(self, lease, standby, deadline).await
     }
 
     fn count_spared_leases(&self, leases: usize) {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::middleware::{self, Next};
-use axum::routing::post;
 use quorate_api::etcdserverpb::auth_server::AuthServer;
 use quorate_api::etcdserverpb::cluster_server::ClusterServer;
 use quorate_api::etcdserverpb::kv_server::KvServer;
@@ -18,19 +17,16 @@ use tokio::runtime::Handle;
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tonic::Status;
-use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 
-use crate::auth::{AuthGuard, Credentials, TokenChecker};
+use crate::auth::TokenChecker;
 use crate::convert::member::Scheme;
-use crate::proxy::{HELLO_PATH, RENEW_TOKEN_PATH, TOKEN_HEADER, TOKEN_TTL_MS_HEADER};
 use crate::replica_api::ReplicaApi;
 use crate::settings::Settings;
 use crate::{
     auth, cluster, concurrency, convert, deadline, election, error, gate, kv, large_response, lease, lock,
-    maintenance, watch,
+    maintenance, proxy_calls, watch,
 };
 
 /// Builds the routes of all etcd services on `replica`. Member URLs are listed with `scheme`. Background
@@ -90,7 +86,12 @@ pub fn routes(
         .add_service(ElectionServer::new(election).max_decoding_message_size(bytes_max))
         .add_service(ClusterServer::new(cluster).max_decoding_message_size(bytes_max))
         .add_service(MaintenanceServer::new(maintenance).max_decoding_message_size(bytes_max));
-    let routes = with_proxy_routes(routes, replica.clone(), guard);
+    let routes = proxy_calls::add_to(
+        routes,
+        replica.clone(),
+        guard,
+        settings.leases.orphan_grace.is_some(),
+    );
     // The gate rejects calls while this replica has lost contact with the leader.
     let contact = replica.contact();
     let shared = Arc::new((replica, shutdown.clone(), contact));
@@ -106,36 +107,6 @@ pub fn routes(
         }
     });
     Routes::from(routes.into_axum_router().layer(call_layer))
-}
-
-/// Adds the calls that only `quorate proxy` uses: [`HELLO_PATH`], a no-op probe, and [`RENEW_TOKEN_PATH`].
-fn with_proxy_routes(routes: Routes, replica: Replica, guard: AuthGuard) -> Routes {
-    let hello = || async { Status::ok("").into_http::<Body>() };
-    let renew = move |request: Request| {
-        let (replica, guard) = (replica.clone(), guard.clone());
-        let metadata = MetadataMap::from_headers(request.into_parts().0.headers);
-        async move {
-            let (credentials, deadline) = (Credentials::of(&metadata), deadline::of(&metadata));
-            let mut status = Status::ok("");
-            match guard.renew_token(&replica, &credentials, deadline).await {
-                Ok(Some((token, ttl))) => {
-                    let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-                    let token = token.parse().expect("a token is hexadecimal");
-                    status.metadata_mut().insert(TOKEN_HEADER, token);
-                    status.metadata_mut().insert(TOKEN_TTL_MS_HEADER, ttl_ms.into());
-                }
-                Ok(None) => {}
-                Err(denied) => status = error::denied(denied),
-            }
-            status.into_http::<Body>()
-        }
-    };
-    let router = routes.into_axum_router();
-    Routes::from(
-        router
-            .route(HELLO_PATH, post(hello))
-            .route(RENEW_TOKEN_PATH, post(renew)),
-    )
 }
 
 /// Delays a call while a restarted replica loads its state. The client port is already open, so gRPC clients

@@ -16,7 +16,7 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_kv::KvCommand;
 use quorate_machine::{Command, Machine, Outcome, RequestId, StateImage};
-use quorate_replica::{HolderEvent, KvLeaseTime, KvSpace, Leader, Leadership, Unavailable};
+use quorate_replica::{FencedProgram, HolderEvent, KvLeaseTime, KvSpace, Leader, Leadership, Unavailable};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClusterId, Index, NodeId, Revision, Term};
 use tokio::sync::watch;
@@ -374,6 +374,10 @@ impl ReplicaApi for TestReplica {
 
     async fn report_holder_event(&self, report: HolderEvent, _: Instant) -> Result<(), Unavailable> {
         self.with_available(|inner| inner.holder_events.push(report))
+    }
+
+    async fn report_standby(&self, _: i64, _: Option<FencedProgram>, _: Instant) -> Result<(), Unavailable> {
+        self.with_available(|_| ())
     }
 
     fn count_spared_leases(&self, leases: usize) {

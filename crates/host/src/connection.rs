@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Notify, watch};
@@ -36,6 +36,8 @@ struct Inner {
     id: u64,
     remote: Option<SocketAddr>,
     has_short_ping_timeout: AtomicBool,
+    is_fenced: AtomicBool,
+    reads: AtomicU64,
     go_away: Notify,
     state: Mutex<State>,
     /// Notifies async waiters. A cancelled waiter frees its memory, whereas a callback stays registered.
@@ -90,6 +92,27 @@ impl Connection {
     #[must_use]
     pub fn has_short_ping_timeout(&self) -> bool {
         self.0.has_short_ping_timeout.load(Ordering::Relaxed)
+    }
+
+    /// Records that the connection renews a lease of a program under `quorate proxy --fence-ttl`.
+    pub fn mark_fenced(&self) {
+        self.0.is_fenced.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::mark_fenced`] was called.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.0.is_fenced.load(Ordering::Relaxed)
+    }
+
+    /// A number that rises whenever the client has sent something, which includes responses to pings.
+    #[must_use]
+    pub fn read_count(&self) -> u64 {
+        self.0.reads.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_read(&self) {
+        self.0.reads.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Makes the server ask the client to use a new connection for further calls. Calls in flight continue.
@@ -148,6 +171,8 @@ impl ServedConnection {
             id: entropy::random_u64().max(1),
             remote,
             has_short_ping_timeout: AtomicBool::new(false),
+            is_fenced: AtomicBool::new(false),
+            reads: AtomicU64::new(0),
             go_away: Notify::new(),
             state: Mutex::new(State::Open(Vec::new())),
             ended: watch::Sender::default(),

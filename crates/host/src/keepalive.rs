@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
+use crate::connection::Connection;
 use crate::socket::{Socket, TcpCounters};
 
 /// A timeout that in practice never fires, but is small enough not to overflow the clock.
@@ -28,6 +29,7 @@ pub struct KeepaliveStream<S> {
     ping_after: Duration,
     ping_timeout: Box<dyn Fn() -> Duration + Send>,
     traffic: Option<TrafficCounter>,
+    connection: Option<Connection>,
     state: State,
     timer: Pin<Box<Sleep>>,
 }
@@ -57,9 +59,17 @@ impl<S> KeepaliveStream<S> {
             ping_after,
             ping_timeout: Box::new(ping_timeout),
             traffic: None,
+            connection: None,
             state: State::LastRead(Instant::now()),
             timer: Box::pin(sleep(ping_after)),
         }
+    }
+
+    /// Keeps [`Connection::read_count`] up to date.
+    #[must_use]
+    pub fn counting_reads(mut self, connection: Connection) -> Self {
+        self.connection = Some(connection);
+        self
     }
 
     pub(crate) fn with_traffic(mut self, traffic: TrafficCounter) -> Self {
@@ -135,6 +145,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for KeepaliveStream<S> {
         if buffer.filled().len() > before {
             self.state = State::LastRead(Instant::now());
             self.count(buffer.filled().len() - before);
+            if let Some(connection) = &self.connection {
+                connection.count_read();
+            }
         }
         self.or_timeout(cx, polled)
     }

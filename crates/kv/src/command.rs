@@ -24,6 +24,12 @@ pub enum KvCommand {
         /// The TTL in seconds.
         ttl_s: u64,
     },
+    /// Grants a lease that can also be renewed with a secret instead of a login.
+    GrantFencedLease {
+        lease: i64,
+        ttl_s: u64,
+        secret_hash: u64,
+    },
     /// Revokes an etcd lease and deletes its keys.
     RevokeLease { lease: i64 },
     /// Ends the etcd leases that expired at the leader, and deletes the keys of each in a separate revision.
@@ -57,7 +63,7 @@ impl KvCommand {
     pub fn requirement(&self) -> Option<KvRequirement<'_>> {
         match self {
             Self::Txn(txn) => Some(KvRequirement::Txn(txn)),
-            Self::GrantLease { .. } => Some(KvRequirement::Authenticated),
+            Self::GrantLease { .. } | Self::GrantFencedLease { .. } => Some(KvRequirement::Authenticated),
             Self::RevokeLease { lease } => Some(KvRequirement::WriteLease(*lease)),
             // A replica proposes `InitSigningKey` during the first login, before any token can exist.
             Self::Auth(KvAuthChange::InitSigningKey { .. }) => None,
@@ -70,7 +76,7 @@ impl KvCommand {
     pub fn grows_store(&self) -> bool {
         match self {
             Self::Txn(txn) => txn.has_put(),
-            Self::GrantLease { .. } => true,
+            Self::GrantLease { .. } | Self::GrantFencedLease { .. } => true,
             _ => false,
         }
     }
@@ -108,6 +114,7 @@ impl KvCommand {
             | Self::MovePendingMember { .. }
             | Self::RemovePendingMember { .. } => feature::ETCD_OPERATIONS,
             Self::Auth(_) => feature::KV_AUTH,
+            Self::GrantFencedLease { .. } => feature::FENCED_WRITES,
         }
     }
 }

@@ -141,7 +141,7 @@ impl KvImport {
             store.restore_compacted_set(self.compacted_changes);
         }
         for (lease, ttl_s) in self.leases {
-            store.grant(lease, ttl_s);
+            store.grant(lease, ttl_s, None);
         }
         store.write_auth(self.auth);
         store

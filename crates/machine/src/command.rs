@@ -41,6 +41,8 @@ pub enum Command {
     },
     /// Runs a command on behalf of an etcd user, whose permissions are checked when it is applied.
     AsUser(KvCaller, Box<Command>),
+    /// Runs a command only if all these etcd leases exist. It may contain [`Self::AsUser`], but not the reverse.
+    RequireLeases(Vec<i64>, Box<Command>),
 }
 
 impl Command {
@@ -48,7 +50,7 @@ impl Command {
     pub fn as_kv(&self) -> Option<&KvCommand> {
         match self {
             Self::Kv(command) => Some(command),
-            Self::AsUser(_, command) => command.as_kv(),
+            Self::AsUser(_, command) | Self::RequireLeases(_, command) => command.as_kv(),
             _ => None,
         }
     }
@@ -58,7 +60,7 @@ impl Command {
         match self {
             Self::Kv(command) => command.is_bulk(),
             Self::Coordinator(command) => command.is_bulk(),
-            Self::AsUser(_, command) => command.is_bulk(),
+            Self::AsUser(_, command) | Self::RequireLeases(_, command) => command.is_bulk(),
             Self::EvictClients { .. } => true,
             Self::RegisterClient { .. } | Self::RaiseFeatureLevel { .. } => false,
         }
@@ -70,6 +72,7 @@ impl Command {
             Self::Kv(command) => command.feature_level(),
             Self::Coordinator(command) => command.feature_level(),
             Self::AsUser(_, command) => command.feature_level().max(feature::KV_AUTH),
+            Self::RequireLeases(_, command) => command.feature_level().max(feature::FENCED_WRITES),
             Self::RegisterClient { .. } | Self::EvictClients { .. } | Self::RaiseFeatureLevel { .. } => {
                 FEATURE_LEVEL_FIRST
             }
@@ -117,6 +120,7 @@ stored_enum! {
         Auth(change) <=> KvAuth(change);
         Compact { revision } <=> CompactKv(v1::CompactKv { revision });
         GrantLease { lease, ttl_s } <=> GrantKvLease(v1::GrantKvLease { lease, ttl_s });
+        GrantFencedLease { lease, ttl_s, secret_hash } <=> GrantFencedKvLease(v1::GrantFencedKvLease { lease, ttl_s, secret_hash });
         RevokeLease { lease } <=> RevokeKvLease(v1::RevokeKvLease { lease });
         ExpireLeases { grants } <=> ExpireKvLeases(v1::ExpireKvLeases { grants });
         SetAlarm { alarm, active } <=> SetKvAlarm(v1::SetKvAlarm { alarm, active });
@@ -151,8 +155,8 @@ stored_enum! {
         ExpireRoleCandidate(command) <=> ExpireRoleCandidate(command);
     }
     to_stored {
-        // The entry stores the caller in a field of its own.
-        Self::AsUser(_, command) => Stored::<StoredCommand>::to_stored(&**command),
+        // The entry stores the caller and the leases in fields of their own.
+        Self::AsUser(_, command) | Self::RequireLeases(_, command) => Stored::<StoredCommand>::to_stored(&**command),
     }
     from_stored {}
 }

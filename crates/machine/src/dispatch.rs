@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_kv::KvCaller;
+use quorate_kv::{KvCaller, KvRejection};
 use quorate_state::ChangeSet;
 
 use crate::command::Command;
@@ -40,6 +40,13 @@ pub(crate) fn execute(
             )
         }
         Command::AsUser(caller, command) => execute(state, Some(caller), command)?,
+        Command::RequireLeases(leases, command) => {
+            let table = state.kv.lease_table();
+            if let Some(&lease) = leases.iter().find(|lease| table.get(**lease).is_none()) {
+                return Err(KvRejection::LeaseNotFound { lease }.into());
+            }
+            execute(state, caller, command)?
+        }
     })
 }
 

@@ -23,10 +23,15 @@ impl Command {
     /// Encodes a log entry: the command, the proposer's clock and an optional request id. The proposer must
     /// check that the entry is not too large for the log.
     pub fn encode(&self, stamp_ms: u64, request: Option<RequestId>) -> Bytes {
+        let (required_leases, command) = match self {
+            Self::RequireLeases(leases, command) => (leases.clone(), &**command),
+            command => (Vec::new(), command),
+        };
         envelope::encode(&v1::Entry {
             stamp_ms,
             feature_level: self.feature_level(),
-            by: match self {
+            required_leases,
+            by: match command {
                 Command::AsUser(caller, _) => caller.to_stored(),
                 _ => None,
             },
@@ -53,17 +58,18 @@ pub(crate) fn decode(index: Index, bytes: &[u8], supported_level: u32) -> Result
     let unknown = |what| ApplyError::Unknown { index, what };
     let request = Stored::from_stored(entry.request).map_err(unknown)?;
     let command = entry.command.ok_or(unknown("a command"))?;
-    let command = Command::from_stored(command).map_err(unknown)?;
+    let mut command = Command::from_stored(command).map_err(unknown)?;
+    if let Some(caller) = entry.by {
+        command = Command::AsUser(KvCaller::from_stored(caller).map_err(unknown)?, Box::new(command));
+    }
+    if !entry.required_leases.is_empty() {
+        command = Command::RequireLeases(entry.required_leases, Box::new(command));
+    }
     Ok(Entry {
         stamp_ms: entry.stamp_ms,
         feature_level: entry.feature_level,
         request,
-        command: match entry.by {
-            Some(caller) => {
-                Command::AsUser(KvCaller::from_stored(caller).map_err(unknown)?, Box::new(command))
-            }
-            None => command,
-        },
+        command,
     })
 }
 
@@ -85,6 +91,7 @@ mod tests {
             feature_level: 1,
             request: None,
             by: None,
+            required_leases: Vec::new(),
             command: Some(StoredCommand::AllocId(v1::AllocId { count: 1 })),
         };
         change(&mut entry);

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_api::grpc_timeout;
 use tokio::time::Instant;
@@ -80,6 +80,18 @@ impl Caller {
     /// The headers for a request that the proxy itself sends with this token.
     pub(crate) fn with_token(token: HeaderValue) -> Self {
         Self::new(HeaderMap::from_iter([(TOKEN, token)]))
+    }
+
+    /// Adds one of the proxy's own headers.
+    pub(crate) fn set_header(&mut self, name: &'static str, value: HeaderValue) {
+        self.headers.insert(name, value);
+    }
+
+    pub(crate) fn user_agent(&self) -> &str {
+        self.headers
+            .get(USER_AGENT)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
     }
 
     fn token_header(&self) -> HeaderName {

@@ -1,13 +1,13 @@
 //! The state of the proxy, and of one client connection.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::budget::MemoryBudget;
+use crate::client_activity::ClientActivity;
 use crate::fence::Fence;
 use crate::leases::ChildLeases;
 use crate::metrics::Metrics;
@@ -22,7 +22,7 @@ pub(crate) struct ProxyState {
     pub(crate) tokens: Arc<TokenRenewer>,
     /// Set if the proxy runs its client as a child process.
     pub(crate) child_leases: Option<ChildLeases>,
-    /// Sets a deadline for killing that child process before its leases can expire.
+    /// Sets a deadline for suspending that child process before its leases can expire.
     pub(crate) fence: Option<Arc<Fence>>,
     pub(crate) request_budget: MemoryBudget,
     pub(crate) call_permits: Arc<Semaphore>,
@@ -35,6 +35,5 @@ pub(crate) struct ProxyState {
 pub(crate) struct Client {
     pub(crate) shared: Arc<ProxyState>,
     pub(crate) upstream: Upstream,
-    /// Set once the client grants or renews a lease. Only such a client must respond to pings promptly.
-    pub(crate) uses_leases: Arc<AtomicBool>,
+    pub(crate) activity: Arc<ClientActivity>,
 }

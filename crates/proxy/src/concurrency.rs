@@ -40,7 +40,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Returns a random lease id. The proxy chooses the id so that a resent grant names the same lease.
 pub(crate) fn new_lease_id() -> i64 {
-    (entropy::random_u64() >> 1).max(1).cast_signed()
+    quorate_replica::ordinary_lease_id(entropy::random_u64())
 }
 
 pub(crate) async fn lock(

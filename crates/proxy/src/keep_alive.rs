@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -18,6 +19,7 @@ use tonic::Status;
 
 use crate::client::Client;
 use crate::client_stream::ClientStream;
+use crate::features;
 use crate::grpc::{self, LEASE_KEEP_ALIVE, Messages};
 use crate::leases::LeaseMap;
 use crate::replica_stream::{ReplicaStream, StreamEnd};
@@ -34,6 +36,8 @@ struct Renewal {
 
 pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> Result<(), Status> {
     let ClientStream { client, caller, .. } = &downstream;
+    let _prompt = client.activity.on_keepalive_stream(caller.user_agent());
+    learn_lease_policy(client);
     // Responses come in the order of the requests.
     let mut in_flight: VecDeque<Renewal> = VecDeque::new();
     // Only the client's renewals update `renewed_leases`, so switches cannot keep an abandoned lease alive.
@@ -63,10 +67,8 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
                     };
                     if in_flight.pop_front().is_some_and(|renewal| renewal.is_from_client) {
                         let mut response: LeaseKeepAliveResponse = grpc::decode(&response)?;
-                        // With fencing (killing the child process before its leases expire), leases are
-                        // granted with a shorter TTL. This restores the TTL that the client requested.
                         if let Some(fence) = &client.shared.fence {
-                            fence.record_keepalive(&mut response, caller);
+                            fence.on_keepalive_response(&mut response, caller);
                         }
                         let LeaseKeepAliveResponse { id, ttl, .. } = response;
                         renewed_leases.set(id, ttl, ());
@@ -81,6 +83,9 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
                     is_half_closed = request.is_none();
                     if let Some(request) = request {
                         let request: LeaseKeepAliveRequest = grpc::decode(&request?)?;
+                        if let Some(fence) = &client.shared.fence {
+                            fence.on_keepalive_request(request.id, &client.activity);
+                        }
                         in_flight.push_back(Renewal { lease: request.id, is_from_client: true });
                         stream.send(&request);
                     }
@@ -96,6 +101,23 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
         ended.wait_before_reopening(&connection).await?;
         downstream.count_resumption();
     }
+}
+
+/// Asks once per client whether the replicas must learn of its silence. The policy ignores fenced leases.
+fn learn_lease_policy(client: &Client) {
+    if client.shared.fence.is_some() || client.activity.renews_leases.swap(true, Ordering::Relaxed) {
+        return;
+    }
+    let (upstream, activity) = (Arc::clone(&client.shared.upstream), Arc::clone(&client.activity));
+    tokio::spawn(async move {
+        match features::read(&upstream, None).await {
+            Ok(features) => activity
+                .is_under_lease_policy
+                .store(features.has_lease_policy, Ordering::Relaxed),
+            // The client's next stream asks again.
+            Err(_) => activity.renews_leases.store(false, Ordering::Relaxed),
+        }
+    });
 }
 
 /// A keepalive stream to a replica. When dropped, it keeps its connection open until no lease is tied to it.

@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use quorate_etcd::proxy::REQUIRED_LEASES_MAX;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
@@ -64,40 +65,55 @@ struct Holder {
 }
 
 #[derive(Default)]
-pub(crate) struct ChildLeases(Mutex<LeaseMap<Option<Holder>>>);
+pub(crate) struct ChildLeases {
+    granted: Mutex<LeaseMap<()>>,
+    /// Those of `granted` that a client keeps alive.
+    kept: Mutex<LeaseMap<Holder>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 impl ChildLeases {
-    fn leases(&self) -> MutexGuard<'_, LeaseMap<Option<Holder>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn on_granted(&self, lease: i64, ttl_s: i64) {
-        let mut leases = self.leases();
+        let mut leases = lock(&self.granted);
         if leases.entries.len() < CHILD_LEASES_MAX {
-            leases.set(lease, ttl_s, None);
+            leases.set(lease, ttl_s, ());
         }
     }
 
     pub(crate) fn on_renewed(&self, lease: i64, ttl_s: i64, caller: &Caller, disconnect: &DisconnectSignal) {
-        let mut leases = self.leases();
+        let mut leases = lock(&self.granted);
         if leases.entries.contains_key(&lease) {
             let (caller, disconnect) = (caller.clone(), disconnect.clone());
-            leases.set(lease, ttl_s, Some(Holder { caller, disconnect }));
+            leases.set(lease, ttl_s, ());
+            lock(&self.kept).set(lease, ttl_s, Holder { caller, disconnect });
         }
     }
 
     /// Removes a lease, because another client may be granted the same id afterwards.
     pub(crate) fn on_revoked(&self, lease: i64) {
-        self.leases().entries.remove(&lease);
+        lock(&self.granted).entries.remove(&lease);
+        lock(&self.kept).entries.remove(&lease);
+    }
+
+    /// The leases that a write of the program requires.
+    pub(crate) fn required_leases(&self) -> Vec<i64> {
+        lock(&self.kept)
+            .live()
+            .map(|(lease, _)| lease)
+            .take(REQUIRED_LEASES_MAX)
+            .collect()
     }
 
     /// Revokes the leases whose holders have disconnected, each with its holder's login.
     pub(crate) async fn revoke_all(&self, upstream: &Upstream) {
         let held: Vec<(i64, Holder)> = {
-            let leases = self.leases();
+            let leases = lock(&self.kept);
             leases
                 .live()
-                .filter_map(|(lease, holder)| Some((lease, holder.clone()?)))
+                .map(|(lease, holder)| (lease, holder.clone()))
                 .collect()
         };
         let now = Instant::now();

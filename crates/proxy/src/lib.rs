@@ -10,7 +10,7 @@
 //! | `upstream`, `connection` | Give each client its own connection to that replica |
 //! | `call`, `request_ids`, `tokens` | Resend unary calls, and keep logins valid at every replica |
 //! | `watch`, `keep_alive`, `concurrency`, `observe` | Continue streams, locks and elections |
-//! | `leases`, `fence` | Revoke a child process's leases when it exits, or kill it before they expire |
+//! | `leases`, `fence`, `program_writes` | Revoke a child process's leases when it exits, and stop it and its writes before they end |
 //! | `client_stream`, `replica_stream`, `grpc` | Read and write the messages of calls and streams |
 //! | `routes`, `gateway`, `server` | Accept clients, and dispatch their requests |
 
@@ -18,9 +18,11 @@ mod budget;
 mod call;
 mod caller;
 mod client;
+mod client_activity;
 mod client_stream;
 mod concurrency;
 mod connection;
+mod features;
 mod fence;
 mod gateway;
 mod grpc;
@@ -29,6 +31,7 @@ mod leases;
 mod limits;
 mod metrics;
 mod observe;
+mod program_writes;
 mod replica_stream;
 mod replicas;
 mod request_ids;

@@ -24,7 +24,7 @@ pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 pub(crate) const TOKENS_MAX: usize = 16_384;
 pub(crate) const TOKEN_BYTES_MAX: usize = 2_048;
 /// The proxy can run its client as a child process. With `--fence-ttl`, it renews at most this many of the
-/// child's leases itself, and kills the child before one of them can expire.
+/// child's leases itself, and suspends the child before one of them can expire.
 pub(crate) const RENEWED_CHILD_LEASES_MAX: usize = 256;
 /// The maximum number of the child process's leases to revoke when it exits. Others are left to expire.
 pub(crate) const CHILD_LEASES_MAX: usize = 65_536;

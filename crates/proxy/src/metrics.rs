@@ -12,6 +12,7 @@ pub(crate) struct Metrics {
     pub(crate) replica: Gauge,
     pub(crate) switches: Family<[(&'static str, &'static str); 1], Counter>,
     pub(crate) connections: Gauge,
+    pub(crate) program_suspended: Gauge,
     pub(crate) requests: Counter,
     pub(crate) rejected: Counter,
     pub(crate) retries: Counter,
@@ -27,6 +28,11 @@ impl Metrics {
             ("ready", "1 while a replica serves the proxy", &self.ready),
             ("replica", "Node id of the replica in use, or 0", &self.replica),
             ("connections", "Open client connections", &self.connections),
+            (
+                "program_suspended",
+                "1 while the fenced program is suspended",
+                &self.program_suspended,
+            ),
         ] {
             registry.register(name, help, gauge.clone());
         }

@@ -2,10 +2,9 @@
 //! certificate to access any other API.
 //!
 //! The proxy may run its client as a child process. `child_leases` then records the child's leases, and the
-//! optional `fence` sets a deadline for killing the child before one of them can expire.
+//! optional `fence` sets a deadline for suspending the child before one of them can expire.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -18,6 +17,7 @@ use hyper::body::Incoming;
 use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, MemberListResponse,
 };
+use quorate_etcd::proxy::FENCED_PROGRAM_HEADER;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -30,6 +30,7 @@ use crate::gateway::{self, page};
 use crate::grpc::{self, LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, Messages};
 use crate::keep_alive;
 use crate::observe::{self, OBSERVE};
+use crate::program_writes;
 use crate::watch::{self, WATCH};
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -129,6 +130,9 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
             })?;
         let mut caller = Caller::new(head.headers.clone());
         caller.renewed_token = caller.token().and_then(|token| shared.tokens.renewed(token));
+        if let Some(fence) = &shared.fence {
+            caller.set_header(FENCED_PROGRAM_HEADER, fence.id.lease_id(0).into());
+        }
         let response = if is_grpc {
             grpc::response(call(client, caller, &head, body).await?)
         } else {
@@ -155,9 +159,6 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
 async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming) -> Result<Messages, Status> {
     let (path, shared) = (head.uri.path(), Arc::clone(&client.shared));
     let mut reservation = shared.request_budget.reservation();
-    if path == LEASE_GRANT || path == LEASE_KEEP_ALIVE {
-        client.uses_leases.store(true, Ordering::Relaxed);
-    }
     if path == WATCH || path == LEASE_KEEP_ALIVE {
         let requests = grpc::requests(body, reservation);
         return Ok(ClientStream::spawn(client, caller, |downstream| match path {
@@ -168,6 +169,12 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
     let kind =
         call_kind(path).ok_or_else(|| Status::unimplemented("quorate proxy serves only the etcd API"))?;
     let request = grpc::read_request(body, &mut reservation).await?;
+    if let Some(child) = &shared.child_leases
+        && kind == CallKind::Write
+        && path.starts_with("/etcdserverpb.KV/")
+    {
+        return Box::pin(program_writes::send(&client, child, &caller, path, request)).await;
+    }
     match path {
         OBSERVE => {
             let request = grpc::decode(&request)?;
@@ -204,8 +211,7 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
 async fn grant(client: &Client, caller: &Caller, request: &Bytes) -> Result<Messages, Status> {
     let mut request: LeaseGrantRequest = grpc::decode(request)?;
     let response: LeaseGrantResponse = if let Some(fence) = &client.shared.fence {
-        // The fence forwards the grant with its own lease id and TTL, and tracks the kill deadline.
-        fence.grant(caller, request).await?
+        fence.grant(caller, &client.activity, request).await?
     } else {
         if request.id == 0 {
             request.id = concurrency::new_lease_id();

@@ -1,12 +1,13 @@
 //! Starts and stops the etcd API proxy, and serves its connections. The proxy can run its client as a child
-//! process. *Fencing* kills that child before any of its leases can expire.
+//! process. *Fencing* suspends that child before any of its leases can expire.
 
 use std::convert::Infallible;
 use std::error::Error as _;
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
@@ -23,12 +24,14 @@ use quorate_tls::{ClientFiles, ClientTls};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 
 use crate::budget::MemoryBudget;
 use crate::client::{Client, ProxyState};
+use crate::client_activity::ClientActivity;
 use crate::fence::Fence;
 use crate::leases::ChildLeases;
 use crate::limits::{
@@ -41,9 +44,9 @@ use crate::routes;
 use crate::tokens::TokenRenewer;
 use crate::upstream::{Cluster, Upstream};
 
-/// The HTTP/2 ping interval, and the ping timeout for a client that uses leases. Replicas use it too.
+/// The HTTP/2 ping interval, and the ping timeout for a client under the lease policy, as at a replica.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// The ping timeout for clients without leases. It matches etcd's default keepalive interval.
+/// The ping timeout for all other clients. It matches etcd's default keepalive interval.
 const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
 const HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
 const HTTP1_HEAD_BYTES_MAX: usize = 16 << 10;
@@ -65,8 +68,7 @@ pub struct Settings {
     pub tls: Option<ClientFiles>,
     /// Whether the proxy serves a child process, for which [`Proxy::revoke_child_leases`] will be called.
     pub has_child_process: bool,
-    /// If set, enables fencing: the child's leases get this TTL (whole seconds), and the caller must kill
-    /// the child at the time that [`Proxy::kill_deadlines`] publishes.
+    /// If set, enables fencing with this TTL (whole seconds). The caller must call [`Proxy::start_fence`].
     pub fence_ttl: Option<Duration>,
 }
 
@@ -86,7 +88,7 @@ pub enum Error {
 pub struct Proxy {
     shared: Arc<ProxyState>,
     /// Aborted when the proxy is dropped.
-    _background: JoinSet<()>,
+    background: JoinSet<()>,
 }
 
 impl Proxy {
@@ -145,25 +147,24 @@ impl Proxy {
         let serve = move |stream| serve_client(Arc::clone(&served), stream).boxed();
         background.spawn(accept(listener, connections_max, tasks, stop, serve));
         tracing::info!(address = shared.address, "serving the etcd API");
-        Ok(Self {
-            shared,
-            _background: background,
-        })
+        Ok(Self { shared, background })
     }
 
-    /// When to kill the child process before its leases expire. `None` without `fence_ttl` or leases.
-    #[must_use]
-    pub fn kill_deadlines(&self) -> watch::Receiver<Option<Instant>> {
-        match &self.shared.fence {
-            Some(fence) => fence.kill_deadlines(),
-            None => watch::channel(None).1,
-        }
+    /// Starts the fence, and returns the period at whose start the caller must suspend the child process, and at
+    /// whose end it must kill it. That is `None` without `fence_ttl` or leases. `is_stopped` reports whether a
+    /// signal has stopped the child.
+    pub fn start_fence(&mut self, is_stopped: fn() -> bool) -> watch::Receiver<Option<Range<Instant>>> {
+        let Some(fence) = &self.shared.fence else {
+            return watch::channel(None).1;
+        };
+        self.background.spawn(Arc::clone(fence).run(is_stopped));
+        fence.suspensions()
     }
 
     /// Revokes the leases of the child process, which has exited. It gives up after a few seconds.
     pub fn revoke_child_leases(&self) -> BoxFuture<'_, ()> {
         if let Some(fence) = &self.shared.fence {
-            fence.untrack_all();
+            fence.on_program_exited();
         }
         Box::pin(async move {
             if let Some(leases) = &self.shared.child_leases
@@ -236,11 +237,11 @@ async fn serve_client(shared: Arc<ProxyState>, stream: Stream) {
     };
     let upstream = Upstream::new(Arc::clone(&shared.upstream.cluster));
     let disconnect = upstream.disconnect.clone();
-    let uses_leases = Arc::new(AtomicBool::new(false));
+    let activity = Arc::new(ClientActivity::default());
     let client = Arc::new(Client {
         shared: Arc::clone(&shared),
         upstream,
-        uses_leases: Arc::clone(&uses_leases),
+        activity: Arc::clone(&activity),
     });
     let (service, stopping) = (ClientService(client), &shared.stopping);
     shared.metrics.connections.inc();
@@ -255,14 +256,15 @@ async fn serve_client(shared: Arc<ProxyState>, stream: Stream) {
         }
         Protocol::Http2 => {
             // `KeepaliveStream` enforces the ping timeout instead of hyper, and adds at least 400 ms to it.
-            let (ping_every, lease_holder_timeout) = match &shared.fence {
-                Some(fence) => (fence.ttl / 10, fence.ttl / 2),
-                None => (PING_INTERVAL, PING_INTERVAL),
-            };
-            let holds_leases = Arc::clone(&uses_leases);
+            let ping_every = shared
+                .fence
+                .as_ref()
+                .map_or(PING_INTERVAL, |fence| fence.ping_interval());
+            let counted = Arc::clone(&activity);
+            let stream = InspectReader::new(stream, move |_| counted.count_read());
             let ping_timeout = move || {
-                if holds_leases.load(Ordering::Relaxed) {
-                    lease_holder_timeout
+                if activity.is_under_lease_policy.load(Ordering::Relaxed) {
+                    PING_INTERVAL
                 } else {
                     DEFAULT_PING_TIMEOUT
                 }
@@ -289,12 +291,6 @@ async fn serve_client(shared: Arc<ProxyState>, stream: Stream) {
         }
     };
     shared.metrics.connections.dec();
-    if let Some(fence) = &shared.fence
-        && ping_timed_out
-        && uses_leases.load(Ordering::Relaxed)
-    {
-        fence.kill_child("it does not respond to pings");
-    }
     // End this client's connections to the replicas, so that they learn of its death. Skip that during
     // shutdown, when the client is still alive.
     if !stopping.is_cancelled() {

@@ -43,8 +43,9 @@ impl Keepalive {
         ping_interval: Duration,
         connection: Connection,
     ) -> KeepaliveStream<S> {
+        let counted = connection.clone();
         let ping_timeout = move || self.ping_timeout(ping_interval, connection.has_short_ping_timeout());
-        KeepaliveStream::new(stream, socket, ping_interval, ping_timeout)
+        KeepaliveStream::new(stream, socket, ping_interval, ping_timeout).counting_reads(counted)
     }
 
     /// How long a client has to respond to a ping. `has_short_ping_timeout` is set for a client

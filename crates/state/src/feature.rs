@@ -35,5 +35,8 @@ pub const ETCD_OPERATIONS: u32 = 9;
 /// Adds leader elections for external services.
 pub const ROLES: u32 = 10;
 
+/// Adds etcd writes that require leases, and the leases of fenced programs.
+pub const FENCED_WRITES: u32 = 11;
+
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL_MAX: u32 = ROLES;
+pub const FEATURE_LEVEL_MAX: u32 = FENCED_WRITES;

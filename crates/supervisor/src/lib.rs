@@ -19,7 +19,7 @@ mod linux;
 mod settings;
 
 #[cfg(target_os = "linux")]
-pub use linux::{run, run_if_watchdog, run_program, run_roles};
+pub use linux::{is_program_stopped, run, run_if_watchdog, run_program, run_roles};
 pub use settings::{Check, ClientFactory, Error, Restart, Service, Settings, SettingsLoader, Vip};
 
 /// Always fails, because supervision needs Linux.
@@ -38,9 +38,17 @@ pub async fn run_roles(_: SettingsLoader<Vec<Settings>>) -> Result<u8, Error> {
 #[cfg(not(target_os = "linux"))]
 pub async fn run_program(
     _: &[std::ffi::OsString],
-    _: tokio::sync::watch::Receiver<Option<std::time::Instant>>,
+    _: tokio::sync::watch::Receiver<Option<std::ops::Range<std::time::Instant>>>,
+    _: std::time::Duration,
 ) -> Result<u8, Error> {
     Err(Error::Setup("running a program works only on Linux".to_owned()))
+}
+
+/// No program runs on this system.
+#[cfg(not(target_os = "linux"))]
+#[must_use]
+pub fn is_program_stopped() -> bool {
+    false
 }
 
 /// There is no watchdog on this system.

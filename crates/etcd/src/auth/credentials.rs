@@ -14,6 +14,8 @@ pub(crate) struct Credentials {
     pub(super) token: Option<Box<str>>,
     /// The id with which a proxy deduplicates a write; see [`proxy::REQUEST_ID_HEADER`].
     pub(super) request_id: Option<AsciiMetadataValue>,
+    /// See [`proxy::REQUIRED_LEASES_HEADER`].
+    pub(super) required_leases: Option<AsciiMetadataValue>,
     /// A proxy renews this lease id to end its keepalive stream; see [`proxy::END_MARKER_HEADER`].
     pub(crate) end_stream_lease: Option<i64>,
 }
@@ -26,6 +28,7 @@ impl Credentials {
         Self {
             token: token.map(|token| token.strip_prefix(BEARER).unwrap_or(token).into()),
             request_id: metadata.get(proxy::REQUEST_ID_HEADER).cloned(),
+            required_leases: metadata.get(proxy::REQUIRED_LEASES_HEADER).cloned(),
             end_stream_lease: end_marker.and_then(|marker| marker.to_str().ok()?.parse().ok()),
         }
     }

@@ -7,6 +7,8 @@
 
 use quorate_kv::{KvAuthError, KvCommand, KvRejection};
 use quorate_machine::{Command, Rejection, Reply, RequestId, StateImage};
+use quorate_replica::FencedProgram;
+use quorate_state::feature::FENCED_WRITES;
 use quorate_types::ClientId;
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
@@ -17,7 +19,7 @@ use super::credentials::Credentials;
 use super::guard::AuthGuard;
 use super::token;
 use crate::error;
-use crate::proxy::{self, REQUEST_ID_HEADER};
+use crate::proxy::{self, REQUEST_ID_HEADER, REQUIRED_LEASES_HEADER, REQUIRED_LEASES_MAX};
 use crate::replica_api::{self, ReplicaApi};
 
 /// The maximum number of proposals for one request. A write is proposed again if the caller's credentials
@@ -141,6 +143,9 @@ impl AuthGuard {
         if command.as_kv().is_some_and(KvCommand::grows_store) && replica.space().is_full() {
             return Err(error::no_space());
         }
+        if let Some(header) = &credentials.required_leases {
+            command = require_leases(replica, header, command)?;
+        }
         let result = replica.propose_proxied(command, request, deadline).await;
         let rejection = match result.map_err(error::unavailable)? {
             Ok(reply) => return Ok(reply),
@@ -160,5 +165,28 @@ impl AuthGuard {
         let outcome = AsciiMetadataValue::from_static(outcome);
         status.metadata_mut().insert(proxy::OUTCOME_HEADER, outcome);
         Err(status)
+    }
+}
+
+fn require_leases<R: ReplicaApi>(
+    replica: &R,
+    header: &AsciiMetadataValue,
+    command: Command,
+) -> Result<Command, Status> {
+    let parse = |text: &str| -> Option<Vec<i64>> {
+        text.splitn(REQUIRED_LEASES_MAX, ',')
+            .map(|id| id.parse().ok())
+            .collect()
+    };
+    let leases = header.to_str().ok().and_then(parse);
+    let leases = leases
+        .ok_or_else(|| Status::invalid_argument(format!("etcdserver: invalid {REQUIRED_LEASES_HEADER}")))?;
+    if replica.local_image()?.feature_level() >= FENCED_WRITES {
+        Ok(Command::RequireLeases(leases, Box::new(command)))
+    } else if leases.iter().any(|lease| FencedProgram::of(*lease).is_some()) {
+        // Such a lease is granted only at that level, so this replica lags. The proxy retries the write.
+        Err(error::no_leader())
+    } else {
+        Ok(command)
     }
 }

@@ -22,7 +22,7 @@ pub(crate) fn grant(
 ) -> Result<(i64, u64, Command), BadRequest> {
     let lease = match request.id {
         // A generated id is positive, as in etcd.
-        0 => (random & i64::MAX.cast_unsigned()).max(1).cast_signed(),
+        0 => quorate_replica::ordinary_lease_id(random),
         id => id,
     };
     // A TTL below the minimum, even a negative one, is raised to the minimum.

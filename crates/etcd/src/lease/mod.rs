@@ -16,6 +16,7 @@ pub(crate) mod policy;
 #[cfg(test)]
 mod tests;
 
+use futures_util::TryStreamExt;
 use quorate_api::etcdserverpb::lease_server;
 use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseLeasesResponse,
@@ -24,6 +25,7 @@ use quorate_api::etcdserverpb::{
 use quorate_host::{Connection, entropy};
 use quorate_kv::{KvCommand, KvReply, KvRequirement};
 use quorate_machine::{Command, Reply};
+use quorate_replica::is_fenced;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
 
@@ -123,9 +125,14 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         };
         // An in-process call has no connection that could break.
         let connection = request.extensions().get::<Connection>().cloned();
-        let tracked = self.tracker.as_ref().zip(connection);
+        let tracked = self.tracker.as_ref().zip(connection.clone());
         let tracked = tracked.map(|(tracker, connection)| tracker.track_stream(connection));
         let (requests, shutdown) = (request.into_inner(), self.shutdown.clone());
+        let requests = requests.inspect_ok(move |renewal| {
+            if let Some(connection) = connection.as_ref().filter(|_| is_fenced(renewal.id)) {
+                connection.mark_fenced();
+            }
+        });
         Ok(Response::new(keep_alive::responses(
             renewer, requests, shutdown, tracked,
         )))

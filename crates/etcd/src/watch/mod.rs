@@ -44,6 +44,7 @@ use crate::gate::CutOffGate;
 use crate::limits::WATCH_PROGRESS_EVERY;
 use crate::replica_api::ReplicaApi;
 use crate::require_leader;
+use crate::standby::Contender;
 use dispatcher::{Dispatcher, LimitReached, Limits};
 use notifier::KeyNotifier;
 use stream::{StreamContext, WatchStream};
@@ -148,10 +149,11 @@ impl<R: ReplicaApi> watch_server::Watch for Watch<R> {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let requires_leader = require_leader::is_required(request.metadata());
         let credentials = Credentials::of(request.metadata());
-        let gate = CutOffGate::of(&request);
+        let (gate, contender) = (CutOffGate::of(&request), Contender::of(&request));
         let stream = self
             .open(request.into_inner(), credentials, requires_leader)?
-            .with_gate(&gate);
+            .with_gate(&gate)
+            .with_contender(contender);
         Ok(Response::new(Box::pin(responses(stream))))
     }
 }

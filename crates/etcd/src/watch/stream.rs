@@ -40,6 +40,7 @@ use crate::limits::WATCHES_PER_STREAM_MAX;
 use crate::rejection::WatchRejection;
 use crate::replica_api::ReplicaApi;
 use crate::require_leader;
+use crate::standby::Contender;
 
 const INVALID_WATCH_ID: WatchId = -1;
 /// The first revision with events. Watches start no earlier, so compacting revision 1 cancels none.
@@ -72,6 +73,7 @@ pub(super) struct WatchStream<R, S> {
     /// Ends the stream once the outgoing responses are sent.
     last_error: Option<Status>,
     is_finished: bool,
+    contender: Contender,
 }
 
 enum Wakeup {
@@ -111,12 +113,19 @@ where
             gate_rejection: CutOffGate::default().rejection(),
             last_error: None,
             is_finished: false,
+            contender: Contender::default(),
         }
     }
 
     /// Ends the stream when `gate` reports that this replica is cut off from the leader.
     pub(super) fn with_gate(mut self, gate: &CutOffGate) -> Self {
         self.gate_rejection = gate.rejection();
+        self
+    }
+
+    /// Lets the stream's watches show that its client is a standby.
+    pub(super) fn with_contender(mut self, contender: Contender) -> Self {
+        self.contender = contender;
         self
     }
 
@@ -301,6 +310,7 @@ where
             fragment: request.fragment,
             progress_notify: request.progress_notify,
             is_idle: true,
+            standby_reports: None,
             start_revision: Revision(start),
             next_revision: Revision(start).max(FIRST_WRITE_REVISION),
         };
@@ -317,6 +327,9 @@ where
             self.watches.add_ended(id);
             self.push_compacted(id, compacted);
             return;
+        }
+        if let WatchedKeys::One(key) = &watch.keys {
+            watch.standby_reports = self.contender.on_watch(&self.context.replica, image, key);
         }
         let is_behind = watch.next_revision <= current;
         self.watches.add(id, watch, is_behind);

@@ -92,6 +92,7 @@ pub(super) fn watch(key: &str, range_end: &str, next: u64) -> watches::Watch {
         fragment: false,
         progress_notify: false,
         is_idle: true,
+        standby_reports: None,
         start_revision: Revision(next),
         next_revision: Revision(next),
     }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_state::ChangeSet;
 use quorate_types::Revision;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::events::EventFilter;
 use super::index::SubscriberIndex;
@@ -28,6 +29,8 @@ pub(super) struct Watch {
     pub(super) start_revision: Revision,
     /// The lowest revision that the watch may still receive.
     pub(super) next_revision: Revision,
+    /// See [`crate::standby`].
+    pub(super) standby_reports: Option<AbortOnDropHandle<()>>,
 }
 
 #[derive(Default)]

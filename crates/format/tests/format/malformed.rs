@@ -56,6 +56,7 @@ fn entry() -> v1::Entry {
         stamp_ms: 1,
         feature_level: 1,
         request: Some(v1::RequestId::default()),
+        required_leases: Vec::new(),
         by: None,
         command: Some(v1::entry::Command::CreateCollection(create)),
     }

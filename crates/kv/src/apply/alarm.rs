@@ -15,6 +15,7 @@ pub(crate) fn check_not_blocked(rows: &impl Rows, command: &KvCommand) -> Result
         KvCommand::Txn(_)
             | KvCommand::Compact { .. }
             | KvCommand::GrantLease { .. }
+            | KvCommand::GrantFencedLease { .. }
             | KvCommand::RevokeLease { .. }
     ) {
         return Ok(());

@@ -12,7 +12,12 @@ use crate::rejection::KvRejection;
 use crate::store::KvStore;
 use crate::store::lease::KvGrant;
 
-pub(crate) fn grant(store: &mut KvStore, lease: i64, ttl_s: u64) -> Result<KvReply, KvRejection> {
+pub(crate) fn grant(
+    store: &mut KvStore,
+    lease: i64,
+    ttl_s: u64,
+    secret_hash: Option<u64>,
+) -> Result<KvReply, KvRejection> {
     check_range("ttl_s", ttl_s, 1, KV_LEASE_TTL_S_MAX)?;
     if lease == 0 {
         return Err(KvRejection::LeaseNotFound { lease });
@@ -23,7 +28,7 @@ pub(crate) fn grant(store: &mut KvStore, lease: i64, ttl_s: u64) -> Result<KvRep
     if store.leases().row_count() >= KV_LEASES_MAX {
         return Err(KvRejection::LeaseLimit);
     }
-    store.grant(lease, ttl_s);
+    store.grant(lease, ttl_s, secret_hash);
     Ok(KvReply::LeaseGranted {
         revision: store.revision(),
     })

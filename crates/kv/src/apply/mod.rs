@@ -54,7 +54,12 @@ fn execute(
     match command {
         KvCommand::Txn(command) => txn::run(store, rows.counters.feature_level, command),
         &KvCommand::Compact { revision } => store.compact(revision).map(|()| KvReply::Compacted { revision }),
-        KvCommand::GrantLease { lease, ttl_s } => lease::grant(store, *lease, *ttl_s),
+        KvCommand::GrantLease { lease, ttl_s } => lease::grant(store, *lease, *ttl_s, None),
+        &KvCommand::GrantFencedLease {
+            lease,
+            ttl_s,
+            secret_hash,
+        } => lease::grant(store, lease, ttl_s, Some(secret_hash)),
         KvCommand::RevokeLease { lease } => lease::revoke(store, *lease),
         KvCommand::ExpireLeases { grants } => lease::expire(store, grants),
         KvCommand::Auth(change) => auth::change(store, change),

@@ -54,7 +54,7 @@ fn state() -> KvStore {
     ]);
     for (lease, key) in [(1, "b0"), (1, "c0"), (2, "b1"), (2, "z1")] {
         if store.lease_table().get(lease).is_none() {
-            store.grant(lease, 60);
+            store.grant(lease, 60, None);
         }
         let value = bytes("v");
         store.put(&bytes(key), RowWrite { value, lease });

@@ -69,6 +69,13 @@ impl KvLeases {
         read(lease, row)
     }
 
+    /// The hash of the secret that may renew a lease, if it has one.
+    pub fn secret_hash(&self, lease: i64) -> Option<u64> {
+        v1::KvLeaseRow::decode(&self.rows.get(&key(lease))?.value[..])
+            .ok()?
+            .secret_hash
+    }
+
     /// All leases, in id order.
     pub fn iter(&self) -> impl Iterator<Item = KvLease> + use<'_> {
         let rows = self.rows.rows().iter();
@@ -121,8 +128,8 @@ impl Leases {
     }
 
     /// Grants a lease. The id must be unused.
-    pub(crate) fn grant(&mut self, lease: i64, ttl_s: u64) -> KvLease {
-        let row = v1::KvLeaseRow { ttl_s }.encode_to_vec();
+    pub(crate) fn grant(&mut self, lease: i64, ttl_s: u64, secret_hash: Option<u64>) -> KvLease {
+        let row = v1::KvLeaseRow { ttl_s, secret_hash }.encode_to_vec();
         self.write(lease, Some(Bytes::from(row)));
         let granted = self.table.rows.revision();
         KvLease {
@@ -198,7 +205,7 @@ fn id(key: &[u8]) -> Option<i64> {
 }
 
 fn read(lease: i64, row: &Arc<Row>) -> Option<KvLease> {
-    let v1::KvLeaseRow { ttl_s } = Message::decode(&row.value[..]).ok()?;
+    let v1::KvLeaseRow { ttl_s, .. } = Message::decode(&row.value[..]).ok()?;
     Some(KvLease {
         grant: KvGrant {
             lease,
@@ -217,7 +224,7 @@ mod tests {
         let ids = [i64::MIN, -7, -1, 1, 7, i64::MAX];
         let mut leases = Leases::new();
         for lease in ids.into_iter().rev() {
-            leases.grant(lease, 5);
+            leases.grant(lease, 5, None);
         }
         let listed: Vec<_> = leases.table().iter().map(|lease| lease.grant.lease).collect();
         assert_eq!(listed, ids);
@@ -229,10 +236,10 @@ mod tests {
     fn diff_reports_granted_and_ended_leases() {
         let mut leases = Leases::new();
         let empty = leases.table().clone();
-        let (one, two) = (leases.grant(1, 5), leases.grant(2, 6));
+        let (one, two) = (leases.grant(1, 5, None), leases.grant(2, 6, None));
         let both = leases.table().clone();
         leases.end(1);
-        let regranted = leases.grant(1, 5);
+        let regranted = leases.grant(1, 5, None);
         leases.end(2);
         let now = leases.table().clone();
         assert_ne!(one.grant, regranted.grant);

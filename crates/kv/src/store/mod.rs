@@ -237,8 +237,8 @@ impl KvStore {
     }
 
     /// Grants a lease. The id must be unused. The revision of the keys does not change.
-    pub(crate) fn grant(&mut self, lease: i64, ttl_s: u64) -> KvLease {
-        self.leases.grant(lease, ttl_s)
+    pub(crate) fn grant(&mut self, lease: i64, ttl_s: u64, secret_hash: Option<u64>) -> KvLease {
+        self.leases.grant(lease, ttl_s, secret_hash)
     }
 
     pub(crate) fn end_lease(&mut self, lease: i64) {

@@ -57,7 +57,9 @@ impl StateImage {
     /// Returns `None` if this state has not applied the command, or has compacted its revision.
     pub fn fill_rows(&self, command: &Command, outcome: Outcome) -> Option<Outcome> {
         match (command, outcome) {
-            (Command::AsUser(_, command), outcome) => self.fill_rows(command, outcome),
+            (Command::AsUser(_, command) | Command::RequireLeases(_, command), outcome) => {
+                self.fill_rows(command, outcome)
+            }
             (Command::Kv(KvCommand::Txn(txn)), Ok(Reply::Kv(KvReply::Txn(reply)))) if reply.rows_omitted => {
                 Some(Ok(Reply::Kv(KvReply::Txn(quorate_kv::rebuild_rows(
                     &self.state.kv,

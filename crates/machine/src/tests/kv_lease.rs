@@ -195,3 +195,35 @@ fn invalid_grants_are_rejected_and_change_nothing() {
         Err(Rejection::FeatureLevel { needs: 3, has: 2 })
     );
 }
+
+#[test]
+fn a_write_is_rejected_once_any_lease_that_it_requires_has_ended() {
+    let mut node = new_machine();
+    let guarded = Command::RequireLeases(vec![7, 8], Box::new(put("a", 0)));
+    assert!(matches!(
+        node.apply(&guarded),
+        Err(Rejection::FeatureLevel { .. })
+    ));
+    let level = quorate_state::feature::FENCED_WRITES;
+    for command in [
+        Command::RaiseFeatureLevel { level },
+        grant(7),
+        grant(8),
+        guarded.clone(),
+        revoke(8),
+    ] {
+        assert!(node.apply(&command).is_ok());
+    }
+    assert_eq!(
+        node.apply(&guarded),
+        Err(KvRejection::LeaseNotFound { lease: 8 }.into())
+    );
+    assert_eq!(revision(&node), 2);
+
+    let caller = quorate_kv::KvCaller {
+        user: "u".to_owned(),
+        revision: 1,
+    };
+    let both = Command::RequireLeases(vec![-7], Box::new(Command::AsUser(caller, Box::new(put("a", 0)))));
+    assert_eq!(Command::decode(&both.encode(1, None)), Some((both, None)));
+}

@@ -65,6 +65,7 @@ fn steps() -> Vec<LogStep> {
         1..1,
         results_around_the_size_limit()
             .into_iter()
+            .chain(fenced_writes())
             .chain(etcd_operations())
             .chain(role_election()),
     );
@@ -119,6 +120,34 @@ fn results_around_the_size_limit() -> Vec<LogStep> {
         command,
     };
     commands.map(step).into()
+}
+
+/// A write that requires two leases, before and after one of them ends.
+fn fenced_writes() -> Vec<LogStep> {
+    let grant = |lease| {
+        Command::Kv(KvCommand::GrantFencedLease {
+            lease,
+            ttl_s: 15,
+            secret_hash: 5,
+        })
+    };
+    let put = Command::from(KvTxn {
+        success: vec![KvOp::Put(KvPut {
+            key: "fenced".into(),
+            ..KvPut::default()
+        })],
+        ..KvTxn::default()
+    });
+    let write = Command::RequireLeases(vec![78, 79], Box::new(put));
+    let revoke = Command::Kv(KvCommand::RevokeLease { lease: 79 });
+    let step = |command| LogStep {
+        timestamp_ms: 1,
+        request: None,
+        command,
+    };
+    [grant(78), grant(79), write.clone(), revoke, write]
+        .map(step)
+        .into()
 }
 
 /// Writes under each alarm, changes to pending members, a bcrypt hash and the first key that signs tokens.

@@ -1,10 +1,15 @@
 //! [`Replica`]'s methods for etcd leases, whose timers the leader keeps.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::handle::Replica;
 use crate::base::unavailable::Unavailable;
-use crate::services::leases::request::{HolderEvent, KvLeaseTime, LeaseAction, LeaseRequest};
+use crate::services::leases::fenced::FencedProgram;
+use crate::services::leases::request::{
+    HeartbeatOutcome, HolderEvent, KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus,
+};
 
 const NO_CONNECTION: u64 = 0;
 
@@ -45,6 +50,51 @@ impl Replica {
         deadline: Instant,
     ) -> Result<(), Unavailable> {
         let request = event.into_request();
+        self.components()?.lease_forwarder.call(request, deadline).await?;
+        Ok(())
+    }
+
+    /// Passes a fenced program's heartbeat to the leader, which also restores the lease's TTL if `renews`.
+    #[doc(hidden)]
+    pub async fn fence_heartbeat(
+        &self,
+        lease: i64,
+        unresponsive: Duration,
+        renews: bool,
+        deadline: Instant,
+    ) -> Result<HeartbeatOutcome, Unavailable> {
+        let request = LeaseRequest {
+            lease,
+            connection: NO_CONNECTION,
+            action: LeaseAction::Heartbeat { unresponsive, renews },
+        };
+        Ok(
+            match self
+                .components()?
+                .lease_forwarder
+                .status(request, deadline)
+                .await?
+            {
+                LeaseStatus::Alive(time) => HeartbeatOutcome::Alive(time.left),
+                LeaseStatus::Replaced => HeartbeatOutcome::Replaced,
+                LeaseStatus::Absent | LeaseStatus::Expiring => HeartbeatOutcome::Ended,
+            },
+        )
+    }
+
+    /// Reports to the leader that a live client waits for a key of a fenced program's `lease`.
+    #[doc(hidden)]
+    pub async fn report_standby(
+        &self,
+        lease: i64,
+        standby: Option<FencedProgram>,
+        deadline: Instant,
+    ) -> Result<(), Unavailable> {
+        let request = LeaseRequest {
+            lease,
+            connection: NO_CONNECTION,
+            action: LeaseAction::StandbyWaits { standby },
+        };
         self.components()?.lease_forwarder.call(request, deadline).await?;
         Ok(())
     }

@@ -83,8 +83,8 @@ impl LeaderServices {
 
     fn start_term(&self, term: Term, services: &mut JoinSet<()>, term_ended: &CancellationToken) {
         tracing::info!(term = term.0, "starting the leader's background tasks");
-        let start_revision = leases::lessor::start_timers(&self.context, &self.lessor, term);
-        services.spawn(leases::lessor::run(
+        let start_revision = leases::expiry::start_timers(&self.context, &self.lessor, term);
+        services.spawn(leases::expiry::run(
             self.context.clone(),
             Arc::clone(&self.lessor),
             term,

@@ -24,8 +24,11 @@ pub(super) enum SupervisorCommand {
     Start { token: u64, deadline: BootTime },
     /// The lease was renewed, so the deadline moves later.
     Extend { deadline: BootTime },
-    /// Replace the deadline, even if the new deadline is earlier.
-    Reset { deadline: BootTime },
+    /// Replace the deadline, even if the new deadline is earlier, and the time at which to suspend the program.
+    Reset {
+        suspend_at: Option<BootTime>,
+        deadline: BootTime,
+    },
     /// Pass a signal to the program.
     Forward { signal: i32 },
     /// Stop the service, beginning with this signal.

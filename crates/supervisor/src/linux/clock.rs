@@ -68,6 +68,10 @@ impl ClockAnchor {
         Self { boot, instant }
     }
 
+    pub(super) fn instant(self) -> Instant {
+        self.instant
+    }
+
     pub(super) fn to_boot_time(self, deadline: Instant) -> BootTime {
         self.boot + deadline.saturating_duration_since(self.instant)
             - self.instant.saturating_duration_since(deadline)

@@ -189,6 +189,10 @@ impl ProcessGroup {
         }
     }
 
+    pub(super) fn leader(&self) -> Pid {
+        self.leader
+    }
+
     pub(super) fn contains(&self, child: Pid) -> bool {
         getpgid(Some(child)) == Ok(self.leader)
     }

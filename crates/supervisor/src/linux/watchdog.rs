@@ -9,7 +9,7 @@ use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use rustix::process::{Signal, kill_process};
+use rustix::process::{Signal, getpid, kill_process};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{self, SignalKind};
 
@@ -19,6 +19,7 @@ use super::channel::{Channel, StopReason, SupervisorCommand, WATCHDOG_NAME, Watc
 use super::clock::{BootTime, Timer};
 use super::process::{self, Children, ExitStatus, KillPipe, ProcessGroup};
 use super::signals::Signals;
+use super::suspension::Suspension;
 use super::{address, cleanup, command, title};
 use crate::settings::Service;
 
@@ -87,6 +88,7 @@ struct Watchdog {
     announcer: Option<Announcer>,
     fencing_token: u64,
     deadline: BootTime,
+    suspension: Suspension,
     /// The process group of the `--on-active` hook while it runs, and then of the program.
     group: Option<ProcessGroup>,
     /// A pipe whose closing kills the program's process group. Set once the program runs.
@@ -132,6 +134,7 @@ impl Watchdog {
             announcer,
             fencing_token: token,
             deadline,
+            suspension: Suspension::new(getpid()),
             group: None,
             kill_pipe: None,
             cgroup,
@@ -253,8 +256,9 @@ impl Watchdog {
                     "--on-active did not finish in {timeout:?}"
                 )));
             }
-            let stop_time = self.stop_time();
-            self.handle_next_event(hook_limit.map_or(stop_time, |limit| limit.min(stop_time)))
+            self.suspension.enforce().map_err(StopReason::Failed)?;
+            let wake = self.suspension.next_check(self.stop_time());
+            self.handle_next_event(hook_limit.map_or(wake, |limit| limit.min(wake)))
                 .await;
         }
     }
@@ -343,7 +347,9 @@ impl Watchdog {
                     self.stop_reason.get_or_insert(StopReason::Failed(error));
                 }
             }
-            Some(SupervisorCommand::Reset { deadline }) => self.deadline = deadline,
+            Some(SupervisorCommand::Reset { suspend_at, deadline }) => {
+                (self.suspension.begins, self.deadline) = (suspend_at, deadline)
+            }
             Some(SupervisorCommand::Forward { signal }) => {
                 if let (Some(program), Some(signal)) = (self.program_group(), Signal::from_named_raw(signal))
                 {

@@ -6,7 +6,7 @@ use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 use tokio::time::timeout;
 
 use super::channel::{Channel, WATCHDOG_NAME, WatchdogEvent};
@@ -60,6 +60,10 @@ impl WatchdogHandle {
             cgroup_error: None,
             process,
         })
+    }
+
+    pub(super) fn pid(&self) -> Pid {
+        self.process.leader()
     }
 
     pub(super) fn kill(&self) {

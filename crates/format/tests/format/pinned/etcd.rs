@@ -113,7 +113,23 @@ fn etcd_transactions_and_leases() {
         granted: 300, // The revision at which the lease was granted.
     }];
     pin(&ExpireKvLeases { grants }, "010a05080710ac02");
-    pin(&KvLeaseRow { ttl_s: 60 }, "01083c");
+    let row = |secret_hash| KvLeaseRow {
+        ttl_s: 60,
+        secret_hash,
+    };
+    pin(&row(None), "01083c");
+    pin(&row(Some(5)), "01083c110500000000000000");
+    let fenced = GrantFencedKvLease {
+        lease: 7,
+        ttl_s: 60,
+        secret_hash: 5,
+    };
+    let entry = Entry {
+        required_leases: vec![9],
+        command: Some(entry::Command::GrantFencedKvLease(fenced)),
+        ..Entry::default()
+    };
+    pin(&entry, "014a08090000000000000082030d0807103c190500000000000000");
 }
 
 #[test]

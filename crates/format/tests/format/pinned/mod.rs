@@ -196,6 +196,7 @@ fn entry(command: Command) -> Entry {
         stamp_ms: 1000,
         feature_level: 1,
         request: None,
+        required_leases: Vec::new(),
         by: None, // The etcd user who made the request.
         command: Some(command),
     }

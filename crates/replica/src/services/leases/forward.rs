@@ -35,8 +35,7 @@ const OVERLOADED: &str = "too many pending lease requests";
 
 struct Queued {
     request: LeaseRequest,
-    /// Receives `None` if the lease does not exist.
-    sender: oneshot::Sender<Option<KvLeaseTime>>,
+    sender: oneshot::Sender<LeaseStatus>,
 }
 
 #[derive(Clone)]
@@ -92,13 +91,25 @@ impl LeaseForwarder {
         request: LeaseRequest,
         deadline: Instant,
     ) -> Result<Option<KvLeaseTime>, Unavailable> {
+        Ok(match self.status(request, deadline).await? {
+            LeaseStatus::Alive(time) => Some(time),
+            _ => None,
+        })
+    }
+
+    /// Sends `request` to the leader. Never returns [`LeaseStatus::Expiring`].
+    pub(crate) async fn status(
+        &self,
+        request: LeaseRequest,
+        deadline: Instant,
+    ) -> Result<LeaseStatus, Unavailable> {
         let full = |_| Unavailable::Overloaded { what: OVERLOADED };
         let _permit = self.permits.try_acquire().map_err(full)?;
         let (sender, receiver) = oneshot::channel();
         let queued = Queued { request, sender };
         self.waiting.push(queued)?;
         match timeout_at(deadline, receiver).await {
-            Ok(Ok(time)) => Ok(time),
+            Ok(Ok(status)) => Ok(status),
             Ok(Err(_)) => Err(Unavailable::Stopped),
             Err(_) => Err(deadline_error(false, &self.leadership.borrow())),
         }
@@ -139,16 +150,12 @@ impl LeaseForwarderTask {
         };
         let mut retry = Vec::new();
         for (waiting, status) in batch.drain(..count).zip(statuses) {
-            let time = match status {
-                LeaseStatus::Absent => None,
-                LeaseStatus::Alive(time) => Some(time),
-                LeaseStatus::Expiring => {
-                    // The leader has proposed the expiry. Ask again until that proposal is decided.
-                    retry.push(waiting);
-                    continue;
-                }
-            };
-            let _ = waiting.sender.send(time);
+            if status == LeaseStatus::Expiring {
+                // The leader has proposed the expiry. Ask again until that proposal is decided.
+                retry.push(waiting);
+            } else {
+                let _ = waiting.sender.send(status);
+            }
         }
         let only_expiring = batch.is_empty() && !retry.is_empty();
         batch.append(&mut retry);

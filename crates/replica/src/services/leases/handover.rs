@@ -19,14 +19,13 @@ use tonic::Code;
 
 use super::lease_messages as convert;
 use super::lessor::Lessor;
+use super::outages::CONFIRM_INTERVAL;
 use super::timers::IdleLease;
 use crate::consensus::term::{LeaderTerm, LeaderTermChange};
 use crate::consensus::transport::wire;
 use crate::services::context::JobContext;
 use crate::state::applied::run_blocking;
 
-/// The interval between leadership confirmations. Time after the last one is not counted as idle time.
-const CONFIRM_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -44,17 +43,19 @@ pub(crate) async fn run(context: JobContext, lessor: Arc<Lessor>, term: Term, te
     }
 }
 
-/// Periodically confirms leadership with a read barrier, until all inherited leases have been renewed.
+/// Periodically confirms leadership with a read barrier, which measures both idle time and outages.
 async fn keep_confirming_leadership(context: &JobContext, lessor: &Lessor, term: Term) {
     loop {
+        lessor.record_availability();
         sleep(CONFIRM_INTERVAL).await;
-        if !lessor.has_unrenewed_leases() {
-            return;
-        }
-        let began = Instant::now();
-        let passed = context.read_barrier.wait(began + CALL_TIMEOUT).await;
-        if passed.is_ok_and(|confirmed| confirmed.term == term) {
-            lessor.record_confirmed_leadership(began);
+        while lessor.needs_confirmations() {
+            let began = Instant::now();
+            let passed = context.read_barrier.wait(began + CALL_TIMEOUT).await;
+            if passed.is_ok_and(|confirmed| confirmed.term == term) {
+                lessor.record_confirmed_leadership(began);
+                break;
+            }
+            sleep(RETRY_PAUSE).await;
         }
     }
 }

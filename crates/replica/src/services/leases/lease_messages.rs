@@ -12,11 +12,13 @@ use quorate_types::Revision;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::fenced::FencedProgram;
 use super::request::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
 use super::timers::{IdleLease, LeaseKey};
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::convert::required;
 use crate::consensus::transport::wire;
+use crate::consensus::transport::wire::lease_question::Fence;
 use crate::requests::messages::{decode_unavailable, encode_unavailable, to_timeout_ms};
 use crate::requests::read_index::vote_dependent::{VoteDependent, encode_required_vote, from_wire_vote};
 
@@ -27,9 +29,21 @@ const IDLE_LEASES_MAX: usize = 400_000;
 pub(crate) fn encode_requests(requests: &[LeaseRequest], timeout: Duration) -> wire::AskLeasesRequest {
     let to_wire = |lease_request: &LeaseRequest| wire::LeaseQuestion {
         lease: lease_request.lease,
-        renew: lease_request.action == LeaseAction::Renew,
+        renew: matches!(
+            lease_request.action,
+            LeaseAction::Renew | LeaseAction::Heartbeat { renews: true, .. }
+        ),
         connection: lease_request.connection,
         news: encode_holder_event(lease_request.action),
+        fence: match lease_request.action {
+            LeaseAction::Heartbeat { unresponsive, .. } => Some(Fence::Heartbeat(wire::FenceHeartbeat {
+                unresponsive_ms: u64::try_from(unresponsive.as_millis()).unwrap_or(u64::MAX),
+            })),
+            LeaseAction::StandbyWaits { standby } => {
+                Some(Fence::Standby(standby.map_or(0, |program| program.lease_id(0))))
+            }
+            _ => None,
+        },
     };
     wire::AskLeasesRequest {
         questions: requests.iter().map(to_wire).collect(),
@@ -47,9 +61,16 @@ pub(crate) fn decode_requests(request: wire::AskLeasesRequest) -> Result<Vec<Lea
     let from_wire = |lease_request: wire::LeaseQuestion| LeaseRequest {
         lease: lease_request.lease,
         connection: lease_request.connection,
-        action: match lease_request.renew {
-            true => LeaseAction::Renew,
-            false => decode_holder_event(lease_request.news),
+        action: match lease_request.fence {
+            Some(Fence::Heartbeat(heartbeat)) => LeaseAction::Heartbeat {
+                unresponsive: Duration::from_millis(heartbeat.unresponsive_ms),
+                renews: lease_request.renew,
+            },
+            Some(Fence::Standby(lease)) => LeaseAction::StandbyWaits {
+                standby: FencedProgram::of(lease),
+            },
+            None if lease_request.renew => LeaseAction::Renew,
+            None => decode_holder_event(lease_request.news),
         },
     };
     Ok(request.questions.into_iter().map(from_wire).collect())
@@ -58,7 +79,10 @@ pub(crate) fn decode_requests(request: wire::AskLeasesRequest) -> Result<Vec<Lea
 fn encode_holder_event(action: LeaseAction) -> Option<wire::KeeperNews> {
     use wire::keeper_news::What;
     let (what, at, host) = match action {
-        LeaseAction::TimeToLive | LeaseAction::Renew => return None,
+        LeaseAction::TimeToLive
+        | LeaseAction::Renew
+        | LeaseAction::Heartbeat { .. }
+        | LeaseAction::StandbyWaits { .. } => return None,
         LeaseAction::HolderRenewed { at } => (What::Kept(wire::Blank {}), at, 0),
         LeaseAction::HolderDisconnected { at, host } => (What::Broke(wire::Blank {}), at, host),
         LeaseAction::HolderReconnected { at, host } => (What::Back(wire::Blank {}), at, host),
@@ -95,6 +119,7 @@ pub(crate) fn encode_statuses(
     let encode = |status: LeaseStatus| wire::LeaseSaid {
         said: Some(match status {
             LeaseStatus::Absent => Said::Absent(wire::Blank {}),
+            LeaseStatus::Replaced => Said::Replaced(wire::Blank {}),
             LeaseStatus::Expiring => Said::Expiring(wire::Blank {}),
             LeaseStatus::Alive(KvLeaseTime { ttl_s, left }) => Said::Lives(wire::LeaseLives {
                 ttl_s,
@@ -123,6 +148,7 @@ pub(crate) fn decode_statuses(
     let decode = |status: wire::LeaseSaid| {
         Ok(match required(status.said, "said")? {
             Said::Absent(_) => LeaseStatus::Absent,
+            Said::Replaced(_) => LeaseStatus::Replaced,
             Said::Expiring(_) => LeaseStatus::Expiring,
             Said::Lives(wire::LeaseLives { ttl_s, left_ms }) => LeaseStatus::Alive(KvLeaseTime {
                 ttl_s,

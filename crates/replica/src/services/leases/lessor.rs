@@ -1,4 +1,4 @@
-//! Runs the timers of sessions and etcd leases on the leader, and proposes their expiry.
+//! Runs the timers of sessions and etcd leases on the leader. [`super::expiry`] proposes their expiry.
 //!
 //! Renewals never enter the log. A renewal is acknowledged only after a ReadIndex round that began after it
 //! arrived, so a deposed leader cannot renew a lease that its successor expires. It is never acknowledged
@@ -12,39 +12,37 @@
 //! If an orphan grace period is set, an etcd lease whose holder's connection broke (an *orphan*) expires
 //! after that period, unless the holder returns ([`super::orphans`]). The period begins no earlier than this
 //! leader's term. With that setting, a lease whose holder may be stuck at an unresponsive replica also gets
-//! [`UNRESPONSIVE_REPLICA_EXTENSION`]. A *fenced* lease is never shortened or extended, because a proxy kills
-//! its holder just before the exact TTL ends.
+//! [`UNRESPONSIVE_REPLICA_EXTENSION`]. Neither applies to a [fenced](super::fenced) lease, which ends early
+//! only by [eviction](super::eviction). No etcd lease ages during an [outage](super::outages).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_coordinator::{CoordinatorCommand, Lease, LeaseId, Resource, ResourceChange};
+use quorate_coordinator::{Lease, LeaseId};
 use quorate_host::entropy;
-use quorate_kv::{KvCommand, KvGrant, KvLease, KvLeaseEvent, KvLeases};
-use quorate_machine::{Command, StateImage};
+use quorate_kv::{KvGrant, KvLease, KvLeaseEvent, KvLeases};
+use quorate_machine::StateImage;
 use quorate_types::limits::SESSION_RESUME_DELAY_MS_MAX;
-use quorate_types::{NodeId, Revision, Term};
+use quorate_types::{NodeId, Term};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
+use tokio::time::Instant;
 
-use super::fenced::is_fenced;
+use super::eviction::Evictions;
+use super::fenced::{FencedProgram, is_fenced};
 use super::orphan_timers::OrphanTimers;
+use super::outages::Outages;
 use super::request::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
 use super::timers::{IdleLease, LeaseKey, LeaseTimers};
 use crate::base::metrics::OrphanCounters;
-use crate::base::unavailable::Unavailable;
-use crate::services::context::JobContext;
-use crate::state::applied::run_blocking;
-use crate::state::watch::WatchCancelled;
 
 /// The limit on leases that one command expires. Any others follow in the next command.
 const EXPIRIES_PER_COMMAND: usize = 1_024;
 /// The number of idle times that are subtracted before other tasks can run.
 const IDLE_TIMES_PER_STEP: usize = 1_024;
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A deadline is checked again no sooner than this, because it keeps moving during an outage.
+const RECHECK_DELAY_MIN: Duration = Duration::from_millis(10);
 /// After a leader change, each lease gets up to this fraction of its TTL as jitter.
 const JITTER: f64 = 0.1;
 /// After a leader change, no session expires during the reconnect period, because a late worker is more
@@ -58,8 +56,6 @@ const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Added to the TTL of a lease that is renewed through an unresponsive replica. With common settings a gRPC
 /// client needs up to this long to give up on a connection: it pings after 10 s and waits 20 s.
 const UNRESPONSIVE_REPLICA_EXTENSION: Duration = Duration::from_secs(30);
-/// When an orphaned lease is revoked, the log line reports its number of keys, counted up to this limit.
-const KEYS_COUNTED_MAX: usize = 1_000;
 /// The number of sessions per second that a new leader can resume beside its other work, on two shared cores.
 const RESUMED_PER_S: u64 = 5_000;
 
@@ -76,14 +72,21 @@ pub(crate) struct Lessor {
     /// The consensus thread waits for this lock, so it is never held for work on all leases.
     running: Mutex<Option<TermTimers>>,
     /// The last term that this replica led, and the leases that were not renewed in it. Locked before
-    /// `running`, and for the whole start or end of a term, so only inside [`run_blocking`].
-    last_term: Mutex<Option<(Term, Vec<IdleLease>)>>,
+    /// `running`, and for the whole start or end of a term, so only inside `run_blocking`.
+    last_term: Mutex<Option<EndedTerm>>,
     /// An etcd lease expires this long after its holder's connection broke. With `None`, connections are
     /// ignored.
     orphan_grace: Option<Duration>,
-    counters: OrphanCounters,
+    pub(super) counters: OrphanCounters,
     /// Signalled when the next expiry may have moved earlier.
-    wake: Notify,
+    pub(super) wake: Notify,
+}
+
+#[derive(Debug)]
+struct EndedTerm {
+    term: Term,
+    idle: Vec<IdleLease>,
+    expiring: Vec<LeaseKey>,
 }
 
 #[derive(Debug)]
@@ -100,6 +103,10 @@ struct TermTimers {
     /// Shortens the leases whose holder's connection broke. `None` if no orphan grace period is set.
     orphans: Option<OrphanTimers>,
     timed_leases: KvLeases,
+    outages: Outages,
+    evictions: Evictions,
+    /// Leases whose expiry may be in the log. They are never renewed, and it is proposed until it is applied.
+    undecided: BTreeSet<LeaseKey>,
 }
 
 impl TermTimers {
@@ -111,9 +118,13 @@ impl TermTimers {
         }
         for change in leases.events_since(&self.timed_leases) {
             match change {
-                KvLeaseEvent::Granted(lease) => self.timers.start(LeaseKey::Kv(lease.grant), ttl(lease), now),
+                KvLeaseEvent::Granted(lease) => {
+                    self.timers.start(LeaseKey::Kv(lease.grant), ttl(lease), now);
+                    self.evictions.on_granted(lease.grant, self.outages.uptime(now));
+                }
                 KvLeaseEvent::Ended(grant) => {
                     self.timers.stop(LeaseKey::Kv(grant));
+                    self.evictions.on_ended(grant);
                     if let Some(orphans) = &mut self.orphans {
                         orphans.on_lease_ended(grant);
                     }
@@ -140,6 +151,39 @@ impl TermTimers {
         }
     }
 
+    /// When an etcd lease's TTL ends if outages do not count. `None` if no outage affects the lease.
+    fn expiry_without_outages(&self, lease: LeaseKey, now: Duration) -> Option<Duration> {
+        let LeaseKey::Kv(grant) = lease else {
+            return None;
+        };
+        let lost = self.outages.since(self.timers.ttl_began(lease)?, now);
+        if lost.is_zero()
+            || self
+                .orphans
+                .as_ref()
+                .is_some_and(|orphans| orphans.is_orphan(grant))
+        {
+            return None;
+        }
+        Some(self.timers.ttl_ends(lease)? + lost)
+    }
+
+    fn next_due(&self, now: Duration) -> Option<Duration> {
+        let eviction = self.evictions.time_until_next(self.outages.uptime(now));
+        let eviction = eviction.map(|left| {
+            now + if left.is_zero() {
+                left
+            } else {
+                left.max(RECHECK_DELAY_MIN)
+            }
+        });
+        let repeat = (!self.undecided.is_empty()).then_some(now);
+        [self.timers.next_due(), eviction, repeat]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
     /// Serves one request. Adds to `restored` the number of leases that are no longer orphans.
     fn serve(
         &mut self,
@@ -159,6 +203,21 @@ impl TermTimers {
             return LeaseStatus::Absent;
         };
         let timer = LeaseKey::Kv(lease.grant);
+        let uptime = self.outages.uptime(now);
+        match (request.action, FencedProgram::of(request.lease)) {
+            (LeaseAction::Heartbeat { unresponsive, renews }, Some(program)) => {
+                if !self.evictions.accept_heartbeat(program, unresponsive, uptime) {
+                    return LeaseStatus::Replaced;
+                }
+                if renews {
+                    self.timers.renew(timer, arrived);
+                }
+            }
+            (LeaseAction::StandbyWaits { standby }, Some(holder)) => {
+                self.evictions.on_standby_waits(holder, standby, uptime);
+            }
+            _ => {}
+        }
         match self.orphans.as_mut().filter(|_| !is_fenced(request.lease)) {
             Some(orphans) => {
                 *restored += orphans.apply(&mut self.timers, lease.grant, request, arrived);
@@ -170,6 +229,9 @@ impl TermTimers {
         }
         if let (LeaseAction::Renew, Some(follower)) = (request.action, forwarded_by) {
             self.timers.renewed_via(timer, follower);
+        }
+        if let Some(until) = self.expiry_without_outages(timer, now) {
+            self.timers.extend_to(timer, until);
         }
         match self.timers.time_left(timer, now) {
             None => LeaseStatus::Expiring,
@@ -201,7 +263,7 @@ impl Lessor {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn last_term(&self) -> MutexGuard<'_, Option<(Term, Vec<IdleLease>)>> {
+    fn last_term(&self) -> MutexGuard<'_, Option<EndedTerm>> {
         self.last_term.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -228,15 +290,20 @@ impl Lessor {
             start(LeaseKey::Session(lease.id), ttl, now + resume_time);
         }
         let timed_leases = image.kv_leases();
+        let mut evictions = Evictions::default();
         for lease in timed_leases.iter() {
+            evictions.on_granted(lease.grant, now);
             start(LeaseKey::Kv(lease.grant), ttl(lease), now);
         }
         // The timers restart within a term after a lost majority, or when the leader's watch of session
         // changes has fallen behind.
-        let earlier = last_term.as_ref().filter(|(last, _)| *last == term);
-        for (lease, idle) in earlier.iter().flat_map(|(_, idle)| idle) {
+        let earlier = last_term.as_ref().filter(|last| last.term == term);
+        for (lease, idle) in earlier.iter().flat_map(|last| &last.idle) {
             timers.subtract_idle_time(*lease, *idle, now);
         }
+        // Within a term, no new first entry has decided the expiries that were in flight.
+        let expiring = earlier.iter().flat_map(|last| &last.expiring).copied();
+        let undecided = expiring.filter(|lease| timers.mark_expiring(*lease)).collect();
         *self.running() = Some(TermTimers {
             term,
             first_started: earlier.is_none().then_some(now),
@@ -248,6 +315,9 @@ impl Lessor {
                 .orphan_grace
                 .map(|grace| OrphanTimers::new(self.started, now, grace)),
             timed_leases,
+            outages: Outages::default(),
+            evictions,
+            undecided,
         });
         self.wake.notify_one();
     }
@@ -258,10 +328,16 @@ impl Lessor {
     }
 
     /// Stops the timers, if they run, and records their idle leases in `last_term`.
-    fn stop_timers(&self, last_term: &mut Option<(Term, Vec<IdleLease>)>) {
+    fn stop_timers(&self, last_term: &mut Option<EndedTerm>) {
         let ended = self.running().take();
         if let Some(ended) = ended {
-            *last_term = Some((ended.term, ended.timers.idle_leases(ended.confirmed_at)));
+            // The idle leases were inherited, so every outage of this term has hit them.
+            let idle = ended.timers.idle_leases(ended.outages.uptime(ended.confirmed_at));
+            *last_term = Some(EndedTerm {
+                term: ended.term,
+                idle,
+                expiring: ended.timers.expiring().collect(),
+            });
         }
     }
 
@@ -269,6 +345,20 @@ impl Lessor {
         self.running()
             .as_ref()
             .is_some_and(|running| running.timers.has_unrenewed())
+    }
+
+    /// Whether any timer depends on knowing when this replica has a majority.
+    pub(super) fn needs_confirmations(&self) -> bool {
+        self.running()
+            .as_ref()
+            .is_some_and(|running| running.timers.has_unrenewed() || running.timed_leases.count() > 0)
+    }
+
+    /// Ends the current outage, if there is one. Another begins unless this is called again in time.
+    pub(super) fn record_availability(&self) {
+        if let Some(running) = self.running().as_mut() {
+            running.outages.on_confirmed(self.now());
+        }
     }
 
     /// `began` is the start of the ReadIndex round that confirmed the leadership.
@@ -290,7 +380,7 @@ impl Lessor {
             return None;
         }
         match &*last_term {
-            Some((last, idle)) if *last == term => Some(idle.clone()),
+            Some(last) if last.term == term => Some(last.idle.clone()),
             _ => Some(Vec::new()),
         }
     }
@@ -310,7 +400,7 @@ impl Lessor {
         }
     }
 
-    fn on_session_opened(&self, lease: Lease) {
+    pub(super) fn on_session_opened(&self, lease: Lease) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
             let ttl = Duration::from_millis(lease.ttl_ms);
@@ -321,16 +411,15 @@ impl Lessor {
         self.wake.notify_one();
     }
 
-    fn on_session_ended(&self, lease: LeaseId) {
+    pub(super) fn on_session_ended(&self, lease: LeaseId) {
         if let Some(running) = self.running().as_mut() {
             running.timers.stop(LeaseKey::Session(lease));
         }
     }
 
-    fn sync_leases(&self, leases: &KvLeases) {
-        let now = self.now();
+    pub(super) fn sync_leases(&self, leases: &KvLeases) {
         if let Some(running) = self.running().as_mut() {
-            running.sync_leases(leases, now);
+            running.sync_leases(leases, self.now());
         }
         self.wake.notify_one();
     }
@@ -345,23 +434,23 @@ impl Lessor {
         arrived: Instant,
     ) -> Option<Vec<LeaseStatus>> {
         let arrived = arrived.duration_since(self.started);
-        let now = self.now();
         let mut running = self.running();
-        let running = running.as_mut()?;
+        // The clock is read under the lock, so that no outage ends after `now`.
+        let (running, now) = (running.as_mut()?, self.now());
+        let due = running.next_due(now);
         running.sync_leases(leases, now);
-        let due = running.timers.next_due();
         let mut restored = 0;
         let mut serve =
             |request: &LeaseRequest| running.serve(*request, forwarded_by, arrived, now, &mut restored);
         let statuses = requests.iter().map(&mut serve).collect();
-        if running.timers.next_due() < due {
+        if running.next_due(now) < due {
             self.wake.notify_one();
         }
         self.counters.count_renewed(restored);
         Some(statuses)
     }
 
-    fn orphans_among(&self, leases: &[KvGrant]) -> Vec<KvGrant> {
+    pub(super) fn orphans_among(&self, leases: &[KvGrant]) -> Vec<KvGrant> {
         let running = self.running();
         let orphans = running.as_ref().and_then(|running| running.orphans.as_ref());
         let is_orphan = |lease: &&KvGrant| orphans.is_some_and(|orphans| orphans.is_orphan(**lease));
@@ -400,175 +489,75 @@ impl Lessor {
     }
 
     /// Removes and returns the due leases. Lease holders may be stuck at the `unresponsive` replicas.
-    fn take_due(&self, unresponsive: &[NodeId]) -> Vec<LeaseKey> {
+    pub(super) fn take_due(&self, unresponsive: &[NodeId]) -> Vec<LeaseKey> {
         let now = self.now();
         let mut running = self.running();
         let Some(running) = running.as_mut() else {
             return Vec::new();
         };
+        if !running.undecided.is_empty() {
+            return running.undecided.iter().copied().collect();
+        }
+        if let Some(grants) = running.evictions.take_due(running.outages.uptime(now)) {
+            tracing::info!(
+                leases = grants.len(),
+                "evicting a silent fenced program, for which a standby waits"
+            );
+            let leases = grants.into_iter().map(LeaseKey::Kv);
+            return leases
+                .filter(|lease| running.timers.mark_expiring(*lease))
+                .collect();
+        }
         let mut due = running.timers.take_due(now, EXPIRIES_PER_COMMAND);
         due.retain(|lease| {
             let until = running
                 .extended_expiry(*lease, unresponsive)
+                .max(running.expiry_without_outages(*lease, now))
                 .filter(|until| *until > now);
             if let Some(until) = until {
                 running.timers.cancel_expiry(&[*lease]);
-                running.timers.extend_to(*lease, until);
+                running
+                    .timers
+                    .extend_to(*lease, until.max(now + RECHECK_DELAY_MIN));
             }
             until.is_none()
         });
         due
     }
 
-    fn cancel_expiry(&self, leases: &[LeaseKey]) {
+    pub(super) fn cancel_expiry(&self, leases: &[LeaseKey]) {
         if let Some(running) = self.running().as_mut() {
-            running.timers.cancel_expiry(leases);
+            for lease in leases.iter().filter(|lease| !running.undecided.contains(lease)) {
+                running.timers.cancel_expiry(&[*lease]);
+            }
         }
     }
 
-    fn next_due(&self) -> Option<Instant> {
-        let due = self.running().as_ref()?.timers.next_due()?;
+    /// Makes the leases due again, but not renewable, because their expiry may still be applied.
+    pub(super) fn repeat_expiry(&self, leases: &[LeaseKey]) {
+        if let Some(running) = self.running().as_mut() {
+            running.undecided.extend(leases);
+        }
+    }
+
+    pub(super) fn on_expired(&self, leases: &[LeaseKey]) {
+        if let Some(running) = self.running().as_mut() {
+            for lease in leases {
+                running.undecided.remove(lease);
+            }
+        }
+    }
+
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        let due = self.running().as_ref()?.next_due(self.now())?;
         Some(self.started + due)
-    }
-}
-
-/// Starts the timers from the current state, and returns the revision of that state.
-pub(crate) fn start_timers(context: &JobContext, lessor: &Lessor, term: Term) -> Revision {
-    // The image is dropped in here too, because it may by then be the last owner of much replaced state.
-    run_blocking(|| {
-        let image = context.applied_state.image();
-        lessor.start_term(term, &image);
-        image.revision()
-    })
-}
-
-/// Proposes expiries, and tracks new and ended leases, for one term. `start_revision` identifies the state
-/// that the timers were started from. A watch from a later revision would miss the sessions opened in
-/// between.
-pub(crate) async fn run(
-    context: JobContext,
-    lessor: Arc<Lessor>,
-    term: Term,
-    start_revision: Revision,
-    term_ended: CancellationToken,
-) {
-    let mut watcher = match context.watches.watch(start_revision.next()) {
-        Ok(watcher) => watcher,
-        Err(error) => {
-            tracing::error!(%error, "the leader cannot watch for session changes; sessions and leases will not expire in this \
-                 term");
-            return;
-        }
-    };
-    let mut kv_leases = context.applied_state.subscribe_kv_leases();
-    // Pick up the leases granted since the timers started.
-    lessor.sync_leases(&context.applied_state.image().kv_leases());
-    loop {
-        let due = lessor.next_due();
-        tokio::select! {
-            next = watcher.next() => match next {
-                Ok(change_set) => track_sessions(&context, &lessor, &change_set.changes),
-                Err(WatchCancelled::Stopped) => return,
-                // The watch fell too far behind. Restart the timers from the current state.
-                Err(WatchCancelled::Compacted { .. }) => {
-                    match context.watches.watch(start_timers(&context, &lessor, term).next()) {
-                        Ok(fresh) => watcher = fresh,
-                        Err(_) => return,
-                    }
-                }
-            },
-            () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {
-                expire(&context, &lessor).await;
-            }
-            Ok(()) = kv_leases.changed() => lessor.sync_leases(&context.applied_state.image().kv_leases()),
-            () = lessor.wake.notified() => {}
-            () = term_ended.cancelled() => return,
-        }
-    }
-}
-
-fn track_sessions(context: &JobContext, lessor: &Lessor, changes: &[quorate_state::Change]) {
-    for change in changes {
-        match (change.resource_before(), change.resource_after()) {
-            (None, Some(Resource::Session(session))) => {
-                // The session may have ended already. A later change set then reports that.
-                if let Some(lease) = context.applied_state.image().lease(session.id) {
-                    lessor.on_session_opened(lease);
-                }
-            }
-            (Some(Resource::Session(session)), None) => lessor.on_session_ended(session.id),
-            _ => {}
-        }
-    }
-}
-
-async fn expire(context: &JobContext, lessor: &Lessor) {
-    let mut unresponsive: Vec<_> = context
-        .members
-        .borrow()
-        .iter()
-        .map(|member| member.node)
-        .collect();
-    unresponsive.retain(|node| context.peer_table.is_silent(*node));
-    let due = lessor.take_due(&unresponsive);
-    let (mut sessions, mut grants) = (Vec::new(), Vec::new());
-    for lease in &due {
-        match lease {
-            LeaseKey::Session(id) => sessions.push(*id),
-            LeaseKey::Kv(grant) => grants.push(*grant),
-        }
-    }
-    if !sessions.is_empty() {
-        let leases: Vec<_> = sessions.iter().copied().map(LeaseKey::Session).collect();
-        let expiry = Command::Coordinator(CoordinatorCommand::ExpireLeases { ids: sessions });
-        propose(context, lessor, expiry, &leases).await;
-    }
-    if !grants.is_empty() {
-        let leases: Vec<_> = grants.iter().copied().map(LeaseKey::Kv).collect();
-        let orphans = lessor.orphans_among(&grants);
-        // No image may outlive the proposal: this thread would then free all that the expiry deleted.
-        let keys = |lease: &KvGrant| {
-            let image = context.applied_state.image();
-            image.kv_lease_keys(lease.lease).take(KEYS_COUNTED_MAX).count()
-        };
-        let orphans: Vec<_> = orphans.iter().map(|lease| (lease.lease, keys(lease))).collect();
-        let expiry = Command::Kv(KvCommand::ExpireLeases { grants });
-        if propose(context, lessor, expiry, &leases).await {
-            for (lease, keys) in &orphans {
-                tracing::info!(
-                    lease,
-                    keys,
-                    "revoked an orphaned lease: its holder's connection broke, and the holder did not \
-                     return within the grace period"
-                );
-            }
-            lessor.counters.count_revoked(orphans.len());
-        }
-    }
-}
-
-/// Proposes `expiry`, and returns whether it was executed.
-async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases: &[LeaseKey]) -> bool {
-    tracing::info!(leases = leases.len(), "expiring leases");
-    let deadline = Instant::now() + PROPOSE_TIMEOUT;
-    match context.proposer.propose(&expiry, None, deadline).await {
-        // Applying the expiry stops the timers. It is never rejected, because unknown leases are skipped.
-        Ok(_) => true,
-        // The expiry may still be applied, so these leases must not be renewed. If it is not, the next leader
-        // restarts their timers.
-        Err(Unavailable::OutcomeUnknown) => {
-            tracing::warn!("the outcome of a lease expiry is unknown");
-            false
-        }
-        Err(error) => {
-            tracing::debug!(%error, "a lease expiry was not executed");
-            lessor.cancel_expiry(leases);
-            tokio::time::sleep(RETRY_PAUSE).await;
-            false
-        }
     }
 }
 
 #[cfg(test)]
 #[path = "lessor_tests.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "fence_tests.rs"]
+mod fence_tests;

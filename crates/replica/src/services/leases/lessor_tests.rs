@@ -3,7 +3,8 @@
 //! time without a renewal; a new leader inherits it and subtracts it from the TTL.
 
 use quorate_coordinator::{OpenSession, Worker, WorkerKind};
-use quorate_machine::Machine;
+use quorate_kv::KvCommand;
+use quorate_machine::{Command, Machine};
 use quorate_types::Index;
 use quorate_types::limits::SESSION_TTL_MS_MIN;
 use tokio::time::advance;
@@ -33,7 +34,7 @@ fn with_sessions(count: u64) -> StateImage {
 }
 
 #[tokio::test(start_paused = true)]
-// The proxy kills a fenced lease's holder before the TTL ends, so it relies on the exact TTL.
+// The proxy suspends a fenced lease's holder before the TTL ends, so it relies on the exact TTL.
 async fn a_fenced_lease_is_neither_shortened_nor_extended() {
     const TTL: Duration = Duration::from_secs(10);
     let (fenced, follower) = (crate::fenced_lease_id(u64::MAX), NodeId(2));

@@ -1,6 +1,8 @@
 //! etcd leases and worker sessions. Their timers run on the leader, and only grants and expiries enter the
 //! log.
 
+mod eviction;
+pub(crate) mod expiry;
 pub(crate) mod fenced;
 pub(crate) mod forward;
 pub(crate) mod handover;
@@ -9,6 +11,7 @@ pub(crate) mod lease_messages;
 pub(crate) mod lessor;
 pub(crate) mod orphan_timers;
 pub(crate) mod orphans;
+mod outages;
 pub(crate) mod request;
 pub(crate) mod sessions;
 pub(crate) mod timers;

@@ -66,7 +66,10 @@ impl OrphanTimers {
                 }
                 restored
             }
-            LeaseAction::TimeToLive | LeaseAction::HolderReconnected { .. } => Vec::new(),
+            LeaseAction::TimeToLive
+            | LeaseAction::HolderReconnected { .. }
+            | LeaseAction::Heartbeat { .. }
+            | LeaseAction::StandbyWaits { .. } => Vec::new(),
         };
         restore(timers, &restored)
     }

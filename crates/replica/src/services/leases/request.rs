@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::fenced::FencedProgram;
+
 /// A request or report about an etcd lease. The response is the lease's remaining time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseRequest {
@@ -25,6 +27,10 @@ pub(crate) enum LeaseAction {
     HolderDisconnected { at: Instant, host: u64 },
     /// Reports that a client on `host` opened a keepalive stream and sent nothing on it. It names no lease.
     HolderReconnected { at: Instant, host: u64 },
+    /// Defers the eviction of the lease's fenced program, and also restores the full TTL if `renews`.
+    Heartbeat { unresponsive: Duration, renews: bool },
+    /// Reports a sign of life from a client that waits for a key of the lease.
+    StandbyWaits { standby: Option<FencedProgram> },
 }
 
 /// A replica's report to the leader about the connection of a lease holder. See
@@ -81,6 +87,19 @@ pub(crate) enum LeaseStatus {
     Alive(KvLeaseTime),
     /// The lease's expiry has been proposed. The lease will soon be gone, or be renewable again.
     Expiring,
+    /// See [`HeartbeatOutcome::Replaced`].
+    Replaced,
+}
+
+/// The leader's response to the heartbeat of a fenced program.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HeartbeatOutcome {
+    /// The lease's TTL ends after this time. The program is not evicted within the fence's TTL.
+    Alive(Duration),
+    /// The lease does not exist.
+    Ended,
+    /// The program is unresponsive and a standby waits, so the proxy must kill it.
+    Replaced,
 }
 
 /// The TTL and remaining time of a lease.

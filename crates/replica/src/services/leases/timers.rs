@@ -120,6 +120,12 @@ impl LeaseTimers {
         Some(self.timers.get(&lease)?.ttl_ends)
     }
 
+    /// When the lease last had its full TTL.
+    pub(crate) fn ttl_began(&self, lease: LeaseKey) -> Option<Duration> {
+        let timer = self.timers.get(&lease)?;
+        Some(timer.ttl_ends.saturating_sub(timer.ttl))
+    }
+
     /// Records that `follower` forwarded the newest renewal.
     pub(crate) fn renewed_via(&mut self, lease: LeaseKey, follower: NodeId) {
         if let Some(timer) = self.timers.get_mut(&lease) {
@@ -213,6 +219,21 @@ impl LeaseTimers {
             taken.push(lease);
         }
         taken
+    }
+
+    /// Like [`Self::take_due`], for one lease that need not be due. Returns whether it was renewable.
+    pub(crate) fn mark_expiring(&mut self, lease: LeaseKey) -> bool {
+        self.timers.get_mut(&lease).is_some_and(|timer| {
+            timer.expiring = true;
+            self.due.remove(&(timer.expires_at, lease))
+        })
+    }
+
+    pub(crate) fn expiring(&self) -> impl Iterator<Item = LeaseKey> {
+        self.timers
+            .iter()
+            .filter(|(_, timer)| timer.expiring)
+            .map(|(lease, _)| *lease)
     }
 
     /// Undoes [`Self::take_due`] if the expiry was certainly not executed. The leases are due again at once.

@@ -1,0 +1,283 @@
+//! The leases of a fenced program, and the decisions to suspend and kill it. No I/O.
+//!
+//! Idle and unresponsive time are counted in ticks during which the program may run. Neither a suspension nor
+//! a pause of the proxy thus counts against the program.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_etcd::proxy::{HeartbeatResponse, REQUIRED_LEASES_MAX};
+use quorate_replica::FencedProgram;
+
+use crate::caller::Caller;
+use crate::client_activity::ClientActivity;
+
+/// The program may run for this fraction of the time that a heartbeat has secured. The rest allows for clock
+/// drift and the time to suspend it.
+const USABLE_FRACTION: f64 = 0.8;
+/// A suspended program passes a TCP liveness probe, so it is killed after this many of its own TTLs.
+const SUSPENDED_TTLS_MAX: u32 = 2;
+
+pub(super) struct Program {
+    fence_ttl: Duration,
+    pub(super) leases: BTreeMap<i64, Lease>,
+    pub(super) unresponsive: Duration,
+    /// When the program exited or its kill was decided. That is final.
+    pub(super) ended_at: Option<Instant>,
+}
+
+pub(super) struct Lease {
+    pub(super) requested_ttl: Duration,
+    /// The credentials with which the proxy renews the lease.
+    pub(super) caller: Caller,
+    /// Whether the program has sent a keepalive for it.
+    is_kept: bool,
+    idle: Duration,
+    is_login_rejected: bool,
+    deadline: Instant,
+    /// The connection that granted or last renewed the lease, and its read count at the last tick.
+    connection: (Arc<ClientActivity>, u64),
+}
+
+impl Program {
+    pub(super) fn new(fence_ttl: Duration) -> Self {
+        Self {
+            fence_ttl,
+            leases: BTreeMap::new(),
+            unresponsive: Duration::ZERO,
+            ended_at: None,
+        }
+    }
+
+    /// The deadline that a request sent at `sent` has secured, if the lease's TTL had `left` to run.
+    pub(super) fn deadline(&self, sent: Instant, left: Duration) -> Instant {
+        sent + left.min(self.fence_ttl).mul_f64(USABLE_FRACTION)
+    }
+
+    pub(super) fn on_granted(
+        &mut self,
+        id: i64,
+        requested_ttl: Duration,
+        deadline: Instant,
+        caller: Caller,
+        activity: Arc<ClientActivity>,
+    ) {
+        let lease = Lease {
+            requested_ttl,
+            caller,
+            is_kept: false,
+            idle: Duration::ZERO,
+            is_login_rejected: false,
+            deadline,
+            connection: (activity, 0),
+        };
+        self.leases.insert(id, lease);
+    }
+
+    pub(super) fn on_keepalive(&mut self, id: i64, activity: &Arc<ClientActivity>) {
+        if let Some(lease) = self.leases.get_mut(&id) {
+            (lease.is_kept, lease.idle, lease.connection) = (true, Duration::ZERO, (Arc::clone(activity), 0));
+        }
+    }
+
+    /// Unless a heartbeat succeeds, the program is suspended at the start and killed at the end.
+    pub(super) fn suspension(&self) -> Option<Range<Instant>> {
+        if let Some(ended_at) = self.ended_at {
+            return Some(ended_at..ended_at);
+        }
+        let start = self.leases.values().map(|lease| lease.deadline).min()?;
+        Some(start..start + self.session_ttl()? * SUSPENDED_TTLS_MAX)
+    }
+
+    /// The longest TTL of the leases that the program keeps alive, or else of its others.
+    fn session_ttl(&self) -> Option<Duration> {
+        let (_, ttl) = self
+            .leases
+            .values()
+            .map(|lease| (lease.is_kept, lease.requested_ttl))
+            .max()?;
+        Some(ttl.max(self.fence_ttl))
+    }
+
+    pub(super) fn is_suspended(&self, now: Instant) -> bool {
+        self.suspension()
+            .is_some_and(|suspension| suspension.start <= now)
+    }
+
+    /// The leases that a write of the program requires, beginning with those that it keeps alive.
+    pub(super) fn required_leases(&self) -> Vec<i64> {
+        let with = |is_kept| {
+            self.leases
+                .iter()
+                .filter(move |(_, lease)| lease.is_kept == is_kept)
+        };
+        with(true)
+            .chain(with(false))
+            .map(|(id, _)| *id)
+            .take(REQUIRED_LEASES_MAX)
+            .collect()
+    }
+
+    pub(super) fn kill(&mut self, reason: &str, now: Instant) {
+        if self.ended_at.is_none() && !self.leases.is_empty() {
+            self.ended_at = Some(now);
+            tracing::error!("killing the program: {reason}");
+        }
+    }
+
+    /// Counts `elapsed` in which the program could run. Returns the leases that it has let expire.
+    pub(super) fn tick(
+        &mut self,
+        elapsed: Duration,
+        is_stopped: impl FnOnce() -> bool,
+        now: Instant,
+    ) -> Vec<(i64, Lease)> {
+        let (mut is_silent, mut has_missed_ping) = (!self.leases.is_empty(), false);
+        for Lease {
+            connection: (activity, reads),
+            ..
+        } in self.leases.values_mut()
+        {
+            let has_sent = std::mem::replace(reads, activity.read_count()) != *reads;
+            is_silent &= !has_sent;
+            has_missed_ping |= !has_sent && activity.is_prompt();
+        }
+        if !(has_missed_ping || is_silent && is_stopped()) {
+            self.unresponsive = Duration::ZERO;
+            let has_expired = |_: &i64, lease: &mut Lease| {
+                lease.idle += elapsed;
+                // A program that cannot log in has not given up its session, and must not outlive it.
+                lease.idle > lease.requested_ttl && !(lease.is_kept && lease.is_login_rejected)
+            };
+            return self.leases.extract_if(.., has_expired).collect();
+        }
+        self.unresponsive += elapsed;
+        // A cluster without evictions does not report whether a standby waits.
+        let has_short_lease = self.leases.keys().any(|id| FencedProgram::of(*id).is_none());
+        let limit = self
+            .session_ttl()
+            .filter(|_| !has_short_lease)
+            .unwrap_or(self.fence_ttl);
+        if self.unresponsive >= limit {
+            self.kill("it does not respond to pings", now);
+        }
+        Vec::new()
+    }
+
+    pub(super) fn on_heartbeat(&mut self, id: i64, sent: Instant, response: HeartbeatResponse, now: Instant) {
+        let deadline = response
+            .left_ms
+            .map(|left| self.deadline(sent, Duration::from_millis(left)));
+        // Before its first keepalive, a session looks like a lease that the program does not care about.
+        let may_be_evicted = self.is_suspended(now) && !self.leases.values().any(|lease| lease.is_kept);
+        let Some(lease) = self.leases.get_mut(&id) else {
+            return;
+        };
+        match deadline {
+            Some(deadline) => {
+                lease.deadline = lease.deadline.max(deadline);
+                lease.is_login_rejected = response.is_login_rejected;
+            }
+            None if response.is_replaced => {
+                self.kill("it does not respond to pings, and a standby waits", now)
+            }
+            None if lease.is_kept || may_be_evicted => self.kill("one of its leases has ended", now),
+            None => drop(self.leases.remove(&id)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FENCE_TTL: Duration = Duration::from_secs(3);
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn id(serial: u64) -> i64 {
+        FencedProgram::new(FENCE_TTL, 0).lease_id(serial)
+    }
+
+    /// A program with one lease of 15 s for each entry of `kept`.
+    fn program(kept: &[bool], activity: &Arc<ClientActivity>, now: Instant) -> Program {
+        let mut program = Program::new(FENCE_TTL);
+        for (serial, is_kept) in (0..).zip(kept) {
+            let (deadline, caller) = (
+                program.deadline(now, 15 * SECOND),
+                Caller::new(http::HeaderMap::new()),
+            );
+            program.on_granted(id(serial), 15 * SECOND, deadline, caller, Arc::clone(activity));
+            if *is_kept {
+                program.on_keepalive(id(serial), activity);
+            }
+        }
+        program
+    }
+
+    fn left(left_ms: Option<u64>) -> HeartbeatResponse {
+        HeartbeatResponse {
+            left_ms,
+            ..HeartbeatResponse::default()
+        }
+    }
+
+    #[test]
+    fn the_program_resumes_only_when_every_lease_has_a_recent_heartbeat() {
+        let start = Instant::now();
+        let (mut program, now) = (
+            program(&[true, true], &Arc::default(), start),
+            start + 10 * SECOND,
+        );
+        program.on_heartbeat(id(0), now, left(Some(15_000)), now);
+        program.on_heartbeat(id(1), now - FENCE_TTL, left(Some(15_000)), now);
+        assert!(program.is_suspended(now));
+        program.on_heartbeat(id(1), now, left(Some(1_250)), now);
+        assert_eq!(program.suspension(), Some(now + SECOND..now + 31 * SECOND));
+    }
+
+    #[test]
+    fn an_ended_lease_kills_the_program_for_good_if_it_can_be_a_session() {
+        let cases: [(&[bool], u32, bool); 4] = [
+            (&[true], 1, true),
+            (&[false], 1, false),
+            (&[false], 5, true),
+            (&[false, true], 5, false),
+        ];
+        for (kept, after_s, is_killed) in cases {
+            let start = Instant::now();
+            let (mut program, now) = (program(kept, &Arc::default(), start), start + after_s * SECOND);
+            program.on_heartbeat(id(0), now, left(None), now);
+            program.on_heartbeat(id(0), now, left(Some(15_000)), now);
+            assert_eq!(
+                program.suspension() == Some(now..now),
+                is_killed,
+                "{kept:?} {after_s}"
+            );
+        }
+    }
+
+    #[test]
+    fn silence_counts_only_against_a_client_that_reads_all_the_time_or_is_stopped() {
+        let python = Some("grpc-python/1.60.0 grpc-c/37.0.0 (linux; chttp2)");
+        for (stream, is_stopped, is_killed) in [
+            (Some("grpc-go/1.75.0"), false, true),
+            (python, false, false),
+            (python, true, true),
+            (None, false, false),
+        ] {
+            let (activity, now) = (Arc::<ClientActivity>::default(), Instant::now());
+            let _stream = stream.map(|user_agent| activity.on_keepalive_stream(user_agent));
+            let mut program = program(&[true], &activity, now);
+            program.tick(14 * SECOND, || is_stopped, now);
+            assert_eq!(program.ended_at, None);
+            let expired = program.tick(2 * SECOND, || is_stopped, now);
+            assert_eq!(
+                (program.ended_at.is_some(), expired.is_empty()),
+                (is_killed, is_killed),
+                "{stream:?}"
+            );
+        }
+    }
+}

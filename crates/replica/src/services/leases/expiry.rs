@@ -1,0 +1,163 @@
+//! The leader's job that keeps the [`Lessor`] up to date with the state, and proposes its expiries.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_coordinator::{CoordinatorCommand, Resource, ResourceChange};
+use quorate_kv::{KvCommand, KvGrant};
+use quorate_machine::Command;
+use quorate_types::{Revision, Term};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::lessor::Lessor;
+use super::timers::LeaseKey;
+use crate::base::unavailable::Unavailable;
+use crate::services::context::JobContext;
+use crate::state::applied::run_blocking;
+use crate::state::watch::WatchCancelled;
+
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// When an orphaned lease is revoked, the log line reports its number of keys, counted up to this limit.
+const KEYS_COUNTED_MAX: usize = 1_000;
+
+/// Starts the timers from the current state, and returns the revision of that state.
+pub(crate) fn start_timers(context: &JobContext, lessor: &Lessor, term: Term) -> Revision {
+    // The image is dropped in here too, because it may by then be the last owner of much replaced state.
+    run_blocking(|| {
+        let image = context.applied_state.image();
+        lessor.start_term(term, &image);
+        image.revision()
+    })
+}
+
+/// Proposes expiries, and tracks new and ended leases, for one term. `start_revision` identifies the state
+/// that the timers were started from. A watch from a later revision would miss the sessions opened in
+/// between.
+pub(crate) async fn run(
+    context: JobContext,
+    lessor: Arc<Lessor>,
+    term: Term,
+    start_revision: Revision,
+    term_ended: CancellationToken,
+) {
+    let mut watcher = match context.watches.watch(start_revision.next()) {
+        Ok(watcher) => watcher,
+        Err(error) => {
+            tracing::error!(%error, "the leader cannot watch for session changes; sessions and leases will not expire in this \
+                 term");
+            return;
+        }
+    };
+    let mut kv_leases = context.applied_state.subscribe_kv_leases();
+    // Pick up the leases granted since the timers started.
+    lessor.sync_leases(&context.applied_state.image().kv_leases());
+    loop {
+        let due = lessor.next_due();
+        tokio::select! {
+            next = watcher.next() => match next {
+                Ok(change_set) => track_sessions(&context, &lessor, &change_set.changes),
+                Err(WatchCancelled::Stopped) => return,
+                // The watch fell too far behind. Restart the timers from the current state.
+                Err(WatchCancelled::Compacted { .. }) => {
+                    match context.watches.watch(start_timers(&context, &lessor, term).next()) {
+                        Ok(fresh) => watcher = fresh,
+                        Err(_) => return,
+                    }
+                }
+            },
+            () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {
+                expire(&context, &lessor).await;
+            }
+            Ok(()) = kv_leases.changed() => lessor.sync_leases(&context.applied_state.image().kv_leases()),
+            () = lessor.wake.notified() => {}
+            () = term_ended.cancelled() => return,
+        }
+    }
+}
+
+fn track_sessions(context: &JobContext, lessor: &Lessor, changes: &[quorate_state::Change]) {
+    for change in changes {
+        match (change.resource_before(), change.resource_after()) {
+            (None, Some(Resource::Session(session))) => {
+                // The session may have ended already. A later change set then reports that.
+                if let Some(lease) = context.applied_state.image().lease(session.id) {
+                    lessor.on_session_opened(lease);
+                }
+            }
+            (Some(Resource::Session(session)), None) => lessor.on_session_ended(session.id),
+            _ => {}
+        }
+    }
+}
+
+async fn expire(context: &JobContext, lessor: &Lessor) {
+    let mut unresponsive: Vec<_> = context
+        .members
+        .borrow()
+        .iter()
+        .map(|member| member.node)
+        .collect();
+    unresponsive.retain(|node| context.peer_table.is_silent(*node));
+    let due = lessor.take_due(&unresponsive);
+    let (mut sessions, mut grants) = (Vec::new(), Vec::new());
+    for lease in &due {
+        match lease {
+            LeaseKey::Session(id) => sessions.push(*id),
+            LeaseKey::Kv(grant) => grants.push(*grant),
+        }
+    }
+    if !sessions.is_empty() {
+        let leases: Vec<_> = sessions.iter().copied().map(LeaseKey::Session).collect();
+        let expiry = Command::Coordinator(CoordinatorCommand::ExpireLeases { ids: sessions });
+        propose(context, lessor, expiry, &leases).await;
+    }
+    if !grants.is_empty() {
+        let leases: Vec<_> = grants.iter().copied().map(LeaseKey::Kv).collect();
+        let orphans = lessor.orphans_among(&grants);
+        // No image may outlive the proposal: this thread would then free all that the expiry deleted.
+        let keys = |lease: &KvGrant| {
+            let image = context.applied_state.image();
+            image.kv_lease_keys(lease.lease).take(KEYS_COUNTED_MAX).count()
+        };
+        let orphans: Vec<_> = orphans.iter().map(|lease| (lease.lease, keys(lease))).collect();
+        let expiry = Command::Kv(KvCommand::ExpireLeases { grants });
+        if propose(context, lessor, expiry, &leases).await {
+            for (lease, keys) in &orphans {
+                tracing::info!(
+                    lease,
+                    keys,
+                    "revoked an orphaned lease: its holder's connection broke, and the holder did not \
+                     return within the grace period"
+                );
+            }
+            lessor.counters.count_revoked(orphans.len());
+        }
+    }
+}
+
+/// Proposes `expiry`, and returns whether it was executed.
+async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases: &[LeaseKey]) -> bool {
+    tracing::info!(leases = leases.len(), "expiring leases");
+    let deadline = Instant::now() + PROPOSE_TIMEOUT;
+    match context.proposer.propose(&expiry, None, deadline).await {
+        // An expiry is never rejected, because unknown leases are skipped.
+        Ok(_) => {
+            lessor.on_expired(leases);
+            true
+        }
+        Err(Unavailable::OutcomeUnknown) => {
+            tracing::warn!("the outcome of a lease expiry is unknown");
+            lessor.repeat_expiry(leases);
+            tokio::time::sleep(RETRY_PAUSE).await;
+            false
+        }
+        Err(error) => {
+            tracing::debug!(%error, "a lease expiry was not executed");
+            lessor.cancel_expiry(leases);
+            tokio::time::sleep(RETRY_PAUSE).await;
+            false
+        }
+    }
+}
