@@ -57,8 +57,29 @@ conda_package() {
     PATH=$at/bin:$PATH
 }
 
+# A Go that is new enough for tests/schedules. Debian's is too old, but from 1.21 on it fetches the version in go.mod.
+need_go() {
+    export CGO_ENABLED=0
+    ! go -C tests/schedules list -m >/dev/null 2>&1 || return 0
+    if command -v micromamba >/dev/null; then
+        conda_package go-nocgo=1.26
+    else
+        need go=golang-go
+    fi
+    go -C tests/schedules list -m >/dev/null || { echo "$0: needs Go 1.26, or micromamba to install it" >&2; exit 1; }
+}
+
+# A machine that cannot download the pinned toolchain may have it, or a later one, under the name `stable`.
+rust_toolchain() {
+    if ! cargo --version >/dev/null && rustup run stable cargo --version >/dev/null; then
+        export RUSTUP_TOOLCHAIN=stable
+        echo "$0: rustup lacks the toolchain of rust-toolchain.toml; using stable, $(rustc --version)" >&2
+    fi
+}
+
 # What the build needs, and a real etcd to compare with.
 tools() {
+    rust_toolchain
     need cc=gcc protoc=protobuf-compiler python3=python3 setpriv=util-linux
     [[ -f /usr/include/stdlib.h && -f /usr/include/google/protobuf/descriptor.proto ]] || install_packages libc6-dev libprotobuf-dev
     python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
