@@ -57,7 +57,7 @@ conda_package() {
     PATH=$at/bin:$PATH
 }
 
-# A Go that is new enough for tests/schedules. Debian's is too old, but from 1.21 on it fetches the version in go.mod.
+# A Go that is new enough for tests/schedules. Without micromamba this needs Debian 13, whose Go fetches the version in go.mod.
 need_go() {
     export CGO_ENABLED=0
     ! go -C tests/schedules list -m >/dev/null 2>&1 || return 0
@@ -71,7 +71,7 @@ need_go() {
 
 # A machine that cannot download the pinned toolchain may have it, or a later one, under the name `stable`.
 rust_toolchain() {
-    if ! cargo --version >/dev/null && rustup run stable cargo --version >/dev/null; then
+    if ! cargo --version &>/dev/null && rustup run stable cargo --version >/dev/null; then
         export RUSTUP_TOOLCHAIN=stable
         echo "$0: rustup lacks the toolchain of rust-toolchain.toml; using stable, $(rustc --version)" >&2
     fi

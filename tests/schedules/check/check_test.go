@@ -70,6 +70,11 @@ func workerRestarted(run *record.Run) { run.Sessions[2].Generation = 1 }
 func invalid(run *record.Run)         { run.Invalid = "the rules hit no packet" }
 func lateWrite(run *record.Run)       { run.Commits = []record.Commit{{Epoch: 1}, {Epoch: 2}, {Epoch: 1}} }
 
+func deposedWrite(run *record.Run) {
+	run.Events = append(run.Events, record.Event{At: 2000 * ms, Process: active, Kind: record.Wrote, Epoch: 1, Revision: 7})
+	run.Commits = []record.Commit{{Revision: 7, Epoch: 1, Deposed: true}}
+}
+
 func TestCompare(t *testing.T) {
 	type changes = []change
 	resumed := event(9000, active, record.Resumed, 0)
@@ -91,6 +96,7 @@ func TestCompare(t *testing.T) {
 		"session ended on etcd too":    {etcd: changes{workerRestarted}, ours: changes{workerRestarted}},
 		"gap at the limit":             {etcd: changes{gap(0, 4000)}, ours: changes{gap(0, 6000)}},
 		"gap over the limit":           {etcd: changes{gap(0, 4000)}, ours: changes{gap(0, 6100)}, both: "gap"},
+		"write without the role":       {ours: changes{gap(0, 4000), deposedWrite}, both: "gap"},
 		"writes never return":          {ours: changes{gap(1000, end)}, both: "gap"},
 		"only the replaced one writes": {ours: changes{event(1000, standby, record.Won, 2)}, both: "gap"},
 		"tick before the takeover":     {ours: changes{takeover(3000), oldTick(2999)}},

@@ -10,7 +10,7 @@ import (
 const ResumeBound = 100 * time.Millisecond
 
 type Figures struct {
-	// Gap is the longest time without an acknowledged write of the newest active coordinator, including the time up to the end.
+	// Gap is the longest time without an acknowledged write of the active coordinator, including the time up to the end.
 	Gap time.Duration
 	// Takeover is the time from the first fault to the first change of the role, or zero.
 	Takeover time.Duration
@@ -26,6 +26,11 @@ func Measure(run record.Run) Figures {
 	figures := Figures{Exceptions: map[record.Event]time.Duration{}}
 	resumes := map[string]record.Event{}
 	lastWrite := run.Start
+	// Whether a write slips in between the end of a session and the program's exit is chance, and restores no service.
+	deposed := map[int64]bool{}
+	for _, commit := range run.Commits {
+		deposed[commit.Revision] = commit.Deposed
+	}
 	var newest int64
 	for _, event := range run.Events {
 		switch event.Kind {
@@ -37,7 +42,7 @@ func Measure(run record.Run) Figures {
 			}
 			newest = max(newest, event.Epoch)
 		case record.Wrote:
-			if event.At > run.Start && event.Epoch == newest {
+			if event.At > run.Start && event.Epoch == newest && !deposed[event.Revision] {
 				figures.Gap = max(figures.Gap, event.At-lastWrite)
 				lastWrite = event.At
 			}

@@ -47,9 +47,9 @@ func (p *program) lead(epoch int64) {
 	// No write waits for another, so that one silent etcd member causes no gap.
 	p.every(writeInterval, func() {
 		go p.call("put", func(ctx context.Context) error {
-			_, err := p.etcd.Put(ctx, WriteKey, strconv.FormatInt(epoch, 10))
+			response, err := p.etcd.Put(ctx, WriteKey, strconv.FormatInt(epoch, 10))
 			if err == nil {
-				p.report(record.Wrote, epoch)
+				p.journal.Add(record.Event{Process: p.Process, Kind: record.Wrote, Epoch: epoch, Revision: response.Header.Revision})
 			}
 			return err
 		})

@@ -60,12 +60,18 @@ type Event struct {
 	Process
 	Kind Kind
 	// Epoch is the revision at which the process created the active key.
-	Epoch int64  `json:",omitempty"`
-	Text  string `json:",omitempty"`
+	Epoch int64 `json:",omitempty"`
+	// Revision is that of an acknowledged write.
+	Revision int64  `json:",omitempty"`
+	Text     string `json:",omitempty"`
 }
 
 // Commit is a write of an active coordinator in the store's history, acknowledged or not.
-type Commit struct{ Revision, Epoch int64 }
+type Commit struct {
+	Revision, Epoch int64
+	// Deposed means that the writer's active key had been deleted.
+	Deposed bool
+}
 
 type Run struct {
 	Setup Setup

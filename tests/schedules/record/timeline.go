@@ -25,7 +25,7 @@ func (r Run) Timeline() string {
 	open := map[Event]*series{}
 	for _, event := range r.Events {
 		key := event
-		key.At = 0
+		key.At, key.Revision = 0, 0
 		if open[key] == nil || event.At-open[key].last > breaks[event.Kind] {
 			open[key] = &series{Event: event}
 			lines = append(lines, open[key])

@@ -72,19 +72,23 @@ func history(ctx context.Context, etcd *clientv3.Client) (commits []record.Commi
 	if _, err := etcd.Put(ctx, endKey, ""); err != nil {
 		return nil, err
 	}
+	var current int64
 	for response := range etcd.Watch(ctx, client.Prefix, clientv3.WithPrefix(), clientv3.WithRev(1)) {
 		for _, event := range response.Events {
 			switch key, revision := string(event.Kv.Key), event.Kv.ModRevision; {
 			case key == endKey:
 				return commits, nil
-			case key == client.ActiveKey && event.IsCreate():
+			case key == client.ActiveKey && event.Type == clientv3.EventTypeDelete:
+				current = 0
+			case key == client.ActiveKey:
+				current = revision
 				commits = append(commits, record.Commit{Revision: revision, Epoch: revision})
 			case key == client.WriteKey:
 				epoch, err := strconv.ParseInt(string(event.Kv.Value), 10, 64)
 				if err != nil {
 					return nil, err
 				}
-				commits = append(commits, record.Commit{Revision: revision, Epoch: epoch})
+				commits = append(commits, record.Commit{Revision: revision, Epoch: epoch, Deposed: epoch != current})
 			}
 		}
 	}
