@@ -33,5 +33,5 @@ pub use keepalive::{KeepaliveStream, PING_TIMEOUT_OFF, TrafficCounter};
 pub use memory::memory_limit_bytes;
 pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream};
 pub use priority::lower_thread_priority;
-pub use socket::Socket;
+pub use socket::{Socket, TcpCounters};
 pub use tcp::Tcp;

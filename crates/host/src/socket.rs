@@ -14,8 +14,9 @@ const SEGMENTS_WITHOUT_BACKLOG_MAX: u32 = 4;
 #[derive(Debug, Clone, Default)]
 pub struct Socket(Weak<RawFd>);
 
+/// What a connection has transferred so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct TcpCounters {
+pub struct TcpCounters {
     /// Bytes from the peer, whether or not this process has read them.
     pub(crate) received: u64,
     /// Bytes that the peer's host has acknowledged.
@@ -23,13 +24,14 @@ pub(crate) struct TcpCounters {
     /// Whether a ping that is written now would wait behind other data.
     pub(crate) has_backlog: bool,
     /// TCP's initial retransmission timeout (RFC 6298), without the backoff that a dead peer causes.
-    pub(crate) retransmission_timeout: Duration,
+    pub retransmission_timeout: Duration,
 }
 
 impl TcpCounters {
     /// Whether the peer has sent something since `earlier`, or has acknowledged part of a backlog. Other
     /// acknowledgements do not count, because the host of a frozen process sends them too.
-    pub(crate) fn shows_progress_since(self, earlier: Self) -> bool {
+    #[must_use]
+    pub fn shows_progress_since(self, earlier: Self) -> bool {
         self.received > earlier.received || (earlier.has_backlog && self.acknowledged > earlier.acknowledged)
     }
 }
@@ -40,7 +42,9 @@ impl Socket {
     }
 
     /// Reads the socket's counters. They are all zero if they cannot be read.
-    pub(crate) fn counters(&self) -> TcpCounters {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn counters(&self) -> TcpCounters {
         let counters = self.0.upgrade().and_then(|descriptor| read_counters(*descriptor));
         counters.unwrap_or_default()
     }

@@ -5,6 +5,7 @@
 //! returned. Any other error is reported as a timeout, because the client would otherwise assume that nothing
 //! was applied, and might repeat the write.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +22,8 @@ use tonic::{Code, Status};
 
 use crate::caller::Caller;
 use crate::grpc::{self, LEASE_REVOKE, Messages};
+use crate::late_call;
+use crate::limits::LARGE_TRANSFER_BYTES;
 use crate::upstream::{ReplicaConnection, Upstream};
 
 /// How long a call without a deadline is retried. A replica waits equally long for a leader.
@@ -32,6 +35,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(100);
 /// A write that was certainly not applied may be retried under a new request id, up to this many ids.
 const REQUEST_IDS_MAX: u32 = 4;
+/// After a switch, a large response is given up when nothing of it arrives during this many round trips.
+const LARGE_RESPONSE_ROUND_TRIPS: u32 = 15;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallKind {
@@ -108,14 +113,20 @@ impl Upstream {
         path: &str,
         request: Bytes,
     ) -> Result<Messages, Status> {
-        let (give_up_at, cluster) = (retry_deadline(caller.deadline), &self.cluster);
+        let began = Instant::now();
+        let (mut give_up_at, cluster) = (retry_deadline(caller.deadline), &self.cluster);
         let mut attempts = RetryState {
             kind,
             may_be_applied: false,
             ids_used: 1,
         };
         let (mut id, mut error, mut backoff) = (None, None, BACKOFF_MIN);
+        let generation = caller.generation.unwrap_or_else(|| cluster.replicas.generation());
         while let Ok(connection) = timeout_at(give_up_at, self.connection()).await {
+            if connection.target.generation != generation {
+                error = Some(Status::unavailable("quorate proxy: the cluster id has changed"));
+                break;
+            }
             let has_id = kind == CallKind::Write && connection.http2.supports_request_ids;
             // This replica cannot deduplicate the write, so wait until the proxy switches to another replica.
             if attempts.may_be_applied && !has_id {
@@ -124,26 +135,61 @@ impl Upstream {
                     Err(_) => break,
                 }
             }
-            let mut headers = caller.headers();
-            if has_id {
-                id = id.or_else(|| cluster.request_ids.allocate());
-                headers.insert(
-                    REQUEST_ID_HEADER,
-                    id.as_ref().ok_or_else(grpc::too_many_requests)?.header(),
+            if has_id && id.is_none() {
+                id = Some(
+                    cluster
+                        .request_ids
+                        .allocate(generation)
+                        .ok_or_else(grpc::too_many_requests)?,
                 );
             }
+            let headers = || {
+                let mut headers = caller.headers();
+                if let Some(id) = id.as_ref().filter(|_| has_id) {
+                    headers.insert(REQUEST_ID_HEADER, id.header());
+                }
+                headers
+            };
             if error.is_some() {
                 cluster.metrics.retries.inc();
             }
+            let can_resend = has_id || kind == CallKind::Read;
+            let can_compare = can_resend && late_call::is_comparable(path);
+            let (received, mut was_copied) = (AtomicU64::new(0), false);
+            let compare_while_late = async {
+                loop {
+                    late_call::wait_until_late(&connection).await;
+                    // Each copy of a write costs a log entry, so there is only one.
+                    if was_copied || received.load(Ordering::Relaxed) > 0 {
+                        return std::future::pending().await;
+                    }
+                    Box::pin(late_call::compare(
+                        &connection,
+                        path,
+                        headers(),
+                        request.clone(),
+                        &mut was_copied,
+                    ))
+                    .await;
+                }
+            };
             let status = tokio::select! {
                 biased;
-                result = self.attempt(&connection, path, headers, request.clone()) => match result {
+                result = self.attempt(&connection, path, headers(), request.clone(), &received) => match result {
                     Ok(chunks) => return Ok(chunks),
                     Err(status) => status,
                 },
                 // A call that cannot be resent keeps waiting for the old replica, which may only be slow.
-                () = connection.wait_for_switch(), if has_id || kind == CallKind::Read => grpc::timed_out(),
+                () = wait_until_abandoned(&connection, &received), if can_resend => grpc::timed_out(),
+                never = compare_while_late, if can_compare => never,
             };
+            // A replica that keeps rejecting a call makes it late too.
+            if can_compare && backoff == BACKOFF_MAX && status.code() == Code::Unavailable {
+                let compare =
+                    late_call::compare(&connection, path, headers(), request.clone(), &mut was_copied);
+                let _ = timeout_at(give_up_at, Box::pin(compare)).await;
+            }
+            attempts.may_be_applied |= was_copied && has_id;
             if let Some(id) = id
                 .as_ref()
                 .filter(|_| outcome_trailer(&status) == Some(PROXY_EVICTED))
@@ -151,6 +197,10 @@ impl Upstream {
                 cluster.request_ids.on_client_evicted(id);
             }
             let action = attempts.on_failure(&status, has_id);
+            // An unknown outcome is worse than a wait: a client that repeats a create-if-absent finds its own key.
+            if has_id && attempts.may_be_applied && caller.deadline.is_none() {
+                give_up_at = began + RETRY_TIMEOUT_MAX;
+            }
             error = Some(status);
             match action {
                 RetryAction::Return => break,
@@ -195,6 +245,7 @@ impl Upstream {
         path: &str,
         headers: HeaderMap,
         request: Bytes,
+        received: &AtomicU64,
     ) -> Result<Messages, Status> {
         let response = connection
             .http2
@@ -207,6 +258,7 @@ impl Upstream {
         let mut rest = None;
         while let Some(chunk) = next_chunk(&mut body).await? {
             bytes += chunk.len();
+            received.store(bytes as u64, Ordering::Relaxed);
             // Copy the chunk, because it would keep the connection's whole read buffer alive.
             buffered.push(Bytes::copy_from_slice(&chunk));
             if !reservation.resize(bytes) {
@@ -228,6 +280,17 @@ impl Upstream {
                 .map(|chunk| (chunk, Some((body, connection)))))
         });
         Ok(buffered.chain(rest).boxed())
+    }
+}
+
+/// Waits for a switch, and then for as long as a large response keeps arriving. Starting that again would add
+/// to the congestion that may have caused the switch.
+async fn wait_until_abandoned(connection: &ReplicaConnection, received: &AtomicU64) {
+    connection.wait_for_switch().await;
+    let mut seen = LARGE_TRANSFER_BYTES;
+    while received.load(Ordering::Relaxed) > seen {
+        seen = received.load(Ordering::Relaxed);
+        Box::pin(connection.replicas.round_trips(LARGE_RESPONSE_ROUND_TRIPS)).await;
     }
 }
 

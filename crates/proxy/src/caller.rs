@@ -48,6 +48,8 @@ pub(crate) struct Caller {
     pub(crate) deadline: Option<Instant>,
     /// The client wants its streams to end while the cluster has no leader.
     pub(crate) requires_leader: bool,
+    /// If set, calls fail once the cluster id has changed since the client connected.
+    pub(crate) generation: Option<u64>,
 }
 
 impl Caller {
@@ -74,6 +76,7 @@ impl Caller {
             renewed_token: None,
             deadline,
             requires_leader,
+            generation: None,
         }
     }
 

@@ -244,6 +244,9 @@ impl Waiter {
     /// Returns when one of the keys is deleted after `revision`, or the watch fails.
     async fn wait_for_deletion(&self, keys: [&Bytes; 2], revision: i64) {
         let connection = self.shared.upstream.connection().await;
+        if self.caller.generation != Some(connection.target.generation) {
+            return;
+        }
         let mut stream = ReplicaStream::open(connection.clone(), WATCH, self.caller.headers());
         for key in keys {
             let request = WatchCreateRequest {

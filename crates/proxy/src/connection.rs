@@ -1,32 +1,43 @@
 //! One HTTP/2 connection to a replica.
 
-use std::io;
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_api::v1::{Topology, WatchTopologyRequest};
 use quorate_etcd::proxy::HELLO_PATH;
-use quorate_host::Network;
+use quorate_host::{KeepaliveStream, Network, PING_TIMEOUT_OFF};
+use quorate_types::ClusterId;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use crate::activity::Activity;
 use crate::grpc::{self, GRPC};
 use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The ping interval and ping timeout. They are long, so that a brief freeze of a replica does not close the
-/// connection: the replica would take that for a dead client, and expire its leases.
-const PING_INTERVAL: Duration = Duration::from_secs(5);
+const TOPOLOGY_PATH: &str = "/quorate.v1.Cluster/WatchTopology";
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// This is long, so that a freeze of a replica does not close the connection: the replica would take that for
+/// a dead client, and expire its leases. Calls leave a silent connection much sooner.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(25);
+/// A connection is pinged if nothing arrives for this long after a write.
+const PING_AFTER_WRITE: Duration = Duration::from_millis(100);
+/// The further delay of a ping while calls and streams only wait.
+const PING_AFTER_IDLE: Duration = Duration::from_millis(250);
 /// How long to keep a connection open but unresponsive. This exceeds the ping timeout of a replica.
 const SILENCE_DURATION: Duration = Duration::from_secs(45);
 
@@ -43,6 +54,10 @@ impl DisconnectSignal {
     pub(crate) fn trigger(&self, is_silent: bool) {
         self.is_silent.store(is_silent, Ordering::SeqCst);
         self.token.cancel();
+    }
+
+    pub(crate) fn is_triggered(&self) -> bool {
+        self.token.is_cancelled()
     }
 
     pub(crate) async fn triggered(&self) {
@@ -67,12 +82,30 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for DisconnectSignal {
     }
 }
 
+/// What a replica reports about itself and its cluster.
+#[derive(Clone)]
+pub(crate) struct ReplicaReport {
+    pub(crate) cluster: ClusterId,
+    pub(crate) node: u64,
+    /// The node id of each member, by its client address.
+    pub(crate) members: BTreeMap<String, u64>,
+    /// The IP addresses at which the replica reaches other members. DNS may still return older ones.
+    pub(crate) member_ips: Vec<(String, IpAddr)>,
+}
+
+impl ReplicaReport {
+    pub(crate) fn lists_any(&self, addresses: &[String]) -> bool {
+        addresses.iter().any(|address| self.members.contains_key(address))
+    }
+}
+
 /// A connection to a replica. Dropping it closes the socket, even if streams are open.
 pub(crate) struct Http2Connection {
     sender: SendRequest<Body>,
     address: String,
     /// Whether the replica supports the proxy's request id header. Older releases do not.
     pub(crate) supports_request_ids: bool,
+    pub(crate) activity: Arc<Activity>,
     _close: DropGuard,
 }
 
@@ -83,46 +116,123 @@ impl Http2Connection {
         address: &str,
         socket: SocketAddr,
         client: &DisconnectSignal,
-    ) -> io::Result<Self> {
+    ) -> Result<(Self, ReplicaReport), String> {
         let disconnect = DisconnectSignal {
             token: client.token.child_token(),
             is_silent: Arc::clone(&client.is_silent),
         };
         let close = disconnect.token.clone().drop_guard();
         let open = async {
-            let stream = network.dial_place(socket, address).await?;
+            let stream = network.dial_place(socket, address).await;
+            let stream = stream.map_err(|error| error.to_string())?;
+            let tcp = stream.socket();
+            let (stream, activity) = Activity::observe(stream);
+            let stream = KeepaliveStream::new(stream, tcp, KEEPALIVE_INTERVAL, || KEEPALIVE_TIMEOUT);
             let (sender, driver) = Builder::new(disconnect.clone())
                 .timer(TokioTimer::new())
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-                .keep_alive_interval(PING_INTERVAL)
-                .keep_alive_timeout(PING_INTERVAL)
+                .keep_alive_interval(KEEPALIVE_INTERVAL)
+                .keep_alive_timeout(PING_TIMEOUT_OFF)
                 .keep_alive_while_idle(true)
                 .handshake(TokioIo::new(stream))
                 .await
-                .map_err(io::Error::other)?;
+                .map_err(|error| error.to_string())?;
             // Ignore the connection's error, because each call on the connection reports it.
             disconnect.execute(async { drop(driver.await) });
             let mut connection = Self {
                 sender,
                 address: address.to_owned(),
                 supports_request_ids: false,
+                activity,
                 _close: close,
             };
             // `HELLO_PATH` is an empty call that only replicas with request id support implement.
-            let hello = connection.call(HELLO_PATH, HeaderMap::new(), Body::empty()).await;
-            let hello = hello.map_err(|_| {
-                io::Error::other("the connection closed before a response; check the TLS settings")
-            })?;
+            let (hello, report) = tokio::join!(connection.ping(), connection.read_report());
+            let hello =
+                hello.map_err(|_| "the connection closed before a response; check the TLS settings")?;
             let status = Status::from_header_map(hello.headers());
             connection.supports_request_ids = match status.map(|status| status.code()) {
                 Some(Code::Ok) => true,
                 Some(Code::Unimplemented) => false,
-                other => return Err(io::Error::other(format!("unexpected gRPC status {other:?}"))),
+                other => return Err(format!("unexpected gRPC status {other:?}")),
             };
-            Ok(connection)
+            Ok((connection, report?))
         };
-        timeout(CONNECT_TIMEOUT, open).await?
+        let opened = timeout(CONNECT_TIMEOUT, Box::pin(open)).await;
+        opened.map_err(|_| format!("no response within {CONNECT_TIMEOUT:?}"))?
+    }
+
+    /// A round trip for which the replica needs neither its disk nor its peers.
+    pub(crate) async fn ping(&self) -> Result<Response<Incoming>, Status> {
+        self.call(HELLO_PATH, HeaderMap::new(), Body::empty()).await
+    }
+
+    /// The members' IP addresses are sent only in a stream's response headers, so each read opens a stream.
+    pub(crate) async fn read_report(&self) -> Result<ReplicaReport, String> {
+        let read = async {
+            // `hurried` asks for updates without the delay that staggers them over many listeners.
+            let request = Body::new(Full::new(grpc::encode(&WatchTopologyRequest { hurried: true })));
+            let response = self.call(TOPOLOGY_PATH, HeaderMap::new(), request).await?;
+            let headers = response.headers().clone();
+            let message = grpc::responses(response)
+                .next()
+                .await
+                .ok_or_else(grpc::server_stopped)??;
+            Ok::<_, Status>((grpc::decode::<Topology>(&message)?, headers))
+        };
+        let (topology, headers) = read
+            .await
+            .map_err(|status| format!("cannot read the members: {}", status.message()))?;
+        let cluster = ClusterId::from_bytes(&topology.cluster_id).filter(|_| !topology.members.is_empty());
+        let member_ips = headers.get_all("quorate-member-ip").iter().filter_map(|hint| {
+            let (address, ip) = hint.to_str().ok()?.split_once('=')?;
+            Some((address.to_owned(), ip.parse().ok()?))
+        });
+        let members = topology.members.into_iter();
+        Ok(ReplicaReport {
+            cluster: cluster.ok_or("it is not part of a cluster yet")?,
+            node: topology.node_id,
+            members: members
+                .map(|member| (member.client_address, member.node_id))
+                .collect(),
+            member_ips: member_ips.collect(),
+        })
+    }
+
+    /// Whenever the connection falls silent, pings it and starts `check`. Returns the result of the first
+    /// check that ends before the silence does.
+    pub(crate) async fn when_silent<F: Future>(
+        &self,
+        is_in_use: impl Fn() -> bool,
+        check: impl Fn() -> F,
+    ) -> F::Output {
+        loop {
+            let is_idle = timeout(PING_AFTER_IDLE, self.activity.expects_response())
+                .await
+                .is_err();
+            if is_idle && !is_in_use() {
+                self.activity.expects_response().await;
+            }
+            let bytes_read = self.activity.bytes_read();
+            sleep(PING_AFTER_WRITE).await;
+            if self.activity.bytes_read() > bytes_read {
+                continue;
+            }
+            // Keep one ping open however slow the link is, because a replica limits cancelled calls.
+            let mut ping = pin!(self.ping());
+            loop {
+                tokio::select! {
+                    biased;
+                    _ = &mut ping => break,
+                    () = self.activity.progress() => {}
+                    result = check() => return result,
+                }
+            }
+            if self.is_closed() {
+                return std::future::pending().await;
+            }
+        }
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -6,14 +6,16 @@
 //!
 //! | Modules | Job |
 //! |---|---|
-//! | `replicas`, `selector` | Probe all replicas, and choose the one to use |
-//! | `upstream`, `connection` | Give each client its own connection to that replica |
+//! | `seeds` | Choose the cluster |
+//! | `probe`, `late_call`, `replicas`, `selector` | Probe all replicas, and choose the one to use |
+//! | `upstream`, `dial`, `connection`, `activity` | Give each client its own connection to that replica |
 //! | `call`, `request_ids`, `tokens` | Resend unary calls, and keep logins valid at every replica |
 //! | `watch`, `keep_alive`, `concurrency`, `observe` | Continue streams, locks and elections |
 //! | `leases`, `fence` | Revoke a child process's leases when it exits, or kill it before they expire |
 //! | `client_stream`, `replica_stream`, `grpc` | Read and write the messages of calls and streams |
 //! | `routes`, `gateway`, `server` | Accept clients, and dispatch their requests |
 
+mod activity;
 mod budget;
 mod call;
 mod caller;
@@ -21,18 +23,22 @@ mod client;
 mod client_stream;
 mod concurrency;
 mod connection;
+mod dial;
 mod fence;
 mod gateway;
 mod grpc;
 mod keep_alive;
+mod late_call;
 mod leases;
 mod limits;
 mod metrics;
 mod observe;
+mod probe;
 mod replica_stream;
 mod replicas;
 mod request_ids;
 mod routes;
+mod seeds;
 mod selector;
 mod server;
 mod tokens;

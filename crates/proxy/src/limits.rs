@@ -15,6 +15,8 @@ pub(crate) const REQUEST_BUDGET_BYTES: usize = 128 << 20;
 /// Memory for buffering responses until they are complete. Beyond it, a response is forwarded as it arrives,
 /// and its call cannot be retried.
 pub(crate) const RESPONSE_BUDGET_BYTES: usize = 64 << 20;
+/// More bytes than pings and renewals amount to, and than a path that loses large packets lets through.
+pub(crate) const LARGE_TRANSFER_BYTES: u64 = 16 << 10;
 /// The flow control window of one stream: what a replica may send before the client has read it.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// The flow control window for all streams of a client. It is much larger, so that stalled watches do not

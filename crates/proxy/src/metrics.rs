@@ -14,6 +14,9 @@ pub(crate) struct Metrics {
     pub(crate) connections: Gauge,
     pub(crate) requests: Counter,
     pub(crate) rejected: Counter,
+    pub(crate) failed_dials: Counter,
+    pub(crate) stalled_connections: Counter,
+    pub(crate) cluster_changes: Counter,
     pub(crate) retries: Counter,
     pub(crate) unknown_outcomes: Counter,
     pub(crate) resumed_streams: Counter,
@@ -36,6 +39,21 @@ impl Metrics {
                 "rejected",
                 "Calls rejected because too many were open",
                 &self.rejected,
+            ),
+            (
+                "failed_dials",
+                "Failed attempts to connect a client to the replica in use",
+                &self.failed_dials,
+            ),
+            (
+                "stalled_connections",
+                "Connections to a replica that were replaced because they stalled",
+                &self.stalled_connections,
+            ),
+            (
+                "cluster_changes",
+                "Changes of the cluster id",
+                &self.cluster_changes,
             ),
             ("retries", "Calls sent again", &self.retries),
             (

@@ -1,36 +1,28 @@
-//! Tracks the cluster's members, probes each replica, and publishes the one that [`ReplicaSelector`] picks.
+//! Holds what the proxy knows of its cluster, and publishes the replica that [`ReplicaSelector`] picks.
 //!
-//! A probe is a linearizable read. It therefore also fails at a replica that is cut off from its peers, lags
-//! or is stopping.
+//! The *generation* counts the changes of the cluster id. Clients and calls stay within their generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use http::{HeaderMap, Method};
-use http_body_util::{BodyExt, Full};
-use quorate_api::v1::{Topology, WatchTopologyRequest};
 use quorate_host::Network;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
-use tonic::body::Body;
+use tokio::time::{Instant, sleep};
 
-use crate::connection::{DisconnectSignal, Http2Connection};
-use crate::grpc;
+use crate::connection::{Http2Connection, ReplicaReport};
 use crate::metrics::Metrics;
 use crate::selector::{Endpoint, ReplicaSelector};
 
-const PROBE_PATH: &str = "/readyz/linearizable_read";
-const TOPOLOGY_PATH: &str = "/quorate.v1.Cluster/WatchTopology";
-/// The interval between probes of a replica that is not in use.
-const STANDBY_PROBE_INTERVAL: Duration = Duration::from_millis(500);
-const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(1);
-/// A running replica responds within this time, even if only with an error. A frozen one does not.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
-const REDIAL_DELAY: Duration = Duration::from_millis(200);
+const ROUND_TRIP_PAUSE: Duration = Duration::from_millis(25);
+const COMPARISON_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Clone)]
+pub(crate) struct ProbeConnection {
+    pub(crate) target: Arc<Endpoint>,
+    pub(crate) http2: Arc<Http2Connection>,
+}
 
 /// The selector's latest decision: the replica in use, whether it fails probes, and whether none is usable.
 #[derive(Clone, Default)]
@@ -48,15 +40,19 @@ impl Selection {
 
 pub(crate) struct ReplicaMonitor {
     pub(crate) network: Arc<dyn Network>,
-    seeds: Vec<String>,
+    pub(crate) seeds: Vec<String>,
     state: Mutex<State>,
     selection: watch::Sender<Selection>,
-    metrics: Arc<Metrics>,
+    generation: watch::Sender<u64>,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 struct State {
     selector: ReplicaSelector,
-    members: Vec<String>,
+    /// The id and the members of the cluster that the proxy serves.
+    adopted: Option<ReplicaReport>,
+    probes: BTreeMap<String, ProbeConnection>,
+    last_comparison: Option<Instant>,
     /// The IP address at which other replicas reach each member. DNS may still return an older address.
     known_ips: BTreeMap<String, IpAddr>,
 }
@@ -65,7 +61,9 @@ impl ReplicaMonitor {
     pub(crate) fn new(network: Arc<dyn Network>, seeds: Vec<String>, metrics: Arc<Metrics>) -> Self {
         let state = State {
             selector: ReplicaSelector::new(Instant::now()),
-            members: Vec::new(),
+            adopted: None,
+            probes: BTreeMap::new(),
+            last_comparison: None,
             known_ips: BTreeMap::new(),
         };
         Self {
@@ -73,6 +71,7 @@ impl ReplicaMonitor {
             seeds,
             state: Mutex::new(state),
             selection: watch::Sender::default(),
+            generation: watch::Sender::new(0),
             metrics,
         }
     }
@@ -107,7 +106,7 @@ impl ReplicaMonitor {
     }
 
     /// Passes an event to the selector, and publishes its decision.
-    fn update(&self, event: impl FnOnce(&mut ReplicaSelector)) {
+    pub(crate) fn update(&self, event: impl FnOnce(&mut ReplicaSelector)) {
         let (mut state, now) = (self.state(), Instant::now());
         let selector = &mut state.selector;
         event(selector);
@@ -144,182 +143,148 @@ impl ReplicaMonitor {
         });
     }
 
-    /// Monitors every seed and every member, until this future is dropped.
-    pub(crate) async fn run(self: Arc<Self>) {
-        let mut monitors = BTreeMap::new();
-        let interval = self.state().selector.probe_interval();
-        loop {
-            let members = self.state().members.clone();
-            let addresses: BTreeSet<&String> = self.seeds.iter().chain(&members).collect();
-            self.update(|selector| {
-                monitors.retain(|address: &String, _| {
-                    let is_kept = addresses.contains(address);
-                    if !is_kept {
-                        selector.on_disconnected(address);
-                    }
-                    is_kept
-                });
-            });
-            for address in addresses {
-                monitors.entry(address.clone()).or_insert_with(|| {
-                    AbortOnDropHandle::new(tokio::spawn(Arc::clone(&self).monitor(address.clone())))
-                });
-            }
-            sleep(interval).await;
-        }
+    pub(crate) fn has_switched_from(&self, target: &Arc<Endpoint>) -> bool {
+        let selection = self.selection.borrow();
+        target.generation != self.generation() || selection.target.is_some() && !selection.uses(target)
     }
 
-    async fn monitor(self: Arc<Self>, address: String) {
-        let (mut failures, mut last_error) = (0, String::new());
-        loop {
-            let error = match self.connect(&address, failures).await {
-                Ok((connection, target)) => {
-                    (failures, last_error) = (0, String::new());
-                    self.update(|selector| selector.on_connected(Arc::clone(&target)));
-                    let error = self.probe(&connection, &target).await;
-                    self.update(|selector| selector.on_disconnected(&address));
-                    error
-                }
-                Err(error) => {
-                    failures += 1;
-                    error
-                }
-            };
-            if error != last_error {
-                tracing::warn!(address, error, "no connection to a replica");
-                last_error = error;
-            }
-            sleep(REDIAL_DELAY).await;
-        }
+    /// Waits until this replica is in use, or the one in use is failing.
+    pub(crate) async fn needs_probes_of(&self, target: &Arc<Endpoint>) {
+        self.wait_for(|new| new.uses(target) || new.is_failing && !new.is_cluster_lost)
+            .await;
     }
 
-    /// Resolves `address`. Successive attempts alternate between the IP in `known_ips` and the DNS results.
-    async fn resolve(&self, address: &str, attempt: usize) -> Result<SocketAddr, String> {
-        let hint = self.state().known_ips.get(address).copied();
-        let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-        let hint = hint.zip(port).map(SocketAddr::from);
-        if let Some(hint) = hint.filter(|_| attempt.is_multiple_of(2)) {
-            return Ok(hint);
-        }
-        let resolved = timeout(RESPONSE_TIMEOUT, self.network.resolve(address)).await;
-        let sockets = resolved
-            .map_err(|_| "DNS does not respond")?
-            .map_err(|error| error.to_string())?;
-        let index = if hint.is_some() { attempt / 2 } else { attempt };
-        let socket = sockets.get(index % sockets.len().max(1));
-        socket
-            .copied()
-            .ok_or_else(|| "the name has no address".to_owned())
+    pub(crate) fn probe_interval(&self) -> Duration {
+        self.state().selector.probe_interval()
     }
 
-    async fn connect(
-        &self,
-        address: &str,
-        attempt: usize,
-    ) -> Result<(Http2Connection, Arc<Endpoint>), String> {
-        let socket = self.resolve(address, attempt).await?;
-        let connection =
-            Http2Connection::open(&*self.network, address, socket, &DisconnectSignal::default()).await;
-        let connection = connection.map_err(|error| error.to_string())?;
-        let topology = self.read_topology(&connection).await?;
-        let member = topology
-            .members
-            .iter()
-            .find(|member| member.client_address == address);
-        // An IP address may now belong to another member, whose own monitor will find it.
-        if member.is_some_and(|member| member.node_id != topology.node_id) && !self.is_seed(address) {
-            return Err(format!("node {} responds at {socket}", topology.node_id));
-        }
-        let target = Endpoint {
-            address: address.to_owned(),
-            socket,
-            node: topology.node_id,
-            supports_request_ids: connection.supports_request_ids,
-            is_member_address: member.is_some_and(|member| member.node_id == topology.node_id),
-            cluster: topology.cluster_id,
-        };
-        Ok((connection, Arc::new(target)))
+    pub(crate) fn generation(&self) -> u64 {
+        *self.generation.borrow()
     }
 
-    fn is_seed(&self, address: &str) -> bool {
-        self.seeds.iter().any(|seed| seed == address)
+    pub(crate) async fn generation_ended(&self, generation: u64) {
+        let _ = self
+            .generation
+            .subscribe()
+            .wait_for(|new| *new != generation)
+            .await;
     }
 
-    /// Probes until the connection fails, and returns why.
-    async fn probe(&self, connection: &Http2Connection, target: &Arc<Endpoint>) -> String {
-        let interval = self.state().selector.probe_interval();
-        let mut topology_read_at = Instant::now();
-        loop {
-            let sent = Instant::now();
-            let probe = async {
-                let response = connection.send(Method::GET, PROBE_PATH, HeaderMap::new(), Body::empty());
-                let (head, body) = response.await.ok()?.into_parts();
-                body.collect().await.ok()?;
-                Some(head.status.is_success())
-            };
-            let has_passed = match timeout(RESPONSE_TIMEOUT, probe).await {
-                Ok(Some(has_passed)) => has_passed,
-                Ok(None) => return "the connection broke".to_owned(),
-                Err(_) => return format!("no response within {RESPONSE_TIMEOUT:?}"),
-            };
-            self.update(|selector| selector.on_probed(&target.address, sent, Instant::now(), has_passed));
-            if topology_read_at.elapsed() >= TOPOLOGY_INTERVAL {
-                topology_read_at = Instant::now();
-                if let Err(error) = self.read_topology(connection).await {
-                    return error;
-                }
-            }
-            // Probe frequently only while this replica is in use, or the one in use is failing.
-            let is_needed = self.wait_for(|new| new.uses(target) || new.is_failing && !new.is_cluster_lost);
-            let _ = tokio::join!(sleep(interval), timeout(STANDBY_PROBE_INTERVAL, is_needed));
-        }
+    /// Waits until the proxy adopts another cluster. It is ready before any call can reach that cluster.
+    pub(crate) async fn cluster_changed(&self) {
+        self.generation_ended(self.generation()).await;
     }
 
-    /// Asks a replica for the members, and records them. The members' IP addresses are sent only in a
-    /// stream's response headers, so each read opens a new stream.
-    async fn read_topology(&self, connection: &Http2Connection) -> Result<Topology, String> {
-        let read = async {
-            // `hurried` asks for updates without the delay that staggers them over many listeners.
-            let request = Body::new(Full::new(grpc::encode(&WatchTopologyRequest { hurried: true })));
-            let response = connection.call(TOPOLOGY_PATH, HeaderMap::new(), request).await?;
-            let headers = response.headers().clone();
-            let message = grpc::responses(response)
-                .next()
-                .await
-                .ok_or_else(grpc::server_stopped)??;
-            Ok::<_, tonic::Status>((grpc::decode::<Topology>(&message)?, headers))
-        };
-        let read = timeout(RESPONSE_TIMEOUT, read).await;
-        let read = read.map_err(|_| format!("no response within {RESPONSE_TIMEOUT:?}"))?;
-        let (topology, headers) =
-            read.map_err(|status| format!("cannot read the members: {}", status.message()))?;
-        if topology.members.is_empty() {
-            return Err("it is not part of a cluster yet".to_owned());
-        }
+    pub(crate) fn adopted(&self) -> Option<ReplicaReport> {
+        self.state().adopted.clone()
+    }
+
+    pub(crate) fn adopt(&self, report: &ReplicaReport) {
         let mut state = self.state();
-        let State {
-            selector,
-            members,
-            known_ips,
-        } = &mut *state;
-        if selector.accepts_cluster(&topology.cluster_id, Instant::now()) {
-            // Prefer the member list of the replica in use, because another may be partitioned and stale.
-            let is_in_use = selector
-                .target()
-                .is_some_and(|target| target.node == topology.node_id);
-            if is_in_use || selector.is_failing() || members.is_empty() {
-                *members = topology
-                    .members
-                    .iter()
-                    .map(|member| member.client_address.clone())
-                    .collect();
-            }
-            known_ips.extend(headers.get_all("quorate-member-ip").iter().filter_map(|hint| {
-                let (address, ip) = hint.to_str().ok()?.split_once('=')?;
-                Some((address.to_owned(), ip.parse::<IpAddr>().ok()?))
-            }));
-            known_ips.retain(|address, _| members.contains(address));
+        let Some(old) = state.adopted.replace(report.clone()) else {
+            tracing::info!(cluster = %report.cluster, "found the cluster");
+            return;
+        };
+        tracing::warn!(
+            old = %old.cluster,
+            new = %report.cluster,
+            "the seeds name another cluster; closing all client connections"
+        );
+        self.metrics.cluster_changes.inc();
+        self.generation.send_modify(|generation| *generation += 1);
+        state.known_ips.clear();
+        state.probes.clear();
+        drop(state);
+        self.update(|selector| *selector = ReplicaSelector::new(Instant::now()));
+    }
+
+    pub(crate) fn check_cluster(&self, report: &ReplicaReport) -> Result<(), String> {
+        match &self.state().adopted {
+            Some(adopted) if adopted.cluster == report.cluster => Ok(()),
+            _ => Err(format!("it belongs to another cluster, {}", report.cluster)),
         }
-        Ok(topology)
+    }
+
+    /// Records the members. Fails if the report is from another cluster.
+    pub(crate) fn on_report(&self, report: &ReplicaReport) -> Result<(), String> {
+        self.check_cluster(report)?;
+        let state = &mut *self.state();
+        // Prefer the member list of the replica in use, because another may be partitioned and stale.
+        let target = state.selector.target();
+        if target.is_some_and(|target| target.node == report.node) || state.selector.is_failing() {
+            state.adopted = Some(report.clone());
+            state
+                .known_ips
+                .retain(|address, _| report.members.contains_key(address));
+        }
+        state.known_ips.extend(report.member_ips.iter().cloned());
+        Ok(())
+    }
+
+    /// The addresses of the seeds and the members.
+    pub(crate) fn addresses(&self) -> BTreeSet<String> {
+        let state = self.state();
+        let members = state.adopted.iter().flat_map(|adopted| adopted.members.keys());
+        members.chain(&self.seeds).cloned().collect()
+    }
+
+    pub(crate) fn reported_socket(&self, address: &str) -> Option<SocketAddr> {
+        let port = address.rsplit_once(':')?.1.parse().ok()?;
+        Some(SocketAddr::new(*self.state().known_ips.get(address)?, port))
+    }
+
+    pub(crate) fn on_connected(&self, probe: ProbeConnection) {
+        let target = Arc::clone(&probe.target);
+        self.state().probes.insert(target.address.clone(), probe);
+        self.update(|selector| selector.on_connected(target));
+    }
+
+    pub(crate) fn on_disconnected(&self, address: &str) {
+        self.state().probes.remove(address);
+        self.update(|selector| selector.on_disconnected(address));
+    }
+
+    pub(crate) fn probe_connection(&self, target: &Arc<Endpoint>) -> Option<Arc<Http2Connection>> {
+        let probe = self.state().probes.get(&target.address)?.clone();
+        (Arc::ptr_eq(&probe.target, target) && !probe.http2.is_closed()).then_some(probe.http2)
+    }
+
+    /// The replicas that have recently passed a probe.
+    pub(crate) fn working(&self) -> Vec<ProbeConnection> {
+        let (state, now) = (self.state(), Instant::now());
+        let works = |probe: &&ProbeConnection| state.selector.works(&probe.target.address, now);
+        state.probes.values().filter(works).cloned().collect()
+    }
+
+    /// The replicas at which to try what fails at `target` although its probes pass. There are none soon after
+    /// another comparison, which limits the extra load.
+    pub(crate) fn start_comparison(&self, target: &Arc<Endpoint>) -> Vec<ProbeConnection> {
+        let mut others = self.working();
+        others.retain(|other| other.target.node != target.node);
+        let mut state = self.state();
+        let is_too_soon = state
+            .last_comparison
+            .is_some_and(|at| at.elapsed() < COMPARISON_INTERVAL);
+        if is_too_soon || state.selector.is_failing() || self.has_switched_from(target) {
+            return Vec::new();
+        }
+        state.last_comparison = Some(Instant::now());
+        others
+    }
+
+    /// Waits for `count` round trips to the replica in use. As a timeout, this grows with congestion, and does
+    /// not run while the network is down or either side is paused.
+    pub(crate) async fn round_trips(&self, mut count: u32) {
+        while count > 0 {
+            sleep(ROUND_TRIP_PAUSE).await;
+            let target = self.target().await;
+            if let Some(probe) = self.probe_connection(&target) {
+                tokio::select! {
+                    biased;
+                    response = probe.ping() => count -= u32::from(response.is_ok()),
+                    () = self.wait_for_switch(&target) => {}
+                }
+            }
+        }
     }
 }

@@ -16,22 +16,22 @@ use tokio::time::Instant;
 /// evicted during a failover would have an unknown outcome.
 const CLIENT_ID_AGE_MAX: Duration = Duration::from_millis(CLIENT_IDLE_MS / 4);
 
-/// The current ids, and when their client ids were created.
-pub(crate) struct RequestIdAllocator(Mutex<(RequestIds, Instant)>);
+/// The current ids, and when and in which generation their client ids were created.
+pub(crate) struct RequestIdAllocator(Mutex<(RequestIds, Instant, u64)>);
 
 /// The id of one write. The cluster keeps the write's result until this value is dropped.
 pub(crate) struct AllocatedId(IssuedRequestId);
 
 impl RequestIdAllocator {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new((RequestIds::default(), Instant::now())))
+        Self(Mutex::new((RequestIds::default(), Instant::now(), 0)))
     }
 
     /// Returns `None` if too many writes are in flight.
-    pub(crate) fn allocate(&self) -> Option<AllocatedId> {
+    pub(crate) fn allocate(&self, generation: u64) -> Option<AllocatedId> {
         let mut guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if guard.1.elapsed() >= CLIENT_ID_AGE_MAX {
-            *guard = (RequestIds::default(), Instant::now());
+        if guard.1.elapsed() >= CLIENT_ID_AGE_MAX || guard.2 != generation {
+            *guard = (RequestIds::default(), Instant::now(), generation);
         }
         let ids = &guard.0;
         let id = ids.take().or_else(|| {

@@ -128,6 +128,7 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
                 grpc::too_many_requests()
             })?;
         let mut caller = Caller::new(head.headers.clone());
+        caller.generation = client.upstream.generation;
         caller.renewed_token = caller.token().and_then(|token| shared.tokens.renewed(token));
         let response = if is_grpc {
             grpc::response(call(client, caller, &head, body).await?)

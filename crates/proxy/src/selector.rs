@@ -3,7 +3,11 @@
 //! The proxy stays with a replica until it fails a probe or the failure detector suspects it. The proxy then
 //! switches to a replica that has passed a probe since that failure. During an election all probes fail, so
 //! no switch happens until the election is over.
+//!
+//! It also leaves a replica that passes its probes when clients meet a *fault* there: a stalled connection, a
+//! failed dial, or a late call or renewal.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,6 +24,8 @@ const PROBE_AGE_MAX: Duration = Duration::from_secs(1);
 const SWITCH_DELAY: Duration = Duration::from_secs(2);
 /// For this long after leaving a replica, the proxy switches back to it only if the current replica fails.
 const RETURN_COOLDOWN: Duration = Duration::from_secs(30);
+/// A fault causes no switch to a replica that had one this recently, which limits the rate of switches.
+const FAULT_COOLDOWN: Duration = Duration::from_secs(2);
 
 /// A replica and the probe connection to it. Reconnecting creates a new `Endpoint`.
 #[derive(Debug)]
@@ -27,7 +33,8 @@ pub(crate) struct Endpoint {
     pub(crate) address: String,
     /// Clients are connected to the same IP address as the probes.
     pub(crate) socket: SocketAddr,
-    pub(crate) cluster: Vec<u8>,
+    /// How often the cluster id had changed when this replica was found.
+    pub(crate) generation: u64,
     pub(crate) node: u64,
     pub(crate) supports_request_ids: bool,
     /// Whether `address` is in the member list. Any other address may be a load balancer, whose next
@@ -43,9 +50,20 @@ struct Health {
     last_response: Option<Instant>,
     /// The moving average of the probes' latency.
     latency: Duration,
+    /// The longest round trip that TCP expects.
+    round_trip_max: Duration,
+    last_fault: Option<Instant>,
 }
 
 impl Health {
+    fn works(&self, now: Instant) -> bool {
+        self.passed_probe.is_some() && self.last_response.is_some_and(|at| now - at < PROBE_AGE_MAX)
+    }
+
+    fn had_fault_within(&self, period: Duration, now: Instant) -> bool {
+        self.last_fault.is_some_and(|at| now - at < period)
+    }
+
     fn rank(&self) -> (bool, bool) {
         (self.target.supports_request_ids, self.target.is_member_address)
     }
@@ -67,6 +85,9 @@ pub(crate) struct ReplicaSelector {
     last_switch: Option<(u64, Instant)>,
     /// The address of the replica that was abandoned as unresponsive, and the time of its last response.
     suspect: Option<(String, Instant)>,
+    /// The switch that a fault calls for, and its reason.
+    after_fault: Option<(Arc<Endpoint>, &'static str)>,
+    last_failure: Instant,
     started: Instant,
     last_served: Option<Instant>,
 }
@@ -81,6 +102,8 @@ impl ReplicaSelector {
             worse_since: None,
             last_switch: None,
             suspect: None,
+            after_fault: None,
+            last_failure: now,
             started: now,
             last_served: None,
         }
@@ -96,6 +119,8 @@ impl ReplicaSelector {
             passed_probe: None,
             last_response: None,
             latency: Duration::ZERO,
+            round_trip_max: Duration::ZERO,
+            last_fault: None,
         };
         self.replicas.insert(health.target.address.clone(), health);
     }
@@ -117,6 +142,47 @@ impl ReplicaSelector {
                 self.detector.record_gap(now - last_response);
             }
         }
+    }
+
+    pub(crate) fn set_round_trip_max(&mut self, address: &str, round_trip_max: Duration) {
+        if let Some(health) = self.replicas.get_mut(address) {
+            health.round_trip_max = round_trip_max;
+        }
+    }
+
+    /// Records a fault at `target`. `better_node` is a replica at which the same operation has succeeded.
+    pub(crate) fn on_fault(
+        &mut self,
+        target: &Arc<Endpoint>,
+        reason: &'static str,
+        better_node: Option<u64>,
+        now: Instant,
+    ) {
+        if self.target().is_none_or(|used| !Arc::ptr_eq(&used, target)) {
+            return;
+        }
+        for health in self
+            .replicas
+            .values_mut()
+            .filter(|health| health.target.node == target.node)
+        {
+            health.last_fault = Some(now);
+        }
+        let candidates = self.others().filter(|other| {
+            other.works(now)
+                && !other.had_fault_within(FAULT_COOLDOWN, now)
+                && better_node.is_none_or(|node| node == other.target.node)
+        });
+        let next = candidates.max_by_key(|other| (Reverse(other.last_fault), other.rank()));
+        self.after_fault = next.map(|next| (Arc::clone(&next.target), reason));
+    }
+
+    pub(crate) fn works(&self, address: &str, now: Instant) -> bool {
+        self.replicas.get(address).is_some_and(|health| health.works(now))
+    }
+
+    pub(crate) fn has_failed_since(&self, since: Instant) -> bool {
+        self.last_failure >= since
     }
 
     fn current(&self) -> Option<&Health> {
@@ -143,17 +209,6 @@ impl ReplicaSelector {
         self.last_served.is_some() && !self.is_cluster_lost(now)
     }
 
-    /// Whether the proxy may use a replica of `cluster`. A different cluster id can mean a stale DNS record
-    /// or a restored cluster, so it is accepted only when the old cluster is lost and fully disconnected.
-    pub(crate) fn accepts_cluster(&self, cluster: &[u8], now: Instant) -> bool {
-        self.chosen.as_ref().is_none_or(|chosen| {
-            let mut connected = self.replicas.values();
-            chosen.cluster == cluster
-                || self.is_cluster_lost(now)
-                    && connected.all(|health| health.target.cluster != chosen.cluster)
-        })
-    }
-
     /// Re-evaluates the choice. Call it after each event and probe interval. Returns the reason for a switch.
     pub(crate) fn decide(&mut self, now: Instant) -> Option<&'static str> {
         let last_response = self.current().and_then(|current| current.last_response);
@@ -163,11 +218,12 @@ impl ReplicaSelector {
             Some(current) if current.passed_probe.is_none() => Some("not_ready"),
             Some(_) => is_silent.then_some("silent"),
         };
+        let after_fault = self.after_fault.take();
         let (next, reason) = match failure {
             Some(reason) => (self.pick_after_failure(now)?, reason),
             None => {
                 (self.failing_since, self.last_served) = (None, Some(now));
-                self.pick_if_better(now)?
+                after_fault.or_else(|| self.pick_if_better(now))?
             }
         };
         if let Some(old) = self.chosen.replace(next) {
@@ -182,22 +238,30 @@ impl ReplicaSelector {
         Some(reason)
     }
 
-    fn others(&self, now: Instant) -> impl Iterator<Item = &Health> {
+    fn others(&self) -> impl Iterator<Item = &Health> {
         let is_chosen = |health: &Health| {
             self.chosen
                 .as_ref()
                 .is_some_and(|chosen| Arc::ptr_eq(chosen, &health.target))
         };
         let replicas = self.replicas.values();
-        replicas.filter(move |health| !is_chosen(health) && self.accepts_cluster(&health.target.cluster, now))
+        replicas.filter(move |health| !is_chosen(health))
     }
 
     fn pick_after_failure(&mut self, now: Instant) -> Option<Arc<Endpoint>> {
         let since = *self.failing_since.get_or_insert(now);
-        let working = self.others(now).filter(|other| other.passed_probe >= Some(since));
+        self.last_failure = now;
+        // If the link to the other replica is congested, a lost packet explains a longer silence of this one.
+        let silent_since = self
+            .current()
+            .and_then(|current| current.passed_probe.and(current.last_response));
+        let working = self.others().filter(|other| {
+            other.passed_probe >= Some(since)
+                && silent_since.is_none_or(|at| now - at >= other.round_trip_max * 2)
+        });
         // As a last resort use any replica: without a quorum, it still serves status and serializable reads.
         let last_resort = || {
-            self.others(now)
+            self.others()
                 .find(|_| self.current().is_none() && self.is_cluster_lost(now))
         };
         let next = working.max_by_key(|other| other.rank()).or_else(last_resort);
@@ -207,13 +271,16 @@ impl ReplicaSelector {
     fn pick_if_better(&mut self, now: Instant) -> Option<(Arc<Endpoint>, &'static str)> {
         let current = self.current()?;
         let was_recently_abandoned = |other: &Health| {
-            self.last_switch
-                .is_some_and(|(node, at)| node == other.target.node && now - at < RETURN_COOLDOWN)
+            other.had_fault_within(RETURN_COOLDOWN, now)
+                || self
+                    .last_switch
+                    .is_some_and(|(node, at)| node == other.target.node && now - at < RETURN_COOLDOWN)
         };
-        let better = self.others(now).filter(|other| {
-            let works = other.passed_probe.is_some_and(|sent| now - sent < PROBE_AGE_MAX);
+        let better = self.others().filter(|other| {
             let is_preferred = other.rank() > current.rank() && !other.is_much_slower_than(current);
-            works && !was_recently_abandoned(other) && (is_preferred || current.is_much_slower_than(other))
+            other.works(now)
+                && !was_recently_abandoned(other)
+                && (is_preferred || current.is_much_slower_than(other))
         });
         let best = better.max_by_key(|other| other.rank()).map(|best| {
             let reason = if current.is_much_slower_than(best) {

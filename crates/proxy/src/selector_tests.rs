@@ -17,7 +17,7 @@ fn target(node: u64) -> Endpoint {
     Endpoint {
         address: node.to_string(),
         socket: ([127, 0, 0, 1], 1).into(),
-        cluster: vec![1],
+        generation: 0,
         node,
         supports_request_ids: true,
         is_member_address: true,
@@ -116,13 +116,26 @@ fn a_replica_that_supports_request_ids_is_preferred() {
 }
 
 #[test]
-fn another_cluster_is_used_only_when_the_first_cluster_is_disconnected() {
-    let foreign = Endpoint {
-        cluster: vec![2],
-        ..target(1)
+fn a_fault_causes_a_switch_only_to_a_working_replica_without_a_recent_fault() {
+    let stall = |sim: &mut Simulation| {
+        let target = sim.selector.target().unwrap();
+        sim.selector.on_fault(&target, "stalled", None, sim.now);
+        sim.selector.decide(sim.now)
     };
-    let mut sim = Simulation::with(target(0), foreign);
-    assert!(sim.run(10_000, [FROZEN, FAST]).is_empty());
-    sim.selector.on_disconnected("0");
-    assert_eq!(sim.run(40, [FROZEN, FAST]), ["disconnected"]);
+    let mut sim = Simulation::new();
+    sim.run(2_000, [FAST, FROZEN]);
+    assert_eq!(stall(&mut sim), None);
+    assert!(sim.run(1_000, [FAST, FAST]).is_empty());
+    assert_eq!(stall(&mut sim), Some("stalled"));
+    assert_eq!(stall(&mut sim), None);
+    assert!(sim.run(3_000, [FAST, FAST]).is_empty());
+    assert_eq!(stall(&mut sim), Some("stalled"));
+}
+
+#[test]
+fn a_congested_link_allows_a_longer_silence() {
+    let mut sim = Simulation::new();
+    sim.selector.set_round_trip_max("1", Duration::from_millis(600));
+    assert!(sim.run(1_000, [FROZEN, Some(300)]).is_empty());
+    assert_eq!(sim.run(400, [FROZEN, Some(300)]), ["silent"]);
 }

@@ -37,9 +37,9 @@ use crate::limits::{
 use crate::metrics::Metrics;
 use crate::replicas::ReplicaMonitor;
 use crate::request_ids::RequestIdAllocator;
-use crate::routes;
 use crate::tokens::TokenRenewer;
 use crate::upstream::{Cluster, Upstream};
+use crate::{probe, routes, seeds};
 
 /// The HTTP/2 ping interval, and the ping timeout for a client that uses leases. Replicas use it too.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -92,12 +92,20 @@ pub struct Proxy {
 impl Proxy {
     /// Listens, and connects to the cluster in the background.
     pub fn start(settings: Settings) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(Self::launch(settings))
+        Self::start_on(Arc::new(Tcp), settings)
     }
 
-    async fn launch(settings: Settings) -> Result<Self, Error> {
+    /// Like [`Self::start`], on a network that may be simulated.
+    pub fn start_on(
+        network: Arc<dyn Network>,
+        settings: Settings,
+    ) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(Self::launch(network, settings))
+    }
+
+    async fn launch(plain: Arc<dyn Network>, settings: Settings) -> Result<Self, Error> {
         let mut background = JoinSet::new();
-        let mut network: Arc<dyn Network> = Arc::new(Tcp);
+        let mut network = Arc::clone(&plain);
         if let Some(files) = &settings.tls {
             let tls = ClientTls::load(files);
             let tls =
@@ -105,11 +113,12 @@ impl Proxy {
             network = tls.network(network);
             background.spawn(tls.reload_forever());
         }
-        let (listener, address) = listen(&settings.listen).await?;
+        let (listener, address) = listen(&*plain, &settings.listen).await?;
         let metrics = Arc::new(Metrics::default());
         let replicas = Arc::new(ReplicaMonitor::new(network, settings.seeds, Arc::clone(&metrics)));
-        background.spawn(Arc::clone(&replicas).run());
-        let upstream = Arc::new(Upstream::new(Arc::new(Cluster {
+        background.spawn(probe::probe_all(Arc::clone(&replicas)));
+        background.spawn(seeds::follow(Arc::clone(&replicas)));
+        let upstream = Arc::new(Upstream::for_proxy(Arc::new(Cluster {
             replicas,
             request_ids: RequestIdAllocator::new(),
             response_budget: MemoryBudget::new(RESPONSE_BUDGET_BYTES),
@@ -128,7 +137,7 @@ impl Proxy {
             tasks: TaskTracker::new(),
         });
         if let Some(http) = &settings.http {
-            let ((listener, _), shared) = (listen(http).await?, Arc::clone(&shared));
+            let ((listener, _), shared) = (listen(&*plain, http).await?, Arc::clone(&shared));
             let stop = shared.stopping.clone();
             let serve = move |stream| serve_probes(Arc::clone(&shared), stream);
             background.spawn(accept(
@@ -142,7 +151,7 @@ impl Proxy {
         let files = open_files_max().saturating_sub(2 * HTTP_CONNECTIONS_MAX);
         let connections_max = (files / FILES_PER_CLIENT).clamp(1, CONNECTIONS_MAX);
         let (tasks, stop, served) = (shared.tasks.clone(), shared.stopping.clone(), Arc::clone(&shared));
-        let serve = move |stream| serve_client(Arc::clone(&served), stream).boxed();
+        let serve = move |stream| serve_until_cluster_changes(Arc::clone(&served), stream).boxed();
         background.spawn(accept(listener, connections_max, tasks, stop, serve));
         tracing::info!(address = shared.address, "serving the etcd API");
         Ok(Self {
@@ -186,9 +195,9 @@ impl Proxy {
     }
 }
 
-async fn listen(address: &str) -> Result<(Listener, String), Error> {
+async fn listen(network: &dyn Network, address: &str) -> Result<(Listener, String), Error> {
     let failed = |error| Error::Listen(address.to_owned(), error);
-    let listener = Tcp.listen(address).await.map_err(failed)?;
+    let listener = network.listen(address).await.map_err(failed)?;
     let bound = listener.local_address().map_err(failed)?;
     Ok((listener, bound))
 }
@@ -214,6 +223,17 @@ async fn serve_probes(shared: Arc<ProxyState>, stream: Stream) {
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
     let _ = timeout(PROBE_TIMEOUT, connection).await;
+}
+
+/// Closes the connection when the cluster id changes, so that the client notices as it would without a proxy.
+async fn serve_until_cluster_changes(shared: Arc<ProxyState>, stream: Stream) {
+    shared.metrics.connections.inc();
+    tokio::select! {
+        biased;
+        () = shared.upstream.cluster.replicas.cluster_changed() => {}
+        () = serve_client(Arc::clone(&shared), stream) => {}
+    }
+    shared.metrics.connections.dec();
 }
 
 struct ClientService(Arc<Client>);
@@ -243,7 +263,6 @@ async fn serve_client(shared: Arc<ProxyState>, stream: Stream) {
         uses_leases: Arc::clone(&uses_leases),
     });
     let (service, stopping) = (ClientService(client), &shared.stopping);
-    shared.metrics.connections.inc();
     let ping_timed_out = match protocol {
         Protocol::Http1 => {
             let mut connection = Box::pin(http1_builder().serve_connection(TokioIo::new(stream), service));
@@ -288,7 +307,6 @@ async fn serve_client(shared: Arc<ProxyState>, stream: Stream) {
             })
         }
     };
-    shared.metrics.connections.dec();
     if let Some(fence) = &shared.fence
         && ping_timed_out
         && uses_leases.load(Ordering::Relaxed)

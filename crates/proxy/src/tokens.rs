@@ -57,8 +57,13 @@ impl TokenRenewer {
         let token = Arc::new(RenewedToken::new(original.clone()));
         tokens.insert(original.clone(), Arc::clone(&token));
         let (this, renewed) = (Arc::clone(self), Arc::clone(&token));
+        let generation = self.upstream.cluster.replicas.generation();
         tokio::spawn(async move {
-            this.keep_renewing(&renewed).await;
+            tokio::select! {
+                biased;
+                () = this.upstream.cluster.replicas.generation_ended(generation) => {}
+                () = this.keep_renewing(&renewed) => {}
+            }
             this.tokens().remove(&original);
         });
         Some(token)
