@@ -53,6 +53,8 @@ pub fn connect_lazy(endpoint: &Endpoint, network: Arc<dyn Network>) -> Channel {
 
 /// Like [`connect_lazy`], for links that may be slow: [`KeepaliveStream`] replaces hyper's ping timeout, so a
 /// ping that waits behind data does not end the connection. Read errors are recorded in `last_error`.
+///
+/// The channel dials only once. A second connection could reach another server than the caller has verified.
 #[must_use]
 pub fn connect_lazy_with_keepalive(
     endpoint: Endpoint,
@@ -63,9 +65,12 @@ pub fn connect_lazy_with_keepalive(
 ) -> (Channel, TrafficCounter) {
     let traffic = TrafficCounter::default();
     let (last_error, counted) = (last_error.clone(), traffic.clone());
+    let mut network = Some(network);
     let connector = service_fn(move |uri| {
-        let (network, last_error, traffic) = (Arc::clone(&network), last_error.clone(), counted.clone());
+        let (network, last_error, traffic) = (network.take(), last_error.clone(), counted.clone());
         async move {
+            let network = network
+                .ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the connection closed"))?;
             let stream = dial_uri(&*network, &uri).await?;
             let socket = stream.socket();
             let stream = DiagnosticStream::new(stream, last_error);

@@ -9,6 +9,7 @@ use crate::error::{Error, retry_later};
 use crate::log::log_line;
 use crate::plan::{self, Step};
 use crate::stateful_set::StatefulSet;
+use crate::target::Target;
 
 /// How a replica's warnings about the quota and about alarms begin.
 const PUTS_REJECTED_PREFIX: &str = "puts are rejected";
@@ -17,8 +18,9 @@ pub(crate) async fn run(
     connection: &dyn ClientSettings,
     client: &Client,
     set: &StatefulSet,
+    target: &Target,
 ) -> Result<(), Error> {
-    let cluster = match Cluster::read(connection, client, set).await {
+    let cluster = match Cluster::read(connection, client, set, target).await {
         Err(Error::Retry(why)) => return Err(Error::Retry(set.with_pod_problem(&why))),
         cluster => cluster?,
     };

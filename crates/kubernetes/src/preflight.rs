@@ -81,7 +81,7 @@ async fn attempt(api: &KubeClient, options: &Options, connection: &dyn ClientSet
     }
     set.replicas = options.replicas;
     let client = connection.client()?;
-    let cluster = Cluster::read(connection, &client, &set).await;
+    let cluster = Cluster::read(connection, &client, &set, &options.target).await;
     let iteration = Iteration {
         api,
         target,

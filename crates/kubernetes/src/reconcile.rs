@@ -46,7 +46,9 @@ pub async fn run(options: &Options, connection: &dyn ClientSettings) -> Result<(
     if options.check {
         let set = options.target.observe(&api).await?;
         let client = connection.client()?;
-        let result = check::run(connection, &client, &set).boxed_local().await;
+        let result = check::run(connection, &client, &set, &options.target)
+            .boxed_local()
+            .await;
         client.close().await;
         return result;
     }
@@ -124,7 +126,7 @@ impl Reconciler<'_> {
 
     async fn converge(&mut self, iteration: Iteration<'_>) -> Result<(), Error> {
         let (client, set) = (iteration.client, iteration.set);
-        let cluster = Cluster::read(self.connection, client, set).await;
+        let cluster = Cluster::read(self.connection, client, set, iteration.target).await;
         if let Ok(cluster) = &cluster
             && self.options.enable_auth
             && self.auth_enabled_in.as_ref() != Some(&cluster.id)

@@ -9,6 +9,7 @@ use quorate_client::{Candidate, Client, Grant, RoleState};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::known_cluster::{KnownCluster, STALE_DNS_MAX};
 use crate::settings::{ClientFactory, Error, Settings};
 
 /// How often a standby retries its registration, or looks for failing heartbeats.
@@ -32,6 +33,15 @@ pub(super) struct Election<'a> {
     precedence: Precedence,
     registered: Option<(Candidate, Client)>,
     failing_since: Option<Instant>,
+    known_cluster: KnownCluster,
+}
+
+fn member_addresses(client: &Client) -> Vec<String> {
+    client
+        .members()
+        .into_iter()
+        .map(|member| member.client_address)
+        .collect()
 }
 
 impl<'a> Election<'a> {
@@ -45,6 +55,7 @@ impl<'a> Election<'a> {
             },
             registered: None,
             failing_since: None,
+            known_cluster: KnownCluster::default(),
         }
     }
 
@@ -126,7 +137,23 @@ impl<'a> Election<'a> {
         if let Some(delay) = self.precedence.preempt_after {
             campaign = campaign.preempt_after(delay);
         }
-        match campaign.start().await {
+        let started = match client.ready().await {
+            Ok(leader)
+                if !self
+                    .known_cluster
+                    .accepts(&member_addresses(&client), Instant::now()) =>
+            {
+                tracing::warn!(
+                    leader = leader.address,
+                    "a seed leads to a cluster with other members; using it only if that lasts {STALE_DNS_MAX:?}"
+                );
+                sleep(RETRY_INTERVAL).await;
+                return Ok(());
+            }
+            Ok(_) => campaign.start().await,
+            Err(error) => Err(error),
+        };
+        match started {
             Ok(candidate) => {
                 self.log_precedence("registered as a candidate");
                 self.registered = Some((candidate, client));
@@ -151,7 +178,9 @@ impl<'a> Election<'a> {
 
     /// Does not confirm that the service has stopped, so a successor must wait until the lease expires.
     pub(super) fn stop_renewing(&mut self) {
-        self.registered = None;
+        if let Some((_, client)) = self.registered.take() {
+            self.known_cluster.set(member_addresses(&client));
+        }
         self.failing_since = None;
     }
 

@@ -12,6 +12,7 @@ mod command;
 mod election;
 mod holder;
 mod host;
+mod known_cluster;
 mod link;
 mod lock;
 mod manager;
