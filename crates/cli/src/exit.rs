@@ -1,6 +1,7 @@
 //! Errors of commands: one line on standard error, and an exit code.
 
 use std::io;
+use std::io::Write as _;
 
 use quorate_client::{Error, Outcome};
 use quorate_types::text::escape_control_chars;
@@ -40,7 +41,11 @@ impl Failure {
     /// Prints the error, with control characters escaped.
     pub(crate) fn print(&self) {
         if *self != Self::StdoutClosed {
-            eprintln!("quorate: {}", escape_control_chars(&self.to_string()));
+            let _ = writeln!(
+                std::io::stderr(),
+                "quorate: {}",
+                escape_control_chars(&self.to_string())
+            );
         }
     }
 }

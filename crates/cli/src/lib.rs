@@ -52,6 +52,7 @@ use quorate_config::environment::Environment;
 use rustix::fs::Mode;
 
 use crate::exit::Failure;
+use crate::log_queue::NonBlockingLog;
 
 const AFTER_HELP: &str = "\
 Getting started:
@@ -156,7 +157,11 @@ pub fn main() -> ExitCode {
         return code;
     }
     let environment = Environment::new(std::env::vars_os());
-    match parse(&environment).and_then(|subcommand| run(subcommand, &environment)) {
+    let result = parse(&environment).and_then(|subcommand| run(subcommand, &environment));
+    if let Some(log) = NonBlockingLog::if_started() {
+        log.exit(result.map(|()| 0));
+    }
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             failure.print();
@@ -185,6 +190,19 @@ pub fn check_configuration(text: &str) -> Result<(), String> {
 }
 
 fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
+    // A long-running command must not stop with its log. A replica starts the log when it knows the format.
+    if matches!(
+        subcommand,
+        Command::Proxy(_)
+            | Command::Run(_)
+            | Command::Kubernetes(_)
+            | Command::Worker(_)
+            | Command::Watch(_)
+            | Command::Dev(_)
+            | Command::Bench(_)
+    ) {
+        NonBlockingLog::start(false)?;
+    }
     // `serve`, `etcd` and `config` report every unknown environment variable. Other commands report only
     // likely typos, because they run in scripts that may define their own variables.
     if !matches!(

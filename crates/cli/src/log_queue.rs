@@ -1,9 +1,9 @@
 //! Non-blocking logging. A thread writes to standard error; a full queue drops lines.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender, SyncSender, TrySendError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,8 @@ const QUEUED_LINES_MAX: usize = 4_096;
 /// How long the process waits for the last lines before it exits.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
+
+static STARTED: OnceLock<NonBlockingLog> = OnceLock::new();
 
 enum Message {
     Line(Vec<u8>),
@@ -30,8 +32,15 @@ pub(crate) struct NonBlockingLog {
 }
 
 impl NonBlockingLog {
-    /// `json` selects the format of the line that counts dropped lines.
+    pub(crate) fn if_started() -> Option<Self> {
+        STARTED.get().cloned()
+    }
+
+    /// Starts the process's log, unless it runs. `json` selects the format of the line that counts dropped lines.
     pub(crate) fn start(json: bool) -> Result<Self, Failure> {
+        if let Some(log) = Self::if_started() {
+            return Ok(log);
+        }
         let (queue, messages) = mpsc::sync_channel(QUEUED_LINES_MAX);
         let dropped = Arc::new(AtomicU64::new(0));
         let log = Self {
@@ -57,7 +66,7 @@ impl NonBlockingLog {
             .name("stderr".to_owned())
             .spawn(write_lines);
         started.map_err(|error| Failure::Failed(format!("cannot start logging: {error}")))?;
-        Ok(log)
+        Ok(STARTED.get_or_init(|| log).clone())
     }
 
     /// Waits until the queued lines are written. Returns false if standard error stays blocked.
@@ -70,6 +79,7 @@ impl NonBlockingLog {
     pub(crate) fn exit(&self, result: Result<u8, Failure>) -> ! {
         let (code, line) = match result {
             Ok(code) => (code, String::new()),
+            Err(Failure::StdoutClosed) => (0, String::new()),
             Err(failure) => (
                 failure.code(),
                 format!("quorate: {}\n", escape_control_chars(&failure.to_string())),
@@ -94,6 +104,15 @@ impl NonBlockingLog {
             .recv_timeout(deadline.saturating_duration_since(Instant::now()))
             .is_ok()
     }
+}
+
+/// Writes a line to standard error, through the queue if there is one. Unlike `eprintln!`, it never panics.
+pub(crate) fn write_line(line: &str) {
+    let line = format!("{line}\n");
+    let _ = match NonBlockingLog::if_started() {
+        Some(mut log) => log.write_all(line.as_bytes()),
+        None => io::stderr().write_all(line.as_bytes()),
+    };
 }
 
 fn dropped_line(count: u64, json: bool) -> String {

@@ -105,7 +105,7 @@ impl Output {
 
 /// Prints a line on standard error.
 pub(crate) fn print_note(text: &str) {
-    eprintln!("quorate: {}", text::escape_control_chars(text));
+    crate::log_queue::write_line(&format!("quorate: {}", text::escape_control_chars(text)));
 }
 
 /// Writes `lines` to standard output, and flushes it.

@@ -45,11 +45,11 @@ pub(crate) struct Arguments {
     seeds: Vec<Endpoints>,
 
     /// The address for clients, without TLS
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:2379", value_parser = listen_address)]
+    #[arg(long, env = "QUORATE_PROXY_LISTEN", value_name = "HOST:PORT", default_value = "127.0.0.1:2379", value_parser = listen_address)]
     listen: String,
 
     /// A further address that serves only /livez, /readyz and /metrics. A port alone means all IPv4 interfaces
-    #[arg(long, value_name = "[HOST:]PORT", value_parser = probe_address)]
+    #[arg(long, env = "QUORATE_PROXY_HTTP", value_name = "[HOST:]PORT", value_parser = probe_address)]
     http: Option<String>,
 
     /// Use TLS, and verify the replicas' certificates with this CA (PEM)
@@ -113,7 +113,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
             arguments.listen
         )));
     }
-    serve::log::start(&arguments.log, false, std::io::stderr)?;
+    let log = serve::log::start_non_blocking(&arguments.log, false)?;
     let settings = Settings {
         listen: arguments.listen,
         http: arguments.http,
@@ -127,10 +127,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     let code = runtime.block_on(Box::pin(serve(settings, &arguments.program)));
     // Do not wait for blocking tasks, so that a pending DNS lookup cannot delay the exit.
     runtime.shutdown_background();
-    match code? {
-        0 => Ok(()),
-        code => std::process::exit(code.into()),
-    }
+    log.exit(code)
 }
 
 /// Runs the proxy until `program` exits or, without a program, until a signal. Returns the exit code.
@@ -155,4 +152,19 @@ async fn serve(settings: Settings, program: &[OsString]) -> Result<u8, Failure> 
     };
     proxy.stop().await;
     code
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Args;
+    use quorate_config::environment::Environment;
+
+    #[test]
+    fn every_flag_has_a_known_variable() {
+        let command = super::Arguments::augment_args(clap::Command::new("proxy"));
+        for flag in command.get_arguments().filter(|flag| !flag.is_positional()) {
+            let variable = flag.get_env().unwrap_or_else(|| panic!("{}", flag.get_id()));
+            assert_eq!(Environment::new([(variable, "1")]).unknown(), []);
+        }
+    }
 }

@@ -9,8 +9,10 @@ const PREFIX: &str = "QUORATE_";
 /// The variables of `--seeds` and of its alias `--endpoints`.
 pub const SEEDS_VARIABLES: [&str; 2] = ["QUORATE_SEEDS", "QUORATE_ENDPOINTS"];
 /// Known variables that do not belong to a replica setting.
-const OTHER_VARIABLES: [&str; 6] = [
+const OTHER_VARIABLES: [&str; 8] = [
     "QUORATE_CONFIG",
+    "QUORATE_PROXY_LISTEN",
+    "QUORATE_PROXY_HTTP",
     "QUORATE_USER",
     "QUORATE_PASSWORD_FILE",
     "QUORATE_BACKUP_PREFIX",

@@ -27,6 +27,7 @@ mod target;
 
 pub use connection::ClientSettings;
 pub use error::Error;
+pub use log::set_log;
 pub use progress::RebuildProgress;
 pub use rebuild::RebuildRequest;
 pub use target::{Target, is_supported_size};

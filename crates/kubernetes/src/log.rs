@@ -1,9 +1,18 @@
-//! Progress messages on standard error, which is the container's log.
+//! Progress messages for the container's log.
 
-use quorate_types::text::escape_control_chars;
+use std::sync::OnceLock;
+
+static LOG: OnceLock<fn(&str)> = OnceLock::new();
+
+/// Sets the function that receives each progress message. It must not block.
+pub fn set_log(write: fn(&str)) {
+    LOG.get_or_init(|| write);
+}
 
 pub(crate) fn log_line(line: &str) {
-    eprintln!("quorate: {}", escape_control_chars(line));
+    if let Some(write) = LOG.get() {
+        write(line);
+    }
 }
 
 /// A log that does not repeat its last line.

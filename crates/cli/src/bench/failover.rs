@@ -65,9 +65,10 @@ pub(super) struct Arguments {
 fn start_logging(filter: &str) -> Result<(), Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::Usage(format!("--log {filter:?}: {error}"));
     let filter = EnvFilter::try_new(filter).map_err(|error| failed(&error))?;
+    let log = crate::log_queue::NonBlockingLog::start(false)?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr);
+        .with_writer(move || log.clone());
     lines.with_ansi(false).try_init().map_err(|error| failed(&error))
 }
 

@@ -72,7 +72,7 @@ pub(super) async fn run_interruptible<T>(
 }
 
 pub(super) fn progress() -> Progress {
-    Arc::new(|line| eprintln!("{line}"))
+    Arc::new(|line| crate::log_queue::write_line(&line))
 }
 
 pub(super) fn current_exe() -> Result<PathBuf, Failure> {

@@ -24,7 +24,7 @@ pub(crate) fn start_non_blocking(filter: &str, json: bool) -> Result<NonBlocking
 }
 
 /// Starts logging with a filter from [`quorate_config::log_filter::parse`].
-pub(crate) fn start(
+fn start(
     filter: &str,
     json: bool,
     writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
