@@ -134,14 +134,14 @@ def group(report, binary, what, environments, health, metrics, directory):
         for replica in replicas:
             command = [part.replace("127.0.0.1", replica.address).replace("$$", "$") for part in health[1:]]
             report.check(subprocess.run(command).returncode == 0, f"{what}: the health check of a ready replica fails")
-        have = set()
+        have = proxy_metrics(binary, f"{net}.200", replicas[0].address)
         for replica in replicas:
             # A gRPC method has series from its first call on.
             urllib.request.urlopen(f"http://{replica.address}:2379/v3/maintenance/status", b"{}", timeout=30).close()
             have |= exposed(replica.get("/metrics")[1])
         for where, names in metrics.items():
             missing = [name for name in names if name not in have]
-            if report.check(not missing, f"{where}: no replica has the metrics {', '.join(missing)}"):
+            if report.check(not missing, f"{where}: no replica or proxy has the metrics {', '.join(missing)}"):
                 report.say(f"{where}: all {len(names)} metrics that it uses are there")
         unused = have.difference(*metrics.values())
         if metrics and unused:
@@ -150,6 +150,23 @@ def group(report, binary, what, environments, health, metrics, directory):
         ends = [replica.stop() for replica in replicas]
     report.check(all(code == 0 for code, _ in ends), f"{what}: SIGTERM ended replicas with {[code for code, _ in ends]}")
     report.say(f"{what}: three replicas formed a group, were healthy, stopped in {max(took for _, took in ends):.1f} s or less")
+
+
+def proxy_metrics(binary, address, seed):
+    """The names of the metrics of a ready proxy."""
+    with subprocess.Popen([binary, "proxy", "--listen", address, "--seeds", seed], stderr=subprocess.PIPE) as proxy:
+        try:
+            end = time.monotonic() + PATIENCE_SECONDS
+            while proxy.poll() is None and time.monotonic() < end:
+                try:
+                    urllib.request.urlopen(f"http://{address}:2379/readyz", timeout=5).close()
+                    break
+                except OSError:
+                    time.sleep(0.1)
+            with urllib.request.urlopen(f"http://{address}:2379/metrics", timeout=5) as response:
+                return exposed(response.read().decode())
+        finally:
+            proxy.kill()
 
 
 def exposed(text):

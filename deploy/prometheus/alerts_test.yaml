@@ -269,3 +269,99 @@ tests:
             exp_annotations:
               summary: A member has been a learner for 15 minutes
               description: "A learner of quorate  does not vote, so it adds no fault tolerance. Promote it or remove it."
+
+  # A proxy is healthy, apart from brief errors, for ten minutes. Then everything fails.
+  - interval: 1m
+    input_series:
+      - series: 'up{job="proxy-quorate", instance="p"}'
+        values: 1x9 0x20
+      - series: 'quorate_proxy_ready{job="proxy-quorate", instance="p"}'
+        values: 1x9 0x20
+      - series: 'quorate_proxy_program_suspended{job="proxy-quorate", instance="p"}'
+        values: 0x9 1x20
+      - series: 'quorate_proxy_cluster_changes_total{job="proxy-quorate", instance="p"}'
+        values: 0x9 1x20
+      - series: 'quorate_proxy_failed_dials_total{job="proxy-quorate", instance="p"}'
+        values: 0 3x8 3+5x20
+      - series: 'quorate_proxy_switches_total{job="proxy-quorate", instance="p"}'
+        values: 0+1x9 10+5x20
+      - series: 'quorate_proxy_unknown_outcomes_total{job="proxy-quorate", instance="p"}'
+        values: 0x9 1x20
+      - series: 'quorate_proxy_rejected_total{job="proxy-quorate", instance="p"}'
+        values: 0 3x8 3+5x20
+    alert_rule_test:
+      - {eval_time: 20m, alertname: QuorateNoLeader, exp_alerts: []}
+      - {eval_time: 8m, alertname: QuorateProxyDown, exp_alerts: []}
+      - eval_time: 20m
+        alertname: QuorateProxyDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: proxy-quorate, instance: p}
+            exp_annotations:
+              summary: A proxy cannot be scraped
+              description: >-
+                The proxy at p is down or unreachable. Its clients have no other endpoint.
+      - {eval_time: 8m, alertname: QuorateProxyNotReady, exp_alerts: []}
+      - eval_time: 20m
+        alertname: QuorateProxyNotReady
+        exp_alerts:
+          - exp_labels: {severity: critical, job: proxy-quorate, instance: p}
+            exp_annotations:
+              summary: No replica serves a proxy
+              description: >-
+                The calls of the clients of p wait or fail. Its log gives the error of each replica.
+      - {eval_time: 8m, alertname: QuorateProxyProgramSuspended, exp_alerts: []}
+      - eval_time: 20m
+        alertname: QuorateProxyProgramSuspended
+        exp_alerts:
+          - exp_labels: {severity: warning, job: proxy-quorate, instance: p}
+            exp_annotations:
+              summary: A proxy has suspended its program
+              description: >-
+                The proxy at p cannot renew the leases of its program. Check the quorum and the network.
+      - {eval_time: 8m, alertname: QuorateProxyClusterChanged, exp_alerts: []}
+      - eval_time: 20m
+        alertname: QuorateProxyClusterChanged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: proxy-quorate, instance: p}
+            exp_annotations:
+              summary: A proxy has moved to another cluster
+              description: >-
+                The seeds of p lead to another cluster id. After a restore, restart its clients. Otherwise check the
+                seeds and DNS.
+      - {eval_time: 8m, alertname: QuorateProxyDialsFail, exp_alerts: []}
+      - eval_time: 20m
+        alertname: QuorateProxyDialsFail
+        exp_alerts:
+          - exp_labels: {severity: warning, job: proxy-quorate, instance: p}
+            exp_annotations:
+              summary: A proxy cannot open connections
+              description: >-
+                The proxy at p depends on the connections that it already has. Check certificates, firewalls and
+                connection limits.
+      - {eval_time: 8m, alertname: QuorateProxySwitchesOften, exp_alerts: []}
+      - eval_time: 20m
+        alertname: QuorateProxySwitchesOften
+        exp_alerts:
+          - exp_labels: {severity: warning, job: proxy-quorate, instance: p}
+            exp_annotations:
+              summary: A proxy keeps switching replicas
+              description: >-
+                The proxy at p switched more than 30 times in 10 minutes. Check for packet loss and overloaded hosts.
+      - {eval_time: 8m, alertname: QuorateProxyUnknownOutcomes, exp_alerts: []}
+      - eval_time: 20m
+        alertname: QuorateProxyUnknownOutcomes
+        exp_alerts:
+          - exp_labels: {severity: warning, job: proxy-quorate, instance: p}
+            exp_annotations:
+              summary: Writes through a proxy have failed
+              description: >-
+                Writes through p timed out, and may have been applied.
+      - {eval_time: 8m, alertname: QuorateProxyRejectsCalls, exp_alerts: []}
+      - eval_time: 20m
+        alertname: QuorateProxyRejectsCalls
+        exp_alerts:
+          - exp_labels: {severity: warning, job: proxy-quorate, instance: p}
+            exp_annotations:
+              summary: A proxy rejects calls
+              description: >-
+                The clients of p have too many open calls and streams.

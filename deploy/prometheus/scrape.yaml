@@ -23,3 +23,10 @@ scrape_configs:
         target_label: namespace
       - source_labels: [__meta_kubernetes_pod_name]
         target_label: instance
+
+  # Each `quorate proxy --http 9092`. The name begins with proxy-quorate, so that no alert takes the job for a cluster.
+  - job_name: proxy-quorate
+    scrape_interval: 15s
+    static_configs:
+      - targets:
+          - 10.0.1.1:9092

@@ -266,3 +266,85 @@ groups:
           summary: The cluster is close to the limit of 65,536 collections
           description: >-
             {{ $labels.job }} {{ $labels.namespace }} has {{ $value }} collections.
+
+  - name: quorate-proxy
+    rules:
+      - alert: QuorateProxyDown
+        expr: up{job=~"proxy-quorate.*"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A proxy cannot be scraped
+          description: >-
+            The proxy at {{ $labels.instance }} is down or unreachable. Its clients have no other endpoint.
+
+      - alert: QuorateProxyNotReady
+        expr: quorate_proxy_ready == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: No replica serves a proxy
+          description: >-
+            The calls of the clients of {{ $labels.instance }} wait or fail. Its log gives the error of each replica.
+
+      - alert: QuorateProxyProgramSuspended
+        expr: quorate_proxy_program_suspended == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: A proxy has suspended its program
+          description: >-
+            The proxy at {{ $labels.instance }} cannot renew the leases of its program. Check the quorum and the
+            network.
+
+      - alert: QuorateProxyClusterChanged
+        expr: increase(quorate_proxy_cluster_changes_total[15m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: A proxy has moved to another cluster
+          description: >-
+            The seeds of {{ $labels.instance }} lead to another cluster id. After a restore, restart its clients.
+            Otherwise check the seeds and DNS.
+
+      - alert: QuorateProxyDialsFail
+        expr: increase(quorate_proxy_failed_dials_total[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A proxy cannot open connections
+          description: >-
+            The proxy at {{ $labels.instance }} depends on the connections that it already has. Check certificates,
+            firewalls and connection limits.
+
+      - alert: QuorateProxySwitchesOften
+        expr: sum without (reason) (increase(quorate_proxy_switches_total[10m])) > 30
+        labels:
+          severity: warning
+        annotations:
+          summary: A proxy keeps switching replicas
+          description: >-
+            The proxy at {{ $labels.instance }} switched more than 30 times in 10 minutes. Check for packet loss and
+            overloaded hosts.
+
+      - alert: QuorateProxyUnknownOutcomes
+        expr: increase(quorate_proxy_unknown_outcomes_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Writes through a proxy have failed
+          description: >-
+            Writes through {{ $labels.instance }} timed out, and may have been applied.
+
+      - alert: QuorateProxyRejectsCalls
+        expr: increase(quorate_proxy_rejected_total[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A proxy rejects calls
+          description: >-
+            The clients of {{ $labels.instance }} have too many open calls and streams.
