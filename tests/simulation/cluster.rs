@@ -278,7 +278,11 @@ fn start(sim: &mut turmoil::Sim<'_>, config: RunConfig, oracle: &Oracle) -> Faul
         oracle: oracle.clone(),
     };
     let mut clients = vec!["owner".to_owned(), "keys".to_owned()];
-    sim.client("keys", load::run_etcd(context("keys"), config.uses_bulk_client));
+    if config.uses_proxy {
+        sim.client("keys", load::run_proxy(context("keys")));
+    } else {
+        sim.client("keys", load::run_etcd(context("keys"), config.uses_bulk_client));
+    }
     sim.client("owner", load::run_owner(context("owner"), config.changes_members));
     for number in 0..WORKER_HOSTS {
         let name = format!("machine{number}");

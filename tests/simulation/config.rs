@@ -26,6 +26,8 @@ pub(crate) struct RunConfig {
     /// One etcd client compacts and reads large responses. It replaces the usual etcd clients, whose checker
     /// needs the whole history.
     pub(crate) uses_bulk_client: bool,
+    /// The etcd clients connect through `quorate proxy`.
+    pub(crate) uses_proxy: bool,
     /// The first fault is a period in which all disks are slow. That period fits into a run only with the
     /// shortest timeouts.
     pub(crate) has_slow_period: bool,
@@ -61,6 +63,7 @@ impl RunConfig {
             changes_members: seed % 3 == 2 && !breaks_only_liveness && !has_slow_period,
             has_large_values: seed % 5 == 2,
             uses_bulk_client: seed % 10 == 2,
+            uses_proxy: seed % 7 < 4 && seed % 10 != 2,
             has_slow_period,
         }
     }

@@ -15,6 +15,7 @@
 //!
 //! - No acknowledged write is lost or duplicated, and no read is stale ([`oracle`]).
 //! - etcd clients see correct keys, transactions, watches and leases (`quorate_testkit::etcd_load`).
+//! - In about half of the runs they use `quorate proxy`, and no write with a long deadline may fail.
 //! - The invariants of stored logs, ids, timestamps, exclusive assignments, rows and watches hold
 //!   ([`invariants`], `quorate_testkit::invariant`), as do those of [`sessions`] and of a role's [`grants`].
 //! - Each term has one leader, which is not deposed while only liveness links are broken.

@@ -7,6 +7,7 @@ mod collection_owner;
 mod etcd;
 mod large_values;
 mod operator;
+mod proxy;
 mod roles;
 mod watcher;
 mod workers;
@@ -22,6 +23,7 @@ use super::phases::{self, now};
 
 pub(crate) use catalog::{CLIENTS, READERS, run as run_catalog_client};
 pub(crate) use large_values::large_values;
+pub(crate) use proxy::run as run_proxy;
 
 pub(crate) const WORKER_HOSTS: usize = 2;
 /// A client abandons a call after this long.
