@@ -3,12 +3,17 @@
 mod auth;
 mod failures;
 mod fence;
+mod identity;
 mod leases;
 mod limits;
 mod locks;
+mod log;
+mod memory_network;
+mod paths;
 mod process;
 mod program;
 mod traffic;
+mod upgrade;
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::watch_client::WatchClient;

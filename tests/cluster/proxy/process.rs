@@ -57,8 +57,17 @@ impl Proxy {
     }
 
     pub(crate) fn spawn(address: String, seeds: &[String], arguments: &[&str]) -> Self {
+        Self::spawn_binary(
+            env!("CARGO_BIN_EXE_quorate-under-test"),
+            address,
+            seeds,
+            arguments,
+        )
+    }
+
+    pub(crate) fn spawn_binary(binary: &str, address: String, seeds: &[String], arguments: &[&str]) -> Self {
         let log = NamedTempFile::new().expect("the log file is created");
-        let child = Command::new(env!("CARGO_BIN_EXE_quorate-under-test"))
+        let child = Command::new(binary)
             .args(["proxy", "--listen", &address, "--seeds", &seeds.join(",")])
             .args(arguments)
             .stdin(Stdio::null())

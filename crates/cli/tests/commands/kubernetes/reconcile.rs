@@ -198,3 +198,36 @@ async fn a_scale_down_without_a_leader_gives_up_and_deletes_nothing() {
     let log = expect_exit(command, 1).await;
     assert!(log.contains("gave up") && api.deletions().is_empty(), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_outside_the_domain_of_the_pods_is_left_alone() {
+    let api = ApiServer::start().await;
+    api.set_pods(3, "old");
+    let replicas = Replicas::start(3);
+    let command = api.command(&["reconcile", "--peers-dns", "peers.ours.test"]);
+    let mut reconciler = BackgroundCommand::start(replicas.add_seeds(command));
+    reconciler.wait_for_log("has no member in peers.ours.test").await;
+    assert!(api.deletions().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_reconciler_works_while_its_log_is_full_or_closed() {
+    use std::io::Write;
+
+    use rustix::fs::{OFlags, fcntl_setfl};
+
+    let replicas = Replicas::start(3);
+    for is_open in [true, false] {
+        let api = ApiServer::start().await;
+        api.set_pods(3, "old");
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        fcntl_setfl(&writer, OFlags::NONBLOCK).unwrap();
+        while writer.write(&[b'\n'; 4096]).is_ok() {}
+        fcntl_setfl(&writer, OFlags::empty()).unwrap();
+        let _reader = is_open.then_some(reader);
+        let mut command = tokio::process::Command::from(replicas.add_seeds(api.command(&["reconcile"])));
+        let status = timeout(TIMEOUT, command.stderr(writer).kill_on_drop(true).status()).await;
+        assert!(status.unwrap().unwrap().success());
+        assert_eq!(api.deletions().len(), 3);
+    }
+}

@@ -1,0 +1,63 @@
+//! Proxies and replicas of different releases. `tests/full upgrade` runs these tests.
+
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use quorate_local::ClusterConfig;
+
+use super::pause_current_replica;
+use super::process::{Proxy, free_address};
+use super::traffic::Traffic;
+use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, terminate, test_dir};
+
+/// `None` for the releases that had no proxy.
+fn released_binary() -> Option<String> {
+    let binary = std::env::var("QUORATE_RELEASED_BINARY").expect("the released binary");
+    let help = Command::new(&binary).args(["proxy", "--help"]).output().unwrap();
+    help.status.success().then_some(binary)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary; run tests/full upgrade"]
+async fn an_old_proxy_hides_failures_of_old_and_new_replicas() {
+    if let Some(released) = released_binary() {
+        upgrade_behind(&released, &released).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary; run tests/full upgrade"]
+async fn a_new_proxy_hides_failures_of_old_and_new_replicas() {
+    if let Some(released) = released_binary() {
+        upgrade_behind(QUORATE_BIN, &released).await;
+    }
+}
+
+/// Freezes the replica in use before a rolling upgrade, and after each of its steps.
+async fn upgrade_behind(proxy_binary: &str, released: &str) {
+    let directory = test_dir();
+    let program = directory.path().join("quorate");
+    symlink(released, &program).unwrap();
+    let config = ClusterConfig::new(&program, directory.path());
+    let cluster = TestCluster::start_in_dir(directory, 3, |_| config).await;
+    let proxy = Proxy::spawn_binary(proxy_binary, free_address(), &cluster.seeds(), &[])
+        .ready()
+        .await;
+    let traffic = Traffic::start(&proxy).await;
+    let freeze = async || {
+        let paused = pause_current_replica(&cluster, &proxy).await;
+        traffic.progress().await;
+        paused.resume().unwrap();
+        cluster.ready(LONG_TIMEOUT).await.unwrap();
+    };
+    freeze().await;
+    std::fs::remove_file(&program).unwrap();
+    symlink(QUORATE_BIN, &program).unwrap();
+    for process in cluster.processes() {
+        terminate(process).await;
+        cluster.restart(process).await;
+        traffic.progress().await;
+        freeze().await;
+    }
+    traffic.check(&proxy).await;
+}
