@@ -19,7 +19,7 @@ use crate::support::{LONG_TIMEOUT, TestCluster, channel, create_collection};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_from_each_release_restores_completely() {
-    for version in ["0.1.0", "0.2.0"] {
+    for version in ["0.1.0", "0.2.0", "0.3.0"] {
         check_backup_of_version(version).await;
     }
 }
