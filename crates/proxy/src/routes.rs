@@ -129,6 +129,7 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
                 grpc::too_many_requests()
             })?;
         let mut caller = Caller::new(head.headers.clone());
+        caller.generation = client.upstream.generation;
         caller.renewed_token = caller.token().and_then(|token| shared.tokens.renewed(token));
         if let Some(fence) = &shared.fence {
             caller.set_header(FENCED_PROGRAM_HEADER, fence.id.lease_id(0).into());

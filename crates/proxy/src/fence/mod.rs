@@ -204,6 +204,14 @@ impl Fence {
         }
     }
 
+    /// A restored cluster can have the program's leases, although a successor has run since.
+    pub(crate) async fn kill_at_cluster_change(self: Arc<Self>) {
+        loop {
+            self.upstream.cluster.replicas.cluster_changed().await;
+            self.with(|program| program.kill("the cluster id has changed", Instant::now()));
+        }
+    }
+
     async fn heartbeat(&self, id: i64) {
         let found =
             self.with(|program| Some((program.leases.get(&id)?.caller.clone(), program.unresponsive)));
