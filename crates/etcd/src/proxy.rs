@@ -40,6 +40,10 @@ pub const REQUIRED_LEASES_MAX: usize = 16;
 /// A header of every call of a fenced program: one of the lease ids that the program can get.
 pub const FENCED_PROGRAM_HEADER: &str = "quorate-fenced-program";
 
+/// A header of every call of a fenced program. A grant stores its hash, and it then permits renewals of that
+/// lease without a login. As in etcd 3.5.16, the lease thus survives `auth enable` and a changed password.
+pub const LEASE_SECRET_HEADER: &str = "quorate-lease-secret";
+
 /// A call with an empty request that returns [`Features`]. Releases before 0.4.0 do not implement it.
 pub const FEATURES_PATH: &str = "/quorate.proxy.v1.Proxy/Features";
 
@@ -54,8 +58,7 @@ pub struct Features {
     pub has_lease_policy: bool,
 }
 
-/// A call that defers the eviction of a fenced program. That needs no login, because it only lets the lease
-/// last for its TTL, as any other does. With a login that may renew the lease, the call also does that.
+/// A call that renews the lease of a fenced program, and defers its eviction. It needs [`LEASE_SECRET_HEADER`].
 pub const HEARTBEAT_PATH: &str = "/quorate.proxy.v1.Proxy/Heartbeat";
 
 /// The request of [`HEARTBEAT_PATH`].
@@ -72,13 +75,10 @@ pub struct HeartbeatRequest {
 /// The response of [`HEARTBEAT_PATH`].
 #[derive(Clone, Copy, prost::Message)]
 pub struct HeartbeatResponse {
-    /// The rest of the lease's TTL. It is absent if the lease has ended or the program is replaced.
+    /// The lease's TTL. It is absent if the lease has ended or the program is replaced.
     #[prost(uint64, optional, tag = "1")]
-    pub left_ms: Option<u64>,
+    pub ttl_s: Option<u64>,
     /// The program is unresponsive and a standby waits, so the proxy must kill it.
     #[prost(bool, tag = "2")]
     pub is_replaced: bool,
-    /// The login may not renew the lease.
-    #[prost(bool, tag = "3")]
-    pub is_login_rejected: bool,
 }

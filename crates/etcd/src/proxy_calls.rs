@@ -5,8 +5,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::routing::{MethodRouter, post};
 use prost::Message;
-use quorate_kv::KvRequirement;
-use quorate_replica::{FencedProgram, HeartbeatOutcome, Replica};
+use quorate_replica::{HeartbeatOutcome, Replica};
 use quorate_state::feature;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -22,7 +21,6 @@ use crate::proxy::{
     FEATURES_PATH, Features, HEARTBEAT_PATH, HELLO_PATH, HeartbeatRequest, HeartbeatResponse,
     RENEW_TOKEN_PATH, TOKEN_HEADER, TOKEN_TTL_MS_HEADER,
 };
-use crate::rejection::Denied;
 
 const REQUEST_BYTES_MAX: usize = 1_024;
 
@@ -32,8 +30,8 @@ pub(crate) fn add_to(routes: Routes, replica: Replica, guard: AuthGuard, has_lea
         unary(move |request| features(replica.clone(), has_lease_policy, request))
     };
     let heartbeat = {
-        let (replica, guard) = (replica.clone(), guard.clone());
-        unary(move |request| heartbeat(replica.clone(), guard.clone(), request))
+        let replica = replica.clone();
+        unary(move |request| heartbeat(replica.clone(), request))
     };
     let hello = || async { Status::ok("").into_http::<Body>() };
     let renew = move |request: Request| {
@@ -99,7 +97,6 @@ async fn features(
 
 async fn heartbeat(
     replica: Replica,
-    guard: AuthGuard,
     request: tonic::Request<HeartbeatRequest>,
 ) -> RpcResult<HeartbeatResponse> {
     let (credentials, deadline) = (
@@ -110,28 +107,26 @@ async fn heartbeat(
         lease,
         unresponsive_ms,
     } = request.into_inner();
-    if FencedProgram::of(lease).is_none() {
-        return Err(Status::invalid_argument(
-            "the lease does not belong to a fenced program",
-        ));
-    }
-    let need = KvRequirement::WriteLease(lease);
-    let renews = match guard
-        .require_for_keepalive(&replica, &credentials, &need, deadline)
-        .await
+    // The local state is enough if it has the lease, so a replica that lags delays no heartbeat.
+    if !replica
+        .stale_image()
+        .is_ok_and(|image| credentials.has_secret_of(&image, lease))
     {
-        Ok(()) => true,
-        Err(Denied::Unavailable(why)) => return Err(error::unavailable(why)),
-        Err(_) => false,
-    };
-    let outcome = replica.fence_heartbeat(lease, Duration::from_millis(unresponsive_ms), renews, deadline);
+        let image = replica
+            .read_anywhere(deadline)
+            .await
+            .map_err(error::unavailable)?;
+        if !credentials.has_secret_of(&image, lease) {
+            return Ok(Response::new(HeartbeatResponse::default()));
+        }
+    }
+    let outcome = replica.fence_heartbeat(lease, Duration::from_millis(unresponsive_ms), deadline);
     let outcome = outcome.await.map_err(error::unavailable)?;
     Ok(Response::new(HeartbeatResponse {
-        left_ms: match outcome {
-            HeartbeatOutcome::Alive(left) => Some(u64::try_from(left.as_millis()).unwrap_or(u64::MAX)),
+        ttl_s: match outcome {
+            HeartbeatOutcome::Alive(ttl) => Some(ttl.as_secs()),
             HeartbeatOutcome::Ended | HeartbeatOutcome::Replaced => None,
         },
         is_replaced: outcome == HeartbeatOutcome::Replaced,
-        is_login_rejected: !renews,
     }))
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use quorate_etcd::proxy::REQUIRED_LEASES_MAX;
+use quorate_replica::is_fenced;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
@@ -18,6 +19,8 @@ use crate::upstream::Upstream;
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const REVOCATIONS_IN_FLIGHT_MAX: usize = 256;
+/// Heartbeats can keep a fenced lease for this many TTLs after a keepalive: idle, frozen and then suspended.
+const FENCED_TTLS_MAX: i64 = 4;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A map from lease ids whose entries expire with their leases.
@@ -87,6 +90,11 @@ impl ChildLeases {
         let mut leases = lock(&self.granted);
         if leases.entries.contains_key(&lease) {
             let (caller, disconnect) = (caller.clone(), disconnect.clone());
+            let ttl_s = if is_fenced(lease) {
+                ttl_s.saturating_mul(FENCED_TTLS_MAX)
+            } else {
+                ttl_s
+            };
             leases.set(lease, ttl_s, ());
             lock(&self.kept).set(lease, ttl_s, Holder { caller, disconnect });
         }

@@ -17,7 +17,6 @@ use hyper::body::Incoming;
 use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, MemberListResponse,
 };
-use quorate_etcd::proxy::FENCED_PROGRAM_HEADER;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -132,7 +131,7 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
         caller.generation = client.upstream.generation;
         caller.renewed_token = caller.token().and_then(|token| shared.tokens.renewed(token));
         if let Some(fence) = &shared.fence {
-            caller.set_header(FENCED_PROGRAM_HEADER, fence.id.lease_id(0).into());
+            fence.identify(&mut caller);
         }
         let response = if is_grpc {
             grpc::response(call(client, caller, &head, body).await?)
@@ -189,15 +188,9 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
         "/v3electionpb.Election/Campaign" => Ok(grpc::single_message(
             &concurrency::campaign(&shared, caller, grpc::decode(&request)?).await?,
         )),
+        LEASE_REVOKE => Box::pin(revoke(&client, &caller, request)).await,
         LEASE_GRANT => Box::pin(grant(&client, &caller, &request)).await,
         _ => {
-            if let Some(leases) = shared.child_leases.as_ref().filter(|_| path == LEASE_REVOKE) {
-                let LeaseRevokeRequest { id } = grpc::decode(&request)?;
-                leases.on_revoked(id);
-                if let Some(fence) = &shared.fence {
-                    fence.untrack(id);
-                }
-            }
             let response = client.upstream.call(&caller, kind, path, request).await?;
             match path {
                 "/etcdserverpb.Cluster/MemberList" => {
@@ -226,6 +219,24 @@ async fn grant(client: &Client, caller: &Caller, request: &Bytes) -> Result<Mess
         leases.on_granted(response.id, response.ttl);
     }
     Ok(grpc::single_message(&response))
+}
+
+async fn revoke(client: &Client, caller: &Caller, request: Bytes) -> Result<Messages, Status> {
+    let (LeaseRevokeRequest { id }, shared) = (grpc::decode(&request)?, &client.shared);
+    if let Some(leases) = &shared.child_leases {
+        leases.on_revoked(id);
+    }
+    if let Some(fence) = &shared.fence {
+        fence.on_revoke_request(id);
+    }
+    let response = client
+        .upstream
+        .call(caller, CallKind::Write, LEASE_REVOKE, request)
+        .await?;
+    if let Some(fence) = &shared.fence {
+        fence.on_revoked(id);
+    }
+    Ok(response)
 }
 
 /// Replaces the members' client URLs with `url`, so that a client that syncs endpoints keeps using the proxy.

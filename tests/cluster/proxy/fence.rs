@@ -1,29 +1,27 @@
-//! Fencing by `quorate proxy --fence-ttl`: the proxy's child program is killed before its leases end.
+//! Fencing by `quorate proxy --fence-ttl`: the proxy's program never runs after its leases have ended, and
+//! loses them early only to a standby.
 
-use std::time::Duration;
-
+use futures_util::future::join_all;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::{
-    AuthRoleAddRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
-    PutRequest,
+    AuthUserChangePasswordRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
+    LeaseTimeToLiveRequest, PutRequest,
 };
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use tokio::time::sleep;
 use tonic::Code;
 use tonic::transport::Channel;
 
 use super::auth::{enable_auth, login};
+use super::candidate::{Candidate, FENCE_TTL, FENCED, Options, TTL_S, can_run, only_child};
 use super::process::{Proxy, channel, free_address};
-use super::program::{HOLDER_ADDRESS_VAR, is_running};
-use super::{get, pause_current_replica, put, receive, with_headers};
-use crate::support::{TestCluster, test_dir, wait_until};
+use super::program::is_running;
+use super::{get, put, receive, watch, with_headers};
+use crate::disaster::{path_text, replica_list, restore, run_for_json};
+use crate::support::{TestCluster, kill, test_dir, wait_until};
 
-/// The TTL that the proxy really gives each lease. It is long enough not to expire on a busy machine.
-const FENCE_TTL: Duration = Duration::from_secs(6);
-/// The TTL that the program requests. It is longer than any test waits.
-const TTL_S: i64 = 600;
 const SIGKILL_EXIT_CODE: Option<i32> = Some(128 + 9);
 
 async fn grant_and_renew(channel: &Channel, ttl: i64, headers: &[(&'static str, &str)]) -> i64 {
@@ -45,125 +43,201 @@ async fn lease_exists(address: &str, id: i64, headers: &[(&'static str, &str)]) 
     time.unwrap().into_inner().ttl >= 0
 }
 
-/// The child program that the other tests start. `tests/full` skips this test by its name.
-#[tokio::test]
-#[ignore = "other tests start it as a process"]
-async fn keeps_a_lease_until_it_is_killed() {
-    let channel = channel(&std::env::var(HOLDER_ADDRESS_VAR).unwrap());
-    let request = PutRequest {
-        lease: grant_and_renew(&channel, TTL_S, &[]).await,
-        value: std::process::id().to_string().into(),
-        ..put("active")
-    };
-    KvClient::new(channel.clone()).put(request).await.unwrap();
-    std::future::pending::<()>().await;
-}
-
-fn spawn_fencing_proxy(cluster: &TestCluster, address: String, program: &[&str]) -> Proxy {
-    let flag = format!("--fence-ttl={FENCE_TTL:?}");
-    Proxy::spawn(address, &cluster.seeds(), &[&[&flag, "--"], program].concat())
-}
-
-/// A child program of the proxy that holds the key `active`.
-struct FencedProgram {
-    proxy: Proxy,
-    program: Pid,
-    lease: i64,
-}
-
-impl FencedProgram {
-    async fn start(cluster: &TestCluster) -> Self {
-        let (address, test_program) = (free_address(), std::env::current_exe().unwrap());
-        let address_variable = format!("{HOLDER_ADDRESS_VAR}={address}");
-        let test = "proxy::fence::keeps_a_lease_until_it_is_killed";
-        let program = [
-            "env",
-            &address_variable,
-            test_program.to_str().unwrap(),
-            "--exact",
-            test,
-            "--ignored",
-        ];
-        let proxy = spawn_fencing_proxy(cluster, address, &program);
-        let direct = channel(&cluster.seeds()[0]);
-        wait_until(async || get(&direct, "active").await.is_some()).await;
-        let key = get(&direct, "active").await.unwrap();
-        let pid = str::from_utf8(&key.value).unwrap().parse().unwrap();
-        Self {
-            proxy,
-            program: Pid::from_raw(pid).unwrap(),
-            lease: key.lease,
-        }
-    }
-
-    /// Returns the proxy's only child: the watchdog, which runs the program and kills it if the proxy fails.
-    fn watchdog(&self) -> Pid {
-        let proxy = self.proxy.pid().as_raw_pid();
-        let children = std::fs::read_to_string(format!("/proc/{proxy}/task/{proxy}/children"));
-        Pid::from_raw(children.unwrap().trim().parse().unwrap()).unwrap()
-    }
-}
-
 /// Starts a cluster that revokes a disconnected client's lease after 800 ms. Fenced leases must be exempt.
 async fn cluster(replicas: usize) -> TestCluster {
     TestCluster::start_with(replicas, |config| config.argument("--lease-orphan-grace=800ms")).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_program_is_dead_when_its_lease_ends_whichever_process_fails() {
+async fn the_program_cannot_run_when_its_standby_takes_over_whichever_process_fails() {
     let cluster = cluster(1).await;
-    let direct = channel(&cluster.seeds()[0]);
-    for (victim, signal) in [
+    let seeds = &cluster.seeds();
+    let faults = [
         ("program", Signal::STOP),
         ("proxy", Signal::STOP),
         ("proxy", Signal::KILL),
         ("watchdog", Signal::KILL),
-    ] {
-        let mut fenced = FencedProgram::start(&cluster).await;
+    ];
+    join_all(faults.map(|(victim, signal)| async move {
+        let role = &format!("{victim}/{}", signal.as_raw());
+        let mut active = Candidate::start(seeds, Options { role, ..FENCED }).await;
+        let standby = Candidate::start(seeds, Options { role, ..FENCED }).await;
+        let child = only_child(active.program);
         let pid = match victim {
-            "program" => fenced.program,
-            "proxy" => fenced.proxy.pid(),
-            _ => fenced.watchdog(),
+            "program" => active.program,
+            "proxy" => active.proxy.pid(),
+            _ => active.watchdog(),
         };
         kill_process(pid, signal).unwrap();
-        wait_until(async || get(&direct, "active").await.is_none()).await;
-        assert!(!is_running(fenced.program), "{victim} {signal:?}");
-        fenced.proxy.signal(Signal::CONT);
+        wait_until(async || standby.is_active().await).await;
+        assert!(!active.can_run() && !can_run(child), "{role}");
+        active.proxy.signal(Signal::CONT);
         let code = SIGKILL_EXIT_CODE.filter(|_| (victim, signal) != ("proxy", Signal::KILL));
-        assert_eq!(fenced.proxy.exited().await.code(), code, "{victim} {signal:?}");
-    }
+        assert_eq!(active.proxy.exited().await.code(), code, "{role}");
+        assert!(!is_running(active.program), "{role}");
+    }))
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_program_survives_one_failed_replica_but_not_two_even_with_a_frozen_watchdog() {
+async fn each_way_of_waiting_replaces_only_the_program_that_it_waits_for() {
     let cluster = cluster(3).await;
-    let mut fenced = FencedProgram::start(&cluster).await;
-    let paused = pause_current_replica(&cluster, &fenced.proxy).await;
-    sleep(FENCE_TTL * 3 / 2).await;
-    assert!(is_running(fenced.program));
-    assert!(lease_exists(&fenced.proxy.address, fenced.lease, &[]).await);
-
-    kill_process(fenced.watchdog(), Signal::STOP).unwrap();
-    let mut others = cluster.processes().iter();
-    others
-        .find(|other| other.node() != paused.node())
-        .unwrap()
-        .pause()
-        .unwrap();
-    assert_eq!(fenced.proxy.exited().await.code(), SIGKILL_EXIT_CODE);
-    assert!(!is_running(fenced.program));
+    let seeds = &cluster.seeds();
+    // Another installation has an observer, but no standby.
+    let lone = Candidate::start(seeds, FENCED).await;
+    let _observer = watch(channel(&seeds[0]), FENCED.role, &[]).await;
+    lone.proxy.signal(Signal::STOP);
+    for (is_fenced, ways) in [(true, "watch txn get lock"), (false, "watch txn lock")] {
+        join_all(ways.split(' ').map(|waits_by| async move {
+            let role = &format!("{waits_by}/{is_fenced}");
+            let options = Options {
+                role,
+                waits_by,
+                ..FENCED
+            };
+            let active = Candidate::start(seeds, options).await;
+            let standby = Candidate::start(seeds, Options { is_fenced, ..options }).await;
+            active.proxy.signal(Signal::STOP);
+            wait_until(async || standby.is_active().await).await;
+            assert!(!active.can_run(), "{role}");
+        }))
+        .await;
+    }
+    assert!(!lone.can_run());
+    lone.proxy.signal(Signal::CONT);
+    wait_until(async || lone.can_run()).await;
+    assert!(lone.is_active().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_program_is_killed_if_another_client_revokes_its_lease() {
+async fn nothing_ends_when_all_candidates_or_the_whole_store_are_paused() {
     let cluster = cluster(1).await;
-    let mut fenced = FencedProgram::start(&cluster).await;
-    let mut leases = LeaseClient::new(channel(&cluster.seeds()[0]));
-    leases
-        .lease_revoke(LeaseRevokeRequest { id: fenced.lease })
-        .await
-        .unwrap();
+    let active = Candidate::start(&cluster.seeds(), FENCED).await;
+    let standby = Candidate::start(&cluster.seeds(), FENCED).await;
+    for victims in [
+        [standby.proxy.pid(), active.proxy.pid()],
+        [standby.program, active.program],
+    ] {
+        victims
+            .iter()
+            .try_for_each(|pid| kill_process(*pid, Signal::STOP))
+            .unwrap();
+        sleep(FENCE_TTL * 2).await;
+        victims
+            .iter()
+            .rev()
+            .try_for_each(|pid| kill_process(*pid, Signal::CONT))
+            .unwrap();
+        wait_until(async || active.can_run() && standby.can_run()).await;
+        // Let the watchdogs finish resuming, and the proxies see responses to their pings.
+        sleep(FENCE_TTL / 2).await;
+    }
+    // The proxy alone must be able to suspend and resume the program.
+    kill_process(active.watchdog(), Signal::STOP).unwrap();
+    let (replica, child) = (&cluster.processes()[0], only_child(active.program));
+    replica.pause().unwrap();
+    for _ in 0..2 {
+        for pid in [active.program, child, standby.program] {
+            wait_until(async || !can_run(pid)).await;
+            kill_process(pid, Signal::CONT).unwrap();
+        }
+    }
+    sleep(FENCE_TTL).await;
+    assert_eq!(active.proxy.metric("program_suspended").await, 1);
+    replica.resume().unwrap();
+    wait_until(async || active.can_run() && can_run(child) && standby.can_run()).await;
+    kill_process(active.watchdog(), Signal::CONT).unwrap();
+    assert!(active.is_active().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspended_program_is_killed_with_its_proxy_or_after_twice_its_ttl() {
+    let cluster = cluster(1).await;
+    let mut candidates = Vec::new();
+    for (signal, ttl_s) in [
+        (Signal::TERM, TTL_S),
+        (Signal::KILL, TTL_S),
+        (Signal::STOP, 4),
+        (Signal::CONT, 4),
+    ] {
+        candidates.push((
+            signal,
+            Candidate::start(&cluster.seeds(), Options { ttl_s, ..FENCED }).await,
+        ));
+    }
+    cluster.processes()[0].pause().unwrap();
+    for (signal, candidate) in &candidates {
+        wait_until(async || !candidate.can_run()).await;
+        candidate.proxy.signal(*signal);
+    }
+    for (_, candidate) in &candidates {
+        wait_until(async || !is_running(candidate.program)).await;
+    }
+    assert_eq!(candidates[0].1.proxy.exited().await.code(), SIGKILL_EXIT_CODE);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_program_outlives_its_login_but_not_a_revocation() {
+    let cluster = cluster(1).await;
+    let direct = channel(&cluster.seeds()[0]);
+    let mut fenced = Candidate::start(&cluster.seeds(), Options { ttl_s: 4, ..FENCED }).await;
+    enable_auth(direct.clone()).await;
+    sleep(FENCE_TTL * 2).await;
+    let mut leases = LeaseClient::new(direct.clone());
+    let renewal = futures_util::stream::iter([LeaseKeepAliveRequest { id: fenced.lease }]);
+    let guessed = leases
+        .lease_keep_alive(with_headers(renewal, &[("quorate-lease-secret", "0")]))
+        .await;
+    assert!(guessed.unwrap().into_inner().message().await.is_err());
+    assert!(is_running(fenced.program));
+
+    let token = login(direct, "root").await;
+    let revoke = with_headers(LeaseRevokeRequest { id: fenced.lease }, &[("token", &token)]);
+    leases.lease_revoke(revoke).await.unwrap();
     assert_eq!(fenced.proxy.exited().await.code(), SIGKILL_EXIT_CODE);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_after_the_end_of_a_session_commits_only_without_a_fence() {
+    let cluster = cluster(1).await;
+    let direct = channel(&cluster.seeds()[0]);
+    // With this TTL, the write arrives long before a heartbeat notices the revocation.
+    for (flag, is_kept, commits) in [
+        ("--fence-ttl=60s", true, false),
+        ("--fence-ttl=60s", false, true),
+        ("--log=info", true, true),
+    ] {
+        let proxy = Proxy::spawn(free_address(), &cluster.seeds(), &[flag, "--", "sleep", "600"])
+            .ready()
+            .await;
+        let (channel, key) = (proxy.channel(), format!("{flag} {is_kept}"));
+        let id = if is_kept {
+            grant_and_renew(&channel, TTL_S, &[]).await
+        } else {
+            let granted = LeaseClient::new(channel.clone())
+                .lease_grant(LeaseGrantRequest { id: 0, ttl: TTL_S })
+                .await;
+            granted.unwrap().into_inner().id
+        };
+        let mut kv = KvClient::new(channel);
+        let unknown_lease = kv
+            .put(PutRequest {
+                lease: 1,
+                ..put(&key)
+            })
+            .await;
+        assert_eq!(unknown_lease.unwrap_err().code(), Code::NotFound);
+        LeaseClient::new(direct.clone())
+            .lease_revoke(LeaseRevokeRequest { id })
+            .await
+            .unwrap();
+        let is_acknowledged = kv.put(put(&key)).await.is_ok();
+        assert_eq!(
+            (is_acknowledged, get(&direct, &key).await.is_some()),
+            (commits, commits),
+            "{key}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -173,9 +247,14 @@ async fn lease_that_the_program_revokes_or_lets_expire_does_not_kill_it() {
     enable_auth(channel(direct)).await;
     let stop = directory.path().join("stop");
     let script = format!("until [ -e {} ]; do sleep 0.1; done; exit 7", stop.display());
-    let mut proxy = spawn_fencing_proxy(&cluster, free_address(), &["sh", "-c", &script])
-        .ready()
-        .await;
+    let flag = format!("--fence-ttl={FENCE_TTL:?}");
+    let mut proxy = Proxy::spawn(
+        free_address(),
+        &cluster.seeds(),
+        &[&flag, "--", "sh", "-c", &script],
+    )
+    .ready()
+    .await;
     let channel = proxy.channel();
     let token = login(channel.clone(), "root").await;
     let headers = [("token", token.as_str())];
@@ -190,17 +269,54 @@ async fn lease_that_the_program_revokes_or_lets_expire_does_not_kill_it() {
         .await
         .unwrap();
     let expiring = grant_and_renew(&channel, 2, &headers).await;
-    // Adding a role must not invalidate the token with which the proxy renews the leases.
-    let role = with_headers(
-        AuthRoleAddRequest {
-            name: "new".to_owned(),
-        },
-        &headers,
-    );
-    AuthClient::new(channel.clone()).role_add(role).await.unwrap();
+    // This invalidates the token with which the leases were granted.
+    let change = AuthUserChangePasswordRequest {
+        name: "root".to_owned(),
+        password: "root".to_owned(),
+        ..Default::default()
+    };
+    AuthClient::new(channel.clone())
+        .user_change_password(with_headers(change, &headers))
+        .await
+        .unwrap();
+    let token = login(channel.clone(), "root").await;
+    let headers = [("token", token.as_str())];
     wait_until(async || !lease_exists(direct, expiring, &headers).await).await;
     sleep(FENCE_TTL).await;
     assert!(lease_exists(direct, kept, &headers).await);
     std::fs::write(stop, "").unwrap();
     assert_eq!(proxy.exited().await.code(), Some(7));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_that_brings_its_lease_back_kills_the_program() {
+    let (cluster, directory) = (cluster(1).await, test_dir());
+    let (seeds, backup) = (cluster.seeds(), directory.path().join("backup"));
+    let mut fenced = Candidate::start(&seeds, FENCED).await;
+    run_for_json(&["snapshot", "save", path_text(&backup), "--seeds", &seeds[0]]);
+    let replica = &cluster.processes()[0];
+    kill(replica).await;
+    restore(&backup, replica, &replica_list(cluster.processes()));
+    replica.start().unwrap();
+    assert_eq!(fenced.proxy.exited().await.code(), SIGKILL_EXIT_CODE);
+    assert!(lease_exists(&seeds[0], fenced.lease, &[]).await);
+
+    let successor = Candidate::start(&seeds, FENCED).await;
+    wait_until(async || successor.is_active().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_stays_fenced_if_its_revocation_fails() {
+    let cluster = cluster(1).await;
+    let fenced = Candidate::start(&cluster.seeds(), FENCED).await;
+    enable_auth(channel(&cluster.seeds()[0])).await;
+    let mut leases = LeaseClient::new(fenced.proxy.channel());
+    assert!(
+        leases
+            .lease_revoke(LeaseRevokeRequest { id: fenced.lease })
+            .await
+            .is_err()
+    );
+    cluster.processes()[0].pause().unwrap();
+    wait_until(async || !fenced.can_run()).await;
 }

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
+use super::candidate::{Candidate, FENCED, Options};
 use super::process::{Proxy, channel};
 use super::{get, pause_current_replica, put, receive};
 use crate::support::{TestCluster, wait_until};
@@ -166,5 +167,26 @@ async fn a_frozen_client_keeps_its_lease_for_as_long_as_without_a_proxy() {
         paused.elapsed() >= Duration::from_secs(2 + 2 + 3 + 1),
         "{:?}",
         paused.elapsed()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_the_policy_a_paused_client_keeps_its_connection() {
+    let cluster = TestCluster::start(1).await;
+    let client = Candidate::start(
+        &cluster.seeds(),
+        Options {
+            is_fenced: false,
+            ..FENCED
+        },
+    )
+    .await;
+    kill_process(client.program, Signal::STOP).unwrap();
+    // Under the policy, a ping fails after 4 s.
+    sleep(Duration::from_secs(7)).await;
+    assert_eq!(
+        client.proxy.metric("connections").await,
+        2,
+        "the client's, and the one that reads the metric"
     );
 }

@@ -1,6 +1,7 @@
 //! Tests of etcd clients that connect through `quorate proxy`, and their shared helpers.
 
 mod auth;
+mod candidate;
 mod failures;
 mod fence;
 mod identity;

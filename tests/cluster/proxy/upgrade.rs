@@ -4,11 +4,13 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use quorate_local::ClusterConfig;
+use rustix::process::Signal;
 
+use super::candidate::{Candidate, FENCED, Options};
 use super::pause_current_replica;
 use super::process::{Proxy, free_address};
 use super::traffic::Traffic;
-use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, terminate, test_dir};
+use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, terminate, test_dir, wait_until};
 
 /// `None` for the releases that had no proxy.
 fn released_binary() -> Option<String> {
@@ -30,6 +32,36 @@ async fn an_old_proxy_hides_failures_of_old_and_new_replicas() {
 async fn a_new_proxy_hides_failures_of_old_and_new_replicas() {
     if let Some(released) = released_binary() {
         upgrade_behind(QUORATE_BIN, &released).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary; run tests/full upgrade"]
+async fn a_standby_takes_over_early_in_any_mix_of_releases() {
+    let Some(released) = released_binary() else {
+        return;
+    };
+    let (old, new) = (released.as_str(), QUORATE_BIN);
+    for (replica, active, standby, waits_by) in [
+        (new, new, old, "watch"),
+        (new, new, old, "txn"),
+        (new, new, old, "lock"),
+        (new, old, new, "watch"),
+        (old, new, old, "watch"),
+    ] {
+        let directory = test_dir();
+        let config = ClusterConfig::new(replica, directory.path());
+        let cluster = TestCluster::start_in_dir(directory, 1, |_| config).await;
+        let options = |binary| Options {
+            binary,
+            waits_by,
+            ..FENCED
+        };
+        let active = Candidate::start(&cluster.seeds(), options(active)).await;
+        let standby = Candidate::start(&cluster.seeds(), options(standby)).await;
+        active.proxy.signal(Signal::STOP);
+        wait_until(async || standby.is_active().await).await;
+        assert!(!active.can_run());
     }
 }
 

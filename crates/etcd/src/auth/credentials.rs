@@ -1,6 +1,7 @@
 //! The headers that identify a request's caller.
 
 use quorate_machine::StateImage;
+use ring::digest::{SHA256, digest};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use super::token::{self, Token};
@@ -16,6 +17,8 @@ pub(crate) struct Credentials {
     pub(super) request_id: Option<AsciiMetadataValue>,
     /// See [`proxy::REQUIRED_LEASES_HEADER`].
     pub(super) required_leases: Option<AsciiMetadataValue>,
+    /// See [`proxy::LEASE_SECRET_HEADER`].
+    pub(super) lease_secret: Option<AsciiMetadataValue>,
     /// A proxy renews this lease id to end its keepalive stream; see [`proxy::END_MARKER_HEADER`].
     pub(crate) end_stream_lease: Option<i64>,
 }
@@ -29,12 +32,24 @@ impl Credentials {
             token: token.map(|token| token.strip_prefix(BEARER).unwrap_or(token).into()),
             request_id: metadata.get(proxy::REQUEST_ID_HEADER).cloned(),
             required_leases: metadata.get(proxy::REQUIRED_LEASES_HEADER).cloned(),
+            lease_secret: metadata.get(proxy::LEASE_SECRET_HEADER).cloned(),
             end_stream_lease: end_marker.and_then(|marker| marker.to_str().ok()?.parse().ok()),
         }
     }
 
     pub(crate) fn has_request_id(&self) -> bool {
         self.request_id.is_some()
+    }
+
+    pub(crate) fn lease_secret_hash(&self) -> Option<u64> {
+        let hash = digest(&SHA256, self.lease_secret.as_ref()?.as_bytes());
+        Some(u64::from_be_bytes(*hash.as_ref().first_chunk()?))
+    }
+
+    /// Whether the lease was granted with the caller's secret.
+    pub(crate) fn has_secret_of(&self, image: &StateImage, lease: i64) -> bool {
+        self.lease_secret_hash()
+            .is_some_and(|hash| image.kv_leases().secret_hash(lease) == Some(hash))
     }
 
     /// The token, if this cluster signed it and its user's password is unchanged. It may have expired.

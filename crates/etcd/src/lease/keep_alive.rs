@@ -134,9 +134,14 @@ impl<R: ReplicaApi> Renewer<R> {
             return Err(error::stopped());
         }
         let deadline = Instant::now() + deadline::REQUEST_TIMEOUT_MAX;
-        let need = KvRequirement::WriteLease(lease);
-        let required = guard.require_for_keepalive(replica, credentials, &need, deadline);
-        required.await.map_err(error::denied)?;
+        if !replica
+            .read_stale()
+            .is_ok_and(|image| credentials.has_secret_of(&image, lease))
+        {
+            let need = KvRequirement::WriteLease(lease);
+            let required = guard.require_for_keepalive(replica, credentials, &need, deadline);
+            required.await.map_err(error::denied)?;
+        }
         // Read the revision before renewing, as etcd does, so that it is from before any later revoke.
         let header = replica.header(replica.local_image()?.kv_revision());
         let time = replica.renew_lease(connection, lease, deadline).await;

@@ -25,7 +25,7 @@ use quorate_api::etcdserverpb::{
 use quorate_host::{Connection, entropy};
 use quorate_kv::{KvCommand, KvReply, KvRequirement};
 use quorate_machine::{Command, Reply};
-use quorate_replica::is_fenced;
+use quorate_replica::{FencedProgram, is_fenced};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
 
@@ -83,9 +83,16 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
     async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> RpcResult<LeaseGrantResponse> {
         let deadline = deadline::of(request.metadata());
         let credentials = Credentials::of(request.metadata());
-        let (lease, ttl_s, command) =
+        let (lease, ttl_s, mut command) =
             convert::grant(request.get_ref(), entropy::random_u64(), self.ttl_max_s)
                 .map_err(error::invalid)?;
+        if let Some(secret_hash) = FencedProgram::of(lease).and(credentials.lease_secret_hash()) {
+            command = Command::Kv(KvCommand::GrantFencedLease {
+                lease,
+                ttl_s,
+                secret_hash,
+            });
+        }
         let result = self.guard.propose(&self.replica, &credentials, command, deadline);
         match result.await? {
             Reply::Kv(KvReply::LeaseGranted { revision }) => {

@@ -2,7 +2,7 @@
 //! has ended. docs/fencing.md describes the protocol.
 //!
 //! The proxy sends heartbeats for each lease while the program keeps it alive. After a confirmed heartbeat was
-//! sent, no leader ends the lease within the fence's TTL, or within the rest of its own TTL if that is less.
+//! sent, no leader ends the lease within the fence's TTL, or within its own TTL if that is less.
 
 mod program;
 
@@ -12,11 +12,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use http::HeaderValue;
 use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
 };
 use quorate_etcd::limits::LEASE_TTL_S_MIN;
-use quorate_etcd::proxy::{HEARTBEAT_PATH, HeartbeatRequest, HeartbeatResponse};
+use quorate_etcd::proxy::{
+    FENCED_PROGRAM_HEADER, HEARTBEAT_PATH, HeartbeatRequest, HeartbeatResponse, LEASE_SECRET_HEADER,
+};
 use quorate_host::entropy;
 use quorate_replica::{FencedProgram, fenced_lease_id};
 use quorate_types::limits::KV_LEASE_TTL_S_MAX;
@@ -38,7 +41,8 @@ const HEARTBEATS_PER_TTL: u32 = 10;
 
 pub(crate) struct Fence {
     ttl: Duration,
-    pub(crate) id: FencedProgram,
+    id: FencedProgram,
+    secret: HeaderValue,
     next_serial: AtomicU64,
     upstream: Arc<Upstream>,
     program: Mutex<Program>,
@@ -50,6 +54,8 @@ impl Fence {
         Self {
             ttl,
             id: FencedProgram::new(ttl, entropy::random_u64()),
+            secret: HeaderValue::try_from(format!("{:x}", entropy::random_u128()))
+                .expect("hexadecimal digits"),
             next_serial: AtomicU64::new(entropy::random_u64()),
             upstream,
             program: Mutex::new(Program::new(ttl)),
@@ -59,6 +65,12 @@ impl Fence {
 
     pub(crate) fn suspensions(&self) -> watch::Receiver<Option<Range<Instant>>> {
         self.suspension.subscribe()
+    }
+
+    /// Marks a call as one of this program.
+    pub(crate) fn identify(&self, caller: &mut Caller) {
+        caller.set_header(FENCED_PROGRAM_HEADER, self.id.lease_id(0).into());
+        caller.set_header(LEASE_SECRET_HEADER, self.secret.clone());
     }
 
     /// A healthy program responds to a ping between any two heartbeats.
@@ -107,15 +119,18 @@ impl Fence {
         );
         let granted = self.upstream.unary(caller, CallKind::Write, LEASE_GRANT, &grant);
         let mut response: LeaseGrantResponse = granted.await?;
-        let mut left = Duration::from_secs(u64::try_from(response.ttl).unwrap_or(0));
+        let mut granted_ttl = Duration::from_secs(u64::try_from(response.ttl).unwrap_or(0));
         // A slow grant has used up its time, and would get the program suspended.
         if sent.elapsed() > self.ttl / 3 {
             sent = Instant::now();
             let renewed = self.call_heartbeat(id, caller, Duration::ZERO).await?;
-            left = Duration::from_millis(renewed.left_ms.ok_or_else(grpc::timed_out)?);
+            granted_ttl = Duration::from_secs(renewed.ttl_s.ok_or_else(grpc::timed_out)?);
         }
         self.with(|program| {
-            let (ttl, deadline) = (Duration::from_secs(requested_s), program.deadline(sent, left));
+            let (ttl, deadline) = (
+                Duration::from_secs(requested_s),
+                program.deadline(sent, granted_ttl),
+            );
             program.on_granted(id, ttl, deadline, caller.clone(), Arc::clone(activity));
         });
         response.ttl = requested_s.cast_signed();
@@ -145,7 +160,15 @@ impl Fence {
         });
     }
 
-    pub(crate) fn untrack(&self, id: i64) {
+    pub(crate) fn on_revoke_request(&self, id: i64) {
+        self.with(|program| {
+            if let Some(lease) = program.leases.get_mut(&id) {
+                lease.is_released = true;
+            }
+        });
+    }
+
+    pub(crate) fn on_revoked(&self, id: i64) {
         self.with(|program| program.leases.remove(&id));
     }
 
@@ -249,7 +272,7 @@ impl Fence {
             .unary(caller, CallKind::Read, LEASE_KEEP_ALIVE, &request)
             .await?;
         Ok(HeartbeatResponse {
-            left_ms: (renewed.ttl > 0).then(|| renewed.ttl.unsigned_abs().saturating_mul(1_000)),
+            ttl_s: u64::try_from(renewed.ttl).ok().filter(|ttl_s| *ttl_s > 0),
             ..HeartbeatResponse::default()
         })
     }

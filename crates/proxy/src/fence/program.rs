@@ -34,8 +34,9 @@ pub(super) struct Lease {
     pub(super) caller: Caller,
     /// Whether the program has sent a keepalive for it.
     is_kept: bool,
+    /// The program has asked to revoke it. Until that succeeds, it still needs heartbeats.
+    pub(super) is_released: bool,
     idle: Duration,
-    is_login_rejected: bool,
     deadline: Instant,
     /// The connection that granted or last renewed the lease, and its read count at the last tick.
     connection: (Arc<ClientActivity>, u64),
@@ -51,9 +52,9 @@ impl Program {
         }
     }
 
-    /// The deadline that a request sent at `sent` has secured, if the lease's TTL had `left` to run.
-    pub(super) fn deadline(&self, sent: Instant, left: Duration) -> Instant {
-        sent + left.min(self.fence_ttl).mul_f64(USABLE_FRACTION)
+    /// The deadline that a request sent at `sent` has secured, for a lease with this TTL.
+    pub(super) fn deadline(&self, sent: Instant, ttl: Duration) -> Instant {
+        sent + ttl.min(self.fence_ttl).mul_f64(USABLE_FRACTION)
     }
 
     pub(super) fn on_granted(
@@ -68,8 +69,8 @@ impl Program {
             requested_ttl,
             caller,
             is_kept: false,
+            is_released: false,
             idle: Duration::ZERO,
-            is_login_rejected: false,
             deadline,
             connection: (activity, 0),
         };
@@ -148,8 +149,7 @@ impl Program {
             self.unresponsive = Duration::ZERO;
             let has_expired = |_: &i64, lease: &mut Lease| {
                 lease.idle += elapsed;
-                // A program that cannot log in has not given up its session, and must not outlive it.
-                lease.idle > lease.requested_ttl && !(lease.is_kept && lease.is_login_rejected)
+                lease.idle > lease.requested_ttl
             };
             return self.leases.extract_if(.., has_expired).collect();
         }
@@ -168,22 +168,21 @@ impl Program {
 
     pub(super) fn on_heartbeat(&mut self, id: i64, sent: Instant, response: HeartbeatResponse, now: Instant) {
         let deadline = response
-            .left_ms
-            .map(|left| self.deadline(sent, Duration::from_millis(left)));
+            .ttl_s
+            .map(|ttl| self.deadline(sent, Duration::from_secs(ttl)));
         // Before its first keepalive, a session looks like a lease that the program does not care about.
         let may_be_evicted = self.is_suspended(now) && !self.leases.values().any(|lease| lease.is_kept);
         let Some(lease) = self.leases.get_mut(&id) else {
             return;
         };
         match deadline {
-            Some(deadline) => {
-                lease.deadline = lease.deadline.max(deadline);
-                lease.is_login_rejected = response.is_login_rejected;
-            }
+            Some(deadline) => lease.deadline = lease.deadline.max(deadline),
             None if response.is_replaced => {
                 self.kill("it does not respond to pings, and a standby waits", now)
             }
-            None if lease.is_kept || may_be_evicted => self.kill("one of its leases has ended", now),
+            None if !lease.is_released && (lease.is_kept || may_be_evicted) => {
+                self.kill("one of its leases has ended", now)
+            }
             None => drop(self.leases.remove(&id)),
         }
     }
@@ -216,9 +215,9 @@ mod tests {
         program
     }
 
-    fn left(left_ms: Option<u64>) -> HeartbeatResponse {
+    fn renewed(ttl_s: Option<u64>) -> HeartbeatResponse {
         HeartbeatResponse {
-            left_ms,
+            ttl_s,
             ..HeartbeatResponse::default()
         }
     }
@@ -230,11 +229,12 @@ mod tests {
             program(&[true, true], &Arc::default(), start),
             start + 10 * SECOND,
         );
-        program.on_heartbeat(id(0), now, left(Some(15_000)), now);
-        program.on_heartbeat(id(1), now - FENCE_TTL, left(Some(15_000)), now);
+        program.on_heartbeat(id(0), now, renewed(Some(15)), now);
+        program.on_heartbeat(id(1), now - FENCE_TTL, renewed(Some(15)), now);
         assert!(program.is_suspended(now));
-        program.on_heartbeat(id(1), now, left(Some(1_250)), now);
-        assert_eq!(program.suspension(), Some(now + SECOND..now + 31 * SECOND));
+        program.on_heartbeat(id(1), now, renewed(Some(2)), now);
+        let deadline = now + Duration::from_millis(1_600);
+        assert_eq!(program.suspension(), Some(deadline..deadline + 30 * SECOND));
     }
 
     #[test]
@@ -248,8 +248,8 @@ mod tests {
         for (kept, after_s, is_killed) in cases {
             let start = Instant::now();
             let (mut program, now) = (program(kept, &Arc::default(), start), start + after_s * SECOND);
-            program.on_heartbeat(id(0), now, left(None), now);
-            program.on_heartbeat(id(0), now, left(Some(15_000)), now);
+            program.on_heartbeat(id(0), now, renewed(None), now);
+            program.on_heartbeat(id(0), now, renewed(Some(15)), now);
             assert_eq!(
                 program.suspension() == Some(now..now),
                 is_killed,

@@ -54,19 +54,18 @@ impl Replica {
         Ok(())
     }
 
-    /// Passes a fenced program's heartbeat to the leader, which also restores the lease's TTL if `renews`.
+    /// Passes a fenced program's heartbeat to the leader, which also restores the lease's TTL.
     #[doc(hidden)]
     pub async fn fence_heartbeat(
         &self,
         lease: i64,
         unresponsive: Duration,
-        renews: bool,
         deadline: Instant,
     ) -> Result<HeartbeatOutcome, Unavailable> {
         let request = LeaseRequest {
             lease,
             connection: NO_CONNECTION,
-            action: LeaseAction::Heartbeat { unresponsive, renews },
+            action: LeaseAction::Heartbeat { unresponsive },
         };
         Ok(
             match self
@@ -75,7 +74,7 @@ impl Replica {
                 .status(request, deadline)
                 .await?
             {
-                LeaseStatus::Alive(time) => HeartbeatOutcome::Alive(time.left),
+                LeaseStatus::Alive(time) => HeartbeatOutcome::Alive(Duration::from_secs(time.ttl_s)),
                 LeaseStatus::Replaced => HeartbeatOutcome::Replaced,
                 LeaseStatus::Absent | LeaseStatus::Expiring => HeartbeatOutcome::Ended,
             },

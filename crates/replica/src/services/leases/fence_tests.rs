@@ -104,7 +104,6 @@ async fn replaced_at(waiter: Option<FencedProgram>, faults: &[Fault]) -> Option<
             });
             let heartbeat = LeaseAction::Heartbeat {
                 unresponsive: Duration::from_millis(frozen_ms.unwrap_or(0)),
-                renews: true,
             };
             if is_connected(id) && serve(&lessor, &image, lease, heartbeat) == LeaseStatus::Replaced {
                 assert_eq!(id, program(1));

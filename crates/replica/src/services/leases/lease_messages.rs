@@ -29,14 +29,11 @@ const IDLE_LEASES_MAX: usize = 400_000;
 pub(crate) fn encode_requests(requests: &[LeaseRequest], timeout: Duration) -> wire::AskLeasesRequest {
     let to_wire = |lease_request: &LeaseRequest| wire::LeaseQuestion {
         lease: lease_request.lease,
-        renew: matches!(
-            lease_request.action,
-            LeaseAction::Renew | LeaseAction::Heartbeat { renews: true, .. }
-        ),
+        renew: lease_request.action == LeaseAction::Renew,
         connection: lease_request.connection,
         news: encode_holder_event(lease_request.action),
         fence: match lease_request.action {
-            LeaseAction::Heartbeat { unresponsive, .. } => Some(Fence::Heartbeat(wire::FenceHeartbeat {
+            LeaseAction::Heartbeat { unresponsive } => Some(Fence::Heartbeat(wire::FenceHeartbeat {
                 unresponsive_ms: u64::try_from(unresponsive.as_millis()).unwrap_or(u64::MAX),
             })),
             LeaseAction::StandbyWaits { standby } => {
@@ -64,7 +61,6 @@ pub(crate) fn decode_requests(request: wire::AskLeasesRequest) -> Result<Vec<Lea
         action: match lease_request.fence {
             Some(Fence::Heartbeat(heartbeat)) => LeaseAction::Heartbeat {
                 unresponsive: Duration::from_millis(heartbeat.unresponsive_ms),
-                renews: lease_request.renew,
             },
             Some(Fence::Standby(lease)) => LeaseAction::StandbyWaits {
                 standby: FencedProgram::of(lease),

@@ -205,13 +205,11 @@ impl TermTimers {
         let timer = LeaseKey::Kv(lease.grant);
         let uptime = self.outages.uptime(now);
         match (request.action, FencedProgram::of(request.lease)) {
-            (LeaseAction::Heartbeat { unresponsive, renews }, Some(program)) => {
+            (LeaseAction::Heartbeat { unresponsive }, Some(program)) => {
                 if !self.evictions.accept_heartbeat(program, unresponsive, uptime) {
                     return LeaseStatus::Replaced;
                 }
-                if renews {
-                    self.timers.renew(timer, arrived);
-                }
+                self.timers.renew(timer, arrived);
             }
             (LeaseAction::StandbyWaits { standby }, Some(holder)) => {
                 self.evictions.on_standby_waits(holder, standby, uptime);

@@ -27,8 +27,8 @@ pub(crate) enum LeaseAction {
     HolderDisconnected { at: Instant, host: u64 },
     /// Reports that a client on `host` opened a keepalive stream and sent nothing on it. It names no lease.
     HolderReconnected { at: Instant, host: u64 },
-    /// Defers the eviction of the lease's fenced program, and also restores the full TTL if `renews`.
-    Heartbeat { unresponsive: Duration, renews: bool },
+    /// Defers the eviction of the lease's fenced program, and restores the full TTL.
+    Heartbeat { unresponsive: Duration },
     /// Reports a sign of life from a client that waits for a key of the lease.
     StandbyWaits { standby: Option<FencedProgram> },
 }
@@ -94,7 +94,7 @@ pub(crate) enum LeaseStatus {
 /// The leader's response to the heartbeat of a fenced program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeartbeatOutcome {
-    /// The lease's TTL ends after this time. The program is not evicted within the fence's TTL.
+    /// The lease was renewed for this TTL. The program is not evicted within the fence's TTL.
     Alive(Duration),
     /// The lease does not exist.
     Ended,
