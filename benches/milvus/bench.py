@@ -108,7 +108,7 @@ def apply(fault, store, milvus, given, round_end):
 
 
 def one_round(fault, name, store, milvus, given):
-    """Gaps by kind, Milvus' processes that ended by themselves, failures by kind."""
+    """Gaps by kind, Milvus' processes that ended by themselves, the kinds that did not recover, failures by kind."""
     import probes
     from process import until
 
@@ -121,21 +121,20 @@ def one_round(fault, name, store, milvus, given):
         until("every kind of call is well", lambda: running.quiet(CALM_SECONDS))
         start = time.monotonic()
         observed = member_fault.apply() if member_fault else apply(fault, store, milvus, given, round_end)
-        over = lambda: time.monotonic() - start >= given.window and (milvus.fell() or running.quiet(CALM_SECONDS))
-        try:
-            until("every kind of call is well again", over, patience=OUTAGE_SECONDS)
-        except TimeoutError as late:
-            print(late, flush=True)
+        deadline = time.monotonic() + OUTAGE_SECONDS
+        time.sleep(max(0.0, start + given.window - time.monotonic()))
+        while (unrecovered := running.unrecovered(CALM_SECONDS)) and not milvus.fell() and time.monotonic() < deadline:
+            time.sleep(0.05)
         gaps = running.gaps(start, time.monotonic())
         fell = milvus.fell()
     finally:
         running.stop()
         round_end.close()
-    if not fell:
+    if not fell and not unrecovered:
         store.mend()
         milvus.mend()
         probes.drop("smoke", name)
-    return gaps, fell, running.failures(), observed or {}
+    return gaps, fell, unrecovered, running.failures(), observed or {}
 
 
 def run(given, directory):
@@ -152,7 +151,7 @@ def run(given, directory):
             for number in range(1, rounds + 1):
                 for fault in [] if given.standalone else given.fault:
                     # Milvus does not always recover from losing several processes, so later rounds would mean nothing.
-                    if milvus.fell():
+                    if milvus.fell() or report.failed(name):
                         break
                     outcome = one_round(fault, f"round_{fault}_{number}".replace("-", "_"), store, milvus, given)
                     report.add(name, fault, number, *outcome)

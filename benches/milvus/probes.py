@@ -2,7 +2,7 @@
 
 Promises: each kind has a thread and a connection of its own, a deadline of one second and no call in between that waits for
 another kind; the next call begins a fixed time after the last one began, whether that failed or not. A gap is the time between
-the ends of two successes in a row. Left out on purpose: load; these are probes.
+the ends of two successes in a row, or since the last one. Left out on purpose: load; these are probes.
 """
 
 import random
@@ -128,13 +128,9 @@ class Probe:
         return len(recent) > 1 and max(later - earlier for earlier, later in zip(edges, edges[1:])) < 1.0
 
     def gap(self, start, end):
-        """The longest time between two successes that has a part in this span; None when no success came after."""
-        before = [at for at in self.successes if at <= start][-1:]
-        inside = [at for at in self.successes if start < at <= end]
-        after = [at for at in self.successes if at > end][:1]
-        marks = [*before, *inside, *after]
-        if not before or not (inside or after):
-            return None
+        """The longest time without a success in this span, counted from the last success before it."""
+        before = [at for at in self.successes if at <= start][-1:] or [start]
+        marks = [*before, *(at for at in self.successes if start < at <= end), end]
         return max(later - earlier for earlier, later in zip(marks, marks[1:]))
 
 
@@ -147,6 +143,9 @@ class Probes:
 
     def quiet(self, seconds):
         return all(probe.quiet(seconds) for probe in self.probes)
+
+    def unrecovered(self, seconds: float) -> list[str]:
+        return [probe.kind for probe in self.probes if not probe.quiet(seconds)]
 
     def gaps(self, start, end):
         return {probe.kind: probe.gap(start, end) for probe in self.probes}

@@ -16,14 +16,18 @@ class Report:
         self.rounds = []
         self.late = []
 
-    def add(self, store, fault, number, gaps, fell, failures, observed):
+    def add(self, store, fault, number, gaps, fell, unrecovered, failures, observed):
         one = {"store": store, "fault": fault, "round": number, "gaps_s": rounded(gaps), "fell": fell, "failures": failures}
-        one.update(observed)
+        one.update(observed, unrecovered=unrecovered)
         self.rounds.append(one)
         self.write({"kind": "round", **self.about, **one})
         shown = "  ".join(f"{kind} {seconds(gap)}" for kind, gap in gaps.items())
         shown += "".join(f"  {name} {value}" for name, value in observed.items())
+        shown += f"; FAILED, did not recover: {', '.join(unrecovered)}" if unrecovered else ""
         print(f"{store} {fault} {number}: {shown}{'; ended by themselves: ' + ', '.join(fell) if fell else ''}", flush=True)
+
+    def failed(self, store: str) -> bool:
+        return any(one["fell"] or one["unrecovered"] for one in self.rounds if one["store"] == store)
 
     def afterwards(self, store, fell):
         """Processes that ended by themselves when all rounds were over."""
@@ -41,7 +45,7 @@ class Report:
         rows = [["store", "fault", "rounds", *KINDS, "fell"]]
         for store, fault in dict.fromkeys((one["store"], one["fault"]) for one in self.rounds):
             rounds = [one for one in self.rounds if (one["store"], one["fault"]) == (store, fault)]
-            columns = {kind: [one["gaps_s"][kind] for one in rounds] for kind in KINDS}
+            columns = {kind: [None if kind in one["unrecovered"] else one["gaps_s"][kind] for one in rounds] for kind in KINDS}
             fell = sorted({name for one in rounds for name in one["fell"]})
             medians = {kind: median(gaps) for kind, gaps in columns.items()}
             longest = {kind: longest_of(gaps) for kind, gaps in columns.items()}
@@ -57,7 +61,7 @@ class Report:
         for line in table(rows):
             print(line)
         print(f"load {self.about['load_before']} before and {load()} after; {self.about}")
-        return not self.late and not any(one["fell"] or None in one["gaps_s"].values() for one in self.rounds)
+        return not self.late and not any(self.failed(one["store"]) for one in self.rounds)
 
 
 def load():
@@ -65,7 +69,7 @@ def load():
 
 
 def rounded(gaps):
-    return {kind: None if gap is None else round(gap, 3) for kind, gap in gaps.items()}
+    return {kind: round(gap, 3) for kind, gap in gaps.items()}
 
 
 def median(gaps):
