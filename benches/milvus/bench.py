@@ -18,11 +18,13 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import faults
+import pauses
 
 INSIDE = "QUORATE_MILVUS_BENCH_INSIDE"
 FAULTS = {
     **faults.MEMBER_FAULTS,
     **faults.COORDINATOR_FAULTS,
+    **pauses.FAULTS,
     "leader": "SIGKILL to the store's leader",
     "rolling": "SIGTERM to each member of the store, the next when the one before has been back for --pause",
 }
@@ -101,6 +103,8 @@ def started(name, given, directory):
 def apply(fault, store, milvus, given, round_end):
     if fault in faults.COORDINATOR_FAULTS:
         return faults.takeover(fault, store, milvus, round_end)
+    if fault in pauses.FAULTS:
+        return pauses.apply(fault, store, milvus)
     return {
         "leader": store.kill_leader,
         "rolling": lambda: store.restart_all(given.pause),
@@ -116,7 +120,7 @@ def one_round(fault, name, store, milvus, given):
         created = pool.submit(probes.collection, "smoke", name)
         member_fault = faults.MemberFault(fault, store, milvus) if fault in faults.MEMBER_FAULTS else None
         created.result()
-    running, round_end = probes.Probes(name), ExitStack()
+    running, round_end = probes.Probes(name, ddl=fault != pauses.WITHOUT_DDL), ExitStack()
     try:
         until("every kind of call is well", lambda: running.quiet(CALM_SECONDS))
         start = time.monotonic()

@@ -11,7 +11,15 @@ from collections import Counter
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Any, Protocol
 
-from host_faults import descendants, firewall, frozen, is_alive, powered_off, run
+from host_faults import (
+    cut_off,
+    descendants,
+    firewall,
+    frozen,
+    powered_off,
+    run,
+    state_of,
+)
 
 MEMBER_FAULTS = {
     "none": "nothing happens for as long as a member's fault lasts",
@@ -27,6 +35,7 @@ COORDINATOR_FAULTS = {
     "term": "SIGTERM to the active root coordinator",
     "freeze": "SIGSTOP to the active root coordinator",
     "off": "the active root coordinator's host is powered off",
+    "cut": "the active root coordinator loses only the store, while its callers still reach it",
 }
 FAULT_SECONDS = 40
 # A member may also do harm when it returns.
@@ -214,10 +223,16 @@ def takeover(fault: str, store: Store, milvus: Milvus, round_end: ExitStack) -> 
             began = time.monotonic()
             if fault == "off":
                 round_end.enter_context(powered_off(process.child.pid))
+            elif fault == "cut":
+                ports = [store.port(member, CLIENT_PORT) for member in range(store.size)]
+                round_end.enter_context(cut_off(process.child.pid, ports))
             else:
                 os.kill(coordinator, {"kill": signal.SIGKILL, "term": signal.SIGTERM, "freeze": signal.SIGSTOP}[fault])
             if events.stdout is None or "PUT\n" not in events.stdout:
                 raise TimeoutError("no standby took over")
-            return {"takeover_s": round(time.monotonic() - began, 3), "old_process_gone": not is_alive(coordinator)}
+            seconds, old = round(time.monotonic() - began, 3), state_of(coordinator)
+            if fault == "cut" and milvus.proxies and old == "running":
+                raise RuntimeError("the fenced coordinator runs beside its successor")
+            return {"takeover_s": seconds, "old_process": old}
         finally:
             events.terminate()

@@ -31,8 +31,8 @@ ROLES = {
 }
 STANDALONE = {"standalone": ("standalone", 9201, {})}
 
-# As the guide says: how soon callers give up on a coordinator whose host is gone, in milliseconds.
-KEEPALIVE = {"keepAliveTime": 10000, "keepAliveTimeout": 1000}
+# Each process has a group id of its own, so that a firewall rule can match the connections that it opens.
+FIRST_GROUP = 7100
 
 # In Milvus' code every port has the same default.
 PORTS = {
@@ -62,9 +62,8 @@ def configuration(clients, queue, data, ttl, standby):
         # As in the file that Milvus comes with. Without it the root coordinator waits for ever for its quotas to stop when it is
         # asked to end (2.3.5: QuotaCenter.stop sends to somebody who was never started).
         "quotaAndLimits": {"enabled": True},
-        # As the guide says: a coordinator that is told to stop ends at once, and not after its open calls or ten seconds; and
-        # whoever calls it pauses for half a second at most.
-        "grpc": {"gracefulStopTimeout": 0, "client": {"maxBackoff": 0.5, "maxMaxAttempts": 100, **KEEPALIVE}},
+        # The settings of docs/milvus.md.
+        "grpc": {"client": {"maxBackoff": 0.5, "maxMaxAttempts": 100, "keepAliveTimeout": 1000}},
         "indexCoord": {"enableActiveStandby": standby},
     }
     for role, port in PORTS.items():
@@ -134,11 +133,13 @@ class Milvus:
             "DEPLOY_MODE": "STANDALONE" if self.standalone else "CLUSTER",
             **settings,
         }
+        if role.endswith("coord"):
+            environment.setdefault("GRPC_GRACEFULSTOPTIMEOUT", "0")
         if name in self.proxies:
             environment["ETCD_ENDPOINTS"] = self.proxies[name]
         command = [*self.wrappers.get(name, []), str(self.installation / "bin" / "milvus"), "run", role]
         log = self.directory / f"{name}.log"
-        self.processes[name] = Process(name, command, log, cwd=place, env=environment)
+        self.processes[name] = Process(name, command, log, cwd=place, env=environment, group=FIRST_GROUP + list(self.roles).index(name))
 
     def healthy(self):
         """Every process says so itself, and both root coordinators have sessions."""

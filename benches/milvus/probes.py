@@ -137,9 +137,10 @@ class Probe:
 class Probes:
     """All kinds at once, over one collection."""
 
-    def __init__(self, name):
+    def __init__(self, name, ddl):
         self.ending = threading.Event()
-        self.probes = [Probe(kind, period, name, self.ending) for kind, period in KINDS.items()]
+        kinds = [kind for kind in KINDS if ddl or kind != "create_partition"]
+        self.probes = [Probe(kind, KINDS[kind], name, self.ending) for kind in kinds]
 
     def quiet(self, seconds):
         return all(probe.quiet(seconds) for probe in self.probes)

@@ -45,7 +45,8 @@ class Report:
         rows = [["store", "fault", "rounds", *KINDS, "fell"]]
         for store, fault in dict.fromkeys((one["store"], one["fault"]) for one in self.rounds):
             rounds = [one for one in self.rounds if (one["store"], one["fault"]) == (store, fault)]
-            columns = {kind: [None if kind in one["unrecovered"] else one["gaps_s"][kind] for one in rounds] for kind in KINDS}
+            kinds = rounds[0]["gaps_s"]
+            columns = {kind: [None if kind in one["unrecovered"] else one["gaps_s"][kind] for one in rounds] for kind in kinds}
             fell = sorted({name for one in rounds for name in one["fell"]})
             medians = {kind: median(gaps) for kind, gaps in columns.items()}
             longest = {kind: longest_of(gaps) for kind, gaps in columns.items()}
@@ -55,7 +56,7 @@ class Report:
                     "rounds": len(rounds), "median_s": medians, "max_s": longest, "fell": fell,
                 }
             )
-            cells = [f"{seconds(medians[kind])} ({seconds(longest[kind])})" for kind in KINDS]
+            cells = [f"{seconds(medians[kind])} ({seconds(longest[kind])})" if kind in kinds else "" for kind in KINDS]
             rows.append([store, fault, str(len(rounds)), *cells, ", ".join(fell) or "none"])
         print("\nlongest time without a success, in seconds: median of the rounds (maximum)")
         for line in table(rows):
