@@ -54,7 +54,8 @@ services:
     ports:
       - 127.0.0.1:9091:9091
     volumes:
-      - a:/var/lib/quorate
+      # In the short syntax, Compose takes `a:` for a Windows drive.
+      - {type: volume, source: a, target: /var/lib/quorate}
   b:
     <<: *replica
     hostname: b
@@ -64,7 +65,7 @@ services:
     ports:
       - 127.0.0.1:9092:9091
     volumes:
-      - b:/var/lib/quorate
+      - {type: volume, source: b, target: /var/lib/quorate}
   c:
     <<: *replica
     hostname: c
@@ -74,7 +75,7 @@ services:
     ports:
       - 127.0.0.1:9093:9091
     volumes:
-      - c:/var/lib/quorate
+      - {type: volume, source: c, target: /var/lib/quorate}
 
 networks:
   quorate: {}

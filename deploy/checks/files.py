@@ -39,6 +39,8 @@ def compose(report):
     for name, service in services.items():
         good = service["environment"]["QUORATE_NAME"] == name == service["hostname"]
         report.check(good, f"compose: the service {name} is called otherwise inside")
+        drives = [volume for volume in service["volumes"] if re.match(r"\w:", str(volume))]
+        report.check(not drives, f"compose: Compose takes {drives} for a Windows drive")
     environments = {name: service["environment"] for name, service in services.items()}
     endpoints = ",".join(f"{name}:2379" for name in services)
     milvus = laid.pop("milvus")
