@@ -143,7 +143,7 @@ def plain_manifests() -> Iterator[str]:
 
 
 def nested_settings() -> Iterator[str]:
-    spec = stateful_set(render([*OVERLAYS["milvus"], "--set=settings.lease.orphan_grace=3s"]))
+    spec = stateful_set(render([r"--set=settings.lease\.orphan_grace=1s", "--set=settings.lease.orphan_grace=3s"]))
     variables = spec["template"]["spec"]["containers"][0]["env"]
     values = [each["value"] for each in variables if each["name"] == "QUORATE_LEASE_ORPHAN_GRACE"]
     if values != ["3s"]:

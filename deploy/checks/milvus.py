@@ -17,6 +17,7 @@ import helm_chart
 
 DIRECTORY = Path("deploy/milvus")
 UNIT = Path("deploy/systemd/milvus@.service")
+PRESETS = [Path("deploy/helm/quorate/values-milvus.yaml"), Path("deploy/kubernetes/overlays/milvus/milvus.yaml")]
 # The one that the guides use.
 NAMESPACE = "coordinator"
 COORDINATORS = [f"{kind}Coordinator" for kind in ("mix", "root", "query", "data", "index")]
@@ -72,6 +73,19 @@ def values() -> Iterator[str]:
         yield "values-proxy.yaml and the image have different endpoints"
     if not includes(*(helm_chart.parse(each["extraConfigFiles"]["user.yaml"])[0] for each in (proxied, direct))):
         yield "values-proxy.yaml drops some of the Milvus settings in values.yaml"
+    for name in COORDINATORS:
+        if any(variable not in proxied[name]["extraEnv"] for variable in direct[name]["extraEnv"]):
+            yield f"values-proxy.yaml drops some of the variables of {name}"
+
+
+def harmful_settings() -> Iterator[str]:
+    for file in sorted(DIRECTORY.glob("*.yaml")):
+        for name, value in read(file.name).items():
+            if name not in COORDINATORS and "gracefulstoptimeout" in json.dumps(value).lower():
+                yield f"{name} in {file} can make Milvus' proxy abort inserts, which duplicates rows"
+    for file in [*DIRECTORY.glob("*.yaml"), *PRESETS]:
+        if "orphan_grace" in json.dumps(helm_chart.parse(file.read_text())).lower():
+            yield f"{file} turns on the lease policy, under which a network failure ends every session"
 
 
 def compose_variables(file: str) -> dict[str, str]:
@@ -139,6 +153,7 @@ def checks(binary: str) -> dict[str, Iterator[str]]:
     with_helm = {"Milvus dials the replicas' Services, which the certificate names": addresses()} if shutil.which("helm") else {}
     return with_helm | {
         "Milvus' values fence exactly the coordinators that have a standby": values(),
+        "only coordinators stop at once, and the lease policy is off": harmful_settings(),
         "Compose puts an unfenced proxy between Milvus and the replicas": compose(),
         "the proxy knows the variables in Milvus' files": variables(binary),
         "a program writes through the proxy of Milvus' image and unit": commands(binary),

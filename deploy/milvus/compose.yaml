@@ -7,9 +7,7 @@
 # `kill --signal KILL a` with the same two files kills one replica, and Milvus keeps running.
 services:
   a: &replica
-    environment: &policy
-      # Without this, a crashed client's lease lasts until its TTL runs out, as in etcd. See docs/leases.md.
-      QUORATE_LEASE_ORPHAN_GRACE: 1500ms
+    environment:
       # Milvus never compacts; its own manifests give etcd these.
       QUORATE_AUTO_COMPACTION_MODE: revision
       QUORATE_AUTO_COMPACTION_RETENTION: "1000"
@@ -18,6 +16,8 @@ services:
   milvus:
     image: ${MILVUS_IMAGE:-milvusdb/milvus:v2.6.15}
     command: [milvus, run, standalone]
+    # The volume belongs to root, which is no longer the image's user from Milvus 3.0 on.
+    user: "0:0"
     # As in Milvus' own compose files.
     security_opt:
       - seccomp:unconfined

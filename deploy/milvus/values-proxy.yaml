@@ -12,18 +12,20 @@ mixCoordinator: &fenced
   extraEnv:
     - name: QUORATE_FENCE_TTL
       value: 3s
+    # This list replaces the one in values.yaml.
+    - name: GRPC_GRACEFULSTOPTIMEOUT
+      value: "0"
 rootCoordinator: *fenced
 queryCoordinator: *fenced
 dataCoordinator: *fenced
 indexCoordinator: *fenced
 
-# This replaces the text in values.yaml. With the keepalive, Milvus' processes give up on a coordinator whose host is dead.
+# This replaces the text in values.yaml. With the keepalive, Milvus' processes give up on a coordinator that is suspended or
+# whose host is dead.
 extraConfigFiles:
   user.yaml: |
     grpc:
-      gracefulStopTimeout: 0
       client:
         maxBackoff: 0.5
         maxMaxAttempts: 100
-        keepAliveTime: 10000
         keepAliveTimeout: 1000

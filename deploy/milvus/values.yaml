@@ -15,17 +15,20 @@ mixCoordinator: &standby
   replicas: 2
   activeStandby:
     enabled: true
+  extraEnv:
+    # A coordinator exits at once on SIGTERM. In user.yaml this would also abort inserts at Milvus' proxy, which clients then repeat.
+    - name: GRPC_GRACEFULSTOPTIMEOUT
+      value: "0"
 # Charts from before August 2024 run these four instead. Later ones leave them disabled.
 rootCoordinator: *standby
 queryCoordinator: *standby
 dataCoordinator: *standby
 indexCoordinator: *standby
 
-# A coordinator exits at once on SIGTERM, and its callers retry often enough to find the standby quickly.
+# A coordinator's callers retry often enough to find the standby quickly.
 extraConfigFiles:
   user.yaml: |
     grpc:
-      gracefulStopTimeout: 0
       client:
         maxBackoff: 0.5
         maxMaxAttempts: 100

@@ -1,7 +1,5 @@
 # Quorate in place of Milvus' etcd. See docs/milvus.md.
 settings:
-  # Without this, a crashed client's lease lasts until its TTL runs out, as in etcd.
-  lease.orphan_grace: 1500ms
   # Milvus never compacts; its own chart gives etcd these.
   auto_compaction_mode: revision
   auto_compaction_retention: 1000

@@ -8,9 +8,6 @@ spec:
       containers:
         - name: quorate
           env:
-            # Without this, a crashed client's lease lasts until its TTL runs out, as in etcd. See docs/leases.md.
-            - name: QUORATE_LEASE_ORPHAN_GRACE
-              value: 1500ms
             # Milvus never compacts; its own manifests give etcd these.
             - name: QUORATE_AUTO_COMPACTION_MODE
               value: revision
