@@ -107,9 +107,11 @@ def main(chart, kafka):
         wait_ready()
 
     before = running()
-    with step("the replicas restart one by one"), user.writing():
-        run("kubectl", "-n", "coordinator", "rollout", "restart", "statefulset/quorate")
-        run("kubectl", "-n", "coordinator", "rollout", "status", "statefulset/quorate", WAIT[1])
+    with step("a new setting restarts the replicas one by one"), user.writing():
+        old = set(map(task, replicas()))
+        change = ("--reset-then-reuse-values", "--set=settings.lease.orphan_grace=off")
+        run("helm", "upgrade", "quorate", "deploy/helm/quorate", "-n", "coordinator", *change, *WAIT)
+        assert old.isdisjoint(map(task, replicas()))
 
     for count, seconds in (2, 4), (3, 15):
         with step(f"{count} replicas pause for {seconds} s, and no container has ended"):
