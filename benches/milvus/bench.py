@@ -18,11 +18,13 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import faults
+import pauses
 
 INSIDE = "QUORATE_MILVUS_BENCH_INSIDE"
 FAULTS = {
     **faults.MEMBER_FAULTS,
     **faults.COORDINATOR_FAULTS,
+    **pauses.FAULTS,
     "leader": "SIGKILL to the store's leader",
     "rolling": "SIGTERM to each member of the store, the next when the one before has been back for --pause",
 }
@@ -101,6 +103,8 @@ def started(name, given, directory):
 def apply(fault, store, milvus, given, round_end):
     if fault in faults.COORDINATOR_FAULTS:
         return faults.takeover(fault, store, milvus, round_end)
+    if fault in pauses.FAULTS:
+        return pauses.apply(fault, store, milvus)
     return {
         "leader": store.kill_leader,
         "rolling": lambda: store.restart_all(given.pause),
@@ -108,7 +112,7 @@ def apply(fault, store, milvus, given, round_end):
 
 
 def one_round(fault, name, store, milvus, given):
-    """Gaps by kind, Milvus' processes that ended by themselves, failures by kind."""
+    """Gaps by kind, Milvus' processes that ended by themselves, the kinds that did not recover, failures by kind."""
     import probes
     from process import until
 
@@ -116,26 +120,25 @@ def one_round(fault, name, store, milvus, given):
         created = pool.submit(probes.collection, "smoke", name)
         member_fault = faults.MemberFault(fault, store, milvus) if fault in faults.MEMBER_FAULTS else None
         created.result()
-    running, round_end = probes.Probes(name), ExitStack()
+    running, round_end = probes.Probes(name, ddl=fault != pauses.WITHOUT_DDL), ExitStack()
     try:
         until("every kind of call is well", lambda: running.quiet(CALM_SECONDS))
         start = time.monotonic()
         observed = member_fault.apply() if member_fault else apply(fault, store, milvus, given, round_end)
-        over = lambda: time.monotonic() - start >= given.window and (milvus.fell() or running.quiet(CALM_SECONDS))
-        try:
-            until("every kind of call is well again", over, patience=OUTAGE_SECONDS)
-        except TimeoutError as late:
-            print(late, flush=True)
+        deadline = time.monotonic() + OUTAGE_SECONDS
+        time.sleep(max(0.0, start + given.window - time.monotonic()))
+        while (unrecovered := running.unrecovered(CALM_SECONDS)) and not milvus.fell() and time.monotonic() < deadline:
+            time.sleep(0.05)
         gaps = running.gaps(start, time.monotonic())
         fell = milvus.fell()
     finally:
         running.stop()
         round_end.close()
-    if not fell:
+    if not fell and not unrecovered:
         store.mend()
         milvus.mend()
         probes.drop("smoke", name)
-    return gaps, fell, running.failures(), observed or {}
+    return gaps, fell, unrecovered, running.failures(), observed or {}
 
 
 def run(given, directory):
@@ -152,7 +155,7 @@ def run(given, directory):
             for number in range(1, rounds + 1):
                 for fault in [] if given.standalone else given.fault:
                     # Milvus does not always recover from losing several processes, so later rounds would mean nothing.
-                    if milvus.fell():
+                    if milvus.fell() or report.failed(name):
                         break
                     outcome = one_round(fault, f"round_{fault}_{number}".replace("-", "_"), store, milvus, given)
                     report.add(name, fault, number, *outcome)
