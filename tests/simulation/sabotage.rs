@@ -40,6 +40,9 @@ fn directed_test(bug: Bug) -> Option<&'static str> {
         Bug::ReportedVoteIgnored => {
             Some("deposed_leader::no_stale_read_when_followers_have_voted_for_another")
         }
+        Bug::LogTimeFollowsWallClock => {
+            Some("log_clock::tests::a_step_of_the_wall_clock_changes_no_duration")
+        }
         Bug::TornTailAccepted => Some("disk::inspect::tests::no_flipped_bit_goes_unnoticed"),
         _ => None,
     }
@@ -78,6 +81,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         | Bug::OwnVoteNotChecked
         | Bug::ReportedVoteIgnored
         | Bug::AckTooBroad
+        | Bug::LogTimeFollowsWallClock
         | Bug::TornTailAccepted => &[],
     }
 }

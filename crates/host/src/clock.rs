@@ -1,5 +1,5 @@
-//! The wall clock, with which proposers stamp log entries, and a machine-wide monotonic clock for comparing
-//! events across processes. Timeouts use tokio's clock instead.
+//! The wall clock, and a machine-wide monotonic clock that paces log time and compares events across
+//! processes. Timeouts use tokio's clock instead.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,12 +7,12 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// A source of wall-clock and monotonic time.
 pub trait Clock: Send + Sync + 'static {
-    /// Returns milliseconds since the Unix epoch. The value may jump in either direction; the replicated log
-    /// uses the highest timestamp so far, so its time never goes back.
+    /// Returns milliseconds since the Unix epoch. The value may jump in either direction; log time does not
+    /// follow its jumps.
     fn unix_ms(&self) -> u64;
 
     /// Returns nanoseconds on a monotonic clock that all processes of this machine share (`CLOCK_MONOTONIC`).
-    /// It is used to compare events across processes, never for timeouts.
+    /// Log time and timestamps advance by it. Timeouts do not use it.
     fn monotonic_ns(&self) -> u64;
 }
 

@@ -21,6 +21,8 @@ pub struct Limits {
     pub moves_per_worker: usize,
     /// How many assignments of one worker the balancer examines before it tries the next worker.
     pub balance_scan_max: usize,
+    /// Whether dropped segments and indexes may be purged. False while their age may be due to a wrong clock.
+    pub may_purge: bool,
 }
 
 impl Default for Limits {
@@ -35,6 +37,7 @@ impl Default for Limits {
             moves_in_flight: 256,
             moves_per_worker: 16,
             balance_scan_max: 256,
+            may_purge: true,
         }
     }
 }

@@ -50,7 +50,7 @@ pub(crate) fn seal_and_purge(context: &mut Context<'_>, state: &mut PlannerState
         .segments_to_seal(now)
         .take(SEGMENTS_PER_COMMAND_MAX)
         .collect();
-    let must_purge = image.has_segments_to_purge(now);
+    let must_purge = context.limits.may_purge && image.has_segments_to_purge(now);
     let is_complete = segments.len() < SEGMENTS_PER_COMMAND_MAX && !must_purge;
     if is_complete {
         state.segment_scan_at = LogTime(now.0.saturating_add(SEGMENT_SCAN_INTERVAL_MS));
@@ -66,8 +66,8 @@ pub(crate) fn seal_and_purge(context: &mut Context<'_>, state: &mut PlannerState
 
 #[cfg(test)]
 mod tests {
-    use quorate_coordinator::{SegmentState, WorkKind};
-    use quorate_types::limits::SEGMENT_AGE_MS_MAX;
+    use quorate_coordinator::{DataCommand, SegmentState, WorkKind};
+    use quorate_types::limits::{DROPPED_SEGMENT_TTL_MS, SEGMENT_AGE_MS_MAX};
 
     use crate::fixture::TestCluster;
 
@@ -89,6 +89,21 @@ mod tests {
         cluster.now_ms += SEGMENT_AGE_MS_MAX;
         cluster.plan_once();
         assert_ne!(state(&cluster), Some(SegmentState::Growing));
+    }
+
+    #[test]
+    fn a_dropped_segment_is_purged_only_when_the_clock_is_trusted() {
+        let mut cluster = TestCluster::new();
+        let collection = cluster.create_collection("a", 1);
+        let segment = cluster.growing_segment(collection);
+        let segments = vec![segment];
+        cluster.apply(&DataCommand::DropSegments { collection, segments }.into());
+        for may_purge in [false, true] {
+            cluster.now_ms += DROPPED_SEGMENT_TTL_MS;
+            cluster.limits.may_purge = may_purge;
+            cluster.run_until_idle();
+            assert_eq!(cluster.image().segment(collection, segment).is_none(), may_purge);
+        }
     }
 
     #[test]

@@ -35,5 +35,14 @@ pub const ETCD_OPERATIONS: u32 = 9;
 /// Adds leader elections for external services.
 pub const ROLES: u32 = 10;
 
+/// Keeps the file names of dropped index builds for a garbage collector.
+pub const DROPPED_INDEXES: u32 = 11;
+
+/// Makes the fencing tokens of roles follow the leader's wall clock instead of log time.
+pub const WALL_CLOCK_TOKENS: u32 = 11;
+
+/// Tells sick workers from bad work, and gives assignments a deadline.
+pub const WORKER_HEALTH: u32 = 11;
+
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL_MAX: u32 = ROLES;
+pub const FEATURE_LEVEL_MAX: u32 = DROPPED_INDEXES;

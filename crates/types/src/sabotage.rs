@@ -94,6 +94,7 @@ bugs! {
         "any vote that a follower reports confirms the leader's reads";
     AckTooBroad = "ack-too-broad": "an append response also acknowledges requests sent after it";
     TornTailAccepted = "torn-tail-accepted": "damage at the end of the log is taken for an unfinished write";
+    LogTimeFollowsWallClock = "log-time-follows-wall-clock": "log entries are stamped with the wall clock";
     CopyAccepted = "copy-accepted":
         "a replica starts Raft without checking whether its data directory is a copy";
 }

@@ -28,6 +28,8 @@ stored_messages! {
         cluster: Bytes,
         /// How long that replica has been running in that cluster, by its monotonic clock.
         uptime_ms: u64,
+        /// That replica's wall clock, in Unix milliseconds.
+        wall_ms: u64,
     }
     /// Asks the holder of `token` (0 for the current one) to stop, and hand over to the candidate named `to`
     /// (empty for the best standby). With `revoke`, its heartbeats also stop renewing its grant.

@@ -1,14 +1,14 @@
 //! Elects at most one holder among the candidate hosts of an active/standby service; see `docs/safety.md`.
 //!
 //! A grant (one candidate's tenure, identified by a fencing token) ends only when its holder releases it, or
-//! when the leader expires the holder by its monotonic clock. Log time (the wall clock in log entries)
+//! when the leader expires the holder by its monotonic clock. Log time (the time in log entries)
 //! decides only which candidate comes next and when to preempt, so a wrong clock cannot cause two holders.
 
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
-use quorate_state::{ValueRule, check_count, check_length, check_range};
+use quorate_state::{ValueRule, check_count, check_length, check_range, feature};
 use quorate_types::limits::{
     ELECTED_ROLES_MAX, ROLE_CANDIDATES_MAX, ROLE_NAME_BYTES_MAX, ROLE_PREEMPT_AFTER_MS_MAX, ROLE_TTL_MS_MAX,
     ROLE_TTL_MS_MIN,
@@ -21,7 +21,7 @@ use crate::txn::Txn;
 
 /// Before it gets a vacant role, a candidate waits this long for each standby that ranks above it.
 const WAIT_PER_RANK_MS: u64 = 500;
-/// Fencing tokens follow log time up to this value, so that they stay exact in JSON and cannot overflow.
+/// Fencing tokens follow the clock up to this value, so that they stay exact in JSON and cannot overflow.
 const TOKEN_TIME_MAX: u64 = 1 << 52;
 
 /// How long after a heartbeat its sender may be expired. The extra tenth allows for clock drift.
@@ -56,7 +56,7 @@ pub(crate) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &RoleHeartbeat) -> Result<
             if heartbeat.eligible && role.holder.is_some() {
                 preempt(&mut role, heartbeat, now_ms);
             } else if heartbeat.eligible && earlier_grants_have_expired(&counters, heartbeat) {
-                acquire(&mut role, &mut counters, id, now_ms);
+                acquire(&mut role, &mut counters, id, now_ms, token_floor(txn, heartbeat));
             }
         }
     } else {
@@ -134,9 +134,21 @@ fn earlier_grants_have_expired(counters: &RoleCounters, heartbeat: &RoleHeartbea
     counters.grants_cluster == heartbeat.cluster
 }
 
+/// Following the wall clock keeps tokens rising after a restore has set the counter back. Log time can stay
+/// ahead of the wall clock for days, and a restore sets it back too.
+fn token_floor(txn: &Txn<'_>, heartbeat: &RoleHeartbeat) -> u64 {
+    let has_wall_clock = txn.counters.feature_level >= feature::WALL_CLOCK_TOKENS;
+    let time_ms = if has_wall_clock {
+        heartbeat.wall_ms
+    } else {
+        txn.log_time.0
+    };
+    time_ms.min(TOKEN_TIME_MAX)
+}
+
 /// Grants the vacant role, once the candidate has waited [`WAIT_PER_RANK_MS`] for each higher-ranked standby.
 /// Only a candidate's own heartbeat does this, so a dead candidate never gets the role.
-fn acquire(role: &mut ElectedRole, counters: &mut RoleCounters, id: &Bytes, now_ms: u64) {
+fn acquire(role: &mut ElectedRole, counters: &mut RoleCounters, id: &Bytes, now_ms: u64, token_floor: u64) {
     let since_ms = *role.vacancy_requested_ms.get_or_insert(now_ms);
     let mut standbys = role.standbys();
     standbys.sort_by_key(|standby| standby.id != role.successor);
@@ -144,11 +156,7 @@ fn acquire(role: &mut ElectedRole, counters: &mut RoleCounters, id: &Bytes, now_
     if now_ms.saturating_sub(since_ms) < rank * WAIT_PER_RANK_MS {
         return;
     }
-    // Following the clock keeps tokens rising after a restore has set the counter back.
-    counters.last_token = counters
-        .last_token
-        .saturating_add(1)
-        .max(now_ms.min(TOKEN_TIME_MAX));
+    counters.last_token = counters.last_token.saturating_add(1).max(token_floor);
     role.holder = Some(RoleHolder {
         candidate: id.clone(),
         token: counters.last_token,

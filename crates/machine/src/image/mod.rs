@@ -139,6 +139,11 @@ impl StateImage {
         self.state.clients.to_evict(self.state.metadata().log_time)
     }
 
+    /// Like [`Self::clients_to_evict`], but no client counts as idle.
+    pub fn clients_above_limit(&self) -> Vec<IdleClient> {
+        self.state.clients.to_evict(quorate_types::LogTime(0))
+    }
+
     /// Checks that every member can decode `command`. A replica of an earlier release stops at an entry that
     /// it does not know, so check a command of a recent feature level before proposing it.
     pub fn supports(&self, command: &Command) -> Result<(), Rejection> {

@@ -12,6 +12,7 @@ use super::components::Components;
 use super::inner::ReplicaInner;
 use crate::consensus::Consensus;
 use crate::consensus::transport::call_stream::CallStream;
+use crate::requests::clock::ReplicaClock;
 use crate::requests::forward::{self, Forwarder};
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
@@ -45,11 +46,17 @@ pub(super) fn assemble(
     let (leadership, members) = (shared.leadership.subscribe(), shared.members.subscribe());
     let stop = || tasks.stop_token();
 
+    let log_clock = ReplicaClock::new(Arc::clone(clock), applied_state.clone());
+    tasks.spawn(
+        log_clock
+            .clone()
+            .run(consensus.clone(), leadership.clone(), stop()),
+    );
     let (proposer, proposer_task) = Proposer::new(
         consensus.clone(),
         leadership.clone(),
         applied_state.feature_level_agreed(), // True once a new cluster has agreed on its version.
-        Arc::clone(clock),
+        log_clock,
         Arc::clone(&shared.metrics),
     );
     tasks.spawn(proposer_task.run(stop()));
@@ -71,7 +78,6 @@ pub(super) fn assemble(
         store: Arc::clone(&shared.store),
         members: members.clone(),
         leadership: leadership.clone(),
-        clock: Arc::clone(clock),
         stop: stop(),
     });
     tasks.spawn(forward_tasks.run());

@@ -171,12 +171,18 @@ impl Replica {
         Ok(applied_state.image())
     }
 
-    /// Returns the current time as the planner (which assigns work to workers) sees it: the later of the wall
-    /// clock and the log time (the latest entry timestamp) of `image`. Log time alone does not advance while
+    /// Returns the current time as the planner (which assigns work to workers) sees it: the timestamp that a
+    /// new log entry would get. The log time of `image` (its latest entry timestamp) does not advance while
     /// nothing is written. Fails with [`Unavailable`] if this replica is not part of a cluster.
     pub fn planning_time(&self, image: &StateImage) -> Result<LogTime, Unavailable> {
         let now_ms = self.components()?.proposer.now_ms();
         Ok(LogTime(now_ms.max(image.log_time().0)))
+    }
+
+    /// Returns how many milliseconds this host's wall clock is ahead of log time; negative if it is behind.
+    #[doc(hidden)]
+    pub fn clock_skew_ms(&self) -> Result<i64, Unavailable> {
+        Ok(self.components()?.proposer.clock.skew_ms())
     }
 
     /// Returns whether etcd authentication is enabled in the local state. Cheap enough to call on every

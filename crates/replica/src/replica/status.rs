@@ -174,6 +174,9 @@ impl Replica {
                 status.name
             ));
         }
+        if let Ok(components) = self.components() {
+            status.warnings.extend(components.proposer.clock.skew_warning());
+        }
         status.warnings.extend_from_slice(self.auth_warnings());
         status
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod batcher;
+pub(crate) mod clock;
 pub(crate) mod forward;
 pub(crate) mod messages;
 pub(crate) mod proposer;

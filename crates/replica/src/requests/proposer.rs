@@ -15,7 +15,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use quorate_host::Clock;
 use quorate_machine::{Command, RequestId};
 use quorate_types::limits::PROPOSALS_IN_FLIGHT_MAX;
 use tokio::sync::{oneshot, watch};
@@ -24,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::AdmissionControl;
 use super::batcher::{self, BatchReceiver, WRITE_BATCHES_IN_FLIGHT_MAX, batch_queue};
+use super::clock::ReplicaClock;
 use crate::base::leadership::Leadership;
 use crate::base::metrics::Metrics;
 use crate::base::proposal_result::ProposalResult;
@@ -42,7 +42,7 @@ pub(crate) struct Proposer {
     admission: AdmissionControl,
     /// True while this replica leads but cannot reach a majority.
     isolated: watch::Receiver<bool>,
-    clock: Arc<dyn Clock>,
+    pub(crate) clock: ReplicaClock,
     metrics: Arc<Metrics>,
 }
 
@@ -64,7 +64,7 @@ impl Proposer {
         consensus: Consensus,
         leadership: watch::Receiver<Leadership>,
         level_agreed: watch::Receiver<bool>,
-        clock: Arc<dyn Clock>,
+        clock: ReplicaClock,
         metrics: Arc<Metrics>,
     ) -> (Self, ProposerTask) {
         let (queue, receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, OVERLOADED);
@@ -97,19 +97,19 @@ impl Proposer {
         }
     }
 
-    /// The wall clock time that proposals are stamped with, in Unix milliseconds.
+    /// The log time that proposals are stamped with, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.clock.unix_ms()
+        self.clock.now().0
     }
 
-    /// Stamps `command` with the current wall clock time, proposes it, and waits for its outcome.
+    /// Stamps `command` with the current log time, proposes it, and waits for its outcome.
     pub(crate) async fn propose(
         &self,
         command: &Command,
         request: Option<RequestId>,
         deadline: Instant,
     ) -> Result<ProposalResult, Unavailable> {
-        self.propose_entry(command.encode(self.clock.unix_ms(), request), deadline)
+        self.propose_entry(command.encode(self.now_ms(), request), deadline)
             .await
     }
 

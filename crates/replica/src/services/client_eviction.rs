@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quorate_machine::Command;
+use quorate_types::limits::CLIENT_IDLE_MS;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +21,13 @@ pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
             _ = ticks.tick() => {}
             () = term_ended.cancelled() => return,
         }
-        let idle = context.applied_state.image().clients_to_evict();
+        let idle = {
+            let image = context.applied_state.image();
+            match context.proposer.clock.has_measured(CLIENT_IDLE_MS) {
+                true => image.clients_to_evict(),
+                false => image.clients_above_limit(),
+            }
+        };
         if idle.is_empty() {
             continue;
         }

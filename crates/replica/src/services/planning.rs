@@ -10,6 +10,7 @@ use quorate_coordinator::CoordinatorCommand;
 use quorate_machine::Command;
 use quorate_planner::{Limits, PlannerState, plan};
 use quorate_types::LogTime;
+use quorate_types::limits::DROPPED_SEGMENT_TTL_MS;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -36,13 +37,14 @@ pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
 
 async fn plan_forever(context: &JobContext) {
     sleep(FIRST_PLAN_DELAY).await;
-    let (mut state, limits) = (PlannerState::default(), Limits::default());
+    let (mut state, mut limits) = (PlannerState::default(), Limits::default());
     let mut revisions = context.applied_state.subscribe();
     loop {
         revisions.mark_unchanged();
         let image = context.applied_state.image();
-        // Also use the wall clock, because the time in the log does not advance while nothing is written.
+        // The time in the image does not advance while nothing is written.
         let now = LogTime(context.proposer.now_ms().max(image.log_time().0));
+        limits.may_purge = context.proposer.clock.has_measured(DROPPED_SEGMENT_TTL_MS);
         let started = Instant::now();
         let (plan, took) = run_blocking(|| {
             let began = Instant::now();

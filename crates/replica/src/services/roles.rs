@@ -64,6 +64,7 @@ impl RoleElections {
         }
         if let Command::Coordinator(CoordinatorCommand::RoleHeartbeat(heartbeat)) = &mut command {
             heartbeat.cluster = Bytes::copy_from_slice(&self.cluster.to_bytes());
+            heartbeat.wall_ms = self.proposer.clock.wall_ms();
             heartbeat.uptime_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         }
         Ok(self.proposer.propose(&command, None, deadline).await?.outcome)

@@ -15,7 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use quorate_machine::{Machine, StateImage};
 use quorate_state::feature::FEATURE_LEVEL_FIRST;
-use quorate_types::{Index, Revision};
+use quorate_types::{Index, LogTime, Revision};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
 use tokio::task::block_in_place;
@@ -50,6 +50,7 @@ struct Shared {
     cached_image: ArcSwapOption<StateImage>,
     /// The number of entries visible to readers: the last index plus 1.
     entries: AtomicU64,
+    log_time_ms: AtomicU64,
     kv_auth_is_on: AtomicBool,
 }
 
@@ -125,6 +126,7 @@ impl AppliedState {
                 machine: Mutex::new(machine),
                 cached_image: ArcSwapOption::empty(),
                 entries: AtomicU64::new(0),
+                log_time_ms: AtomicU64::new(0),
                 kv_auth_is_on: AtomicBool::new(false),
             }),
             level_agreed: watch::Sender::new(false),
@@ -186,6 +188,9 @@ impl AppliedState {
         let (auth_is_on, kv_bytes) = (image.kv_auth().is_on(), image.kv_bytes());
         self.applied.kv_auth_is_on.store(auth_is_on, Ordering::Release);
         self.kv_space.record(kv_bytes);
+        self.applied
+            .log_time_ms
+            .store(image.log_time().0, Ordering::Release);
         // Store the index last, so that a reader that sees it also sees everything above.
         let entries = image.applied_index().map_or(0, |position| position.0 + 1);
         self.applied.entries.store(entries, Ordering::Release);
@@ -235,6 +240,11 @@ impl AppliedState {
     /// Counts an append from the leader. Returns true if no client of this replica needs its commit at once.
     pub(crate) fn commit_can_wait(&self) -> bool {
         !self.commit_demand.count_append() && self.kv_revision.receiver_count() == 0
+    }
+
+    /// The log time of the published state, without the cost of an image.
+    pub(crate) fn log_time(&self) -> LogTime {
+        LogTime(self.applied.log_time_ms.load(Ordering::Acquire))
     }
 
     /// Whether readers see the effect of the entry at `index`.

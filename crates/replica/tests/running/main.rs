@@ -17,6 +17,7 @@ mod leader_contact;
 mod lease_timers;
 mod leases;
 mod log_size;
+mod log_time;
 mod members;
 mod paused; // Helper: clusters on a paused clock.
 mod planning;

@@ -318,3 +318,19 @@ fn invalid_requests_and_requests_over_the_limits_are_rejected() {
     assert!(format_outcome(one_more).contains("roles has more than 256"));
     assert!(election.beat("a").holds);
 }
+
+#[test]
+fn tokens_follow_the_wall_clock_instead_of_log_time_and_never_go_back() {
+    let cases = [
+        (feature::ROLES, 5_000, 9_000),
+        (feature::WALL_CLOCK_TOKENS, 5_000, 5_000),
+        (feature::WALL_CLOCK_TOKENS, 5, 1_001),
+    ];
+    for (level, wall_ms, want) in cases {
+        let mut election = Election::with_candidates(&["a"]);
+        election.state.raise_feature_level(level);
+        election.now_ms = 9_000;
+        let status = election.beat_with("a", |beat| (beat.released, beat.wall_ms) = (1_000, wall_ms));
+        assert_eq!(status.token, want);
+    }
+}

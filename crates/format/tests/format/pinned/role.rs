@@ -21,6 +21,7 @@ fn commands_and_their_result() {
         resign: true,
         cluster: "c".into(),
         uptime_ms: 12,
+        wall_ms: 0,
     };
     pin(
         &entry(Command::RoleHeartbeat(heartbeat)),

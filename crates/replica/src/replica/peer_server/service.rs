@@ -265,6 +265,15 @@ impl Peer for PeerService {
         response.map(Response::new)
     }
 
+    async fn log_time(
+        &self,
+        request: Request<wire::Blank>,
+    ) -> Result<Response<wire::LogTimeResponse>, Status> {
+        self.admit(&request)?;
+        let now_ms = self.components()?.proposer.now_ms();
+        Ok(Response::new(wire::LogTimeResponse { now_ms }))
+    }
+
     async fn digest(
         &self,
         request: Request<wire::DigestRequest>,

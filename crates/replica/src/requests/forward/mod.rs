@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_host::{Clock, entropy};
+use quorate_host::entropy;
 use quorate_machine::{Command, Outcome, Rejection, RequestId, StateImage};
 use quorate_store::Store;
 use quorate_types::{ClientId, Index, Member, NodeId};
@@ -57,7 +57,6 @@ pub(crate) struct Forwarder {
     proposer: Proposer,
     barrier: ReadBarrier,
     leadership: watch::Receiver<Leadership>,
-    clock: Arc<dyn Clock>,
     stop: CancellationToken,
     admission: AdmissionControl,
     request_ids: Arc<RequestIds>,
@@ -77,7 +76,6 @@ pub(crate) struct Dependencies {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) clock: Arc<dyn Clock>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -106,7 +104,6 @@ impl Forwarder {
             store,
             members,
             leadership,
-            clock,
             stop,
         } = dependencies;
         let (writes, writes_task) =
@@ -132,7 +129,6 @@ impl Forwarder {
             proposer,
             barrier,
             leadership,
-            clock,
             stop,
             admission: AdmissionControl::new("too many writes in flight"),
             request_ids: Arc::default(),
@@ -203,7 +199,7 @@ impl Forwarder {
     }
 
     fn encode(&self, command: &Command, request: Option<RequestId>) -> Bytes {
-        command.encode(self.clock.unix_ms(), request)
+        command.encode(self.proposer.now_ms(), request)
     }
 
     /// Sends the command until it has a result or cannot get one. Never returns [`Action::Retry`].

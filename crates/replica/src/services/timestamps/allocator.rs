@@ -5,9 +5,9 @@
 //! timestamps are requested than fit in a millisecond, the physical part runs ahead of the clock, at most to
 //! the end of the reservation. The caller must confirm leadership before it takes timestamps.
 
-use quorate_types::Timestamp;
+use quorate_types::{ClockReadings, Timestamp};
 
-use super::time::{ClockReadings, ClockSkew, PhysicalTime};
+use super::time::{ClockSkew, PhysicalTime};
 
 /// How far ahead time is reserved. This is also the most that a new leader skips.
 const WINDOW_MS: u64 = 3_000;

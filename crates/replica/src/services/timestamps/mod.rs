@@ -17,7 +17,7 @@ use std::time::Duration;
 use quorate_coordinator::{CoordinatorCommand, CoordinatorReply};
 use quorate_host::Clock;
 use quorate_machine::{Command, Rejection, Reply, StateImage};
-use quorate_types::{Term, Timestamp};
+use quorate_types::{ClockReadings, Term, Timestamp};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -25,9 +25,9 @@ use tokio_util::sync::CancellationToken;
 use super::context::JobContext;
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
+use crate::requests::clock::read_clocks;
 use crate::requests::read_index::barrier::ReadBarrier;
 use allocator::{Allocator, Refill};
-use time::ClockReadings;
 
 pub use time::ClockSkew;
 
@@ -86,10 +86,7 @@ impl TimestampOracle {
     }
 
     fn clocks(&self) -> ClockReadings {
-        ClockReadings {
-            wall_ms: self.clock.unix_ms(),
-            monotonic_ns: self.clock.monotonic_ns(),
-        }
+        read_clocks(&*self.clock)
     }
 
     /// Starts a leader term. The bound of earlier reservations in `image` predicts where this term's first

@@ -17,6 +17,8 @@
 //! year because the year is often mistyped, and a leader with such a clock must not leave a bound that
 //! successors with correct clocks reject.
 
+use quorate_types::ClockReadings;
+
 /// How far the wall clock and the time in timestamps may be apart: 400 days.
 const SKEW_MS_MAX: u64 = 400 * DAY_MS;
 /// If the wall clock is ahead by at most this much, the time catches up at once.
@@ -24,13 +26,6 @@ const STEP_MS_MAX: u64 = 1_000;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 const NS_PER_MS: u128 = 1_000_000;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ClockReadings {
-    /// Unix milliseconds.
-    pub(crate) wall_ms: u64,
-    pub(crate) monotonic_ns: u64,
-}
 
 /// The leader's clock is too far from the cluster's timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
