@@ -12,6 +12,7 @@ const SERVICES: &[&str] = &[
     "client",
     "cluster",
     "data",
+    "garbage",
     "id",
     "index",
     "member",

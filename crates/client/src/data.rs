@@ -8,8 +8,8 @@ use crate::handle::Handle;
 use crate::methods::methods;
 use crate::pages::all_pages;
 
-/// The `Data` service: segments and channels. It identifies collections by id. Reads are linearizable, and
-/// each write is applied at most once.
+/// The `Data` and `Garbage` services: segments, channels and dropped files. They identify collections by id.
+/// Reads are linearizable, and each write is applied at most once.
 #[derive(Debug, Clone)]
 pub struct Data {
     handle: Handle,
@@ -17,6 +17,7 @@ pub struct Data {
 
 impl Data {
     quorate_api::with_methods!(Data, methods);
+    quorate_api::with_methods!(Garbage, methods);
 
     pub(crate) fn new(handle: Handle) -> Self {
         Self { handle }

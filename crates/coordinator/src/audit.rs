@@ -139,7 +139,7 @@ impl Audit {
             | TableTag::PartitionSize
             | TableTag::Checkpoint
             | TableTag::DroppedSegment => self.segments.visit_row(key, value)?,
-            TableTag::Index | TableTag::SegmentIndex => {
+            TableTag::Index | TableTag::SegmentIndex | TableTag::DroppedIndex => {
                 self.last_id = self.last_id.max(index::audit::decode_row_id(key, value)?);
             }
             TableTag::ChannelUse => channel::is_valid_row(key, value).then_some(())?,

@@ -61,6 +61,7 @@ pub use elected_role::row::{ElectedRole, RoleCandidate, RoleHolder};
 pub use index::build::{IndexOutcome, IndexResult};
 pub use index::command::{AlterIndex, CreateIndex, DropIndex, IndexCommand, IndexReply};
 pub use index::definition::FieldIndex;
+pub use index::dropped::DroppedIndex;
 pub use index::progress::{IndexProgress, IndexState, SegmentIndex};
 pub use index::rules::{IndexType, MetricType};
 pub use lease::Lease;

@@ -46,6 +46,7 @@ pub enum TableTag {
     Balance = 29,
     Index = 30,
     SegmentIndex = 31,
+    DroppedIndex = 33,
     DroppedSegment = 35,
     KvAlarms = 36,
     PendingMember = 37,
@@ -54,7 +55,7 @@ pub enum TableTag {
 }
 
 impl TableTag {
-    const ALL: [Self; 34] = [
+    const ALL: [Self; 35] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -85,6 +86,7 @@ impl TableTag {
         Self::DroppedSegment,
         Self::Index,
         Self::SegmentIndex,
+        Self::DroppedIndex,
         Self::KvAlarms,
         Self::PendingMember,
         Self::Role,

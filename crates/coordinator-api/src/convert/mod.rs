@@ -9,6 +9,7 @@
 pub(crate) mod assignment;
 mod catalog;
 mod data;
+mod garbage;
 mod index;
 pub(crate) mod member;
 pub(crate) mod page;

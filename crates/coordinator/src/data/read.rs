@@ -8,7 +8,7 @@ use quorate_types::LogTime;
 
 use super::checkpoint::{self, CHECKPOINTS, Checkpoint};
 use super::segment::{self, SEGMENTS, Segment};
-use super::segment_tables::{self, DataSize, GROWING, SIZES, purge_cutoff};
+use super::segment_tables::{self, DROPPED, DataSize, GROWING, SIZES, purge_cutoff};
 use crate::catalog::collection::check_exists;
 use crate::catalog::collection::{self, Collection};
 use crate::catalog::partition;
@@ -98,7 +98,14 @@ pub(crate) fn list(
     filter: &SegmentFilter,
     page: &PageRequest,
 ) -> Result<Page<Segment>, Rejection> {
-    check_exists(rows, collection)?;
+    // The segments of a dropped collection remain until they are purged, which can happen between two pages.
+    if page.token.is_empty()
+        && segment::of_collection(rows, collection, SegmentId(0))
+            .next()
+            .is_none()
+    {
+        check_exists(rows, collection)?;
+    }
     let after = resume_key::<(CollectionId, SegmentId)>(page, &SEGMENTS.prefix(collection))?;
     let after = after.map_or(SegmentId(0), |(_, id)| id);
     let to_item = |segment: Segment| {
@@ -110,6 +117,15 @@ pub(crate) fn list(
     } else {
         page.collect_filtered(segment::of_collection(rows, collection, after).map(to_item))
     }
+}
+
+pub(crate) fn list_dropped(rows: &impl Rows, page: &PageRequest) -> Result<Page<Segment>, Rejection> {
+    let after = page.after(&DROPPED.table_prefix())?;
+    let found = rows.scan(DROPPED.table_prefix(), after.as_deref());
+    page.collect(found.filter_map(|(key, _)| {
+        let ((_, (collection, id)), _) = <(u64, (CollectionId, SegmentId))>::read(&key[1..])?;
+        Some((key.to_vec(), segment::get(rows, collection, id)?))
+    }))
 }
 
 /// Whether a flush is complete. Checks `segments`, or if that is empty, all segments with ids up to

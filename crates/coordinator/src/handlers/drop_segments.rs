@@ -14,6 +14,7 @@ use crate::data::event::SegmentEvent;
 use crate::data::segment::{self, Segment};
 use crate::data::segment_tables::purge_cutoff;
 use crate::data::{self, flush};
+use crate::index;
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::segment_state::SegmentState;
@@ -102,6 +103,7 @@ pub(crate) fn purge(txn: &mut Txn<'_>) -> DataReply {
         segment_event::publish(txn, SegmentEvent::Purged(&segment));
         data::segment_tables::purge(txn, &segment);
     }
+    index::dropped::purge(txn);
     DataReply::Purged {
         count: expired.len() as u32,
     }

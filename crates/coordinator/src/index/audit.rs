@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_state::{Inconsistency, Rows, TableTag};
 
-use super::{build, definition};
+use super::{build, definition, dropped};
 use crate::catalog::collection::Collection;
 use crate::data::segment;
 use crate::object_id::{CollectionId, IndexId, SegmentId};
@@ -25,6 +25,7 @@ pub(crate) fn decode_row_id(key: &[u8], value: &[u8]) -> Option<u64> {
             let is_sorted = row.results.is_sorted_by(|a, b| a.index < b.index);
             (is_sorted && !row.results.is_empty()).then_some(row.segment.0)
         }
+        TableTag::DroppedIndex => dropped::DROPPED.decode(key, value).map(|row| row.segment.0),
         _ => None,
     }
 }

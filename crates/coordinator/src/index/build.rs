@@ -10,6 +10,7 @@ use quorate_state::{FixedKey, Rows, Table, TableTag, stored_enum, stored_row, st
 use quorate_types::limits::{INDEX_FILE_NAME_BYTES_MAX, INDEX_FILES_MAX, INDEX_ROWS_MIN};
 
 use super::definition::{self, FieldIndex};
+use super::dropped;
 use crate::data::event::SegmentEvent;
 use crate::data::segment::{self, Segment};
 use crate::object_id::{CollectionId, IndexId, SegmentId};
@@ -154,7 +155,11 @@ pub(crate) fn is_within_limits(built: &BuiltIndex) -> bool {
 
 /// Records the result of a task. Returns `None` if its index or its segment has been dropped.
 pub(crate) fn record_built(txn: &mut Txn<'_>, task: WorkItemId, built: &BuiltIndex) -> Option<()> {
-    let (collection, segment) = record(txn, task, IndexOutcome::Built(built.clone()))?;
+    let Some((collection, segment)) = record(txn, task, IndexOutcome::Built(built.clone())) else {
+        let (_, segment, index) = task.parts();
+        dropped::add(txn, task.collection(), SegmentId(segment), IndexId(index), built);
+        return None;
+    };
     reload_segment(txn, collection, segment);
     Some(())
 }
@@ -200,9 +205,13 @@ fn remove_builds(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId
         work::retire(txn, task);
     }
     let before = results(txn, collection, segment);
-    let mut after = before.clone();
-    after.retain(|result| !is_selected(result.index));
-    if after.len() < before.len() {
+    let (removed, after): (Vec<_>, Vec<_>) = before.into_iter().partition(|result| is_selected(result.index));
+    for result in &removed {
+        if let IndexOutcome::Built(built) = &result.outcome {
+            dropped::add(txn, collection, segment, result.index, built);
+        }
+    }
+    if !removed.is_empty() {
         put(txn, collection, segment, after);
         if index != ALL_INDEXES {
             reload_segment(txn, collection, segment);

@@ -7,12 +7,13 @@
 //! so that a large collection does not delay others.
 //!
 //! `rules` validates indexes against fields, `definition` stores them, `build` keeps the tasks and results,
-//! and `progress` serves reads.
+//! `dropped` keeps the names of files to delete, and `progress` serves reads.
 
 pub(crate) mod audit;
 pub(crate) mod build;
 pub(crate) mod command;
 pub(crate) mod definition;
+pub(crate) mod dropped;
 pub(crate) mod progress;
 pub(crate) mod rules;
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::data;
 use crate::data::read::{Channel, SegmentFilter};
 use crate::data::segment::{self, Segment};
 use crate::data::segment_tables::DataSize;
+use crate::index::dropped;
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::state::CoordinatorState;
@@ -25,6 +26,11 @@ impl CoordinatorState {
         page: &PageRequest,
     ) -> Result<Page<Segment>, Rejection> {
         data::read::list(&self.metadata.rows, collection, filter, page)
+    }
+
+    /// Lists the dropped segments of all collections, in the order in which they were dropped.
+    pub fn list_dropped_segments(&self, page: &PageRequest) -> Result<Page<Segment>, Rejection> {
+        data::read::list_dropped(&self.metadata.rows, page)
     }
 
     /// Whether a flush is complete. Checks `segments`, or if that is empty, all segments with ids up to
@@ -79,8 +85,9 @@ impl CoordinatorState {
         data::read::due_for_sealing(&self.metadata.rows, now)
     }
 
-    /// Whether any dropped segment is due for [`DataCommand::PurgeSegments`](crate::DataCommand) at `now`.
+    /// Whether a dropped segment or index is due for [`DataCommand::PurgeSegments`](crate::DataCommand) at `now`.
     pub fn has_segments_to_purge(&self, now: LogTime) -> bool {
-        data::read::any_to_purge(&self.metadata.rows, now)
+        let rows = &self.metadata.rows;
+        data::read::any_to_purge(rows, now) || dropped::expired(rows, now).next().is_some()
     }
 }

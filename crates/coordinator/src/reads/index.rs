@@ -4,6 +4,7 @@ use quorate_state::{Page, PageRequest};
 
 use crate::index::build::IndexResult;
 use crate::index::definition::{self, FieldIndex};
+use crate::index::dropped::{self, DroppedIndex};
 use crate::index::progress::{self, IndexProgress, SegmentIndex};
 use crate::object_id::{CollectionId, IndexId, SegmentId};
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -54,6 +55,11 @@ impl CoordinatorState {
         page: &PageRequest,
     ) -> Result<Page<SegmentIndex>, Rejection> {
         progress::segments(&self.metadata.rows, (database, collection, name), wanted, page)
+    }
+
+    /// Lists the index files that are no longer needed, in the order in which they were dropped.
+    pub fn list_dropped_indexes(&self, page: &PageRequest) -> Result<Page<DroppedIndex>, Rejection> {
+        dropped::list(&self.metadata.rows, page)
     }
 
     /// The results of a segment's index builds, by index id. A query node loads them with the segment.

@@ -203,7 +203,7 @@ fn segments_of_a_dropped_partition_or_collection_are_dropped_by_a_background_job
         assert_eq!(segment.state, SegmentState::Dropped, "{id}");
     }
     let page = image.list_segments(BOOKS, &SegmentFilter::default(), &PageRequest::default());
-    assert!(page.is_err(), "a dropped collection cannot be listed");
+    assert_eq!(page.expect("a dropped collection can be listed").items.len(), 4);
     // A new collection with the same name starts empty, so dropping it starts no background job.
     state.apply(&create_with("books", |_| ())).expect("created");
     let again = Command::DropCollection(DropCollection {

@@ -2,6 +2,7 @@
 
 mod build;
 mod definition;
+mod dropped;
 mod lifecycle;
 
 use quorate_state::feature;

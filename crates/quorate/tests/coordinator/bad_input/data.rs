@@ -179,6 +179,10 @@ fn reads(fixture: &Fixture) -> Vec<Case> {
             => InvalidArgument, "states", "has the unknown value 99; the client may be from a newer release";
         "too many states" ListSegmentsRequest { collection_id: books, states: many(1) }
             => InvalidArgument, "states", "has 10000 entries; at most 5 are allowed";
+        "an invalid page token" ListDroppedSegmentsRequest { page: invalid_token() }
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
+        "an invalid page token" ListDroppedIndexesRequest { page: invalid_token() }
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
         "an invalid page token" ListSegmentsRequest { collection_id: books, page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
 
