@@ -45,7 +45,10 @@ impl LogClock {
 
     /// Advances to `clocks`. If the log time of the `applied` state is later, the clock runs on from there.
     pub fn now(&mut self, clocks: ClockReadings, applied: LogTime) -> LogTime {
-        crate::planted_bug!(LogTimeFollowsWallClock => return applied.max(LogTime(clocks.wall_ms)););
+        #[cfg(feature = "sabotage")]
+        if crate::sabotage::is_active(crate::sabotage::Bug::LogTimeFollowsWallClock) {
+            return applied.max(LogTime(clocks.wall_ms));
+        }
         self.advance(clocks);
         self.set(self.now_ns.max(ns(applied.0)));
         LogTime(u64::try_from(self.now_ns / NS_PER_MS).unwrap_or(u64::MAX))
