@@ -43,6 +43,7 @@ fn directed_test(bug: Bug) -> Option<&'static str> {
         Bug::LogTimeFollowsWallClock => {
             Some("log_clock::tests::a_step_of_the_wall_clock_changes_no_duration")
         }
+        Bug::WorkBlamedForWorker | Bug::ZonesStayMixed => Some("histories::random_histories_end_well"),
         Bug::TornTailAccepted => Some("disk::inspect::tests::no_flipped_bit_goes_unnoticed"),
         _ => None,
     }
@@ -81,6 +82,8 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         | Bug::OwnVoteNotChecked
         | Bug::ReportedVoteIgnored
         | Bug::AckTooBroad
+        | Bug::WorkBlamedForWorker
+        | Bug::ZonesStayMixed
         | Bug::LogTimeFollowsWallClock
         | Bug::TornTailAccepted => &[],
     }

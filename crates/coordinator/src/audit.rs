@@ -160,6 +160,8 @@ impl Audit {
             | TableTag::Assignment
             | TableTag::UnassignedWork
             | TableTag::Worker
+            | TableTag::WorkerFaults
+            | TableTag::SetAsideWork
             | TableTag::Job => self.work_items.visit_row(key, value)?,
             TableTag::Load
             | TableTag::Handoff

@@ -97,6 +97,9 @@ impl CoordinatorCommand {
     /// The feature level (cluster version) that the command needs.
     pub fn feature_level(&self) -> u32 {
         match self {
+            Self::Work(
+                WorkCommand::CancelMoves { .. } | WorkCommand::TimeOut { .. } | WorkCommand::Retry { .. },
+            ) => feature::WORKER_HEALTH,
             Self::Work(_)
             | Self::Data(_)
             | Self::Query(_)

@@ -11,7 +11,7 @@ use crate::query::resource_group;
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
 use crate::txn::{ObjectCounts, Txn};
-use crate::work::job;
+use crate::work::{job, worker};
 
 /// The coordinator's state. Cloning is O(1), and any number of threads can read a clone without locks.
 #[derive(Debug, Clone, Default)]
@@ -44,6 +44,9 @@ impl CoordinatorState {
             if before < feature::WORK && level >= feature::WORK {
                 job::start_backfill_jobs(txn);
                 resource_group::create_default(txn);
+            }
+            if before < feature::WORKER_HEALTH && level >= feature::WORKER_HEALTH {
+                worker::start_tracking_progress(txn);
             }
         });
         change_set

@@ -12,7 +12,7 @@ const BACKOFF_MS: u64 = 1_000;
 /// that does not affect them waits at most this long.
 const BACKOFF_MS_MAX: u64 = 32_000;
 
-/// The lowest and highest utilization, for each kind of assignment that is unbalanced.
+/// The lowest and highest utilization, for each kind of assignment that may need balancing.
 pub(crate) type UtilizationRanges = BTreeMap<WorkKind, (Utilization, Utilization)>;
 
 /// When to search again. Some loads never become even, such as three assignments on two workers, and a search

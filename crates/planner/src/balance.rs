@@ -3,118 +3,219 @@
 //! Utilization is the weight of a worker's assignments of one kind divided by its capacity. A move needs the
 //! two utilizations to differ by more than 10% of the higher one, and must not leave the source less utilized
 //! than the target, so no move is ever undone. A move never concentrates a collection's channels on fewer
-//! workers.
+//! workers, and one that spreads them over more workers needs no difference in load.
 //!
 //! Only a few moves to one worker are in flight at once. Rebalancing skips a kind of work while unassigned
 //! items of that kind are being assigned. Nothing moves while balancing is paused, and a manually moved
 //! assignment is pinned for a fixed time. Index tasks are never moved, because they finish by themselves.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
-use quorate_coordinator::{WorkItemId, WorkKind, WorkerId};
+use quorate_coordinator::{Assignment, WorkItemId, WorkKind, WorkState};
+use quorate_types::LogTime;
 
 use crate::backoff::{BalanceBackoff, UtilizationRanges};
 use crate::context::Context;
+use crate::moves::{can_start_move, movable};
 use crate::profile::Utilization;
 use crate::state::PlannerState;
 
 /// Two workers are balanced if their utilizations differ by at most `higher / TOLERANCE_DIVISOR`.
 const TOLERANCE_DIVISOR: u64 = 10;
-/// One rebalancing search tries to move assignments off this many of the most utilized workers.
-const SOURCES_MAX: usize = 3;
+/// For each kind, one run reads about this many times `Limits::balance_scan_max` assignments.
+const SCANS_PER_RUN: usize = 2;
+/// The pause in a search after a run that has found nothing.
+const PAUSE_MS: u64 = 100;
+const KINDS: [WorkKind; 3] = [
+    WorkKind::DataChannel,
+    WorkKind::QueryChannel,
+    WorkKind::QuerySegment,
+];
 
 pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
-    if context.image.balance().paused {
+    if context.image.balance().paused || !can_start_move(context, state) {
         state.backoff = BalanceBackoff::default();
         return;
     }
-    let kinds = [
-        WorkKind::DataChannel,
-        WorkKind::QueryChannel,
-        WorkKind::QuerySegment,
-    ];
-    let unbalanced = kinds.into_iter().filter_map(|kind| {
+    let targets = hash_targets(context);
+    if std::mem::replace(&mut state.search.targets, targets) != targets || !context.moves.is_empty() {
+        state.backoff = BalanceBackoff::default();
+        state.search.must_repeat = true;
+    }
+    let ranges = KINDS.into_iter().filter_map(|kind| {
         let (least, most) = context.pool.utilization_range(kind)?;
-        let needs_balancing = !context.placed_kinds.contains(&kind) && is_unbalanced(most, least);
-        needs_balancing.then_some((kind, (least, most)))
+        let may_improve = kind.is_channel() || is_unbalanced(most, least);
+        (may_improve && !context.placed_kinds.contains(&kind)).then_some((kind, (least, most)))
     });
-    let unbalanced: UtilizationRanges = unbalanced.collect();
-    if !state.backoff.should_search(context.now, &unbalanced) {
+    let ranges: UtilizationRanges = ranges.collect();
+    if !state.backoff.should_search(context.now, &ranges) {
         return;
     }
-    let mut found = false;
-    for kind in unbalanced.keys() {
-        found |= balance_kind(context, state, *kind);
+    if context.now < state.search.continues_at {
+        return context.run_again_at(state.search.continues_at);
     }
-    if !found {
-        state.backoff.back_off(context.now, unbalanced);
+    let (moves_before, mut is_complete) = (context.moves.len(), true);
+    for kind in ranges.keys() {
+        is_complete &= balance_kind(context, state, *kind);
     }
+    if is_complete {
+        state.search.scans.clear();
+        if !std::mem::take(&mut state.search.must_repeat) && state.active_moves.is_empty() {
+            state.backoff.back_off(context.now, ranges);
+        }
+    } else if context.moves.len() == moves_before {
+        state.search.continues_at = LogTime(context.now.0.saturating_add(PAUSE_MS));
+        context.run_again_at(state.search.continues_at);
+    }
+}
+
+fn hash_targets(context: &Context<'_>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for (index, worker) in context.pool.live.iter().enumerate() {
+        let admits = KINDS.map(|kind| worker.accepts(kind) && worker.admits_move(kind, context.now));
+        if admits.contains(&true) {
+            (worker.id, admits, context.group(index)).hash(&mut hasher);
+        }
+    }
+    hasher.finish()
 }
 
 pub(crate) fn is_unbalanced(high: Utilization, low: Utilization) -> bool {
     high.0.saturating_sub(low.0) > high.0 / TOLERANCE_DIVISOR
 }
 
-/// Whether moving an assignment of this weight improves the balance.
-pub(crate) fn is_worth_moving(
+/// The least utilized worker that can take the item now, and to which a move improves the placement.
+pub(crate) fn better_worker(
     context: &mut Context<'_>,
     work: WorkItemId,
+    state: &WorkState,
     from: usize,
-    to: usize,
-    weight: u64,
-) -> bool {
-    let kind = work.kind();
-    let (source, target) = (&context.pool.live[from], &context.pool.live[to]);
-    is_unbalanced(source.utilization(kind), target.utilization(kind))
-        && target.utilization_with(kind, weight) <= source.utilization_without(kind, weight)
-        && context.keeps_channels_spread(work, from, to)
+) -> Option<usize> {
+    let (kind, now) = (work.kind(), context.now);
+    let split = context.replica_split_for(work);
+    let channel_workers = context.channel_workers(work).to_vec();
+    let channels_on = |worker| channel_workers.iter().filter(|index| **index == worker).count();
+    context.pool.sort_by_load(kind);
+    let live = &context.pool.live;
+    let (before, after) = (
+        live[from].utilization(kind),
+        live[from].utilization_without(kind, state.weight),
+    );
+    let is_lighter = |to: usize| is_unbalanced(before, live[to].utilization(kind));
+    let is_crowded = channels_on(from) > 1;
+    let mut candidates = context
+        .pool
+        .by_load(kind)
+        .take_while(|to| is_crowded || is_lighter(*to));
+    candidates.find(|&to| {
+        let spreads = is_crowded && channels_on(to) == 0;
+        let evens = is_lighter(to)
+            && live[to].utilization_with(kind, state.weight) <= after
+            && channels_on(to) < channels_on(from).max(1);
+        (spreads || evens)
+            && live[to].admits_move(kind, now)
+            && !live[to].has_just_failed(state, now)
+            && context.why_ineligible(to, work, &split).is_none()
+    })
 }
 
-/// Plans the worthwhile moves of one kind. Returns true if it found a move or stopped early at a limit.
+/// Continues the search in one kind. Workers take turns, so that those whose work cannot move hide no others.
+/// Returns whether the search is complete.
 fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) -> bool {
-    let image = context.image;
-    let mut arriving: BTreeMap<WorkerId, usize> = BTreeMap::new();
-    for moving in state.active_moves.values() {
-        *arriving.entry(moving.to).or_default() += 1;
-    }
     context.pool.sort_by_load(kind);
-    let mut found = false;
-    let fullest: Vec<_> = context.pool.by_load(kind).rev().take(SOURCES_MAX).collect();
-    for from in fullest {
-        let worker = context.pool.live[from].id;
-        let assignments = image.assignments_of_kind(worker, kind, None);
-        for assignment in assignments.take(context.limits.balance_scan_max) {
-            let work = assignment.work;
-            if state.active_moves.len() >= context.limits.moves_in_flight || !context.can_add_move() {
-                return true;
-            }
-            if assignment.release || state.is_moving_or_cooling_down(work) {
-                continue;
-            }
-            let work_state = image
-                .work_state(work)
-                .filter(|work_state| !work_state.is_moving());
-            let Some(work_state) = work_state else { continue };
-            if work_state.stays_until > context.now {
-                context.run_again_at(work_state.stays_until);
-                continue;
-            }
-            // `from` and `to` are indexes into `pool.live`.
-            let Some(to) = context.choose_worker(work, /* failures */ 0) else {
-                continue;
-            };
-            if !is_worth_moving(context, work, from, to, work_state.weight) {
-                continue;
-            }
-            found = true;
-            let arriving = arriving.entry(context.pool.live[to].id).or_default();
-            if *arriving < context.limits.moves_per_worker {
-                *arriving += 1;
-                context.start_move(state, work, worker, to, work_state.weight);
-            }
+    let mut least_in_group = BTreeMap::new();
+    let mut sources = Vec::new();
+    for index in context.pool.by_load(kind) {
+        let (worker, group) = (&context.pool.live[index], context.group(index));
+        let utilization = worker.utilization(kind);
+        if worker.admits_move(kind, context.now) {
+            least_in_group.entry(group).or_insert(utilization);
+        }
+        let is_heavy = least_in_group
+            .get(group)
+            .is_some_and(|least| is_unbalanced(utilization, *least));
+        let scan = state
+            .search
+            .scans
+            .get(&(kind, worker.id))
+            .copied()
+            .unwrap_or_default();
+        if !scan.is_done && worker.count(kind) > 1 && (is_heavy || kind.is_channel()) {
+            sources.push((scan.visits, Reverse(utilization), index, is_heavy));
         }
     }
-    found
+    sources.sort_unstable();
+    let (mut read, mut is_complete) = (0, true);
+    for (_, _, from, is_heavy) in sources {
+        if read >= SCANS_PER_RUN * context.limits.balance_scan_max || !can_start_move(context, state) {
+            return false;
+        }
+        let mut batch = next_batch(context, state, from, kind);
+        read += batch.len();
+        is_complete &= batch.len() < context.limits.balance_scan_max;
+        if !is_heavy {
+            // Only channels that share the worker with another of their collection can gain from a move.
+            let collections = batch.chunk_by(|a, b| a.work.collection() == b.work.collection());
+            batch = collections
+                .filter(|channels| channels.len() > 1)
+                .flatten()
+                .copied()
+                .collect();
+        }
+        move_batch(context, state, from, batch);
+    }
+    is_complete
+}
+
+fn next_batch(
+    context: &Context<'_>,
+    state: &mut PlannerState,
+    from: usize,
+    kind: WorkKind,
+) -> Vec<Assignment> {
+    let (image, worker, max) = (
+        context.image,
+        context.pool.live[from].id,
+        context.limits.balance_scan_max,
+    );
+    let scan = state.search.scans.entry((kind, worker)).or_default();
+    let batch: Vec<_> = match scan.after {
+        None => image.assignments_of_kind(worker, kind, None).take(max).collect(),
+        after => image
+            .assignments_after(worker, after)
+            .take_while(|next| next.work.kind() == kind)
+            .take(max)
+            .collect(),
+    };
+    scan.visits += 1;
+    scan.after = batch.last().map(|last| last.work);
+    scan.is_done = batch.len() < max;
+    batch
+}
+
+fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, batch: Vec<Assignment>) {
+    let worker = context.pool.live[from].id;
+    for (work, work_state) in movable(context, state, batch.into_iter()) {
+        // An item that is failing is left to load, so that it does not spread to further workers.
+        if work_state.stays_until > context.now || work_state.failing_since.is_some() {
+            continue;
+        }
+        let Some(to) = better_worker(context, work, &work_state, from) else {
+            continue;
+        };
+        state.search.must_repeat = true;
+        let target = context.pool.live[to].id;
+        let arriving = state
+            .active_moves
+            .values()
+            .filter(|moving| moving.to == target)
+            .count();
+        if arriving < context.limits.moves_per_worker && can_start_move(context, state) {
+            context.start_move(state, work, worker, to, work_state.weight);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -180,7 +281,7 @@ mod tests {
         }
         // Three assignments cannot be balanced on two workers, so the next run is skipped by the backoff.
         cluster.run_until_idle();
-        assert_eq!(cluster.plan_once(), 0);
+        assert_eq!([cluster.plan_once(), cluster.plan_once()], [0, 0]);
         assert!(cluster.state.backoff.ends_at.is_some());
         cluster.create_collection("c3", 1);
         cluster.run_until_idle();
@@ -200,9 +301,9 @@ mod tests {
         }
         cluster.run_until_idle();
         cluster.add_worker("d2", "", &[]);
-        assert_eq!([cluster.plan_once(), cluster.plan_once()], [2, 0]);
+        assert_eq!([cluster.plan_once(), cluster.plan_once()], [1, 0], "a trial");
         cluster.confirm_assignments();
-        assert_eq!(cluster.plan_once(), 2);
+        assert_eq!([cluster.plan_once(), cluster.plan_once()], [2, 0]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The inputs of one planner run, and the moves that its rules have chosen so far.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_coordinator::{
@@ -9,6 +9,7 @@ use quorate_coordinator::{
 };
 use quorate_types::LogTime;
 
+use crate::admission;
 use crate::limits::Limits;
 use crate::replica_split::{Candidate, split_workers};
 use crate::state::{InFlightMove, PlannerState};
@@ -26,8 +27,11 @@ pub(crate) struct Context<'a> {
     pub(crate) must_run_again: bool,
     /// When to run again even if the state does not change.
     pub(crate) next_run_at: Option<LogTime>,
-    /// Each worker (by index) that still serves a replica to which it no longer belongs, with the collection.
-    pub(crate) misplaced_workers: Vec<(usize, CollectionId)>,
+    pub(crate) cancelled_moves: Vec<WorkMove>,
+    /// The collections in which a worker still serves a replica to which it no longer belongs.
+    pub(crate) unsettled: BTreeSet<CollectionId>,
+    /// The kinds of work that half of the workers or more are failing.
+    pub(crate) outages: Vec<WorkKind>,
     pub(crate) placed_kinds: Vec<WorkKind>,
     /// The resource group of each query node, by worker index. Empty while there is only one group.
     groups: Vec<String>,
@@ -64,7 +68,7 @@ impl<'a> Context<'a> {
         limits: &'a Limits,
     ) -> Self {
         state.update_moves(image, now);
-        let pool = WorkerPool::new(image, state);
+        let pool = WorkerPool::new(image, now, state);
         let group = |worker: &LiveWorker| match worker.kind {
             WorkerKind::QueryNode => image.resource_group_of(worker.id).unwrap_or_default(),
             _ => String::new(),
@@ -76,11 +80,13 @@ impl<'a> Context<'a> {
             image,
             now,
             limits,
+            outages: admission::outages(&pool, now),
             pool,
             moves: Vec::new(),
             must_run_again: false,
             next_run_at: None,
-            misplaced_workers: Vec::new(),
+            cancelled_moves: Vec::new(),
+            unsettled: BTreeSet::new(),
             placed_kinds: Vec::new(),
             groups,
             splits: BTreeMap::new(),
@@ -148,6 +154,11 @@ impl<'a> Context<'a> {
         self.groups.get(index).is_none_or(|own| own == group)
     }
 
+    /// A worker's resource group; empty while there is only one.
+    pub(crate) fn group(&self, index: usize) -> &str {
+        self.groups.get(index).map_or("", String::as_str)
+    }
+
     pub(crate) fn has_several_groups(&self) -> bool {
         !self.groups.is_empty()
     }
@@ -170,15 +181,63 @@ impl<'a> Context<'a> {
         for QueryReplica { id, resource_group } in &replicas {
             groups.entry(resource_group).or_default().push(*id);
         }
-        for (group, replicas) in groups {
-            self.divide_group(group, &replicas, collection, &serving, &mut memberships);
+        for (group, mut own) in groups {
+            own.extend(self.stranded_replicas(group, &own, &replicas, &serving));
+            self.divide_group(group, &own, collection, &serving, &mut memberships);
         }
-        for (index, member) in memberships.iter().enumerate() {
-            if member.serves.is_some() && member.serves != member.replica {
-                self.misplaced_workers.push((index, collection));
-            }
+        if memberships
+            .iter()
+            .any(|member| member.serves.is_some() && member.serves != member.replica)
+        {
+            self.unsettled.insert(collection);
         }
         ReplicaSplit::Multiple(memberships)
+    }
+
+    /// The replicas that occupy nodes which this group's `own` replicas need, and have no node in their own group to
+    /// go to. They take part in the split, so that they move closer together.
+    fn stranded_replicas(
+        &self,
+        group: &str,
+        own: &[QueryReplicaId],
+        all: &[QueryReplica],
+        serving: &BTreeMap<WorkerId, QueryReplicaId>,
+    ) -> Vec<QueryReplicaId> {
+        if own.len() == all.len() {
+            return Vec::new();
+        }
+        let served_in = |group: &str| -> Vec<_> {
+            let nodes = self.pool.live.iter().enumerate().filter(|(index, worker)| {
+                worker.accepts(WorkKind::QuerySegment)
+                    && !worker.keeps_failing()
+                    && self.is_in_group(*index, group)
+            });
+            nodes
+                .map(|(_, worker)| serving.get(&worker.id).copied())
+                .collect()
+        };
+        let here = served_in(group);
+        if here
+            .iter()
+            .filter(|served| served.is_none_or(|id| own.contains(&id)))
+            .count()
+            >= own.len()
+        {
+            return Vec::new();
+        }
+        let is_stranded = |replica: &&QueryReplica| {
+            !own.contains(&replica.id)
+                && here.contains(&Some(replica.id))
+                && served_in(&replica.resource_group)
+                    .iter()
+                    .all(|served| served.is_some_and(|id| id != replica.id))
+        };
+        let stranded: Vec<_> = all.iter().filter(is_stranded).map(|replica| replica.id).collect();
+        if here.len() >= own.len() + stranded.len() {
+            stranded
+        } else {
+            Vec::new()
+        }
     }
 
     fn divide_group(
@@ -199,9 +258,17 @@ impl<'a> Context<'a> {
             .map(|(_, worker)| Candidate {
                 zone: &worker.profile.zone,
                 serves: serving.get(&worker.id).copied(),
+                is_failing: worker.keeps_failing(),
             })
             .collect();
-        let split = split_workers(&candidates, replicas, collection.0);
+        // Ties go to a different replica in each collection. Scarce workers go to those that are being served.
+        let mut replicas = replicas.to_vec();
+        let first = (collection.0 % replicas.len() as u64) as usize;
+        replicas.rotate_left(first);
+        if candidates.len() < replicas.len() {
+            replicas.sort_by_key(|replica| !serving.values().any(|served| served == replica));
+        }
+        let split = split_workers(&candidates, &replicas);
         for (((index, _), candidate), replica) in in_group.iter().zip(&candidates).zip(split) {
             let serves = candidate.serves;
             memberships[*index] = ReplicaMembership { replica, serves };
@@ -233,26 +300,18 @@ impl<'a> Context<'a> {
         serving
     }
 
-    /// Whether moving a channel keeps the channels of its collection or replica at least as spread out as
-    /// they are.
-    pub(crate) fn keeps_channels_spread(&mut self, work: WorkItemId, from: usize, to: usize) -> bool {
-        if matches!(work.kind(), WorkKind::QuerySegment | WorkKind::IndexTask) {
-            return true;
-        }
-        let channel_workers = self.channel_workers(work);
-        let channels_on = |worker| channel_workers.iter().filter(|index| **index == worker).count();
-        channels_on(to) < channels_on(from).max(1)
-    }
-
     /// The workers that have a channel of the same collection or replica as `work`, listed once per channel.
     pub(crate) fn channel_workers(&mut self, work: WorkItemId) -> &[usize] {
+        if !work.kind().is_channel() {
+            return &[];
+        }
         let key = channel_group_key(work);
         let (image, pool) = (self.image, &self.pool);
         self.channel_workers.entry(key).or_insert_with(|| {
             let (kind, collection, scope) = key;
             image
                 .work_items_of_scope(kind, collection, scope)
-                .flat_map(|(_, work_state)| [work_state.holder, work_state.next])
+                .map(|(_, work_state)| work_state.next.or(work_state.holder))
                 .filter_map(|worker| pool.index_of(worker?))
                 .collect()
         })

@@ -3,13 +3,11 @@
 //! A worker keeps serving an assignment until the next worker takes over. Index tasks are not moved: a
 //! draining worker finishes those it has and gets no new ones.
 
-use quorate_coordinator::{Assignment, WorkKind};
+use quorate_coordinator::{WorkItemId, WorkKind, WorkMove};
 
 use crate::context::Context;
+use crate::moves::{SCAN_MAX, move_away};
 use crate::state::{InFlightMove, PlannerState};
-
-/// The most assignments of one worker that a run examines.
-const SCAN_MAX: usize = 1_024;
 
 pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
     let image = context.image;
@@ -18,67 +16,45 @@ pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
         if !worker.draining {
             continue;
         }
-        let (worker, mut unplaceable) = (worker.id, None);
-        let movable = WorkKind::ALL.iter().filter(|kind| **kind != WorkKind::IndexTask);
-        let assignments = movable.flat_map(|kind| image.assignments_of_kind(worker, *kind, None));
-        for assignment in assignments.take(SCAN_MAX) {
-            // If no worker accepts one assignment of a kind, collection and replica, skip the others.
-            let (collection, replica, _) = assignment.work.parts();
-            let group = (assignment.work.kind(), collection, replica);
-            if unplaceable == Some(group) {
-                continue;
+        let worker = worker.id;
+        for kind in WorkKind::ALL.iter().filter(|kind| !kind.is_task()) {
+            let assignments = || image.assignments_of_kind(worker, *kind, None);
+            for assignment in assignments().take(SCAN_MAX) {
+                review_move(context, state, index, assignment.work);
             }
-            match move_away(context, state, index, &assignment) {
-                MoveOutcome::Handled => {}
-                MoveOutcome::NoWorker => unplaceable = Some(group),
-                MoveOutcome::LimitReached => return,
-            }
+            move_away(context, state, index, assignments());
         }
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MoveOutcome {
-    /// A move of the assignment was started or is already in flight, or the assignment must not be moved.
-    Handled,
-    NoWorker,
-    /// The limit on moves in flight, or on moves in this plan, is reached.
-    LimitReached,
-}
-
-/// Finds another worker for an assignment of the worker with index `from`.
-pub(crate) fn move_away(
+/// Cancels a move to the draining worker, or a move from it that waits for a doubtful worker without need.
+fn review_move(
     context: &mut Context<'_>,
     state: &mut PlannerState,
-    from: usize,
-    assignment: &Assignment,
-) -> MoveOutcome {
-    let work = assignment.work;
-    if assignment.release || state.is_moving_or_cooling_down(work) {
-        return MoveOutcome::Handled;
+    draining: usize,
+    work: WorkItemId,
+) -> Option<()> {
+    let work_state = context.image.work_state(work)?;
+    let (from, to, weight) = (work_state.holder?, work_state.next?, work_state.weight);
+    // An earlier leader may have started the move.
+    state.active_moves.insert(work, InFlightMove { from, to, weight });
+    let (kind, target) = (work.kind(), context.pool.index_of(to)?);
+    if kind.is_exclusive() || context.pool.live[target].progress.is_none() {
+        return None;
     }
-    if state.active_moves.len() >= context.limits.moves_in_flight || !context.can_add_move() {
-        return MoveOutcome::LimitReached;
+    let should_cancel = target == draining
+        || (context.pool.live[target].is_last_resort(kind)
+            && context
+                .choose_target(work, &work_state, draining)
+                .is_some_and(|other| context.pool.live[other].is_proven(kind)));
+    if should_cancel {
+        context.cancelled_moves.push(WorkMove {
+            work,
+            from: Some(from),
+            to,
+        });
     }
-    let worker = context.pool.live[from].id;
-    let Some(work_state) = context.image.work_state(work) else {
-        return MoveOutcome::Handled;
-    };
-    if work_state.is_moving() || work_state.holder != Some(worker) {
-        // An earlier leader started this move, or the assignment is moving to this worker.
-        if let (Some(from), Some(to)) = (work_state.holder, work_state.next) {
-            let weight = work_state.weight;
-            state.active_moves.insert(work, InFlightMove { from, to, weight });
-        }
-        return MoveOutcome::Handled;
-    }
-    match context.choose_worker(work, work_state.failures) {
-        Some(to) if to != from => {
-            context.start_move(state, work, worker, to, work_state.weight);
-            MoveOutcome::Handled
-        }
-        _ => MoveOutcome::NoWorker,
-    }
+    Some(())
 }
 
 #[cfg(test)]
@@ -131,12 +107,12 @@ mod tests {
         cluster.add_worker("d2", "", &[]);
         cluster.drain("d1");
         let mut moves = Vec::new();
-        for _ in 0..3 {
+        for _ in 0..4 {
             moves.push(cluster.plan_once());
             assert_eq!(cluster.plan_once(), 0, "the moves are still in flight");
             cluster.confirm_assignments();
         }
-        assert_eq!(moves, [5, 5, 2]);
+        assert_eq!(moves, [1, 5, 5, 1], "the first move is a trial");
         // A new leader has no record of the moves, but does not repeat them.
         cluster.state = PlannerState::default();
         assert_eq!(cluster.plan_once(), 0);

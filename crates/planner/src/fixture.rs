@@ -28,6 +28,10 @@ pub(crate) struct TestCluster {
 
 impl TestCluster {
     pub(crate) fn new() -> Self {
+        Self::at_feature_level(quorate_state::feature::FEATURE_LEVEL_MAX)
+    }
+
+    pub(crate) fn at_feature_level(level: u32) -> Self {
         let mut cluster = Self {
             machine: Machine::genesis(),
             next_index: 0,
@@ -37,7 +41,6 @@ impl TestCluster {
             worker_ids: BTreeMap::new(),
             row_bytes: 0,
         };
-        let level = quorate_state::feature::FEATURE_LEVEL_MAX;
         cluster.apply(&Command::RaiseFeatureLevel { level });
         cluster.run_until_idle();
         cluster

@@ -12,9 +12,10 @@
 //! The caller decides when to plan. The planner enforces no memory limit: a worker that is full rejects
 //! the assignment, and the next worker is tried.
 //!
-//! The rules run in this order: `maintenance`, `placement`, `resource_groups`, `misplaced`, `drain`,
-//! `balance`. They share a `context`, and pick workers through `selection`.
+//! The rules run in this order: `maintenance`, `placement`, `hangs`, `drain`, `misplaced`, `trial`,
+//! `balance`. They share a `context`, and pick workers through `selection` and `admission`.
 
+mod admission;
 mod backoff;
 mod balance;
 mod context;
@@ -22,17 +23,21 @@ mod drain;
 mod explain;
 #[cfg(test)]
 mod fixture;
+mod hangs;
+#[cfg(test)]
+mod histories;
 mod limits;
 mod maintenance;
 mod misplaced;
+mod moves;
 mod placement;
 mod profile;
 mod replica_split;
-mod resource_groups;
 #[cfg(test)]
 mod segments_tests;
 mod selection;
 mod state;
+mod trial;
 mod workers;
 
 use quorate_coordinator::{CoordinatorCommand, CoordinatorState, WorkCommand, WorkKind};
@@ -67,9 +72,10 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     for kind in WorkKind::ALL {
         placement::place(&mut context, state, *kind);
     }
-    resource_groups::scan(&mut context, state);
-    misplaced::relocate(&mut context, state);
+    commands.extend(hangs::time_out(&mut context, state));
     drain::drain(&mut context, state);
+    misplaced::relocate(&mut context, state);
+    trial::start_trials(&mut context, state);
     balance::balance(&mut context, state);
     let moves = context.moves.len();
     let assign = |moves: &[_]| {
@@ -78,10 +84,21 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
         })
     };
     commands.extend(context.moves.chunks(limits.moves_per_command).map(assign));
+    let cancel = |moves: &[_]| {
+        CoordinatorCommand::Work(WorkCommand::CancelMoves {
+            moves: moves.to_vec(),
+        })
+    };
+    commands.extend(
+        context
+            .cancelled_moves
+            .chunks(limits.moves_per_command)
+            .map(cancel),
+    );
     Plan {
         commands,
         moves,
         must_run_again: context.must_run_again,
-        next_run_at: context.next_run_at.into_iter().chain(state.next_deadline()).min(),
+        next_run_at: context.next_run_at.into_iter().chain(state.backoff.ends_at).min(),
     }
 }

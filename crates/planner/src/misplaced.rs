@@ -1,29 +1,119 @@
 //! Moves assignments off query nodes that serve one replica but now belong to another replica or group.
+//!
+//! A scan cycles through the loaded collections, a few at a time, so it needs no record of changes and survives a
+//! leader change.
 
-use quorate_coordinator::WorkKind;
+use quorate_coordinator::{Assignment, CollectionId, QueryReplicaId, WorkKind};
+use quorate_types::LogTime;
 
-use crate::context::Context;
-use crate::drain::{MoveOutcome, move_away};
+use crate::context::{Context, ReplicaSplit};
+use crate::moves::move_away;
 use crate::state::PlannerState;
 
-/// Plans moves off the workers in [`Context::misplaced_workers`], to other workers of the same replica.
-pub(crate) fn relocate(context: &mut Context<'_>, state: &mut PlannerState) {
-    let image = context.image;
-    // Iterate by index, because planning a move can find more misplaced workers and append them to the list.
-    let mut next = 0;
-    while let Some(&(index, collection)) = context.misplaced_workers.get(next) {
-        next += 1;
-        let worker = context.pool.live[index].id;
-        for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
-            for assignment in image.assignments_of_kind(worker, kind, Some(collection)) {
-                match move_away(context, state, index, &assignment) {
-                    MoveOutcome::Handled => {}
-                    MoveOutcome::NoWorker => break,
-                    MoveOutcome::LimitReached => return,
-                }
+const COLLECTIONS_PER_RUN: usize = 32;
+const INTERVAL_MS: u64 = 100;
+/// The pause between two cycles. The rules that wait for a worker's deadline or retry also rely on this timer.
+const CYCLE_PAUSE_MS: u64 = 500;
+
+/// Why a worker should stop serving a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Misplacement {
+    InOtherGroup,
+    /// Another replica has no other node.
+    Needed,
+    /// The replicas would be better spread. This is balancing, so a pause or a manual move prevents it.
+    Uneven,
+}
+
+pub(crate) fn misplacement(
+    context: &mut Context<'_>,
+    index: usize,
+    collection: CollectionId,
+    serves: QueryReplicaId,
+) -> Option<Misplacement> {
+    match &*context.replica_split(collection) {
+        _ if context.pool.live[index].draining => None,
+        ReplicaSplit::Single(Some(group)) if !context.is_in_group(index, group) => {
+            Some(Misplacement::InOtherGroup)
+        }
+        ReplicaSplit::Multiple(members) if members[index].replica != Some(serves) => {
+            let load = context.image.load(collection)?;
+            let replica = load.replicas.iter().find(|replica| replica.id == serves)?;
+            if !context.is_in_group(index, &replica.resource_group) {
+                return Some(Misplacement::InOtherGroup);
             }
+            let wanted = members[index].replica;
+            let has_node = members.iter().zip(&context.pool.live).any(|(member, worker)| {
+                member.replica == wanted && member.serves.or(wanted) == wanted && !worker.keeps_failing()
+            });
+            Some(if has_node {
+                Misplacement::Uneven
+            } else {
+                Misplacement::Needed
+            })
+        }
+        _ => None,
+    }
+}
+
+pub(crate) fn relocate(context: &mut Context<'_>, state: &mut PlannerState) {
+    let mut collections = std::mem::take(&mut state.unsettled);
+    collections.append(&mut context.unsettled);
+    collections.extend(scan(context, state));
+    for collection in collections {
+        if relocate_in(context, state, collection) && state.unsettled.len() < COLLECTIONS_PER_RUN {
+            state.unsettled.insert(collection);
         }
     }
+}
+
+/// The next few collections that can have misplaced workers, if the scan is due.
+fn scan(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CollectionId> {
+    let mut loads = Vec::new();
+    if context.now >= state.replica_scan_at {
+        loads.extend(
+            context
+                .image
+                .loads_after(state.replica_scan_cursor)
+                .take(COLLECTIONS_PER_RUN),
+        );
+        let (cursor, pause_ms) = match loads.get(COLLECTIONS_PER_RUN - 1) {
+            Some(last) => (last.collection, INTERVAL_MS),
+            None => (CollectionId(0), CYCLE_PAUSE_MS),
+        };
+        state.replica_scan_cursor = cursor;
+        state.replica_scan_at = LogTime(context.now.0.saturating_add(pause_ms));
+    }
+    context.run_again_at(state.replica_scan_at);
+    loads.retain(|load| load.replicas.len() > 1 || context.has_several_groups());
+    loads.iter().map(|load| load.collection).collect()
+}
+
+/// Plans moves off a collection's misplaced workers. Returns whether it has any.
+fn relocate_in(context: &mut Context<'_>, state: &mut PlannerState, collection: CollectionId) -> bool {
+    let (image, now, mut found) = (context.image, context.now, false);
+    for (worker, replica) in context.served_replicas(collection) {
+        let Some(index) = context.pool.index_of(worker) else {
+            continue;
+        };
+        let is_balancing = match misplacement(context, index, collection, replica) {
+            Some(Misplacement::Uneven) if image.balance().paused => continue,
+            Some(why) => why == Misplacement::Uneven,
+            None => continue,
+        };
+        found = true;
+        let may_move = |assignment: &Assignment| {
+            !is_balancing
+                || image
+                    .work_state(assignment.work)
+                    .is_some_and(|state| state.stays_until <= now)
+        };
+        for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
+            let assignments = image.assignments_of_kind(worker, kind, Some(collection));
+            move_away(context, state, index, assignments.filter(may_move));
+        }
+    }
+    found
 }
 
 #[cfg(test)]

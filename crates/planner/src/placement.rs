@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_coordinator::{CollectionId, WorkKind};
+use quorate_coordinator::{CollectionId, WorkKind, WorkState};
 
 use crate::context::Context;
 use crate::state::PlannerState;
@@ -36,20 +36,29 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         let Some(work_state) = image.work_state(item.work) else {
             continue;
         };
-        match context.choose_worker(item.work, work_state.failures) {
+        match context.choose_worker(item.work, &work_state) {
             Some(to) => {
                 context.assign(item.work, None, to, work_state.weight);
                 if !context.placed_kinds.contains(&kind) {
                     context.placed_kinds.push(kind);
                 }
             }
-            None if is_per_replica => {
+            // The item waits for a particular worker, because of its own failures.
+            None if work_state.failures > 0
+                && context.choose_worker(item.work, &WorkState::default()).is_some() => {}
+            None if is_per_replica && can_any_worker_take(context, kind) => {
                 unplaceable.insert((collection, replica));
             }
             // No worker can accept this item, so no worker can accept other items of its kind.
             None => return,
         }
     }
+}
+
+fn can_any_worker_take(context: &Context<'_>, kind: WorkKind) -> bool {
+    let (pool, is_outage) = (&context.pool, context.outages.contains(&kind));
+    pool.by_load(kind)
+        .any(|index| pool.live[index].admits_new(kind, context.now, is_outage))
 }
 
 #[cfg(test)]

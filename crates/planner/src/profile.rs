@@ -3,6 +3,7 @@
 //! Capacity is `memory_mb`, or for index tasks `slots`: the number of tasks that can run at once.
 
 use quorate_coordinator::{LeaseId, Session, WorkKind};
+use quorate_types::Epoch;
 
 const DEFAULT_MEMORY_MB: u64 = 16_384;
 const DEFAULT_SLOTS: u64 = 1;
@@ -10,6 +11,7 @@ const DEFAULT_SLOTS: u64 = 1;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WorkerProfile {
     pub(crate) session: LeaseId,
+    pub(crate) epoch: Epoch,
     pub(crate) name: String,
     pub(crate) zone: String,
     memory_mb: u64,
@@ -24,6 +26,7 @@ impl WorkerProfile {
         };
         Self {
             session: session.id,
+            epoch: session.epoch,
             memory_mb: capacity("memory_mb", DEFAULT_MEMORY_MB),
             slots: capacity("slots", DEFAULT_SLOTS),
             name: session.worker.name,

@@ -4,7 +4,11 @@
 //! its share of the workers before anything is assigned, so the first replica cannot take them all. With at
 //! least as many zones as replicas, each zone serves one replica, so a zone outage leaves the others intact.
 //! A replica with less than half of its share takes workers from the largest replica, even across zones.
+//!
+//! What the workers serve now is only the starting point, so the result is as even as a fresh split, and needs
+//! few moves.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use quorate_coordinator::QueryReplicaId;
@@ -15,45 +19,46 @@ pub(crate) struct Candidate<'a> {
     pub(crate) zone: &'a str,
     /// The replica that the worker currently serves, if any.
     pub(crate) serves: Option<QueryReplicaId>,
+    /// A failing worker belongs to a replica, so that it can be tried, but does not count towards its share.
+    pub(crate) is_failing: bool,
 }
 
-/// Returns the replica that each of `candidates` belongs to. `replicas` must be in ascending order.
-/// `rotation` selects the replica that wins ties; it differs between collections, so that leftover workers do
-/// not always go to the first replicas.
+/// Returns the replica that each of `candidates` belongs to. The earlier of `replicas` wins a tie.
 pub(crate) fn split_workers(
     candidates: &[Candidate<'_>],
     replicas: &[QueryReplicaId],
-    rotation: u64,
 ) -> Vec<Option<QueryReplicaId>> {
-    let count = replicas.len();
-    if count == 0 {
+    if replicas.is_empty() {
         return vec![None; candidates.len()];
     }
-    let first = (rotation % count as u64) as usize;
+    let position = |candidate: &Candidate<'_>| replicas.iter().position(|id| Some(*id) == candidate.serves);
     let mut allocation = Allocation {
-        // The index in `replicas` for each candidate.
-        replica_of: candidates
-            .iter()
-            .map(|candidate| replicas.binary_search(&candidate.serves?).ok())
-            .collect(),
-        counts: vec![0; count],
-        order: (first..count).chain(0..first).collect(),
+        serves: candidates.iter().map(position).collect(),
+        replica_of: vec![None; candidates.len()],
+        counts: vec![0; replicas.len()],
     };
-    for replica in allocation.replica_of.iter().flatten() {
-        allocation.counts[*replica] += 1;
-    }
+    let (failing, working): (Vec<_>, Vec<_>) =
+        (0..candidates.len()).partition(|index| candidates[*index].is_failing);
     let mut zones: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-    for (index, candidate) in candidates.iter().enumerate() {
-        zones.entry(candidate.zone).or_default().push(index);
+    for index in &working {
+        zones.entry(candidates[*index].zone).or_default().push(*index);
     }
-    if zones.len() >= count {
-        let mut zones: Vec<_> = zones.into_values().collect();
-        zones.sort_by_key(|zone| std::cmp::Reverse(zone.len()));
-        zones.iter().for_each(|zone| allocation.allocate_zone(zone));
+    if zones.len() >= replicas.len() {
+        let mut zones: Vec<_> = zones.values().map(Vec::as_slice).collect();
+        zones.sort_by_key(|zone| Reverse(zone.len()));
+        allocation.allocate(zones.iter().copied());
+        while allocation.trade_zones(&zones).is_some() {}
+        quorate_types::planted_bug!(ZonesStayMixed => for index in &working {
+            if let Some(replica) = allocation.serves[*index] {
+                allocation.assign(&[*index], replica);
+            }
+        });
+        allocation.top_up((working.len() / replicas.len()).div_ceil(2));
     } else {
-        allocation.allocate(0..candidates.len());
+        allocation.allocate(working.chunks(1));
+        allocation.top_up(usize::MAX);
     }
-    allocation.rebalance(candidates);
+    allocation.allocate(failing.chunks(1));
     allocation
         .replica_of
         .iter()
@@ -61,75 +66,96 @@ pub(crate) fn split_workers(
         .collect()
 }
 
+/// Workers and replicas are named by their indexes.
 struct Allocation {
+    serves: Vec<Option<usize>>,
     replica_of: Vec<Option<usize>>,
     counts: Vec<usize>,
-    /// The order in which replicas win ties.
-    order: Vec<usize>,
 }
 
 impl Allocation {
-    fn smallest(&self) -> usize {
-        let smallest = self
-            .order
+    fn best_replica<K: Ord>(&self, cost: impl Fn(usize) -> K) -> usize {
+        (0..self.counts.len())
+            .min_by_key(|replica| cost(*replica))
+            .expect("there is a replica")
+    }
+
+    fn assign(&mut self, workers: &[usize], replica: usize) {
+        for index in workers {
+            if let Some(before) = self.replica_of[*index].replace(replica) {
+                self.counts[before] -= 1;
+            }
+            self.counts[replica] += 1;
+        }
+    }
+
+    fn serving(&self, workers: &[usize], replica: usize) -> isize {
+        workers
             .iter()
-            .copied()
-            .min_by_key(|replica| self.counts[*replica]);
-        smallest.expect("there is a replica")
+            .filter(|index| self.serves[**index] == Some(replica))
+            .count()
+            .cast_signed()
     }
 
-    fn assign(&mut self, index: usize, replica: usize) {
-        if let Some(before) = self.replica_of[index].replace(replica) {
-            self.counts[before] -= 1;
+    /// Gives each set of workers to the replica that most of them serve, or else to the smallest.
+    fn allocate<'a>(&mut self, sets: impl Iterator<Item = &'a [usize]>) {
+        let (used, unused): (Vec<_>, Vec<_>) =
+            sets.partition(|set| set.iter().any(|index| self.serves[*index].is_some()));
+        for set in used.into_iter().chain(unused) {
+            let owner = self.best_replica(|replica| (-self.serving(set, replica), self.counts[replica]));
+            self.assign(set, owner);
         }
-        self.counts[replica] += 1;
     }
 
-    /// Gives each unallocated worker to the replica that has the fewest.
-    fn allocate(&mut self, candidates: impl Iterator<Item = usize>) {
-        for index in candidates {
-            if self.replica_of[index].is_none() {
-                self.assign(index, self.smallest());
+    /// Gives the smallest replica another zone, perhaps in exchange for one of its own. That moves much data, so
+    /// it must gain more than a quarter, which the restart of one worker in a large zone does not bring about.
+    fn trade_zones(&mut self, zones: &[&[usize]]) -> Option<()> {
+        let smallest = self.best_replica(|replica| self.counts[replica]);
+        let fewest = self.counts[smallest];
+        let mut trades = Vec::new();
+        for &taken in zones {
+            let donor = self.replica_of[taken[0]]?;
+            if 4 * (self.counts[donor] - 1) <= 5 * fewest {
+                continue;
             }
-        }
-    }
-
-    /// Gives a zone's unallocated workers to the replica that has the most workers in that zone, or, if none
-    /// has any, to the smallest replica.
-    fn allocate_zone(&mut self, zone: &[usize]) {
-        let mut in_zone = vec![0; self.counts.len()];
-        for replica in zone.iter().filter_map(|index| self.replica_of[*index]) {
-            in_zone[replica] += 1;
-        }
-        let dominant = self.order.iter().copied().max_by_key(|replica| in_zone[*replica]);
-        let owner = dominant.filter(|replica| in_zone[*replica] > 0);
-        let owner = owner.unwrap_or_else(|| self.smallest());
-        for &index in zone {
-            if self.replica_of[index].is_none() {
-                self.assign(index, owner);
-            }
-        }
-    }
-
-    /// Moves workers from the largest replica to each replica with less than half of its share. Prefers
-    /// workers that have no assignments of the collection yet, then the last (newest) in `candidates`.
-    fn rebalance(&mut self, candidates: &[Candidate<'_>]) {
-        let share = candidates.len() / self.counts.len();
-        loop {
-            let smallest = self.smallest();
-            let largest = self
-                .order
+            let own = zones
                 .iter()
                 .copied()
-                .max_by_key(|replica| self.counts[*replica]);
-            let largest = largest.expect("there is a replica");
-            let (fewest, most) = (self.counts[smallest], self.counts[largest]);
-            if fewest >= share.div_ceil(2).max(1) || most < fewest + 2 {
+                .filter(|zone| self.replica_of[zone[0]] == Some(smallest));
+            for given in own.chain([&[][..]]) {
+                let gain = taken.len().saturating_sub(given.len());
+                let least = (fewest + gain).min(self.counts[donor] - gain);
+                if 4 * least > 5 * fewest {
+                    let moved = self.serving(taken, donor) - self.serving(taken, smallest)
+                        + self.serving(given, smallest)
+                        - self.serving(given, donor);
+                    trades.push((Reverse(least), moved, taken, given, donor));
+                }
+            }
+        }
+        let (_, _, taken, given, donor) = trades.into_iter().min()?;
+        self.assign(taken, smallest);
+        self.assign(given, donor);
+        Some(())
+    }
+
+    /// Moves workers from the largest replica to each replica with fewer than `enough`. Prefers workers that
+    /// already serve the receiver, then those that serve nothing, then the last (newest).
+    fn top_up(&mut self, enough: usize) {
+        loop {
+            let smallest = self.best_replica(|replica| self.counts[replica]);
+            let largest = self.best_replica(|replica| Reverse(self.counts[replica]));
+            if self.counts[smallest] >= enough || self.counts[largest] < self.counts[smallest] + 2 {
                 return;
             }
-            let donors = (0..candidates.len()).filter(|index| self.replica_of[*index] == Some(largest));
-            let index = donors.max_by_key(|index| (candidates[*index].serves.is_none(), *index));
-            self.assign(index.expect("the largest replica has workers"), smallest);
+            let donors = (0..self.serves.len()).filter(|index| self.replica_of[*index] == Some(largest));
+            let index = donors.max_by_key(|index| {
+                (
+                    self.serves[*index] == Some(smallest),
+                    self.serves[*index].is_none(),
+                )
+            });
+            self.assign(&[index.expect("the largest replica has workers")], smallest);
         }
     }
 }
@@ -138,7 +164,7 @@ impl Allocation {
 mod tests {
     use super::*;
 
-    /// Parses workers such as `a1 a- b2`: a zone (`_` for none), then the replica served (`-` for none).
+    /// Parses workers such as `a1 a- b2`: a zone (`_` for none, `!` if failing), then the replica served (`-` for none).
     fn candidates(text: &str) -> Vec<Candidate<'_>> {
         text.split_whitespace()
             .map(|word| {
@@ -146,6 +172,7 @@ mod tests {
                 Candidate {
                     zone: zone.trim_matches('_'),
                     serves: serves.parse().ok().map(QueryReplicaId),
+                    is_failing: zone == "!",
                 }
             })
             .collect()
@@ -185,50 +212,29 @@ mod tests {
                 "2 2 1 1",
             ),
             ("too few zones for all replicas", "a- a- b- b-", 3, "1 2 3 1"),
+            ("replica 1 had all workers", "_1 _1 _1 _1", 2, "1 1 2 2"),
+            ("two small zones match a large one", "a1 a1 b- c1", 2, "1 1 2 2"),
+            ("a zone has returned", "a1 a2 b- b-", 2, "1 1 2 2"),
+            ("zones are exchanged", "a1 a1 b1 b1 c2 d2", 2, "2 2 1 1 1 2"),
             (
-                "replica 1 had all workers, and gives one up",
-                "_1 _1 _1 _1",
+                "a small zone borrows an unused worker",
+                "a1 a- a1 a1 a1 b2",
                 2,
-                "1 1 1 2",
+                "1 2 1 1 1 2",
             ),
-            (
-                "replica 2 is below half its share, and gains a worker",
-                "_1 _1 _1 _1 _1 _1 _1 _2",
-                2,
-                "1 1 1 1 1 1 2 2",
-            ),
-            (
-                "half a share is enough",
-                "_1 _1 _1 _1 _1 _1 _2 _2",
-                2,
-                "1 1 1 1 1 1 2 2",
-            ),
-            (
-                "an unused worker moves before one that serves",
-                "a1 a- a1 b1",
-                2,
-                "1 2 1 1",
-            ),
+            ("and keeps it", "a1 a2 a1 a- a1 b2", 2, "1 2 1 1 1 2"),
+            ("a failing worker does not count", "_1 _1 !2", 2, "1 2 2"),
+            ("an outage changes nothing", "!1 !1 !2", 2, "1 1 2"),
             ("a replica that no longer exists", "_9 _1", 2, "2 1"),
         ];
         for (name, workers, replicas, want) in cases {
             let replicas: Vec<_> = (1..=*replicas).map(QueryReplicaId).collect();
-            let split = split_workers(&candidates(workers), &replicas, 0);
+            let split = split_workers(&candidates(workers), &replicas);
             let show = |replica: &Option<QueryReplicaId>| {
                 replica.map_or_else(|| "-".to_owned(), |replica| replica.to_string())
             };
             let labels: Vec<_> = split.iter().map(show).collect();
             assert_eq!(labels.join(" "), *want, "{name}");
-        }
-    }
-
-    #[test]
-    fn leftover_workers_go_to_a_different_replica_for_each_collection() {
-        let replicas = [QueryReplicaId(1), QueryReplicaId(2)];
-        for rotation in 0..4 {
-            let split = split_workers(&candidates("_- _- _-"), &replicas, rotation);
-            let first = replicas[(rotation % 2) as usize];
-            assert_eq!(split.iter().filter(|replica| **replica == Some(first)).count(), 2);
         }
     }
 }

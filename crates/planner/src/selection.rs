@@ -2,15 +2,17 @@
 //!
 //! All placement rules and the `explain` diagnostics use this module, so they agree. The best worker is the
 //! least utilized one. A channel prefers workers that have no other channel of the same collection and
-//! replica. After a failure the next best worker is tried, and after several failures the best one again.
+//! replica. An item that has failed prefers the workers on which it has not failed.
 
 use std::rc::Rc;
 
-use quorate_coordinator::{QueryReplicaId, WorkItemId};
+use quorate_coordinator::{QueryReplicaId, WorkItemId, WorkState};
 
 use crate::context::{Context, ReplicaMembership, ReplicaSplit};
 
-/// An assignment that keeps failing rotates among this many workers.
+/// After this many failures, an item also tries the workers that it would otherwise avoid.
+const FAILURES_BEFORE_LAST_RESORT: u32 = 3;
+/// Below feature level 11, an item does not record where it has failed, and rotates among this many workers.
 const RETRY_WORKERS_MAX: usize = 4;
 
 /// Why a worker of the right kind is not eligible for an assignment.
@@ -18,6 +20,11 @@ const RETRY_WORKERS_MAX: usize = 4;
 pub(crate) enum Ineligible {
     Draining,
     NoFreeSlot,
+    Sick,
+    /// It has failed recently, and waits for its next attempt.
+    Failing,
+    /// It must first finish what it is loading or building.
+    Busy,
     ServesReplica(QueryReplicaId),
     ReservedFor(QueryReplicaId),
     InOtherGroup,
@@ -26,23 +33,127 @@ pub(crate) enum Ineligible {
 }
 
 impl Context<'_> {
-    /// Returns the index of the worker that should take an assignment that has failed `failures` times, or
-    /// `None` if no worker can.
-    pub(crate) fn choose_worker(&mut self, work: WorkItemId, failures: u32) -> Option<usize> {
-        let kind = work.kind();
+    /// The index of the worker that should take an unassigned item, or `None` if the item must wait.
+    pub(crate) fn choose_worker(&mut self, work: WorkItemId, state: &WorkState) -> Option<usize> {
+        let (kind, now) = (work.kind(), self.now);
         let split = self.replica_split_for(work);
-        let channel_workers = match work {
-            WorkItemId::DataChannel { .. } | WorkItemId::QueryChannel { .. } => {
-                self.channel_workers(work).to_vec()
-            }
-            WorkItemId::QuerySegment { .. } | WorkItemId::IndexTask { .. } => Vec::new(),
-        };
+        let channel_workers = self.channel_workers(work).to_vec();
         self.pool.sort_by_load(kind);
-        let is_eligible = |index: &usize| self.why_ineligible(*index, work, &split).is_none();
-        let tries = failures as usize % RETRY_WORKERS_MAX + 1;
-        let is_preferred = |index: &usize| !channel_workers.contains(index) && is_eligible(index);
-        let best = self.pool.by_load(kind).filter(is_preferred).take(tries).last();
-        best.or_else(|| self.pool.by_load(kind).filter(is_eligible).take(tries).last())
+        let live = &self.pool.live;
+        let eligible = || {
+            self.pool
+                .by_load(kind)
+                .filter(|index| self.why_ineligible(*index, work, &split).is_none())
+        };
+        let admits = |index: &usize| {
+            live[*index].admits_new(kind, now, self.outages.contains(&kind))
+                && !(state.needs_idle_worker() && live[*index].pending() > 0)
+        };
+        if state.failures > 0 && state.failed_on.is_empty() {
+            return eligible()
+                .filter(admits)
+                .take(state.failures as usize % RETRY_WORKERS_MAX + 1)
+                .last();
+        }
+        // Tasks are never moved, so an unassigned task is the only possible trial.
+        if kind.is_task() {
+            let has_other_option = || eligible().any(|index| live[index].faults.is_empty() && admits(&index));
+            let is_trial = |index: &usize| {
+                live[*index]
+                    .faults_in(kind)
+                    .is_some_and(|faults| match &state.failed_on[..] {
+                        [] => true,
+                        [only] => only.worker == faults.name && faults.is_widespread() && !has_other_option(),
+                        _ => false,
+                    })
+                    && live[*index].admits_move(kind, now)
+            };
+            if let Some(index) = eligible().filter(is_trial).find(admits) {
+                return Some(index);
+            }
+        }
+        let failed_at = |index: usize| live[index].last_failed(kind, state);
+        // An item that may crash workers stays with those that it has hit, if they can show that it is the cause.
+        let is_witness = |index: &usize| {
+            state.failure_on(&live[*index].profile.name).is_some() && live[*index].is_proven(kind)
+        };
+        if state.needs_idle_worker() && !state.is_set_aside() && eligible().filter(is_witness).count() >= 2 {
+            return eligible().filter(is_witness).find(admits);
+        }
+        let mut best = None;
+        for index in eligible() {
+            let (worker, is_busy) = (&live[index], !admits(&index));
+            let is_last_resort = worker.is_last_resort(kind);
+            let is_avoided = is_last_resort
+                && (is_busy
+                    || state.failures < FAILURES_BEFORE_LAST_RESORT
+                    || !worker.is_retry_due(kind, now));
+            // An item waits for a busy worker only if that worker is in good order.
+            if is_busy && worker.faults_in(kind).is_some() {
+                continue;
+            }
+            let cost = (
+                is_avoided,
+                failed_at(index),
+                is_last_resort,
+                is_busy,
+                channel_workers.contains(&index),
+            );
+            if cost == Default::default() {
+                return Some(index);
+            }
+            if best.is_none_or(|(least, _)| cost < least) {
+                best = Some((cost, index));
+            }
+        }
+        let best = best.map(|(_, index)| index).filter(admits)?;
+        // Slots are rarely free, so a task that went back to a failing worker would keep missing the others.
+        let is_next_in_turn = |index: usize| {
+            live[index].pending() > 0
+                && failed_at(index) < failed_at(best)
+                && !live[index].faults_in(kind).is_some_and(|faults| faults.sick)
+        };
+        let should_wait =
+            kind.is_task() && live[best].faults_in(kind).is_some() && eligible().any(is_next_in_turn);
+        (!should_wait).then_some(best)
+    }
+
+    /// The index of the worker that should take an item that must leave `from`, or `None` if it must wait.
+    pub(crate) fn choose_target(
+        &mut self,
+        work: WorkItemId,
+        state: &WorkState,
+        from: usize,
+    ) -> Option<usize> {
+        let (kind, now) = (work.kind(), self.now);
+        let split = self.replica_split_for(work);
+        let channel_workers = self.channel_workers(work).to_vec();
+        self.pool.sort_by_load(kind);
+        let live = &self.pool.live;
+        let mut best = None;
+        for index in self.pool.by_load(kind) {
+            let worker = &live[index];
+            let is_candidate = index != from
+                && (worker.admits_move(kind, now) || worker.is_worth_waiting_for(now))
+                && !worker.has_just_failed(state, now)
+                && self.why_ineligible(index, work, &split).is_none();
+            let failed_at = state
+                .failure_on(&worker.profile.name)
+                .map(|failure| failure.last_at);
+            let cost = (
+                worker.is_last_resort(kind),
+                failed_at,
+                channel_workers.contains(&index),
+            );
+            if is_candidate && best.is_none_or(|(least, _)| cost < least) {
+                best = Some((cost, index));
+                if cost == Default::default() {
+                    break;
+                }
+            }
+        }
+        best.map(|(_, index)| index)
+            .filter(|index| live[*index].admits_move(kind, now))
     }
 
     /// How the workers are divided among the query replicas of the assignment's collection.
@@ -57,7 +168,7 @@ impl Context<'_> {
         }
     }
 
-    /// The worker at `index` must be of the right kind for `work`.
+    /// The lasting reasons, which do not depend on load or failures. The worker at `index` must be of the right kind for `work`.
     pub(crate) fn why_ineligible(
         &self,
         index: usize,
@@ -69,10 +180,7 @@ impl Context<'_> {
             return Some(Ineligible::Draining);
         }
         let replica = match work {
-            WorkItemId::DataChannel { .. } => return None,
-            WorkItemId::IndexTask { .. } => {
-                return (worker.count(work.kind()) >= worker.profile.slots).then_some(Ineligible::NoFreeSlot);
-            }
+            WorkItemId::DataChannel { .. } | WorkItemId::IndexTask { .. } => return None,
             WorkItemId::QueryChannel { replica, .. } | WorkItemId::QuerySegment { replica, .. } => replica,
         };
         let is_other_replica = |id: &QueryReplicaId| *id != replica;

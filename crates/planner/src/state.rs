@@ -3,18 +3,16 @@
 //! Losing it costs some work, but does not change the final placement. Its size is bounded by the number of
 //! workers and of moves in flight.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_coordinator::{CollectionId, CoordinatorState, UnassignedWork, WorkItemId, WorkKind, WorkerId};
+use quorate_coordinator::{
+    Assignment, CollectionId, CoordinatorState, UnassignedWork, WorkItemId, WorkKind, WorkerId, backoff_end,
+};
 use quorate_types::LogTime;
 
 use crate::backoff::BalanceBackoff;
 use crate::profile::WorkerProfile;
-
-/// After a failed move, the assignment stays where it is for this long. The time doubles with each of its
-/// failures.
-const COOLDOWN_MS: u64 = 2_000;
 
 /// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
@@ -22,14 +20,26 @@ pub struct PlannerState {
     /// The name, zone and capacity that each worker reported when it opened its current session.
     pub(crate) profiles: BTreeMap<WorkerId, Arc<WorkerProfile>>,
     pub(crate) active_moves: BTreeMap<WorkItemId, InFlightMove>,
-    /// Assignments whose move failed, and when they may move again.
+    /// Assignments whose move was rejected, or failed without a record of where, and when they may move again.
     cooldowns: BTreeMap<WorkItemId, LogTime>,
     /// Where the next run continues among the unassigned work items of each kind, if the last run did not
     /// finish.
     pub(crate) placement_cursors: BTreeMap<WorkKind, UnassignedWork>,
-    /// The last collection that the resource group scan checked, and when the scan continues.
-    pub(crate) group_scan_cursor: CollectionId,
-    pub(crate) group_scan_at: LogTime,
+    /// The last collection that was checked for misplaced workers, and when that scan continues.
+    pub(crate) replica_scan_cursor: CollectionId,
+    pub(crate) replica_scan_at: LogTime,
+    /// Some collections that had misplaced workers in the last run.
+    pub(crate) unsettled: BTreeSet<CollectionId>,
+    /// The time of this leader's first run.
+    pub(crate) started_at: Option<LogTime>,
+    /// The workers whose assignments are not checked for a hang until the given time.
+    pub(crate) hang_check_at: BTreeMap<WorkerId, LogTime>,
+    /// The few pending assignments of each worker that has long been busy, and when each was first seen.
+    pub(crate) stragglers: BTreeMap<WorkerId, Vec<(Assignment, LogTime)>>,
+    /// An exclusive item that each slow worker must release, and when that was first seen.
+    pub(crate) releases: BTreeMap<WorkerId, (WorkItemId, LogTime)>,
+    pub(crate) trials_at: LogTime,
+    pub(crate) search: BalanceSearch,
     pub(crate) segment_scan_at: LogTime,
     pub(crate) backoff: BalanceBackoff,
 }
@@ -41,11 +51,29 @@ pub(crate) struct InFlightMove {
     pub(crate) weight: u64,
 }
 
+/// One pass of the balancer over all workers, which can take many runs.
+#[derive(Debug, Default)]
+pub(crate) struct BalanceSearch {
+    pub(crate) scans: BTreeMap<(WorkKind, WorkerId), SourceScan>,
+    /// Whether something has moved or changed during the pass, so that another must follow.
+    pub(crate) must_repeat: bool,
+    pub(crate) continues_at: LogTime,
+    /// A hash of which workers can take moves, and in which groups.
+    pub(crate) targets: u64,
+}
+
+/// How far a pass has read one worker's assignments of one kind.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SourceScan {
+    pub(crate) visits: u32,
+    pub(crate) after: Option<WorkItemId>,
+    pub(crate) is_done: bool,
+}
+
 impl PlannerState {
-    /// Drops the moves that have ended since the last run, and starts a cooldown for those that failed.
+    /// Drops the moves that have ended since the last run.
     pub(crate) fn update_moves(&mut self, image: &CoordinatorState, now: LogTime) {
         self.cooldowns.retain(|_, ends_at| *ends_at > now);
-        let cooldowns = &mut self.cooldowns;
         self.active_moves.retain(|work, moving| {
             let Some(work_state) = image.work_state(*work) else {
                 return false;
@@ -55,9 +83,10 @@ impl PlannerState {
             if work_state.next == Some(moving.to) || work_state.former == Some(moving.from) {
                 return true;
             }
-            if work_state.holder == Some(moving.from) {
-                let cooldown_ms = COOLDOWN_MS << work_state.failures.min(5);
-                cooldowns.insert(*work, LogTime(now.0.saturating_add(cooldown_ms)));
+            if work_state.holder == Some(moving.from) && work_state.failed_on.is_empty() {
+                self.cooldowns
+                    .insert(*work, backoff_end(now, work_state.failures, 2_000, 64_000));
+                self.search.must_repeat = true;
             }
             false
         });
@@ -65,10 +94,5 @@ impl PlannerState {
 
     pub(crate) fn is_moving_or_cooling_down(&self, work: WorkItemId) -> bool {
         self.active_moves.contains_key(&work) || self.cooldowns.contains_key(&work)
-    }
-
-    /// When the next cooldown or the balancer's delay ends.
-    pub(crate) fn next_deadline(&self) -> Option<LogTime> {
-        self.cooldowns.values().copied().chain(self.backoff.ends_at).min()
     }
 }

@@ -5,7 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_coordinator::{CoordinatorState, WorkKind, WorkerId, WorkerKind, WorkerState};
+use quorate_coordinator::{
+    CoordinatorState, Fault, WorkKind, WorkerFaults, WorkerId, WorkerKind, WorkerProgress, WorkerState,
+};
+use quorate_types::LogTime;
 
 use crate::profile::{Utilization, WorkerProfile};
 use crate::state::{InFlightMove, PlannerState};
@@ -17,6 +20,9 @@ pub(crate) struct LiveWorker {
     pub(crate) kind: WorkerKind,
     pub(crate) draining: bool,
     pub(crate) profile: Arc<WorkerProfile>,
+    /// `None` below the feature level that tracks it. It includes the moves planned so far.
+    pub(crate) progress: Option<WorkerProgress>,
+    pub(crate) faults: Vec<WorkerFaults>,
     loads: BTreeMap<WorkKind, Load>,
 }
 
@@ -42,8 +48,33 @@ impl LiveWorker {
             kind: worker.kind,
             draining: worker.draining,
             profile,
+            progress: worker.progress,
+            faults: Vec::new(),
             loads: worker.loads.iter().map(load).collect(),
         }
+    }
+
+    pub(crate) fn faults_in(&self, kind: WorkKind) -> Option<&WorkerFaults> {
+        self.faults.iter().find(|faults| faults.kind == kind)
+    }
+
+    /// Whether a query replica should not count on this worker, whoever is to blame.
+    pub(crate) fn keeps_failing(&self) -> bool {
+        self.faults
+            .iter()
+            .any(|faults| faults.sick || faults.rounds >= 3 || faults.fault == Fault::Hung)
+    }
+
+    /// Whether the worker's last outcome in this session and kind of work was a success.
+    pub(crate) fn is_proven(&self, kind: WorkKind) -> bool {
+        self.faults_in(kind).is_none()
+            && self
+                .progress
+                .is_none_or(|progress| progress.succeeded_at(kind).is_some())
+    }
+
+    pub(crate) fn pending(&self) -> u64 {
+        self.progress.map_or(0, |progress| progress.pending)
     }
 
     pub(crate) fn count(&self, kind: WorkKind) -> u64 {
@@ -71,7 +102,7 @@ impl LiveWorker {
         )
     }
 
-    fn accepts(&self, kind: WorkKind) -> bool {
+    pub(crate) fn accepts(&self, kind: WorkKind) -> bool {
         self.kind == kind.worker_kind() && !self.draining
     }
 }
@@ -85,10 +116,11 @@ pub(crate) struct WorkerPool {
     /// For each kind of work, the indexes in `live` of the workers that accept it, least utilized first.
     /// Built on first use.
     rankings: BTreeMap<WorkKind, BTreeSet<(Utilization, usize)>>,
+    now: LogTime,
 }
 
 impl WorkerPool {
-    pub(crate) fn new(image: &CoordinatorState, state: &mut PlannerState) -> Self {
+    pub(crate) fn new(image: &CoordinatorState, now: LogTime, state: &mut PlannerState) -> Self {
         let (mut live, mut lost) = (Vec::new(), Vec::new());
         let mut profiles = std::mem::take(&mut state.profiles);
         for worker in image.workers() {
@@ -112,7 +144,13 @@ impl WorkerPool {
             live,
             lost,
             rankings: BTreeMap::new(),
+            now,
         };
+        for (worker, faults) in image.worker_faults(now) {
+            if let Some(index) = pool.index_of(worker) {
+                pool.live[index].faults.push(faults);
+            }
+        }
         for (work, moving) in &state.active_moves {
             pool.count_move(work.kind(), moving);
         }
@@ -168,6 +206,9 @@ impl WorkerPool {
     }
 
     pub(crate) fn add_load(&mut self, index: usize, kind: WorkKind, weight: u64) {
+        if let Some(progress) = &mut self.live[index].progress {
+            progress.add_pending(1, self.now);
+        }
         self.update_load(index, kind, |load| {
             load.count += 1;
             load.weight = load.weight.saturating_add(effective_weight(weight));

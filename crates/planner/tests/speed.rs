@@ -88,7 +88,7 @@ impl TestCluster {
             }
             let started = thread_cpu_ns();
             for command in &plan.commands {
-                self.apply(command);
+                self.apply(&command.clone().into());
             }
             totals.applying_ms += cpu_ms_since(started);
         }

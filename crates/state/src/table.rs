@@ -34,6 +34,8 @@ pub enum TableTag {
     Worker = 15,
     Job = 16,
     TimestampBound = 17,
+    WorkerFaults = 18,
+    SetAsideWork = 19,
     Segment = 20,
     OpenSegment = 21,
     GrowingSegment = 22,
@@ -55,7 +57,7 @@ pub enum TableTag {
 }
 
 impl TableTag {
-    const ALL: [Self; 35] = [
+    const ALL: [Self; 37] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -91,6 +93,8 @@ impl TableTag {
         Self::PendingMember,
         Self::Role,
         Self::RoleCounters,
+        Self::WorkerFaults,
+        Self::SetAsideWork,
     ];
 
     /// The table of a key.

@@ -95,6 +95,8 @@ bugs! {
     AckTooBroad = "ack-too-broad": "an append response also acknowledges requests sent after it";
     TornTailAccepted = "torn-tail-accepted": "damage at the end of the log is taken for an unfinished write";
     LogTimeFollowsWallClock = "log-time-follows-wall-clock": "log entries are stamped with the wall clock";
+    WorkBlamedForWorker = "work-blamed-for-worker": "a sick worker's failures use up the attempts of its work";
+    ZonesStayMixed = "zones-stay-mixed": "a query node keeps its replica in another replica's zone";
     CopyAccepted = "copy-accepted":
         "a replica starts Raft without checking whether its data directory is a copy";
 }

@@ -7,12 +7,12 @@
 use quorate_types::limits::{MANUAL_MOVE_PIN_MS, RECLAIMED_PER_COMMAND_MAX};
 use quorate_types::{Epoch, LogTime};
 
-use super::report;
-use crate::object_id::WorkerId;
+use super::{blame, report};
+use crate::object_id::{CollectionId, WorkerId};
 use crate::txn::Txn;
 use crate::work;
 use crate::work::command::{WorkMove, WorkReply};
-use crate::work::item::WorkItemId;
+use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
 use crate::work::served::replica_served_by;
 
@@ -47,8 +47,46 @@ fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, pinned_until: LogTime) -> O
     }
     let mut after = before.clone();
     after.assign(from, to, pinned_until).ok()?;
+    if blame::is_enabled(txn)
+        && work.kind() == WorkKind::DataChannel
+        && from.is_some_and(|from| work::has_reported_held(txn, from, work))
+    {
+        after.previous = from;
+    }
     work::update::put(txn, work, Some(&before), after);
     Some(())
+}
+
+pub(crate) fn cancel_moves(txn: &mut Txn<'_>, moves: &[WorkMove]) -> WorkReply {
+    let mut done = 0;
+    for &WorkMove { work, from, to } in moves {
+        // The holder of an exclusive item may have released it already.
+        if let Some(before) = WORK_ITEMS.get(txn, work)
+            && !work.kind().is_exclusive()
+            && (before.holder, before.next) == (from, Some(to))
+        {
+            let mut after = before.clone();
+            after.unassign(to, txn.log_time);
+            work::update::put(txn, work, Some(&before), after);
+            done += 1;
+        }
+    }
+    let rejected = moves.len() as u32 - done;
+    WorkReply::Assigned { done, rejected }
+}
+
+pub(crate) fn retry(txn: &mut Txn<'_>, collection: Option<CollectionId>) -> WorkReply {
+    let mut batch: Vec<_> = work::row::set_aside(txn)
+        .filter(|work| collection.is_none_or(|collection| work.collection() == collection))
+        .take(RECLAIMED_PER_COMMAND_MAX + 1)
+        .collect();
+    let more = batch.len() > RECLAIMED_PER_COMMAND_MAX;
+    batch.truncate(RECLAIMED_PER_COMMAND_MAX);
+    for work in &batch {
+        work::update::retry(txn, *work);
+    }
+    let done = batch.len() as u32;
+    WorkReply::Retried { done, more }
 }
 
 fn serves_another_replica(txn: &Txn<'_>, to: WorkerId, work: WorkItemId) -> bool {
@@ -78,7 +116,7 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
             .get(txn, work)
             .expect("an assignment refers to an existing work item");
         let runs_to_completion = work.kind().is_task();
-        if had_begun && runs_to_completion {
+        if had_begun && runs_to_completion && !blame::is_enabled(txn) {
             // An interrupted index build counts as failed: it may have crashed this worker, and may again.
             report::fail(txn, id, work, &before, "its worker was gone before it was done");
             continue;

@@ -102,6 +102,13 @@ fn execute_work(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkReply, R
                 .then_some(WorkReply::Drained)
                 .ok_or(Rejection::WorkerNotFound { id: *worker })
         }
+        WorkCommand::CancelMoves { moves } => Ok(super::assign::cancel_moves(txn, moves)),
+        WorkCommand::TimeOut {
+            worker,
+            advanced_at,
+            items,
+        } => Ok(super::interruption::time_out(txn, *worker, *advanced_at, items)),
+        WorkCommand::Retry { collection } => Ok(super::assign::retry(txn, *collection)),
         WorkCommand::Step(job) => Ok(WorkReply::Stepped {
             done: job::step(txn, *job),
         }),

@@ -4,6 +4,7 @@
 
 pub(crate) mod alias;
 pub(crate) mod assign;
+mod blame;
 pub(crate) mod channel;
 pub(crate) mod collection;
 pub(crate) mod compaction;
@@ -12,6 +13,7 @@ pub(crate) mod dispatch;
 pub(crate) mod drop_segments;
 pub(crate) mod id;
 pub(crate) mod index;
+mod interruption;
 pub(crate) mod job;
 pub(crate) mod load;
 pub(crate) mod partition;

@@ -6,12 +6,15 @@
 use quorate_types::Epoch;
 use quorate_types::limits::{FAILURE_REASON_BYTES_MAX, INDEX_FAILURES_MAX};
 
+use super::blame::{self, Incident};
 use crate::index::build;
 use crate::object_id::{LeaseId, WorkerId};
 use crate::query::handoff;
 use crate::rejection::CoordinatorRejection as Rejection;
+use crate::session::Session;
 use crate::txn::Txn;
 use crate::work::command::{WorkReply, WorkReport, WorkStatus};
+use crate::work::failure::Fault;
 use crate::work::item::WorkItemId;
 use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
 use crate::work::state::WorkState;
@@ -23,12 +26,11 @@ pub(crate) fn report(
     epoch: Epoch,
     reports: &[WorkReport],
 ) -> Result<WorkReply, Rejection> {
-    let worker = session::require_live(txn, session, epoch)?.work_as;
-    let is_applied = |report: &WorkReport| {
-        worker
-            .and_then(|worker| apply_report(txn, worker, epoch, report))
-            .is_some()
+    let session = Session {
+        epoch,
+        ..session::require_live(txn, session, epoch)?
     };
+    let is_applied = |report: &WorkReport| apply_report(txn, &session, report).is_some();
     let mut applied = Vec::with_capacity(reports.len());
     applied.extend(reports.iter().map(is_applied));
     let stale = (0u32..)
@@ -42,15 +44,24 @@ pub(crate) fn report(
 
 /// Applies one report. Returns `None` if it is stale. `Held` confirms that the worker serves the item, or,
 /// for a task that runs to completion (`kind().is_task()`: an index build), only that it has started.
-fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &WorkReport) -> Option<()> {
-    let work = report.work;
+fn apply_report(txn: &mut Txn<'_>, session: &Session, report: &WorkReport) -> Option<()> {
+    let (work, worker, epoch, now) = (report.work, session.work_as?, session.epoch, txn.log_time);
     let mut assignment = ASSIGNMENTS.get(txn, (worker, work))?;
     let before = WORK_ITEMS.get(txn, work)?;
     let mut after = before.clone();
     match &report.status {
         WorkStatus::Held { generation } => {
+            let old = assignment;
             (assignment.held_epoch, assignment.held_generation) = (epoch, *generation);
             ASSIGNMENTS.put(txn, (worker, work), &assignment);
+            if assignment != old && !work.kind().is_task() {
+                let change = i64::from(assignment.is_pending(epoch)) - i64::from(old.is_pending(epoch));
+                work::worker::update_progress(txn, worker, |progress| {
+                    progress.record_success(work.kind(), now);
+                    progress.add_pending(change, now);
+                });
+                blame::record_success(txn, session, work.kind(), &before);
+            }
             if !assignment.is_held(epoch) || assignment.release {
                 return Some(());
             }
@@ -60,7 +71,17 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
             // If the item was moving to this worker, the worker now becomes its holder.
             after.record_held(work.kind().is_exclusive(), worker);
         }
-        WorkStatus::Released => after.unassign(worker, txn.log_time),
+        WorkStatus::Released => {
+            work::worker::update_progress(txn, worker, |progress| {
+                // A worker whose loads hang can still release, so a release must not hide them.
+                let is_outcome =
+                    assignment.is_served(epoch) && (work.kind().is_exclusive() || progress.pending == 1);
+                if is_outcome || before.revoked {
+                    progress.advanced_at = now;
+                }
+            });
+            after.unassign(worker, now);
+        }
         WorkStatus::Failed { why } => {
             fail(txn, worker, work, &before, why);
             return Some(());
@@ -72,6 +93,8 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
             return Some(());
         }
         WorkStatus::Built(built) => {
+            work::worker::update_progress(txn, worker, |progress| progress.record_success(work.kind(), now));
+            blame::record_success(txn, session, work.kind(), &before);
             let recorded = build::record_built(txn, work, built);
             // The task ends even if its result is no longer needed.
             work::update::delete_finished(txn, work);
@@ -86,10 +109,29 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
     Some(())
 }
 
-/// Records a failure, which starts a backoff. An index task is abandoned after too many failures.
+/// Records a failure, which starts a backoff. Below level 11, too many make it abandon an index task.
 pub(crate) fn fail(txn: &mut Txn<'_>, worker: WorkerId, work: WorkItemId, before: &WorkState, why: &str) {
     let why = &why[..why.floor_char_boundary(FAILURE_REASON_BYTES_MAX)];
     let mut after = before.clone();
+    if let Some(progress) = work::worker::get(txn, worker).and_then(|worker| worker.progress)
+        && let Some(session) = &work::worker::session(txn, worker)
+    {
+        let now = txn.log_time;
+        let incident = Incident {
+            session,
+            progress,
+            fault: Fault::Failed,
+            why,
+        };
+        // Work that is being dropped can fail on any worker, and a revoked item has failed already.
+        if !before.retired && !before.revoked {
+            incident.record(txn, work, &mut after);
+        }
+        work::worker::update_progress(txn, worker, |progress| progress.advanced_at = now);
+        after.unassign(worker, now);
+        work::update::put(txn, work, Some(before), after);
+        return;
+    }
     after.record_failure(worker, why, txn.log_time);
     let should_abandon = work.kind().is_task() && after.failures >= INDEX_FAILURES_MAX;
     if should_abandon && build::abandon(txn, work, why).is_some() {

@@ -8,6 +8,7 @@ use quorate_types::limits::{
     WORKER_TEXT_BYTES_MAX,
 };
 
+use super::{blame, interruption};
 use crate::command::{CloseSession, OpenSession};
 use crate::lease::{self, LEASES};
 use crate::object_id::{LeaseId, WorkerId};
@@ -65,9 +66,11 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
 
     let mut worker_id = None;
     if let Some(old) = replaced {
+        interruption::record_crash(txn, old);
         worker_id = remove(txn, old).and_then(|old| old.work_as);
         lease::revoke(txn, old);
     }
+    blame::record_restart(txn, worker);
     let id = lease::grant(txn, *ttl_ms).id;
     if txn.counters.feature_level >= feature::WORK && worker.kind != WorkerKind::Proxy {
         worker_id = worker_id.or(Some(WorkerId(id.0)));
@@ -147,6 +150,7 @@ pub(crate) fn expire_leases(txn: &mut Txn<'_>, ids: &[LeaseId]) -> Result<Reply,
     let mut count = 0;
     for &id in ids {
         if LEASES.has(txn, id) {
+            interruption::record_crash(txn, id);
             end(txn, id);
             lease::revoke(txn, id);
             count += 1;

@@ -129,6 +129,8 @@ fn schedule_build(txn: &mut Txn<'_>, index: &FieldIndex, segment: &Segment, prio
     };
     if work::work_state(txn, task).is_none() {
         work::create_or_update(txn, task, segment.rows, priority);
+    } else {
+        work::update::retry(txn, task);
     }
 }
 

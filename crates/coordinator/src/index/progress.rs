@@ -5,6 +5,7 @@
 //! indexed.
 
 use quorate_state::{FixedKey, Page, PageRequest, Rows, ValueRule};
+use quorate_types::limits::INDEX_FAILURES_MAX;
 
 use super::build::{self, IndexOutcome, IndexResult};
 use super::definition::{self, FieldIndex};
@@ -128,6 +129,15 @@ fn segment_state(
     }
 }
 
+/// Whether clients should stop waiting for a build. Builds that all fail look like an outage, and are never set
+/// aside, so time also counts.
+fn has_failed(task: &work::state::WorkState) -> bool {
+    const FAILING_MS_MAX: u64 = 600_000;
+    let period = task.failing_since.zip(task.failed_on.last());
+    let failing_ms = period.map_or(0, |(since, last)| last.last_at.0.saturating_sub(since.0));
+    task.is_set_aside() || (task.failures >= INDEX_FAILURES_MAX && failing_ms >= FAILING_MS_MAX)
+}
+
 /// The state and failure message of a build that has no result yet.
 fn task_state(metadata: &impl Rows, index: &FieldIndex, segment: &Segment) -> (IndexState, String) {
     if !build::needs_build(index, segment) {
@@ -139,6 +149,7 @@ fn task_state(metadata: &impl Rows, index: &FieldIndex, segment: &Segment) -> (I
         index: index.id,
     };
     match work::work_state(metadata, task) {
+        Some(work_state) if has_failed(&work_state) => (IndexState::Failed, work_state.failure),
         Some(work_state) if work_state.holder.is_some() => (IndexState::InProgress, work_state.failure),
         Some(work_state) if work_state.failures > 0 => (IndexState::Retry, work_state.failure),
         _ => (IndexState::Unissued, String::new()),

@@ -5,6 +5,7 @@
 mod catalog;
 mod data;
 mod elected_roles;
+pub(crate) mod health;
 mod index;
 mod metadata;
 mod query;

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use quorate_state::{FixedKey, Inconsistency, TableTag};
 
+use super::faults::FAULTS;
 use super::item::{WorkItemId, WorkKind};
 use super::job;
-use super::row::{ASSIGNMENTS, Assignment, UNASSIGNED, WORK_ITEMS, queue_key};
+use super::row::{ASSIGNMENTS, Assignment, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key};
 use super::state::WorkState;
 use super::worker::{self, WorkLoad, WorkerState};
 use crate::object_id::{LeaseId, WorkerId};
@@ -17,6 +18,7 @@ pub(crate) struct WorkAudit {
     work_items: Vec<(WorkItemId, WorkState)>,
     assignments: BTreeMap<(WorkerId, WorkItemId), Assignment>,
     unassigned: Vec<Vec<u8>>,
+    set_aside: Vec<Vec<u8>>,
     workers: BTreeMap<WorkerId, WorkerState>,
 }
 
@@ -39,6 +41,11 @@ impl WorkAudit {
             TableTag::Worker => {
                 let worker = worker::decode_row(key, value)?;
                 self.workers.insert(worker.id, worker);
+            }
+            TableTag::WorkerFaults => FAULTS.decode(key, value).map(drop)?,
+            TableTag::SetAsideWork => {
+                SET_ASIDE.decode(key, value)?;
+                self.set_aside.push(key.to_vec());
             }
             TableTag::Job => job::is_valid_row(key, value).then_some(())?,
             _ => return None,
@@ -75,6 +82,14 @@ impl WorkAudit {
         }
         if let Some(((worker, _), _)) = self.assignments.first_key_value() {
             return inconsistent("an assignment of worker", worker.0);
+        }
+        let set_aside = self
+            .work_items
+            .iter()
+            .filter(|(_, work_state)| work_state.is_set_aside());
+        let set_aside: Vec<_> = set_aside.map(|(work, _)| SET_ASIDE.key(*work)).collect();
+        if set_aside != self.set_aside {
+            return inconsistent("the list of work that is set aside", set_aside.len() as u64);
         }
         unassigned.sort_unstable();
         if unassigned != self.unassigned {

@@ -6,7 +6,7 @@ use quorate_format::v1::work_command::Command as StoredCommand;
 use quorate_format::v1::work_reply::Reply as StoredReply;
 use quorate_format::v1::work_report::Said as StoredStatus;
 use quorate_state::{stored_enum, stored_required, stored_struct, stored_with};
-use quorate_types::Epoch;
+use quorate_types::{Epoch, LogTime};
 
 use super::item::{WorkItemId, WorkKind};
 use super::job::Job;
@@ -40,6 +40,17 @@ pub enum WorkCommand {
     },
     /// Runs the next step of a background job.
     Step(Job),
+    /// Cancels moves of query work that are still in flight. The reply is [`WorkReply::Assigned`].
+    CancelMoves { moves: Vec<WorkMove> },
+    /// Takes pending assignments from a worker that hangs. The reply is [`WorkReply::Reclaimed`].
+    TimeOut {
+        worker: WorkerId,
+        /// The worker's last advance. The command does nothing if there was a later one.
+        advanced_at: LogTime,
+        items: Vec<WorkItemId>,
+    },
+    /// Retries a batch of the work that is set aside, in one collection or in all.
+    Retry { collection: Option<CollectionId> },
 }
 
 /// A planned assignment of a work item.
@@ -102,6 +113,8 @@ pub enum WorkReply {
     Drained,
     /// Whether the background job is finished.
     Stepped { done: bool },
+    /// The number of items retried, and whether more remain.
+    Retried { done: u32, more: bool },
 }
 
 stored_enum! {
@@ -112,6 +125,10 @@ stored_enum! {
         Reclaim { worker } <=> Reclaim(v1::ReclaimWork { worker_id: worker });
         Drain { worker, draining } <=> Drain(v1::DrainWorker { worker_id: worker, draining });
         Step(job) <=> Step(job);
+        CancelMoves { moves } <=> CancelMoves(v1::AssignWork { moves });
+        TimeOut { worker, advanced_at, items }
+            <=> TimeOut(v1::TimeOutWork { worker_id: worker, advanced_at_ms: advanced_at, items });
+        Retry { collection } <=> Retry(v1::RetryWork { collection_id: collection });
     }
 }
 
@@ -131,6 +148,7 @@ stored_enum! {
         Reclaimed { done, more } <=> Reclaimed(v1::WorkCounted { done, left: more });
         Drained <=> Drained;
         Stepped { done } <=> Stepped(done);
+        Retried { done, more } <=> Retried(v1::WorkCounted { done, left: more });
     }
 }
 

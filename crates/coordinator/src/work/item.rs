@@ -30,6 +30,11 @@ impl WorkKind {
         self == Self::IndexTask
     }
 
+    /// Whether such an item is the channel of a shard.
+    pub fn is_channel(self) -> bool {
+        matches!(self, Self::DataChannel | Self::QueryChannel)
+    }
+
     /// Whether two workers must never hold such an item at once, even while it moves.
     pub fn is_exclusive(self) -> bool {
         matches!(self, Self::DataChannel | Self::IndexTask)

@@ -14,9 +14,12 @@
 
 pub(crate) mod audit;
 pub(crate) mod command;
+pub(crate) mod failure;
+pub(crate) mod faults;
 pub(crate) mod item;
 pub(crate) mod job;
 pub(crate) mod leadership;
+pub(crate) mod progress;
 pub(crate) mod row;
 pub(crate) mod served;
 pub(crate) mod state;

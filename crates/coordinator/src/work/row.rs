@@ -13,6 +13,7 @@ pub(crate) const ASSIGNMENTS: Table<(WorkerId, WorkItemId), Assignment> = Table:
 /// The unassigned work items, by kind and in placement order.
 pub(crate) const UNASSIGNED: Table<(WorkKind, (QueueOrder, WorkItemId)), ()> =
     Table::new(TableTag::UnassignedWork);
+pub(crate) const SET_ASIDE: Table<WorkItemId, ()> = Table::new(TableTag::SetAsideWork);
 
 /// The order of an unassigned item: `(u32::MAX - priority, earliest time at which it may be assigned)`.
 pub(crate) type QueueOrder = (u32, u64);
@@ -43,6 +44,16 @@ impl Assignment {
     pub fn is_held(&self, epoch: Epoch) -> bool {
         self.held_epoch == epoch && self.held_generation == self.generation
     }
+
+    /// Whether the session with this epoch has yet to load, build or release the item.
+    pub fn is_pending(&self, epoch: Epoch) -> bool {
+        self.release || self.work.kind().is_task() || !self.is_held(epoch)
+    }
+
+    /// Whether the session with this epoch serves the item, if only in an older generation.
+    pub fn is_served(&self, epoch: Epoch) -> bool {
+        self.held_epoch == epoch && !self.work.kind().is_task()
+    }
 }
 
 pub(crate) fn queue_key(work: WorkItemId, work_state: &WorkState) -> (WorkKind, (QueueOrder, WorkItemId)) {
@@ -54,8 +65,9 @@ pub(crate) fn queue_key(work: WorkItemId, work_state: &WorkState) -> (WorkKind, 
 
 stored_row! {
     WorkState <=> v1::WorkRow {
-        holder, next, former, retired, generation, weight, priority, failures, failure;
-        free_at_ms: free_at, stays_until_ms: stays_until
+        holder, next, former, retired, generation, weight, priority, failures, failure,
+        failed_on, interruptions, attempts, previous, revoked;
+        free_at_ms: free_at, stays_until_ms: stays_until, failing_since_ms: failing_since
     }
     key WorkItemId = _ => [];
 
@@ -90,6 +102,11 @@ pub(crate) fn of_scope<R: Rows>(
     scope: u64,
 ) -> impl Iterator<Item = (WorkItemId, WorkState)> + use<'_, R> {
     scan(rows, WORK_ITEMS.prefix((kind, (collection, scope))), None)
+}
+
+pub(crate) fn set_aside<R: Rows>(rows: &R) -> impl Iterator<Item = WorkItemId> + use<'_, R> {
+    rows.scan(SET_ASIDE.table_prefix(), None)
+        .map(|(key, _)| WorkItemId::read(&key[1..]).expect("a stored row decodes").0)
 }
 
 pub(crate) fn next_after(rows: &impl Rows, work: WorkItemId) -> Option<WorkItemId> {

@@ -6,11 +6,17 @@
 
 use quorate_types::LogTime;
 
+use super::failure::{Fault, WorkFailure, backoff_end};
 use crate::object_id::WorkerId;
 
 /// The delay before a failed work item is assigned again. It doubles with each further failure.
 const BACKOFF_MS: u64 = 250;
 const BACKOFF_MS_MAX: u64 = 60_000;
+/// The longest delay after an error that may be due to an outage.
+const OUTAGE_BACKOFF_MS_MAX: u64 = 2_000;
+/// An item is set aside when it has used up this many attempts.
+pub(crate) const ATTEMPTS_MAX: u32 = 5;
+const FAILED_ON_MAX: usize = 8;
 
 /// The assignment state of a work item.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,6 +43,18 @@ pub struct WorkState {
     pub failure: String,
     /// After a manual move, the balancer leaves the item in place until this log time.
     pub stays_until: LogTime,
+    /// The last few workers on which the item has failed, the latest last.
+    pub failed_on: Vec<WorkFailure>,
+    /// The time of the first failure while no worker served the item.
+    pub failing_since: Option<LogTime>,
+    /// How many failures since then were hangs or crashes.
+    pub interruptions: u32,
+    /// The attempts used up: only failures for which the item is to blame count.
+    pub attempts: u32,
+    /// The worker to which a data channel returns if its move fails.
+    pub previous: Option<WorkerId>,
+    /// Whether the holder of an exclusive item has timed out, and must release it.
+    pub revoked: bool,
 }
 
 /// Why a move is rejected.
@@ -57,6 +75,55 @@ impl WorkState {
         self.next.is_some() || self.former.is_some()
     }
 
+    /// Whether the item fails on workers that can do other work, and so is rarely retried.
+    pub fn is_set_aside(&self) -> bool {
+        self.attempts >= ATTEMPTS_MAX && !self.retired
+    }
+
+    /// Whether the item may be what hangs or crashes its workers. Only a worker with nothing else to do can tell.
+    pub fn needs_idle_worker(&self) -> bool {
+        self.interruptions >= 2
+    }
+
+    /// The item's failures on the worker with this name.
+    pub fn failure_on(&self, worker: &str) -> Option<&WorkFailure> {
+        self.failed_on.iter().find(|failure| failure.worker == worker)
+    }
+
+    pub(crate) fn add_failure(&mut self, worker: &str, fault: Fault, why: &str, now: LogTime) {
+        self.failures = self.failures.saturating_add(1);
+        why.clone_into(&mut self.failure);
+        let first_at = self.failure_on(worker).map_or(now, |failure| failure.first_at);
+        self.failed_on.retain(|failure| failure.worker != worker);
+        if self.failed_on.len() >= FAILED_ON_MAX {
+            self.failed_on.remove(0);
+        }
+        self.failed_on.push(WorkFailure {
+            worker: worker.to_owned(),
+            fault,
+            first_at,
+            last_at: now,
+        });
+    }
+
+    pub(crate) fn clear_failures(&mut self) {
+        (self.failures, self.interruptions, self.attempts) = (0, 0, 0);
+        (self.failure, self.failed_on, self.failing_since) = (String::new(), Vec::new(), None);
+    }
+
+    /// When the backoff ends. Even an item that is set aside is retried, because that verdict can be wrong.
+    fn retry_at(&self) -> Option<LogTime> {
+        let last = self.failing_since.and(self.failed_on.last())?;
+        let times_set_aside = self.attempts.saturating_sub(ATTEMPTS_MAX - 1);
+        let (failures, first_ms, max_ms) = match (last.fault, self.is_set_aside()) {
+            (Fault::Failed, true) => (times_set_aside, 8_000, BACKOFF_MS_MAX),
+            (Fault::Hung | Fault::Crashed, true) => (times_set_aside, 600_000, 86_400_000),
+            (Fault::Crashed, false) => (self.interruptions, BACKOFF_MS, BACKOFF_MS_MAX),
+            (Fault::Failed | Fault::Hung, false) => (self.failures, BACKOFF_MS, OUTAGE_BACKOFF_MS_MAX),
+        };
+        Some(backoff_end(last.last_at, failures, first_ms, max_ms))
+    }
+
     pub(crate) fn can_be_deleted(&self) -> bool {
         self.retired && self.workers().next().is_none()
     }
@@ -68,9 +135,12 @@ impl WorkState {
     /// The workers that have an assignment for the item, and whether each must release it. A worker that
     /// waits for an exclusive item has no assignment yet.
     pub(crate) fn assigned_workers(&self, exclusive: bool) -> impl Iterator<Item = (WorkerId, bool)> + use<> {
-        let holder = self
-            .holder
-            .map(|worker| (worker, self.retired || (exclusive && self.next.is_some())));
+        let holder = self.holder.map(|worker| {
+            (
+                worker,
+                self.retired || self.revoked || (exclusive && self.next.is_some()),
+            )
+        });
         let next = self
             .next
             .filter(|_| !exclusive)
@@ -104,7 +174,8 @@ impl WorkState {
             self.former = self.holder.replace(worker);
             self.next = None;
         }
-        (self.failures, self.failure) = (0, String::new());
+        self.previous = None;
+        self.clear_failures();
     }
 
     /// Records that a worker has released the item, or is gone. If it was the holder, the next or the former
@@ -119,20 +190,24 @@ impl WorkState {
             }
         }
         if self.holder == Some(worker) {
-            self.holder = None;
+            (self.holder, self.revoked) = (None, false);
+            if self.next.is_none() && self.previous == Some(worker) {
+                self.previous = None;
+            }
             if !self.retired {
                 self.choose_holder(now);
             }
         }
     }
 
-    /// Records a failure. If the item becomes unassigned, it waits for a backoff before it is assigned again.
+    /// Records a failure below feature level 11. If the item becomes unassigned, it waits for a backoff.
     pub(crate) fn record_failure(&mut self, worker: WorkerId, failure: &str, now: LogTime) {
         self.failures = self.failures.saturating_add(1);
         failure.clone_into(&mut self.failure);
-        let doublings = (self.failures - 1).min(16);
-        let backoff_ms = (BACKOFF_MS << doublings).min(BACKOFF_MS_MAX);
-        self.unassign(worker, LogTime(now.0.saturating_add(backoff_ms)));
+        self.unassign(
+            worker,
+            backoff_end(now, self.failures, BACKOFF_MS, BACKOFF_MS_MAX),
+        );
     }
 
     pub(crate) fn retire(&mut self, exclusive: bool) {
@@ -150,11 +225,15 @@ impl WorkState {
         }
     }
 
-    /// Makes the next or else the former worker the holder. Without either, the item becomes unassigned.
+    /// Makes the next, the former or the previous worker the holder. Without any, the item becomes unassigned.
     fn choose_holder(&mut self, now: LogTime) {
-        self.holder = self.next.take().or(self.former.take());
+        self.holder = self
+            .next
+            .take()
+            .or(self.former.take())
+            .or_else(|| self.previous.take());
         if self.holder.is_none() {
-            self.free_at = now;
+            self.free_at = self.retry_at().map_or(now, |retry_at| retry_at.max(now));
         }
     }
 }

@@ -5,7 +5,7 @@
 use quorate_types::{Epoch, LogTime};
 
 use super::item::WorkItemId;
-use super::row::{ASSIGNMENTS, Assignment, UNASSIGNED, WORK_ITEMS, queue_key};
+use super::row::{ASSIGNMENTS, Assignment, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key};
 use super::state::WorkState;
 use super::worker;
 use crate::txn::Txn;
@@ -44,6 +44,19 @@ pub(crate) fn retire(txn: &mut Txn<'_>, work: WorkItemId) {
     }
 }
 
+/// Gives an item that keeps failing all its attempts back, and ends its backoff.
+pub(crate) fn retry(txn: &mut Txn<'_>, work: WorkItemId) {
+    if let Some(before) = WORK_ITEMS
+        .get(txn, work)
+        .filter(|before| before.failing_since.is_some())
+    {
+        let mut after = before.clone();
+        after.clear_failures();
+        after.free_at = after.free_at.min(txn.log_time);
+        put(txn, work, Some(&before), after);
+    }
+}
+
 /// Deletes a finished work item and its assignments, without waiting for a release.
 pub(crate) fn delete_finished(txn: &mut Txn<'_>, work: WorkItemId) {
     if let Some(before) = WORK_ITEMS.get(txn, work) {
@@ -62,28 +75,23 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
     // assignment until A releases the item, so B is deleted at once if its session ends. A's release then
     // makes the deleted B the holder.
     while let Some(gone) = after.holder.filter(|holder| worker::get(txn, *holder).is_none()) {
+        after.previous = None;
         after.unassign(gone, txn.log_time);
     }
-    let (kind, exclusive) = (work.kind(), work.kind().is_exclusive());
+    let exclusive = work.kind().is_exclusive();
+    let old_weight = before.map(|before| before.weight);
     let old_workers: Vec<_> =
         before.map_or_else(Vec::new, |before| before.assigned_workers(exclusive).collect());
     let new_workers: Vec<_> = after.assigned_workers(exclusive).collect();
     for &(worker, _) in &old_workers {
         if !new_workers.iter().any(|(other, _)| *other == worker) {
+            let existing = ASSIGNMENTS.get(txn, (worker, work));
             ASSIGNMENTS.delete(txn, (worker, work));
-            worker::subtract_load(txn, worker, kind, before.map_or(0, |before| before.weight));
+            worker::count_assignment(txn, worker, existing.zip(old_weight), None);
         }
     }
     for &(worker, must_release) in &new_workers {
         let existing = ASSIGNMENTS.get(txn, (worker, work));
-        match (&existing, before) {
-            (Some(_), Some(before)) if before.weight == after.weight => {}
-            (Some(_), before) => {
-                worker::subtract_load(txn, worker, kind, before.map_or(0, |before| before.weight));
-                worker::add_load(txn, worker, kind, after.weight);
-            }
-            (None, _) => worker::add_load(txn, worker, kind, after.weight),
-        }
         let (confirmed_epoch, confirmed_generation) = existing.as_ref().map_or((Epoch(0), 0), |existing| {
             (existing.held_epoch, existing.held_generation)
         });
@@ -94,6 +102,12 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
             held_epoch: confirmed_epoch,
             held_generation: confirmed_generation,
         };
+        worker::count_assignment(
+            txn,
+            worker,
+            existing.zip(old_weight),
+            Some((assignment, after.weight)),
+        );
         ASSIGNMENTS.replace(txn, (worker, work), existing.as_ref(), &assignment);
     }
     let old_queue_key = before
@@ -105,6 +119,11 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
     }
     if let Some(key) = new_queue_key {
         UNASSIGNED.put(txn, key, &());
+    }
+    match (before.is_some_and(WorkState::is_set_aside), after.is_set_aside()) {
+        (false, true) => SET_ASIDE.put(txn, work, &()),
+        (true, false) => SET_ASIDE.delete(txn, work),
+        _ => {}
     }
     if after.can_be_deleted() {
         if before.is_some() {

@@ -4,9 +4,10 @@
 //! session has ended stays in the table until all its assignments are reclaimed.
 
 use quorate_format::v1;
-use quorate_state::{Page, PageRequest, Rows, Table, TableTag, stored_row, stored_struct};
+use quorate_state::{Page, PageRequest, Rows, Table, TableTag, feature, stored_row, stored_struct};
 
 use super::item::{WorkItemId, WorkKind};
+use super::progress::WorkerProgress;
 use super::row::{ASSIGNMENTS, Assignment};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -28,6 +29,8 @@ pub struct WorkerState {
     pub draining: bool,
     /// The worker's load for each kind of work that is assigned to it.
     pub loads: Vec<WorkLoad>,
+    /// `None` without a live session, and below feature level 11.
+    pub progress: Option<WorkerProgress>,
 }
 
 /// A worker's load of one kind of work.
@@ -81,7 +84,7 @@ impl WorkerState {
 }
 
 stored_row! {
-    WorkerState <=> v1::WorkerRow { kind, draining, loads; session_id: session }
+    WorkerState <=> v1::WorkerRow { kind, draining, loads, progress; session_id: session }
     key WorkerId = id => [id];
 }
 
@@ -100,12 +103,18 @@ fn put(txn: &mut Txn<'_>, worker: &WorkerState) {
 /// Records a worker's new session. A worker that has restarted keeps its load, and stops draining.
 pub(crate) fn record_new_session(txn: &mut Txn<'_>, id: WorkerId, session: &Session) {
     let loads = get(txn, id).map_or_else(Vec::new, |worker| worker.loads);
+    let mut progress = WorkerProgress::default();
+    progress.add_pending(
+        loads.iter().map(|load| load.count.cast_signed()).sum(),
+        txn.log_time,
+    );
     let worker = WorkerState {
         id,
         session: Some(session.id),
         kind: session.worker.kind,
         draining: false,
         loads,
+        progress: (txn.counters.feature_level >= feature::WORKER_HEALTH).then_some(progress),
     };
     put(txn, &worker);
 }
@@ -113,7 +122,7 @@ pub(crate) fn record_new_session(txn: &mut Txn<'_>, id: WorkerId, session: &Sess
 /// Records that a worker's session has ended, and that no new session replaces it.
 pub(crate) fn record_session_end(txn: &mut Txn<'_>, id: WorkerId) {
     if let Some(mut worker) = get(txn, id) {
-        worker.session = None;
+        (worker.session, worker.progress) = (None, None);
         put(txn, &worker);
     }
 }
@@ -128,16 +137,64 @@ pub(crate) fn drain(txn: &mut Txn<'_>, id: WorkerId, draining: bool) -> bool {
     true
 }
 
-pub(crate) fn add_load(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
-    let mut worker = get(txn, id).expect("work is given to a worker in the table");
-    worker.update_load(kind, |count, sum| (count + 1, sum.saturating_add(weight)));
+/// Updates a worker's load and progress when an assignment, given with its weight, is added, changed or removed.
+pub(crate) fn count_assignment(
+    txn: &mut Txn<'_>,
+    id: WorkerId,
+    before: Option<(Assignment, u64)>,
+    after: Option<(Assignment, u64)>,
+) {
+    if before == after {
+        return;
+    }
+    let mut worker = get(txn, id).expect("a worker is in the table while it has work");
+    if let Some((assignment, weight)) = before {
+        worker.update_load(assignment.work.kind(), |count, sum| {
+            (count - 1, sum.saturating_sub(weight))
+        });
+    }
+    if let Some((assignment, weight)) = after {
+        worker.update_load(assignment.work.kind(), |count, sum| {
+            (count + 1, sum.saturating_add(weight))
+        });
+    }
+    if let (Some(progress), Some(session)) = (&mut worker.progress, worker.session) {
+        let is_pending = |(assignment, _): (Assignment, u64)| {
+            !assignment.was_confirmed()
+                || session::get(txn, session).is_some_and(|session| assignment.is_pending(session.epoch))
+        };
+        let change = i64::from(after.is_some_and(is_pending)) - i64::from(before.is_some_and(is_pending));
+        progress.add_pending(change, txn.log_time);
+    }
     put(txn, &worker);
 }
 
-pub(crate) fn subtract_load(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
-    let mut worker = get(txn, id).expect("a worker stays in the table while it has work");
-    worker.update_load(kind, |count, sum| (count - 1, sum.saturating_sub(weight)));
-    put(txn, &worker);
+/// Changes a worker's progress, if it is tracked.
+pub(crate) fn update_progress(txn: &mut Txn<'_>, id: WorkerId, change: impl FnOnce(&mut WorkerProgress)) {
+    if let Some(mut worker) = get(txn, id)
+        && let Some(progress) = &mut worker.progress
+    {
+        change(progress);
+        put(txn, &worker);
+    }
+}
+
+/// Derives the progress of all live workers from their assignments, when the cluster reaches level 11.
+pub(crate) fn start_tracking_progress(txn: &mut Txn<'_>) {
+    for mut worker in all(txn).collect::<Vec<_>>() {
+        let Some(session) = session(txn, worker.id) else {
+            continue;
+        };
+        let progress = worker.progress.insert(WorkerProgress::default());
+        for assignment in assignments(txn, worker.id) {
+            if assignment.is_pending(session.epoch) {
+                progress.add_pending(1, txn.log_time);
+            } else {
+                progress.record_success(assignment.work.kind(), txn.log_time);
+            }
+        }
+        put(txn, &worker);
+    }
 }
 
 pub(crate) fn get(rows: &impl Rows, id: WorkerId) -> Option<WorkerState> {

@@ -8,12 +8,15 @@ mod phrases;
 #[cfg(test)]
 mod tests;
 
-use quorate_coordinator::{Assignment, CoordinatorState, WorkItemId, WorkKind, WorkState, WorkerId};
+use quorate_coordinator::{
+    Assignment, CoordinatorState, QueryReplicaId, WorkItemId, WorkKind, WorkState, WorkerId,
+};
 use quorate_types::{Epoch, LogTime};
 
-use crate::balance::is_worth_moving;
+use crate::balance::{better_worker, is_unbalanced};
 use crate::context::Context;
 use crate::limits::Limits;
+use crate::misplaced::{Misplacement, misplacement};
 use crate::selection::Ineligible;
 use crate::state::PlannerState;
 use phrases::{no_eligible_worker, seconds, worker_name};
@@ -138,6 +141,10 @@ fn explain_one(context: &mut Context<'_>, work: WorkItemId) -> Explanation {
     if work_state.failures > 0 {
         sentences.push(phrases::failure_sentence(&work_state));
     }
+    if work_state.is_set_aside() {
+        sentences.push("It is set aside, because it fails on workers that can do other work; run `quorate workers retry` to retry it now.".to_owned());
+    }
+    sentences.extend(phrases::sick_workers(context, work.kind()));
     Explanation {
         work,
         state,
@@ -181,32 +188,38 @@ fn explain_unassigned(
         let sentence = format!("{no_holder}; it will be retried in {}.", seconds(left_ms));
         return (AssignmentState::AwaitingRetry, vec![sentence]);
     }
-    let next = match context.choose_worker(work, work_state.failures) {
+    let next = match context.choose_worker(work, work_state) {
         Some(index) => format!(
             "It is queued for placement; {} would get it now.",
             worker_name(context, context.pool.live[index].id)
         ),
         None => no_eligible_worker(
-            &ineligible_workers(context, work, None),
+            &ineligible_workers(context, work, work_state),
             work.kind().worker_kind(),
         ),
     };
     (AssignmentState::Unassigned, vec![format!("{no_holder}."), next])
 }
 
-/// The name of each worker of the right kind, other than `except`, that cannot take `work`, and why not.
+/// The name of each worker of the right kind, other than the holder, that cannot take `work`, and why not.
 fn ineligible_workers(
     context: &mut Context<'_>,
     work: WorkItemId,
-    except: Option<WorkerId>,
+    work_state: &WorkState,
 ) -> Vec<(Ineligible, String)> {
     let split = context.replica_split_for(work);
     let kind = work.kind().worker_kind();
     let live = context.pool.live.iter().enumerate();
-    let others = live.filter(|(_, worker)| worker.kind == kind && Some(worker.id) != except);
-    let ineligible = others.filter_map(|(index, worker)| {
-        let reason = context.why_ineligible(index, work, &split)?;
-        Some((reason, worker.profile.name.clone()))
+    let others = live.filter(|(_, worker)| worker.kind == kind && Some(worker.id) != work_state.holder);
+    let ineligible = others.map(|(index, worker)| {
+        let for_now = match worker.faults_in(work.kind()) {
+            Some(faults) if faults.sick => Ineligible::Sick,
+            _ if !worker.has_free_slot(work.kind()) => Ineligible::NoFreeSlot,
+            None if work_state.failure_on(&worker.profile.name).is_none() => Ineligible::Busy,
+            _ => Ineligible::Failing,
+        };
+        let reason = context.why_ineligible(index, work, &split).unwrap_or(for_now);
+        (reason, worker.profile.name.clone())
     });
     ineligible.collect()
 }
@@ -231,6 +244,12 @@ fn explain_moving(
         format!("It is moving because {from} is draining.")
     } else if work_state.stays_until > context.now {
         "It was moved manually.".to_owned()
+    } else if context
+        .pool
+        .index_of(next)
+        .is_some_and(|index| context.pool.live[index].faults_in(work.kind()).is_some())
+    {
+        format!("The move is a trial of {to}, which has failed before.")
     } else {
         "It is moving to balance the load or to free a node for another replica.".to_owned()
     };
@@ -285,38 +304,69 @@ fn confirmation_sentence(worker: &str, assignment: Assignment, epoch: Epoch) -> 
 
 fn why_it_stays(context: &mut Context<'_>, work: WorkItemId, work_state: &WorkState, index: usize) -> String {
     let kind = work.kind();
-    let worker = &context.pool.live[index];
-    let (id, worker, draining) = (worker.id, worker_name(context, worker.id), worker.draining);
+    let worker = worker_name(context, context.pool.live[index].id);
+    if work_state.revoked {
+        return format!("{worker} has missed its deadline, and must release it.");
+    }
     if kind == WorkKind::IndexTask {
         return "It stays there until the index is built.".to_owned();
     }
-    let to = context.choose_worker(work, /* failures */ 0);
-    let to = to.filter(|to| *to != index);
-    match to {
-        Some(to) if draining => {
-            let to = worker_name(context, context.pool.live[to].id);
-            format!(
-                "{worker} is draining; the assignment will move to {to} when fewer moves are in progress."
-            )
-        }
-        None if draining => {
-            let ineligible = ineligible_workers(context, work, Some(id));
-            format!(
-                "{worker} is draining, but keeps the assignment for now. {}",
-                no_eligible_worker(&ineligible, kind.worker_kind())
-            )
-        }
-        _ if work_state.stays_until > context.now => {
-            phrases::pinned_by_manual_move(work_state.stays_until.0 - context.now.0)
-        }
-        Some(_) if context.image.balance().paused => "It stays there because balancing is paused.".to_owned(),
-        Some(to) if is_worth_moving(context, work, index, to, work_state.weight) => {
-            let to = worker_name(context, context.pool.live[to].id);
-            format!(
-                "{to} has over 10% less load, so this or another assignment of {worker} will move there, \
-                 a few at a time."
-            )
-        }
-        _ => "It stays there: no eligible worker has a load low enough to justify a move.".to_owned(),
+    let (is_pinned, is_paused) = (
+        work_state.stays_until > context.now,
+        context.image.balance().paused,
+    );
+    if let Some(why) = why_it_must_leave(context, work, index, !is_pinned && !is_paused) {
+        return match context.choose_target(work, work_state, index) {
+            Some(to) if context.pool.live[to].faults_in(kind).is_none() => {
+                let to = worker_name(context, context.pool.live[to].id);
+                format!("{worker} {why}; the assignment will move to {to} when fewer moves are in progress.")
+            }
+            _ => format!(
+                "{worker} {why}, but keeps the assignment for now. {}",
+                no_eligible_worker(&ineligible_workers(context, work, work_state), kind.worker_kind())
+            ),
+        };
+    }
+    if is_pinned {
+        return phrases::pinned_by_manual_move(work_state.stays_until.0 - context.now.0);
+    }
+    if is_paused {
+        return "It stays there because balancing is paused.".to_owned();
+    }
+    if work_state.failing_since.is_some() {
+        return "It stays there until this attempt has ended.".to_owned();
+    }
+    let Some(to) = better_worker(context, work, work_state, index) else {
+        return "It stays there: no eligible worker has a load low enough to justify a move.".to_owned();
+    };
+    let (source, target) = (&context.pool.live[index], &context.pool.live[to]);
+    let to = worker_name(context, target.id);
+    if target.faults_in(kind).is_some() {
+        return format!("It stays there unless {to}, which has failed before, passes a trial.");
+    }
+    let why = if is_unbalanced(source.utilization(kind), target.utilization(kind)) {
+        "has over 10% less load"
+    } else {
+        "has no channel of this collection"
+    };
+    format!("{to} {why}, so this or another assignment of {worker} will move there, a few at a time.")
+}
+
+fn why_it_must_leave(
+    context: &mut Context<'_>,
+    work: WorkItemId,
+    index: usize,
+    may_balance: bool,
+) -> Option<&'static str> {
+    if context.pool.live[index].draining {
+        return Some("is draining");
+    }
+    if work.kind() == WorkKind::DataChannel {
+        return None;
+    }
+    match misplacement(context, index, work.collection(), QueryReplicaId(work.parts().1))? {
+        Misplacement::InOtherGroup => Some("is in another resource group"),
+        Misplacement::Uneven if !may_balance => None,
+        Misplacement::Needed | Misplacement::Uneven => Some("is needed for another replica"),
     }
 }

@@ -1,6 +1,6 @@
 //! Builds the English phrases with which the planner explains to an operator where an assignment is and why.
 
-use quorate_coordinator::{WorkState, WorkerId, WorkerKind};
+use quorate_coordinator::{WorkKind, WorkState, WorkerId, WorkerKind};
 
 use crate::context::Context;
 use crate::selection::Ineligible;
@@ -61,6 +61,19 @@ pub(super) fn failure_sentence(work_state: &WorkState) -> String {
     format!("It failed {times}; last error: {:?}.", work_state.failure)
 }
 
+/// One sentence for each of the first few workers that are sick for this kind of work.
+pub(super) fn sick_workers(context: &Context<'_>, kind: WorkKind) -> Vec<String> {
+    let sentences = context.pool.live.iter().filter_map(|worker| {
+        let faults = worker.faults_in(kind).filter(|faults| faults.sick)?;
+        let name = worker_name(context, worker.id);
+        Some(format!(
+            "{name} is sick: it {} on work that others can do; last error: {:?}.",
+            faults.fault, faults.why
+        ))
+    });
+    sentences.take(NAMES_LISTED_MAX).collect()
+}
+
 /// Explains why no worker can take an assignment. `ineligible` lists the workers of the required kind, each
 /// with the reason why it cannot.
 pub(super) fn no_eligible_worker(ineligible: &[(Ineligible, String)], kind: WorkerKind) -> String {
@@ -95,6 +108,9 @@ fn reason_clause(reason: Ineligible, names: &str, is_singular: bool) -> String {
     };
     match reason {
         Ineligible::Draining => format!("{names} {is} draining"),
+        Ineligible::Sick => format!("{names} {is} sick"),
+        Ineligible::Failing => format!("{names} {has} failed recently"),
+        Ineligible::Busy => format!("{names} must finish other work first"),
         Ineligible::NoFreeSlot => format!("{names} {has} no free slot"),
         Ineligible::ServesReplica(replica) => {
             format!(

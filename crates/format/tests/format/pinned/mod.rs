@@ -9,6 +9,7 @@ mod etcd;
 mod query;
 mod role;
 mod snapshot;
+mod worker_health;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write};

@@ -195,7 +195,11 @@ fn the_input_and_output_of_a_compaction_are_explained() {
 
 #[test]
 fn an_abandoned_index_build_is_explained_with_its_error() {
-    let (mut cluster, _, _) = cluster_with(&["d1", "i1"], 0);
+    // Later levels set a build aside instead.
+    let mut cluster = TestCluster::at_feature_level(quorate_state::feature::WORKER_HEALTH - 1);
+    cluster.add_worker("d1", "", &[]);
+    cluster.add_worker("i1", "", &[]);
+    cluster.create_collection("a", 1);
     cluster.run_until_idle();
     cluster.create_index();
     let collection = collection(&cluster);

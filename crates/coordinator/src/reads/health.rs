@@ -1,0 +1,77 @@
+//! Reads of sick workers, and of work that is set aside.
+
+use quorate_types::LogTime;
+
+use crate::object_id::WorkerId;
+use crate::state::CoordinatorState;
+use crate::work::failure::Fault;
+use crate::work::faults::{self, WorkerFaults};
+use crate::work::item::{WorkItemId, WorkKind};
+use crate::{session, work};
+
+/// A live worker that fails work of a kind that others can do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub struct SickWorker {
+    pub worker: WorkerId,
+    pub work_kind: WorkKind,
+    pub fault: Fault,
+    /// The last error.
+    pub why: String,
+    /// The number of failures in a row. Those that come together count once.
+    pub failures: u32,
+    pub since: LogTime,
+    /// The earliest time of its next trial.
+    pub retry_at: LogTime,
+}
+
+/// A work item that fails on workers that can do other work.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub struct SetAsideWork {
+    pub work: WorkItemId,
+    pub failures: u32,
+    /// The last error.
+    pub why: String,
+}
+
+impl CoordinatorState {
+    /// The live workers whose last outcome in a kind of work was a failure, whoever is to blame.
+    pub fn worker_faults(&self, now: LogTime) -> impl Iterator<Item = (WorkerId, WorkerFaults)> + use<'_> {
+        let rows = &self.metadata.rows;
+        faults::all(rows)
+            .filter(move |faults| !faults.has_expired(now))
+            .filter_map(move |faults| {
+                let session = session::of_worker(rows, faults.kind.worker_kind(), &faults.name)?;
+                Some((session.work_as?, faults))
+            })
+    }
+
+    /// The sick workers, by kind of work and name.
+    pub fn sick_workers(&self) -> impl Iterator<Item = SickWorker> + use<'_> {
+        let sick = self
+            .worker_faults(self.log_time())
+            .filter(|(_, faults)| faults.sick);
+        sick.map(|(worker, faults)| SickWorker {
+            worker,
+            work_kind: faults.kind,
+            fault: faults.fault,
+            failures: faults.rounds,
+            since: faults.since,
+            retry_at: faults.retry_at(),
+            why: faults.why,
+        })
+    }
+
+    /// The work that is set aside, ordered by work item.
+    pub fn set_aside_work(&self) -> impl Iterator<Item = SetAsideWork> + use<'_> {
+        work::row::set_aside(&self.metadata.rows).filter_map(|work| {
+            let state = self.work_state(work)?;
+            Some(SetAsideWork {
+                work,
+                failures: state.failures,
+                why: state.failure,
+            })
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! Pins the stored bytes of the commands and rows that tell sick workers from bad work.
+
+use prost::Message;
+use quorate_format::v1::work_command::Command;
+use quorate_format::v1::*;
+
+use super::hex;
+
+fn assert_bytes(message: &impl Message, want: &str) {
+    assert_eq!(hex(&message.encode_to_vec()), want);
+}
+
+#[test]
+fn commands_and_their_result() {
+    let time_out = TimeOutWork {
+        worker_id: 1,
+        advanced_at_ms: 2,
+        items: vec![Work::default()],
+    };
+    for (command, want) in [
+        (Command::CancelMoves(AssignWork::default()), "3a00"),
+        (Command::TimeOut(time_out), "4206080110021a00"),
+        (Command::Retry(RetryWork { collection_id: 1 }), "4a020801"),
+    ] {
+        assert_bytes(
+            &WorkCommand {
+                command: Some(command),
+            },
+            want,
+        );
+    }
+    let reply = Some(work_reply::Reply::Retried(WorkCounted { done: 2, left: 1 }));
+    assert_bytes(&WorkReply { reply }, "320408021001");
+}
+
+#[test]
+fn rows() {
+    let failure = WorkFailure {
+        worker: "w".into(),
+        fault: 2,
+        first_at_ms: 3,
+        last_at_ms: 4,
+    };
+    let work = WorkRow {
+        failed_on: vec![failure],
+        failing_since_ms: 13,
+        interruptions: 14,
+        attempts: 15,
+        previous: 16,
+        revoked: true,
+        ..WorkRow::default()
+    };
+    assert_bytes(&work, "62090a0177100218032004680d700e780f800110880101");
+    let progress = Some(WorkerProgress {
+        pending: 1,
+        busy_since_ms: 2,
+        advanced_at_ms: 3,
+        slowest_ms: 4,
+        channel_success_at_ms: 5,
+        segment_success_at_ms: 6,
+    });
+    assert_bytes(
+        &WorkerRow {
+            progress,
+            ..WorkerRow::default()
+        },
+        "2a0c080110021803200428053006",
+    );
+    let faults = WorkerFaultsRow {
+        items: vec![Work::default()],
+        fault: 2,
+        why: "w".into(),
+        rounds: 4,
+        since_ms: 5,
+        failed_at_ms: 6,
+        suspected_at_ms: 7,
+        sick: true,
+    };
+    assert_bytes(&faults, "0a0010021a017720042805300638074001");
+}

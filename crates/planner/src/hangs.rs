@@ -1,0 +1,255 @@
+//! Takes pending assignments from a worker that has finished nothing for too long.
+//!
+//! The deadline counts from the worker's last outcome, so a long queue never causes a timeout. It grows with the
+//! size of the work, with the time that such work has taken, and with timeouts, so slow work does finish.
+
+use quorate_coordinator::{Assignment, CoordinatorCommand, Fault, WorkCommand, WorkKind};
+use quorate_types::LogTime;
+
+use crate::context::Context;
+use crate::moves::move_away;
+use crate::state::PlannerState;
+use crate::workers::LiveWorker;
+
+/// The deadline for a data channel that has left a working node as a trial. No deadline is shorter.
+const TRIAL_MS: u64 = 10_000;
+const LOAD_MS: u64 = 30_000;
+const BUILD_MS: u64 = 60_000;
+/// The deadline for releasing an exclusive item that was in use. The worker may have rows to write first.
+const RELEASE_MS: u64 = 120_000;
+/// A load gets another millisecond for this much weight, which is about 10 MB/s. A build gets one for each row.
+const LOADED_WEIGHT_PER_MS: u64 = 20;
+/// So many items are assumed to be in progress together, and to share the worker's bandwidth.
+const CONCURRENT_ITEMS: usize = 16;
+const SLOWEST_FACTOR: u64 = 3;
+/// Recent times stretch a deadline by at most this factor, because they may stem from an outage.
+const STRETCH_MAX: u64 = 6;
+/// One item gets so many times its deadline while its worker finishes others.
+const STRAGGLER_FACTOR: u64 = 6;
+/// Deadlines are so many times longer while no other worker is doing any better.
+const OUTAGE_FACTOR: u64 = 10;
+/// A check reads all assignments of a worker, so checks are this far apart, plus 1 ms for each.
+const CHECK_INTERVAL_MS: u64 = 1_000;
+const CHECKS_PER_RUN: usize = 8;
+
+pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CoordinatorCommand> {
+    let now = context.now;
+    // Workers cannot report without a leader, so each leader gives them the full time.
+    let started_at = *state.started_at.get_or_insert(now);
+    state.hang_check_at.retain(|_, at| *at > now);
+    state.stragglers.retain(|id, _| {
+        context
+            .pool
+            .index_of(*id)
+            .is_some_and(|index| may_have_stragglers(&context.pool.live[index], now))
+    });
+    state.releases.retain(|id, (work, _)| {
+        context
+            .image
+            .assignment(*id, *work)
+            .is_some_and(|assignment| assignment.release)
+    });
+    let (mut commands, mut checks) = (Vec::new(), 0);
+    for index in 0..context.pool.live.len() {
+        let worker = &context.pool.live[index];
+        let needs_check = stalled_ms(worker, now) >= TRIAL_MS || may_have_stragglers(worker, now);
+        if !needs_check || state.hang_check_at.contains_key(&worker.id) {
+            continue;
+        }
+        if checks == CHECKS_PER_RUN {
+            context.must_run_again = true;
+            break;
+        }
+        checks += 1;
+        let count: u64 = WorkKind::ALL.iter().map(|kind| worker.count(*kind)).sum();
+        state.hang_check_at.insert(
+            worker.id,
+            LogTime(now.0.saturating_add(CHECK_INTERVAL_MS + count)),
+        );
+        let epoch = worker.profile.epoch;
+        let assignments = context.image.assignments(worker.id);
+        let mut pending: Vec<_> = assignments
+            .filter(|assignment| assignment.is_pending(epoch))
+            .collect();
+        commands.extend(fence(context, state, worker, &pending));
+        pending.retain(|assignment| !is_exclusive_release(assignment));
+        let since = timed_out_at(worker).map_or(started_at, |at| at.max(started_at));
+        if stalled_ms(worker, now).min(now.0.saturating_sub(since.0))
+            >= deadline_ms(context, worker, &pending)
+        {
+            commands.extend(revoke(context, worker, &pending));
+        } else if may_have_stragglers(worker, now) {
+            commands.extend(revoke(
+                context,
+                worker,
+                &overdue_stragglers(context, state, worker, &pending),
+            ));
+        }
+        // A timeout leaves an item with a worker that hangs in a reload, because that worker still serves it.
+        if timed_out_at(worker).is_some() && has_working_peer(context, worker) {
+            pending.retain(|assignment| assignment.is_served(epoch));
+            move_away(context, state, index, pending.into_iter());
+        }
+    }
+    commands
+}
+
+fn stalled_ms(worker: &LiveWorker, now: LogTime) -> u64 {
+    let progress = worker.progress.filter(|progress| progress.pending > 0);
+    progress.map_or(0, |progress| now.0.saturating_sub(progress.advanced_at.0))
+}
+
+fn timed_out_at(worker: &LiveWorker) -> Option<LogTime> {
+    let hangs = worker.faults.iter().filter(|faults| faults.fault == Fault::Hung);
+    hangs.map(|faults| faults.failed_at).max()
+}
+
+fn has_working_peer(context: &Context<'_>, worker: &LiveWorker) -> bool {
+    context.pool.live.iter().any(|peer| {
+        peer.kind == worker.kind
+            && peer.id != worker.id
+            && !peer.draining
+            && !peer.keeps_failing()
+            && stalled_ms(peer, context.now) < (stalled_ms(worker, context.now) / 2).max(TRIAL_MS / 2)
+    })
+}
+
+/// Whether single items may hang while the worker finishes others. In a long queue they may only be waiting.
+fn may_have_stragglers(worker: &LiveWorker, now: LogTime) -> bool {
+    worker.progress.is_some_and(|progress| {
+        (1..=CONCURRENT_ITEMS as u64).contains(&progress.pending)
+            && now.0.saturating_sub(progress.busy_since.0) >= LOAD_MS
+    })
+}
+
+fn overdue_stragglers(
+    context: &Context<'_>,
+    state: &mut PlannerState,
+    worker: &LiveWorker,
+    pending: &[Assignment],
+) -> Vec<Assignment> {
+    let known = state.stragglers.entry(worker.id).or_default();
+    let step = |assignment: &Assignment| (assignment.work, assignment.release, assignment.held_generation);
+    let first_seen = |assignment: &Assignment| {
+        let seen = known.iter().find(|(known, _)| step(known) == step(assignment));
+        (*assignment, seen.map_or(context.now, |(_, at)| *at))
+    };
+    let (overdue, waiting): (Vec<_>, _) = pending.iter().map(first_seen).partition(|(assignment, at)| {
+        let waited_ms = context.now.0.saturating_sub(at.0) / STRAGGLER_FACTOR;
+        waited_ms >= TRIAL_MS && waited_ms >= deadline_ms(context, worker, &[*assignment])
+    });
+    *known = waiting;
+    overdue.into_iter().map(|(assignment, _)| assignment).collect()
+}
+
+fn is_exclusive_release(assignment: &Assignment) -> bool {
+    assignment.release && assignment.work.kind().is_exclusive()
+}
+
+/// Ends the session of a worker that does not release an exclusive item, because nothing else frees it safely.
+fn fence(
+    context: &Context<'_>,
+    state: &mut PlannerState,
+    worker: &LiveWorker,
+    pending: &[Assignment],
+) -> Option<CoordinatorCommand> {
+    let first = pending
+        .iter()
+        .find(|assignment| is_exclusive_release(assignment))?;
+    let (work, since) = *state
+        .releases
+        .entry(worker.id)
+        .or_insert((first.work, context.now));
+    let assignment = context.image.assignment(worker.id, work)?;
+    let waited_ms = context.now.0.saturating_sub(since.0);
+    let waited_ms = waited_ms
+        .min(stalled_ms(worker, context.now))
+        .max(waited_ms / STRAGGLER_FACTOR);
+    if waited_ms < deadline_ms(context, worker, &[assignment]) {
+        return None;
+    }
+    state.releases.remove(&worker.id);
+    Some(CoordinatorCommand::ExpireLeases {
+        ids: vec![worker.profile.session],
+    })
+}
+
+fn revoke(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment]) -> Vec<CoordinatorCommand> {
+    let Some(progress) = worker.progress else {
+        return Vec::new();
+    };
+    let command = |batch: &[Assignment]| {
+        CoordinatorCommand::Work(WorkCommand::TimeOut {
+            worker: worker.id,
+            advanced_at: progress.advanced_at,
+            items: batch.iter().map(|assignment| assignment.work).collect(),
+        })
+    };
+    pending
+        .chunks(context.limits.moves_per_command)
+        .map(command)
+        .collect()
+}
+
+fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment]) -> u64 {
+    let patience = if has_working_peer(context, worker) {
+        1
+    } else {
+        OUTAGE_FACTOR
+    };
+    let (mut longest_ms, mut size_ms) = (TRIAL_MS, 0u64);
+    for assignment in pending.iter().take(CONCURRENT_ITEMS) {
+        let Some(state) = context.image.work_state(assignment.work) else {
+            continue;
+        };
+        let kind = assignment.work.kind();
+        let is_served = assignment.is_served(worker.profile.epoch);
+        let hangs = worker
+            .faults_in(kind)
+            .filter(|faults| faults.fault == Fault::Hung);
+        let timeouts = hangs
+            .map_or(0, |faults| faults.rounds)
+            .min(if kind.is_exclusive() { 2 } else { 3 });
+        // An item's earlier timeouts earn it more time only on a worker that might finish it.
+        let has_worked = worker
+            .progress
+            .is_some_and(|progress| progress.succeeded_at(kind).is_some());
+        let might_finish = patience > 1 || (has_worked && !hangs.is_some_and(|faults| faults.sick));
+        let doublings = if might_finish {
+            (state.interruptions / 2).min(8)
+        } else {
+            0
+        };
+        let factor = patience.max(1 << timeouts.max(doublings));
+        // A channel that must leave its node gets the ordinary time, or a slow node could never take over.
+        let previous = state.previous.and_then(|id| context.pool.index_of(id));
+        let is_trial = previous.is_some_and(|index| !context.pool.live[index].draining || patience == 1)
+            && !worker.is_proven(kind)
+            && !is_served;
+        let (base_ms, own_size_ms, factor) = match (kind, assignment.release) {
+            (WorkKind::DataChannel, true) if state.revoked && !has_worked => (TRIAL_MS, 0, 1),
+            (_, false) if is_trial => (TRIAL_MS, 0, 1 << timeouts.min(1)),
+            (_, false) if previous.is_some() && !is_served => (LOAD_MS, 0, 1 << timeouts),
+            (WorkKind::DataChannel, true) => (RELEASE_MS, 0, patience),
+            (WorkKind::IndexTask, true) => (RELEASE_MS, state.weight, 1),
+            (_, true) => (LOAD_MS, 0, 1),
+            (WorkKind::IndexTask, false) => (BUILD_MS, state.weight, factor),
+            (_, false) => (LOAD_MS, state.weight / LOADED_WEIGHT_PER_MS, factor),
+        };
+        size_ms = size_ms.saturating_add(own_size_ms);
+        longest_ms = longest_ms.max(size_ms.saturating_add(base_ms).saturating_mul(factor));
+    }
+    usual_ms(context, worker)
+        .saturating_mul(SLOWEST_FACTOR)
+        .clamp(longest_ms, longest_ms.saturating_mul(STRETCH_MAX))
+}
+
+/// How long a success has recently taken on this worker or on its median peer, whichever is longer.
+fn usual_ms(context: &Context<'_>, worker: &LiveWorker) -> u64 {
+    let slowest_ms = |worker: &LiveWorker| worker.progress.map_or(0, |progress| progress.slowest_ms);
+    let peers = context.pool.live.iter().filter(|peer| peer.kind == worker.kind);
+    let mut times: Vec<_> = peers.map(slowest_ms).filter(|ms| *ms > 0).collect();
+    times.sort_unstable();
+    let median = times.get(times.len().saturating_sub(1) / 2).copied();
+    median.unwrap_or(0).max(slowest_ms(worker))
+}

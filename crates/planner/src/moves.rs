@@ -1,0 +1,54 @@
+//! Finds the assignments that can move, and moves those that must leave their worker.
+
+use quorate_coordinator::{Assignment, WorkItemId, WorkState};
+
+use crate::context::Context;
+use crate::state::PlannerState;
+
+/// The most assignments of one worker and kind that a run tries to move away.
+pub(crate) const SCAN_MAX: usize = 1_024;
+
+pub(crate) fn can_start_move(context: &mut Context<'_>, state: &PlannerState) -> bool {
+    state.active_moves.len() < context.limits.moves_in_flight && context.can_add_move()
+}
+
+/// Those of a worker's assignments that are not moving. The ones that have failed most recently come last, so
+/// that a bad item does not use up every trial of a worker.
+pub(crate) fn movable(
+    context: &Context<'_>,
+    state: &PlannerState,
+    assignments: impl Iterator<Item = Assignment>,
+) -> Vec<(WorkItemId, WorkState)> {
+    let mut items: Vec<_> = assignments
+        .filter(|assignment| !assignment.release && !state.is_moving_or_cooling_down(assignment.work))
+        .filter_map(|assignment| Some((assignment.work, context.image.work_state(assignment.work)?)))
+        .filter(|(_, work_state)| !work_state.is_moving())
+        .collect();
+    items.sort_by_key(|(_, work_state)| work_state.failed_on.last().map(|failure| failure.last_at));
+    items
+}
+
+/// Finds other workers for assignments of the worker with index `from`.
+pub(crate) fn move_away(
+    context: &mut Context<'_>,
+    state: &mut PlannerState,
+    from: usize,
+    assignments: impl Iterator<Item = Assignment>,
+) {
+    if !can_start_move(context, state) {
+        return;
+    }
+    let (worker, mut unplaceable) = (context.pool.live[from].id, None);
+    for (work, work_state) in movable(context, state, assignments.take(SCAN_MAX)) {
+        // If no worker accepts one assignment of a kind, collection and replica, skip the others.
+        let group = Some((work.kind(), work.collection(), work.parts().1));
+        if unplaceable == group || !can_start_move(context, state) {
+            continue;
+        }
+        match context.choose_target(work, &work_state, from) {
+            Some(to) => context.start_move(state, work, worker, to, work_state.weight),
+            None if work_state.failures == 0 => unplaceable = group,
+            None => {}
+        }
+    }
+}
