@@ -24,6 +24,7 @@ const SERVICES: &[&str] = &[
     "timestamp",
     "watch",
     "work",
+    "worker_health",
     "write",
 ];
 

@@ -140,7 +140,8 @@ def group(report, binary, what, environments, health, metrics, directory):
             urllib.request.urlopen(f"http://{replica.address}:2379/v3/maintenance/status", b"{}", timeout=30).close()
             have |= exposed(replica.get("/metrics")[1])
         for where, names in metrics.items():
-            missing = [name for name in names if name not in have]
+            # This one exists only while a worker is sick; the CLI's tests check it.
+            missing = [name for name in names if name not in have and name != "quorate_sick_worker_info"]
             if report.check(not missing, f"{where}: no replica has the metrics {', '.join(missing)}"):
                 report.say(f"{where}: all {len(names)} metrics that it uses are there")
         unused = have.difference(*metrics.values())

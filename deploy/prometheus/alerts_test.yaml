@@ -269,3 +269,41 @@ tests:
             exp_annotations:
               summary: A member has been a learner for 15 minutes
               description: "A learner of quorate  does not vote, so it adds no fault tolerance. Promote it or remove it."
+
+  # Worker q1 stays sick, and q2 is sick only briefly. The clock of replica a is an hour behind.
+  - interval: 1m
+    input_series:
+      - series: 'quorate_sick_worker_info{instance="a", worker="q1", fault="hangs", kind="query_segment"}'
+        values: 1x10
+      - series: 'quorate_sick_worker_info{instance="b", worker="q1", fault="hangs", kind="query_segment"}'
+        values: 1x10
+      - series: 'quorate_sick_worker_info{instance="a", worker="q2", fault="fails", kind="query_segment"}'
+        values: _x8 1x2
+      - series: 'quorate_work_set_aside{instance="a"}'
+        values: 2x10
+      - series: 'quorate_clock_skew_seconds{instance="a"}'
+        values: -3600x10
+      - series: 'quorate_clock_skew_seconds{instance="b"}'
+        values: 1x10
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateWorkerSick
+        exp_alerts:
+          - exp_labels: {severity: warning, worker: q1, fault: hangs, kind: query_segment}
+            exp_annotations:
+              summary: A worker fails work that others can do
+              description: Worker q1 hangs at query_segment assignments. `quorate workers list` shows its error.
+      - eval_time: 10m
+        alertname: QuorateWorkSetAside
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: Work is set aside because it fails on every worker
+              description: "`quorate workers retry --dry-run` shows the errors. Fix the cause, and run `quorate workers retry`."
+      - eval_time: 10m
+        alertname: QuorateClockSkew
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: A replica's wall clock differs from the cluster's log time
+              description: The difference on a is 1h 0m 0s. Check NTP on every replica.

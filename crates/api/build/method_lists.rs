@@ -15,6 +15,7 @@ const SERVICES: &[&str] = &[
     "Root",
     "SegmentIndexes",
     "StaleRoot",
+    "WorkerHealth",
     "Workers",
 ];
 

@@ -1,7 +1,8 @@
-//! `quorate workers`: shows the workers and their assignments, and drains them.
+//! `quorate workers`: shows the workers and their assignments, drains them, and retries failed work.
 //!
 //! Reads are linearizable, and draining is idempotent. These commands do not start or stop workers.
 
+mod health;
 mod work_id;
 
 use std::time::{Duration, Instant};
@@ -16,7 +17,9 @@ use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, right};
 use crate::output::text::escape_control_chars;
 use crate::output::{Output, TableRow, enum_name};
+use crate::selector::OptionalCollectionFlag;
 use crate::sessions::WorkerKindArg;
+use health::Sickness;
 
 pub(crate) use work_id::WorkId;
 
@@ -36,6 +39,9 @@ enum Command {
     ///
     /// A suspect worker has a live session but no connection to the leader: its connection broke, or it has
     /// not reconnected since a leader change. Its session ends unless it reconnects in time.
+    ///
+    /// A sick worker fails, hangs or crashes at work that others can do. It is tried again at growing intervals,
+    /// and returns by itself once it is repaired.
     #[command(
         after_help = "Example: quorate workers list --output json | jq -r 'select(.state == \"draining\").name'"
     )]
@@ -55,6 +61,14 @@ enum Command {
     },
     /// Let a drained worker receive assignments again
     Resume(WorkerSelector),
+    /// Retry the work that was set aside because it failed on every worker
+    Retry {
+        #[command(flatten)]
+        collection: OptionalCollectionFlag,
+        /// Only list that work, with its errors
+        #[arg(long)]
+        dry_run: bool,
+    },
 }
 
 /// Selects a worker by name.
@@ -94,6 +108,8 @@ struct WorkerView {
     resource_group: String,
     state: &'static str,
     loads: Vec<Load>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sick: Vec<Sickness>,
 }
 
 json_view! {
@@ -125,8 +141,11 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let deadline = Instant::now() + arguments.connection.deadline();
     let run = async |client: &Client, output: &Output| match arguments.command {
         Command::List => {
-            let rows = client.workers().list_all();
-            output.print_stream(rows, WorkerView::of).await
+            let sick = health::sick_workers(client).await?;
+            let view = |info: &v1::WorkerInfo| {
+                WorkerView::of(info, sick.get(&info.worker_id).map_or(&[], Vec::as_slice))
+            };
+            output.print_stream(client.workers().list_all(), view).await
         }
         Command::Describe(selector) => {
             let rows = client.workers().assignments_all(&selector.to_proto());
@@ -134,6 +153,10 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Drain { selector, wait } => drain(client, output, &selector, wait.then_some(deadline)).await,
         Command::Resume(selector) => resume(client, output, &selector).await,
+        Command::Retry { collection, dry_run } => match collection.id(client).await? {
+            id if dry_run => health::list_set_aside(client, output, id).await,
+            id => health::retry(client, output, id).await,
+        },
     };
     arguments.connection.run(run).await
 }
@@ -232,12 +255,13 @@ async fn resume(client: &Client, output: &Output, selector: &WorkerSelector) -> 
 }
 
 impl WorkerView {
-    fn of(info: &v1::WorkerInfo) -> Self {
+    fn of(info: &v1::WorkerInfo, sick: &[v1::SickWorker]) -> Self {
         let state = match (&info.session, info.draining) {
             (None, _) => "gone",
             (Some(_), _) if info.suspect => "suspect",
             (Some(_), true) if info.loads.is_empty() => "drained",
             (Some(_), true) => "draining",
+            (Some(_), false) if !sick.is_empty() => "sick",
             (Some(_), false) => "working",
         };
         let session = info.session.clone().unwrap_or_default();
@@ -251,6 +275,7 @@ impl WorkerView {
             resource_group: worker.resource_group,
             state,
             loads: info.loads.iter().map(Load::of).collect(),
+            sick: sick.iter().map(Sickness::of).collect(),
         }
     }
 
@@ -276,6 +301,10 @@ impl TableRow for WorkerView {
         (left("ZONE"), |row| row.zone.clone()),
         (left("ADDRESS"), |row| row.address.clone()),
         (right("ID"), |row| row.worker_id.to_string()),
+        (left("PROBLEM"), |row| {
+            let problems: Vec<_> = row.sick.iter().map(Sickness::summary).collect();
+            problems.join("; ")
+        }),
     ];
 }
 
@@ -338,8 +367,8 @@ mod tests {
             info(|info| info.session = None),
         ];
         assert_eq!(
-            to_table(&workers.map(|info| WorkerView::of(&info))),
-            "WORKER  KIND        STATE     CHANNELS  SEGMENTS  INDEXES  ZONE  ADDRESS         ID\n\
+            to_table(&workers.map(|info| WorkerView::of(&info, &[]))),
+            "WORKER  KIND        STATE     CHANNELS  SEGMENTS  INDEXES  ZONE  ADDRESS         ID  PROBLEM\n\
              q1      query_node  working          2        50        0  z     10.0.0.9:21123  12\n\
              q1      query_node  draining         2        50        0  z     10.0.0.9:21123  12\n\
              q1      query_node  drained          0         0        0  z     10.0.0.9:21123  12\n\
@@ -347,7 +376,7 @@ mod tests {
              query_node  gone             2        50        0                        12\n"
         );
         assert_eq!(
-            json_line(&WorkerView::of(&info(|info| info.loads.truncate(1)))).unwrap(),
+            json_line(&WorkerView::of(&info(|info| info.loads.truncate(1)), &[])).unwrap(),
             concat!(
                 r#"{"worker_id":12,"name":"q1","kind":"query_node","address":"10.0.0.9:21123","zone":"z","#,
                 r#""resource_group":"","state":"working","loads":[{"kind":"query_channel","count":2,"weight":20}]}"#,

@@ -8,8 +8,8 @@ use crate::handle::Handle;
 use crate::methods::methods;
 use crate::pages::all_pages;
 
-/// The `Workers` service: inspects and controls assignments. Reads are linearizable. Changes are idempotent,
-/// so the client retries them until the deadline.
+/// The `Workers` and `WorkerHealth` services, which inspect and control assignments. Reads are linearizable.
+/// Changes are idempotent, so the client retries them until the deadline.
 #[derive(Debug, Clone)]
 pub struct Workers {
     handle: Handle,
@@ -17,6 +17,7 @@ pub struct Workers {
 
 impl Workers {
     quorate_api::with_methods!(Workers, methods);
+    quorate_api::with_methods!(WorkerHealth, methods);
 
     pub(crate) fn new(handle: Handle) -> Self {
         Self { handle }

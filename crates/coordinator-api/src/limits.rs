@@ -15,3 +15,6 @@ pub(crate) const BACKUPS_MAX: usize = 2;
 pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
 /// The maximum size of a page token, which is larger than any that the server issues.
 pub(crate) const PAGE_TOKEN_BYTES_MAX: usize = 1_024;
+
+/// The entries in one response of `WorkerHealth`.
+pub(crate) const HEALTH_ROWS_MAX: usize = 1_000;

@@ -19,7 +19,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The service names that a client can check. The empty name stands for the whole server.
-const SERVICES: [&str; 28] = [
+const SERVICES: [&str; 29] = [
     "",
     "etcdserverpb.Auth",
     "etcdserverpb.Cluster",
@@ -44,6 +44,7 @@ const SERVICES: [&str; 28] = [
     "quorate.v1.StaleRoot",
     "quorate.v1.Timestamps",
     "quorate.v1.Watch",
+    "quorate.v1.WorkerHealth",
     "quorate.v1.Workers",
     "quorate.v1.Writes",
     "v3electionpb.Election",

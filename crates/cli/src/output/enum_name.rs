@@ -25,6 +25,7 @@ enum_names! {
     worker_kind: v1::WorkerKind, "WORKER_KIND_";
     work_kind: v1::WorkKind, "WORK_KIND_";
     assignment_state: v1::explanation::Standing, "STANDING_";
+    fault: v1::sick_worker::Fault, "FAULT_";
     load_state: v1::LoadState, "LOAD_STATE_";
     index_state: v1::IndexState, "INDEX_STATE_";
     resource_kind: v1::ResourceKind, "RESOURCE_KIND_";

@@ -19,6 +19,7 @@ Each replica serves these metrics at `/metrics` on its HTTP port and its client 
 header, in Prometheus' classic text format.
 A histogram has the usual `_bucket`, `_sum` and `_count` series. The `node` label is the node ID of a peer.
 A gRPC method has series from its first call on, and a role while it has candidates.
+While workers are sick, `quorate_sick_worker_info` has up to 100 series with the labels `worker`, `fault` and `kind`.
 
 ";
 const TIMEOUT: Duration = Duration::from_secs(120);

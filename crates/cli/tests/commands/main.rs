@@ -20,6 +20,7 @@ mod role;
 mod run;
 mod segment;
 mod sessions;
+mod sick_workers;
 mod snapshot;
 mod status;
 mod test_cluster;

@@ -23,6 +23,7 @@ pub(crate) mod selector;
 pub(crate) mod session;
 pub(crate) mod watch;
 pub(crate) mod worker;
+pub(crate) mod worker_health;
 pub(crate) mod write;
 
 #[cfg(test)]

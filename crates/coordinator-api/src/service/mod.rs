@@ -12,6 +12,7 @@ mod snapshots;
 mod timestamps;
 mod unary;
 mod watch;
+mod worker_health;
 mod workers;
 mod writes;
 
@@ -65,6 +66,7 @@ pub fn start(
     let snapshots = snapshots::Snapshots::new(context.clone());
     let timestamps = timestamps::Timestamps(context.clone());
     let watch = watch::Watch(context.clone());
+    let health = worker_health::WorkerHealth(context.clone());
     let workers = workers::Workers {
         context: context.clone(),
         registry: Arc::clone(&registry),
@@ -80,6 +82,7 @@ pub fn start(
         .add_service(with_limit!(snapshots_server::SnapshotsServer, snapshots))
         .add_service(with_limit!(timestamps_server::TimestampsServer, timestamps))
         .add_service(with_limit!(watch_server::WatchServer, watch))
+        .add_service(with_limit!(worker_health_server::WorkerHealthServer, health))
         .add_service(with_limit!(workers_server::WorkersServer, workers))
         .add_service(with_limit!(writes_server::WritesServer, writes));
     let router = unary::routes(routes.into_axum_router(), &context);

@@ -89,6 +89,11 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
          CompleteCompaction DropSegments GetSegmentInfo ListSegments GetCollectionStatistics ListChannels \
          GetRecoveryInfo",
     ),
+    (
+        Access::Coordinator,
+        "quorate.v1.Garbage",
+        "ListDroppedSegments ListDroppedIndexes",
+    ),
     (Access::Coordinator, "quorate.v1.Ids", "AllocID"),
     (
         Access::Coordinator,
@@ -135,6 +140,11 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
         Access::Coordinator,
         "quorate.v1.Workers",
         "ListWorkers DescribeWorker Drain Resume MoveWork Explain",
+    ),
+    (
+        Access::Coordinator,
+        "quorate.v1.WorkerHealth",
+        "ListSickWorkers ListSetAsideWork RetryWork",
     ),
     (Access::Coordinator, "quorate.v1.Writes", "Write"),
 ];

@@ -36,7 +36,7 @@ pub(super) fn build(
         "working_voters": cluster.working_voters(),
         "majority": cluster.majority(),
         "names_hidden": hides_names,
-        "warnings": warnings::find(collected, &alarms, now_ms).iter().map(warnings::Warning::json).collect::<Vec<_>>(),
+        "warnings": warnings::find(collected, &alarms, image, now_ms).iter().map(warnings::Warning::json).collect::<Vec<_>>(),
         "members": members,
         "leader_changes": leader_changes(cluster, &collected.leader_changes),
         "data": image.map(data),

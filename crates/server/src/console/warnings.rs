@@ -2,6 +2,7 @@
 
 use quorate_api::v1;
 use quorate_kv::{KvAlarm, KvAlarmKind};
+use quorate_machine::StateImage;
 use quorate_replica::ReportError;
 use serde_json::{Value, json};
 
@@ -59,7 +60,12 @@ impl Warnings {
 }
 
 /// Returns all warnings, the most severe first.
-pub(super) fn find(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) -> Vec<Warning> {
+pub(super) fn find(
+    collected: &ClusterReports,
+    alarms: &[KvAlarm],
+    image: Option<&StateImage>,
+    now_ms: u64,
+) -> Vec<Warning> {
     let mut warnings = Warnings::default();
     check_leader(&mut warnings, collected, now_ms);
     for replica in &collected.cluster.replicas {
@@ -72,6 +78,9 @@ pub(super) fn find(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) 
     }
     check_liveness_links(&mut warnings, collected);
     check_data(&mut warnings, collected, alarms);
+    if let Some(image) = image {
+        check_workers(&mut warnings, image);
+    }
     add_self_reported(&mut warnings, collected);
     check_versions(&mut warnings, collected);
     warnings.0.sort_by_key(|warning| warning.severity);
@@ -124,6 +133,23 @@ fn check_leader(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64
             format!("The leader failed {failovers} times in {FAILOVER_WINDOW_MINUTES} minutes"),
             "Look for restarts, a slow disk, CPU throttling or packet loss. On a slow network, choose a `profile` \
              with longer timeouts.",
+        );
+    }
+}
+
+fn check_workers(warnings: &mut Warnings, image: &StateImage) {
+    if image.sick_workers().next().is_some() {
+        warnings.add(
+            Severity::Warning,
+            "A worker is sick: it fails work that others can do",
+            "`quorate workers list` shows each sick worker's error. A repaired worker returns by itself.",
+        );
+    }
+    if image.set_aside_work().next().is_some() {
+        warnings.add(
+            Severity::Warning,
+            "Work is set aside because it fails on every worker",
+            "`quorate workers retry --dry-run` shows the errors. Fix the cause, and run `quorate workers retry`.",
         );
     }
 }
@@ -308,7 +334,10 @@ mod tests {
                 warning.severity, warning.problem, warning.action
             )
         };
-        find(collected, alarms, 10_000_000).iter().map(line).collect()
+        find(collected, alarms, None, 10_000_000)
+            .iter()
+            .map(line)
+            .collect()
     }
 
     fn take_down(reports: &mut Reports, node: u64) {

@@ -1,8 +1,8 @@
-//! The web console's table of workers (data, query and index nodes). Every scan has a bounded cost.
+//! The web console's table of workers (data, query and index nodes). No scan reads all assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_coordinator::{CollectionId, Session, WorkKind, WorkerKind, WorkerState};
+use quorate_coordinator::{CollectionId, Session, SickWorker, WorkKind, WorkerKind, WorkerState};
 use quorate_machine::StateImage;
 use quorate_state::PageRequest;
 use serde_json::{Value, json};
@@ -31,15 +31,25 @@ pub(super) fn listed_sessions(image: &StateImage) -> Vec<Session> {
 pub(super) fn table(image: &StateImage, disconnected: Option<&[u64]>, hides_names: bool) -> Value {
     let mut names = BTreeMap::new();
     let mut rows = Vec::new();
+    let sick: Vec<_> = image.sick_workers().collect();
+    // An error can contain names and addresses.
+    let sickness = |sick: &SickWorker| {
+        let why = (!hides_names).then_some(&sick.why);
+        json!({ "kind": sick.work_kind.to_string(), "fault": sick.fault.to_string(), "why": why })
+    };
     for session in listed_sessions(image) {
         let state = image.worker(session.worker_or_session_id());
         let loads = state.iter().flat_map(|state| &state.loads);
         let counts = loads.map(|load| json!({ "kind": load.kind.to_string(), "count": load.count }));
+        let faults = sick
+            .iter()
+            .filter(|sick| sick.worker == session.worker_or_session_id());
         let mut row = json!({
             "id": session.worker_or_session_id().0,
             "kind": session.worker.kind.to_string(),
             "connected": disconnected.map(|disconnected| !disconnected.contains(&session.id.0)),
             "draining": state.as_ref().is_some_and(|state| state.draining),
+            "sick": faults.map(sickness).collect::<Vec<_>>(),
             "holds": counts.collect::<Vec<_>>(),
         });
         if !hides_names {

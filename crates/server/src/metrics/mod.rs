@@ -7,6 +7,7 @@ mod etcd;
 mod family;
 mod format;
 mod process;
+mod worker_health;
 
 use quorate_replica::{Replica, Status};
 use quorate_types::Histogram;
@@ -26,6 +27,7 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     let mut families = replica_families(replica, &status, flushes);
     if let Ok(image) = replica.stale_image() {
         families.extend(elected_roles::families(&image, environment.requires_client_auth));
+        families.extend(worker_health::families(&image, environment.requires_client_auth));
     }
     families.extend(call_families(routes));
     families.extend(process::families());
@@ -50,6 +52,14 @@ fn replica_families(replica: &Replica, status: &Status, flushes: Histogram) -> V
             flushes,
         ),
     ];
+    if let Ok(skew_ms) = replica.clock_skew_ms() {
+        let help = "How far this host's wall clock is ahead of the cluster's log time";
+        families.push(Family::gauge(
+            "quorate_clock_skew_seconds",
+            help,
+            skew_ms as f64 / 1e3,
+        ));
+    }
     let Ok(image) = replica.stale_image() else {
         return families;
     };

@@ -266,3 +266,34 @@ groups:
           summary: The cluster is close to the limit of 65,536 collections
           description: >-
             {{ $labels.job }} {{ $labels.namespace }} has {{ $value }} collections.
+
+      - alert: QuorateWorkerSick
+        expr: max by (job, namespace, worker, fault, kind) (quorate_sick_worker_info)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A worker fails work that others can do
+          description: >-
+            Worker {{ $labels.worker }} {{ $labels.fault }} at {{ $labels.kind }} assignments. `quorate workers list`
+            shows its error.
+
+      - alert: QuorateWorkSetAside
+        expr: max by (job, namespace) (quorate_work_set_aside) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Work is set aside because it fails on every worker
+          description: >-
+            `quorate workers retry --dry-run` shows the errors. Fix the cause, and run `quorate workers retry`.
+
+      - alert: QuorateClockSkew
+        expr: abs(quorate_clock_skew_seconds) > 10
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica's wall clock differs from the cluster's log time
+          description: >-
+            The difference on {{ $labels.instance }} is {{ $value | humanizeDuration }}. Check NTP on every replica.

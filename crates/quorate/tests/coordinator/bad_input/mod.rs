@@ -51,14 +51,15 @@ use crate::cluster::{Cluster, trailer, with_timeout};
 use crate::hostile::assert_still_serving;
 use fixture::Fixture;
 
-/// The requests of these methods are empty, or hold only a boolean.
-const METHODS_WITHOUT_BAD_INPUT: [&str; 6] = [
+/// The requests of these methods are empty, or hold only a field without invalid values.
+const METHODS_WITHOUT_BAD_INPUT: [&str; 7] = [
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
     "/quorate.v1.PendingMembers/List",
     "/quorate.v1.Query/CheckBalanceStatus",
     "/quorate.v1.Query/ListResourceGroups",
     "/quorate.v1.Snapshots/Save",
+    "/quorate.v1.WorkerHealth/ListSickWorkers",
 ];
 
 /// An object id that does not exist.

@@ -1,4 +1,4 @@
-//! Invalid requests and their expected errors, for the gRPC services `Workers` and `Sessions`.
+//! Invalid requests and their expected errors, for the gRPC services `Workers`, `WorkerHealth` and `Sessions`.
 //! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
 //! `s` makes a `String`, `long()` is a string of 10,000 bytes, and `many` makes a list of 10,000 items.
 
@@ -16,7 +16,13 @@ const NO_SUCH_NAME: &str = "no live worker that accepts assignments is named nob
 const NO_WORKER: &str = "there is no worker 999999 that accepts assignments";
 
 pub(super) fn cases(fixture: &Fixture) -> Vec<Case> {
-    let groups = [workers(), assignments(fixture), sessions(), session_streams()];
+    let groups = [
+        workers(),
+        health(),
+        assignments(fixture),
+        sessions(),
+        session_streams(),
+    ];
     groups.into_iter().flatten().collect()
 }
 
@@ -40,6 +46,15 @@ fn work_of(collection: String) -> Option<v1::WhichWork> {
         collection,
         ..Default::default()
     })
+}
+
+fn health() -> Vec<Case> {
+    cases! {
+        "an unknown collection" ListSetAsideWorkRequest { collection_id: UNKNOWN }
+            => NotFound, "COLLECTION_NOT_FOUND", "999999";
+        "an unknown collection" RetryWorkRequest { collection_id: UNKNOWN }
+            => NotFound, "COLLECTION_NOT_FOUND", "999999";
+    }
 }
 
 fn workers() -> Vec<Case> {

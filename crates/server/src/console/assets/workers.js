@@ -17,7 +17,8 @@ function framed(cluster, columns, { rows, total }, command) {
   ];
 }
 
-function workerState({ connected, draining }) {
+function workerState({ connected, draining, sick }) {
+  if (sick.length > 0) return state("warning", "Sick");
   if (connected === false) return state("warning", "Disconnected");
   if (draining) return state("muted", "Draining");
   return connected ? state("good", "Connected") : state("muted", "Unknown");
@@ -36,10 +37,12 @@ export function workersTable(cluster) {
   const holds = ({ holds }) => (holds.length ? span("chips", holds.map((load) => span("chip", plural(load.count, load.kind)))) : null);
   const collections = (worker) =>
     worker.collections.length ? [...worker.collections, ...(worker.more_collections ? ["…"] : [])].join(", ") : null;
+  const problem = ({ sick }) => sick.map(({ fault, kind, why }) => `${capitalized(fault)} at ${kind}s${why ? `: ${why}` : ""}`).join("; ") || null;
   const columns = [
     { title: "Worker", class: "first", cell: name },
     { title: "Kind", cell: (worker) => capitalized(worker.kind) },
     { title: "Status", cell: workerState },
+    workers.rows.some(problem) && { title: "Problem", class: "wide text", cell: problem },
     !cluster.names_hidden && { title: "Zone", class: "text", cell: (worker) => worker.zone || null },
     { title: "Holds", class: "wide", cell: holds },
     !cluster.names_hidden && { title: "Collections", class: "wide text", cell: collections },

@@ -1,0 +1,53 @@
+//! The `WorkerHealth` service: lists sick workers, and lists and retries the work that is set aside.
+
+use quorate_api::v1;
+use quorate_coordinator::{CoordinatorReply, WorkCommand, WorkReply};
+use quorate_machine::{Command, Reply};
+use tonic::{Request, Response, Status};
+
+use super::handler::RpcResult;
+use crate::context::ServiceContext;
+use crate::convert::worker_health::selected_collection;
+use crate::convert::write::Proposal;
+use crate::{deadline, status};
+
+pub(super) struct WorkerHealth(pub(super) ServiceContext);
+
+#[tonic::async_trait]
+impl v1::worker_health_server::WorkerHealth for WorkerHealth {
+    async fn list_sick_workers(
+        &self,
+        request: Request<v1::ListSickWorkersRequest>,
+    ) -> RpcResult<v1::ListSickWorkersResponse> {
+        self.0.read(request).await
+    }
+
+    async fn list_set_aside_work(
+        &self,
+        request: Request<v1::ListSetAsideWorkRequest>,
+    ) -> RpcResult<v1::ListSetAsideWorkResponse> {
+        self.0.read(request).await
+    }
+
+    async fn retry_work(&self, request: Request<v1::RetryWorkRequest>) -> RpcResult<v1::RetryWorkResponse> {
+        let deadline = deadline::for_call(request.metadata());
+        let image = self.0.image(deadline).await?;
+        let collection =
+            selected_collection(&image, request.get_ref().collection_id).map_err(status::rejected)?;
+        let (command, request_id) = (Command::from(WorkCommand::Retry { collection }), None);
+        // A replica of an older release would stop at this command.
+        image.supports(&command).map_err(status::rejected)?;
+        drop(image);
+        let (proposal, mut retried) = (Proposal { command, request_id }, 0);
+        loop {
+            let reply = self.0.propose(&proposal, deadline).await?;
+            let Reply::Coordinator(CoordinatorReply::Work(WorkReply::Retried { done, more })) = reply else {
+                return Err(Status::internal("a retry had the result of another command"));
+            };
+            retried += u64::from(done);
+            if !more {
+                return Ok(Response::new(v1::RetryWorkResponse { retried }));
+            }
+        }
+    }
+}
