@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     fn is_sabotaged() -> bool {
-        crate::planted_bug!(WatchGap => return true;);
+        planted_bug!(WatchGap => return true;);
         false
     }
 

@@ -337,9 +337,7 @@ async fn a_replica_that_was_evicted_as_a_client_registers_again() {
     let leader = cluster.leader().await;
     let follower = cluster.replica((leader + 1) % 3);
     let before = allocate(follower).await;
-    cluster
-        .clock_ahead_ms
-        .store(2 * CLIENT_IDLE_MS, Ordering::Relaxed);
+    cluster.skipped_ms.store(2 * CLIENT_IDLE_MS, Ordering::Relaxed);
     let replica = cluster.replica(leader);
     let moved = replica.propose(&alloc_ids(), None, in_30s()).await.unwrap();
     assert_eq!(first_id(moved.outcome), before + IDS_PER_WRITE);

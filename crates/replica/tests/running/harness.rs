@@ -40,8 +40,10 @@ pub(crate) struct TestCluster {
     pub(crate) nodes: BTreeMap<usize, Node>,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) orphan_grace: Option<Duration>, // How long a lease outlives its broken connection.
-    /// How far all clocks are ahead of the machine's.
+    /// How far all wall clocks are ahead of the machine's.
     pub(crate) clock_ahead_ms: Arc<AtomicU64>,
+    /// Time that has passed without a wait. It moves the monotonic clocks too.
+    pub(crate) skipped_ms: Arc<AtomicU64>,
     pub(crate) dial_delay: Duration,
     /// The part of a snapshot that the next replica to start has already received.
     pub(crate) partial_snapshot: Option<(SnapshotId, Vec<u8>)>,
@@ -49,15 +51,20 @@ pub(crate) struct TestCluster {
     silenced: Option<(usize, std::net::TcpListener)>,
 }
 
-struct ShiftedClock(Arc<AtomicU64>);
+struct ShiftedClock {
+    ahead_ms: Arc<AtomicU64>,
+    skipped_ms: Arc<AtomicU64>,
+}
 
 impl Clock for ShiftedClock {
     fn unix_ms(&self) -> u64 {
-        SystemClock.unix_ms() + self.0.load(Ordering::Relaxed)
+        SystemClock.unix_ms()
+            + self.ahead_ms.load(Ordering::Relaxed)
+            + self.skipped_ms.load(Ordering::Relaxed)
     }
 
     fn monotonic_ns(&self) -> u64 {
-        SystemClock.monotonic_ns()
+        SystemClock.monotonic_ns() + self.skipped_ms.load(Ordering::Relaxed) * 1_000_000
     }
 }
 
@@ -145,6 +152,7 @@ impl TestCluster {
             snapshot: SnapshotEvery::default(),
             orphan_grace: None,
             clock_ahead_ms: Arc::default(),
+            skipped_ms: Arc::default(),
             dial_delay: Duration::ZERO,
             partial_snapshot: None,
             silenced: None,
@@ -187,7 +195,10 @@ impl TestCluster {
             ..ReplicaConfig::new(listed[index].name.clone(), listed.clone())
         };
         let disk = self.disks[&index].clone();
-        let clock = ShiftedClock(Arc::clone(&self.clock_ahead_ms));
+        let clock = ShiftedClock {
+            ahead_ms: Arc::clone(&self.clock_ahead_ms),
+            skipped_ms: Arc::clone(&self.skipped_ms),
+        };
         let network = SlowDials(self.dial_delay);
         let partial_snapshot = self.partial_snapshot.take();
         let is_silenced = self

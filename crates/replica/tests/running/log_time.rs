@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use quorate_coordinator::{DataCommand, RowRequest, SegmentState};
+use quorate_state::PageRequest;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{TestCluster, in_30s, poll_until, put};
+use crate::planning::create_collection;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -60,4 +63,53 @@ async fn a_rolling_restart_onto_wrong_clocks_does_not_move_log_time() {
         poll_until("the leader's time", skew).await;
     }
     assert!(stamp(&cluster).await - before < HOUR_MS / 2);
+}
+
+#[tokio::test]
+async fn a_start_with_a_clock_ahead_purges_nothing_early() {
+    let mut cluster = TestCluster::started(1).await;
+    let image = |cluster: &TestCluster| cluster.replica(0).stale_image().unwrap();
+    create_collection(&cluster, "a").await;
+    let collection = image(&cluster).describe_collection("", "a").unwrap().id;
+    let partitions = image(&cluster).list_partitions("", "a", &PageRequest::default());
+    let partition = partitions.unwrap().items[0].id;
+    let wanted = [0, 1]
+        .map(|shard| RowRequest {
+            collection,
+            partition,
+            shard,
+            rows: 1,
+        })
+        .into();
+    cluster
+        .propose(0, DataCommand::AssignSegment { wanted }.into())
+        .await
+        .unwrap();
+    let [dropped, growing] = [0, 1].map(|shard| {
+        image(&cluster)
+            .unflushed_segments(collection, shard)
+            .next()
+            .unwrap()
+            .id
+    });
+    let segments = vec![dropped];
+    cluster
+        .propose(0, DataCommand::DropSegments { collection, segments }.into())
+        .await
+        .unwrap();
+
+    cluster.crash(0);
+    cluster.clock_ahead_ms.store(48 * HOUR_MS, Ordering::Relaxed);
+    cluster.start(0).await;
+    cluster.leader().await;
+    let state = |id| Some(image(&cluster).segment(collection, id)?.state);
+    // The plan that seals the old segment would also purge the dropped one.
+    poll_until("a plan", || {
+        state(growing).filter(|state| *state != SegmentState::Growing)
+    })
+    .await;
+    stamp(&cluster).await;
+    assert_eq!(state(dropped), Some(SegmentState::Dropped));
+    cluster.skipped_ms.store(3 * HOUR_MS, Ordering::Relaxed);
+    poll_until("the purge", || state(dropped).is_none().then_some(())).await;
 }

@@ -16,7 +16,7 @@ use crate::harness::{TIMEOUT, TestCluster, in_30s};
 const KIND: WorkKind = WorkKind::DataChannel;
 
 /// Creates a collection with two shards, and so two channels.
-async fn create_collection(cluster: &TestCluster, name: &str) {
+pub(crate) async fn create_collection(cluster: &TestCluster, name: &str) {
     let mut id = Field::new("id", DataType::Int64);
     id.primary_key = true;
     let mut vector = Field::new("vector", DataType::FloatVector);
