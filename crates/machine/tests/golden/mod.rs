@@ -10,6 +10,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod record;
+mod worker_faults;
 
 use std::convert::Infallible;
 use std::fs;

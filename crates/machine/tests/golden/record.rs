@@ -18,7 +18,7 @@ use quorate_machine::{Command, Machine, RequestId};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClientId, Index, NodeId};
 
-use super::{hex, path};
+use super::{hex, path, worker_faults};
 use crate::properties::generate::{LogStep, encode_log, random_log};
 
 /// Writes the missing files, if `RECORD_GOLDEN` is set.
@@ -56,18 +56,20 @@ fn steps() -> Vec<LogStep> {
         request: None,
         command: create_with_every_type(),
     }];
-    let mut runner = TestRunner::deterministic();
-    while steps.len() < 400 {
+    // The scripted steps go first, before random commands can enable authentication.
+    steps.extend(
+        [
+            results_around_the_size_limit(),
+            etcd_operations(),
+            role_election(),
+        ]
+        .concat(),
+    );
+    let mut steps = worker_faults::append_to(steps);
+    let (mut runner, scripted) = (TestRunner::deterministic(), steps.len());
+    while steps.len() < scripted + 400 {
         steps.extend(random_log().new_tree(&mut runner).unwrap().current());
     }
-    // Insert the scripted steps first, before random commands can enable authentication.
-    steps.splice(
-        1..1,
-        results_around_the_size_limit()
-            .into_iter()
-            .chain(etcd_operations())
-            .chain(role_election()),
-    );
     steps
 }
 
@@ -192,6 +194,7 @@ fn role_election() -> Vec<LogStep> {
             sequence,
             cluster: id("1"),
             uptime_ms: 3_300,
+            wall_ms: START_MS,
             ..RoleHeartbeat::default()
         };
         change(&mut heartbeat);

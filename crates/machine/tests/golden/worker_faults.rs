@@ -1,0 +1,224 @@
+//! The part of a golden log in which workers fail, hang and crash, and an index is built and dropped. Random
+//! commands rarely get this far.
+
+use std::collections::BTreeMap;
+
+use quorate_coordinator::{
+    Binlog, BinlogFile, BinlogKind, BuiltIndex, CollectionId, CoordinatorCommand, CoordinatorReply,
+    CreateIndex, DataCommand, DataReply, DataType, IndexCommand, IndexType, LoadCollection, OpenSession,
+    QueryCommand, RowRequest, SaveBinlogPaths, SegmentId, SegmentReport, SegmentState, Session, WorkCommand,
+    WorkItemId, WorkKind, WorkMove, WorkReport, WorkStatus, Worker, WorkerKind,
+};
+use quorate_machine::{Command, Machine, Reply};
+use quorate_state::PageRequest;
+use quorate_types::Index;
+use quorate_types::limits::DROPPED_SEGMENT_TTL_MS;
+
+use crate::properties::generate::{LogStep, encode_log};
+
+const COLLECTION: &str = "every_type";
+const HELD: WorkStatus = WorkStatus::Held { generation: 0 };
+
+struct Script {
+    machine: Machine,
+    steps: Vec<LogStep>,
+    now_ms: u64,
+}
+
+/// Continues `steps`, which have created [`COLLECTION`] with 16 shards.
+pub(super) fn append_to(steps: Vec<LogStep>) -> Vec<LogStep> {
+    let mut machine = Machine::genesis();
+    for (index, entry) in (0..).zip(encode_log(&steps)) {
+        machine.apply(Index(index), &entry).unwrap();
+    }
+    let now_ms = machine.image().log_time().0;
+    let collection = machine.image().describe_collection("", COLLECTION).unwrap().id;
+    let mut script = Script {
+        machine,
+        steps,
+        now_ms,
+    };
+    script.run_jobs();
+    let good = script.open(WorkerKind::DataNode, "good");
+    script.attempt(&good, WorkItemId::DataChannel { collection, shard: 0 }, HELD);
+    script.build_and_drop_index(&good, collection);
+    script.fail_channels(&good, collection);
+    script.interrupt_moves();
+    script.steps
+}
+
+impl Script {
+    fn fail_channels(&mut self, good: &Session, collection: CollectionId) {
+        let channel = |shard| WorkItemId::DataChannel { collection, shard };
+        let failed = || WorkStatus::Failed { why: "no".into() };
+        let bad = self.open(WorkerKind::DataNode, "bad");
+        for shard in 1..4 {
+            self.attempt(&bad, channel(shard), failed());
+            self.attempt(good, channel(shard), HELD);
+        }
+        assert_eq!(self.machine.image().sick_workers().count(), 1);
+
+        self.assign(&bad, channel(4));
+        let (worker, advanced_at) = (bad.work_as.unwrap(), self.machine.image().log_time());
+        let items = vec![channel(4)];
+        self.apply(WorkCommand::TimeOut {
+            worker,
+            advanced_at,
+            items,
+        });
+        self.assign(&bad, channel(5));
+        // A new session under the same name means that the process has crashed.
+        let repaired = self.open(WorkerKind::DataNode, "bad");
+
+        for (shard, node) in (7..16).zip([&repaired, good].into_iter().cycle()) {
+            if self.machine.image().set_aside_work().next().is_none() {
+                self.attempt(node, channel(6), failed());
+                self.attempt(node, channel(shard), HELD);
+            }
+        }
+        assert_eq!(self.machine.image().set_aside_work().count(), 1);
+        self.apply(WorkCommand::Retry { collection: None });
+    }
+
+    fn interrupt_moves(&mut self) {
+        let [holder, target] = ["q1", "q2"].map(|name| self.open(WorkerKind::QueryNode, name));
+        self.apply(QueryCommand::Load(LoadCollection {
+            collection: COLLECTION.into(),
+            ..LoadCollection::default()
+        }));
+        self.run_jobs();
+        let (_, work) = self
+            .machine
+            .image()
+            .unassigned_work(WorkKind::QueryChannel)
+            .next()
+            .unwrap();
+        self.attempt(&holder, work, HELD);
+        let (from, to) = (holder.work_as, target.work_as.unwrap());
+        let moves = || vec![WorkMove { work, from, to }];
+        self.apply(WorkCommand::Assign { moves: moves() });
+        assert_eq!(self.machine.image().work_state(work).unwrap().next, Some(to));
+        self.apply(WorkCommand::CancelMoves { moves: moves() });
+        self.apply(WorkCommand::Assign { moves: moves() });
+        self.apply(CoordinatorCommand::ExpireLeases { ids: vec![target.id] });
+    }
+
+    fn build_and_drop_index(&mut self, data_node: &Session, collection: CollectionId) {
+        let segments = vec![self.flush_segment(data_node, collection)];
+        self.apply(IndexCommand::Create(CreateIndex {
+            database: String::new(),
+            collection: COLLECTION.into(),
+            field: format!("f_{}", DataType::FloatVector),
+            name: String::new(),
+            index_type: IndexType::AutoIndex,
+            metric_type: None,
+            params: BTreeMap::new(),
+        }));
+        self.run_jobs();
+        let builder = self.open(WorkerKind::IndexNode, "builder");
+        let (_, task) = self
+            .machine
+            .image()
+            .unassigned_work(WorkKind::IndexTask)
+            .next()
+            .unwrap();
+        let files = vec!["f".into()];
+        self.attempt(&builder, task, WorkStatus::Built(BuiltIndex { files, bytes: 1 }));
+        self.apply(DataCommand::DropSegments { collection, segments });
+        let dropped = self.machine.image().list_dropped_indexes(&PageRequest::default());
+        assert_eq!(dropped.unwrap().items.len(), 1);
+        self.now_ms += DROPPED_SEGMENT_TTL_MS;
+        self.apply(DataCommand::PurgeSegments);
+    }
+
+    fn flush_segment(&mut self, node: &Session, collection: CollectionId) -> SegmentId {
+        let partitions = self
+            .machine
+            .image()
+            .list_partitions("", COLLECTION, &PageRequest::default());
+        let (partition, shard, rows) = (partitions.unwrap().items[0].id, 0, 2_000);
+        let wanted = vec![RowRequest {
+            collection,
+            partition,
+            shard,
+            rows,
+        }];
+        let segment = match self.apply(DataCommand::AssignSegment { wanted }) {
+            Reply::Coordinator(CoordinatorReply::Data(DataReply::Assigned { rows, .. })) => rows[0].segment,
+            other => panic!("{other:?}"),
+        };
+        let segments = vec![segment];
+        self.apply(DataCommand::Flush { collection, segments });
+        let files = vec![BinlogFile { field: 1, bytes: 1 }];
+        let binlogs = vec![Binlog {
+            id: 1,
+            kind: BinlogKind::Insert,
+            rows,
+            files,
+        }];
+        let segments = vec![SegmentReport {
+            segment,
+            checkpoint: 1,
+            state: Some(SegmentState::Flushed),
+            binlogs,
+        }];
+        self.apply(DataCommand::SaveBinlogPaths(SaveBinlogPaths {
+            session: node.id,
+            epoch: node.epoch,
+            collection,
+            shard,
+            segments,
+        }));
+        segment
+    }
+
+    fn run_jobs(&mut self) {
+        while let Some(job) = self.machine.image().jobs().next() {
+            self.apply(WorkCommand::Step(job));
+        }
+    }
+
+    fn open(&mut self, kind: WorkerKind, name: &str) -> Session {
+        let worker = Worker {
+            kind,
+            name: name.into(),
+            address: "w:1".into(),
+            zone: String::new(),
+            resource_group: String::new(),
+            capacity: BTreeMap::new(),
+        };
+        self.apply(OpenSession {
+            worker,
+            ttl_ms: 5_000,
+        });
+        self.machine.image().session_of(kind, name).unwrap()
+    }
+
+    fn assign(&mut self, node: &Session, work: WorkItemId) {
+        let (from, to) = (None, node.work_as.unwrap());
+        let moves = vec![WorkMove { work, from, to }];
+        self.apply(WorkCommand::Assign { moves });
+    }
+
+    fn attempt(&mut self, node: &Session, work: WorkItemId, status: WorkStatus) {
+        self.assign(node, work);
+        let reports = vec![WorkReport { work, status }];
+        self.apply(WorkCommand::Report {
+            session: node.id,
+            epoch: node.epoch,
+            reports,
+        });
+    }
+
+    fn apply(&mut self, command: impl Into<Command>) -> Reply {
+        self.now_ms += 3_000;
+        let (command, index) = (command.into(), Index(self.steps.len() as u64));
+        let applied = self.machine.apply(index, &command.encode(self.now_ms, None));
+        self.steps.push(LogStep {
+            timestamp_ms: self.now_ms,
+            request: None,
+            command,
+        });
+        applied.unwrap().outcome.unwrap()
+    }
+}
