@@ -7,10 +7,18 @@ from quorate.v1 import cluster_pb2_grpc, data_pb2_grpc, query_pb2_grpc, root_pb2
 from quorate.v1 import data_pb2 as data
 from quorate.v1.cluster_pb2 import ROLE_LEADER, StatusRequest
 from quorate.v1.common_pb2 import Page
+from quorate.v1.garbage_pb2 import ListDroppedIndexesRequest, ListDroppedSegmentsRequest
+from quorate.v1.garbage_pb2_grpc import GarbageStub
+from quorate.v1.index_pb2 import GetSegmentIndexesRequest
+from quorate.v1.index_pb2_grpc import SegmentIndexesStub
 from quorate.v1.query_pb2 import GetShardLeadersRequest
 from quorate.v1.root_pb2 import DescribeCollectionRequest
 from quorate.v1.session_pb2 import ListSessionsRequest
 from quorate.v1.work_pb2 import ListWorkersRequest
+
+
+def binlog_paths(segments):
+    return {file.path for segment in segments for binlog in segment.binlogs for file in binlog.files}
 
 
 class Admin:
@@ -77,3 +85,27 @@ class Admin:
                 table = pq.read_table(self.cluster.storage / file.path)
                 columns[table.column_names[0]].append(np.stack(table.column(0).to_numpy()))
         return np.concatenate(columns["id"]), np.concatenate(columns["embedding"])
+
+    def files(self, collection_id):
+        """The binlogs and index files in the storage."""
+        paths = self.cluster.storage.glob(f"*/{collection_id}/**/*")
+        return {str(path.relative_to(self.cluster.storage)) for path in paths if path.is_file()}
+
+    def recorded_files(self, name):
+        segments = self.segments(name)
+        paths = binlog_paths(segments)
+        for segment in segments:
+            request = GetSegmentIndexesRequest(collection_id=segment.collection_id, segment_id=segment.id)
+            for index in self.call(SegmentIndexesStub, "GetSegmentIndexes", request).indexes:
+                paths.update(index.files)
+        return paths
+
+    def has_only_recorded_files(self, name):
+        return self.files(self.collection(name).id) == self.recorded_files(name)
+
+    def dropped_files(self, collection_id):
+        page = Page(rows=1000)
+        segments = self.call(GarbageStub, "ListDroppedSegments", ListDroppedSegmentsRequest(page=page)).segments
+        indexes = self.call(GarbageStub, "ListDroppedIndexes", ListDroppedIndexesRequest(page=page)).indexes
+        paths = binlog_paths(segment for segment in segments if segment.collection_id == collection_id)
+        return paths.union(*(index.files for index in indexes if index.collection_id == collection_id))

@@ -22,12 +22,12 @@ OUTAGE_LIMIT = 5
 
 
 class Workload:
-    def __init__(self, rows):
+    def __init__(self, rows, name=NAME, shards=2):
         fields = [
             FieldSchema("id", DataType.INT64, is_primary=True),
             FieldSchema("embedding", DataType.FLOAT_VECTOR, dim=DIMENSION),
         ]
-        self.collection = Collection(NAME, CollectionSchema(fields), num_shards=2)
+        self.collection = Collection(name, CollectionSchema(fields), num_shards=shards)
         self.random = np.random.default_rng(1)
         self.vectors = self.random.random((rows + 300_000, DIMENSION), np.float32)
         self.sent = self.acknowledged = 0
@@ -188,6 +188,7 @@ def test_drill(cluster, request):
     (everything,) = workload.search(workload.vectors[:1], rows + 1000).hits
     check_each_row_once([id_ for id_, _ in everything], rows)
     collection.flush(timeout=TIMEOUT)
+    cluster.wait_for("exactly the recorded files", lambda: faults.admin.has_only_recorded_files(NAME))
     ids, vectors = faults.admin.stored_rows(NAME)
     check_each_row_once(ids, rows)
     assert (vectors == workload.vectors[ids]).all()

@@ -26,11 +26,18 @@ def main() -> None:
     one.add_argument("--seeds", default="127.0.0.1:2379", help="Quorate's replicas (default: %(default)s)")
     one.add_argument("--listen", default="127.0.0.1:0", help="HOST:PORT at which others reach this worker")
     one.add_argument("--ttl", type=int, default=5, help="seconds until a silent worker is replaced (default: 5)")
+    one.add_argument(
+        "--gc-interval",
+        type=int,
+        default=60,
+        help="seconds between an index node's scans for files to delete; 0 for none (default: %(default)s)",
+    )
 
     args = parser.parse_args()
     with contextlib.suppress(KeyboardInterrupt):
         if args.command == "worker":
-            asyncio.run(worker.run(args.kind, args.name, args.seeds.split(","), args.storage, args.listen, args.ttl))
+            seeds = args.seeds.split(",")
+            asyncio.run(worker.run(args.kind, args.name, seeds, args.storage, args.listen, args.ttl, args.gc_interval))
         elif not shutil.which(args.quorate):
             parser.error(f"cannot run {args.quorate}; pass the binary's path with --quorate")
         elif args.rows < 1 or not 0 <= args.port < 65_536:

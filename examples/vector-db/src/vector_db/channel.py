@@ -21,11 +21,16 @@ class Channel:
         # The last entry that was read or written.
         self.position = position
 
+    async def check_storage(self) -> None:
+        """Raises FileNotFoundError if the storage is not mounted, which would look like the end of the channel."""
+        if self.position:
+            await asyncio.to_thread(self._storage.get, self._key(self.position))
+
     def read_to_end(self) -> Iterator[tuple[int, Rows]]:
         """Yields the segment id and the rows of each further entry."""
         while True:
             try:
-                entry = Entry.FromString(self._storage.get(self._next_key()))
+                entry = Entry.FromString(self._storage.get(self._key(self.position + 1)))
             except FileNotFoundError:
                 return
             self.position += 1
@@ -34,8 +39,8 @@ class Channel:
 
     async def append(self, entry: Entry) -> None:
         """Raises FileExistsError if another writer has appended after this cursor."""
-        await asyncio.to_thread(self._storage.create, self._next_key(), entry.SerializeToString())
+        await asyncio.to_thread(self._storage.create, self._key(self.position + 1), entry.SerializeToString())
         self.position += 1
 
-    def _next_key(self) -> str:
-        return f"channels/{self._name}/{self.position + 1:012}"
+    def _key(self, position: int) -> str:
+        return f"channels/{self._name}/{position:012}"

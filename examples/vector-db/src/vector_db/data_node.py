@@ -6,7 +6,7 @@ from typing import NoReturn
 
 import grpc
 from quorate.v1.assignment_pb2 import WORK_KIND_DATA_CHANNEL, WorkKind
-from quorate.v1.data_pb2 import CompleteCompactionRequest, Segment
+from quorate.v1.data_pb2 import SEGMENT_STATE_FLUSHED, CompleteCompactionRequest, Segment
 from vector_db_rpc.node_pb2 import InsertRequest, InsertResponse
 from vector_db_rpc.node_pb2_grpc import DataNodeServicer, add_DataNodeServicer_to_server
 
@@ -21,6 +21,11 @@ from .storage import Storage
 
 log = logging.getLogger(__name__)
 COMPACTION_INPUTS = 3
+
+
+def is_small(segment: Segment) -> bool:
+    """Whether a compaction may take this segment. The garbage collector relies on this and on `COMPACTION_INPUTS`."""
+    return segment.state == SEGMENT_STATE_FLUSHED and segment.rows < SEGMENT_ROWS / 2
 
 
 class DataNode(DataNodeServicer):
@@ -53,7 +58,7 @@ class DataNode(DataNodeServicer):
     async def _compact_small_segments(self, segments: Segments, shard: int) -> None:
         """Quorate records compactions but does not plan them."""
         while True:
-            small = [segment for segment in (await segments.of_shard(shard)).flushed if segment.rows < SEGMENT_ROWS / 2]
+            small = [segment for segment in (await segments.of_shard(shard)).flushed if is_small(segment)]
             if len(small) < COMPACTION_INPUTS:
                 return
             try:

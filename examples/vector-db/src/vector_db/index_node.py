@@ -15,13 +15,14 @@ from .storage import Storage
 
 def setup(coordinator: Coordinator, storage: Storage, server: grpc.aio.Server) -> dict[WorkKind.ValueType, Handler]:
     async def build_index(job: Job) -> BuiltIndex:
-        job.hold(job.assignment)
         segments = await Segments.open(coordinator, storage, job.work.collection_id)
         (segment,) = await segments.describe([job.work.segment_id])
         rows = await segments.read(segment)
+        # Only now, so that Quorate does not mistake a hung read for a long build.
+        job.hold(job.assignment)
         content = await asyncio.to_thread(indexes.build, job.assignment.index, rows.vectors)
         # Each attempt has its own file, because a node that has lost the task may still be writing.
-        path = f"index_files/{job.work.index_id}/{segment.id}/{uuid.uuid4().hex}"
+        path = f"index_files/{segment.collection_id}/{job.work.index_id}/{segment.id}/{uuid.uuid4().hex}"
         await asyncio.to_thread(storage.create, path, content)
         return BuiltIndex(files=[path], bytes=len(content))
 

@@ -95,5 +95,5 @@ class LocalCluster:
             return [*command, "--name", name, "--data-dir", str(self.directory / name)]
         kind = name.partition("-")[0]
         command = [sys.executable, "-m", "vector_db", "worker", kind, "--name", name, "--seeds", self.seeds]
-        command += ["--storage", str(self.storage), "--ttl", str(self._ttl)]
+        command += ["--storage", str(self.storage), "--ttl", str(self._ttl), "--gc-interval", "5"]
         return [*command, "--listen", f"{HOST}:{self.port if kind == 'proxy' else 0}"]

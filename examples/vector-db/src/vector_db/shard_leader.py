@@ -33,6 +33,7 @@ class ShardLeader:
 
     async def load(self, segments: Segments) -> None:
         """Rule 11 of assignment.proto."""
+        await self._channel.check_storage()
         await self._job.has_view.wait()
         view = self._job.view
         for segment in await segments.describe([id_ for id_ in view.segments if view.is_at_leader(id_)]):

@@ -88,6 +88,7 @@ class ShardWriter:
         # The previous writer may have died between saving a segment and moving the channel's checkpoint.
         saved_until = {segment.id: segment.checkpoint for segment in info.open}
         self._channel.position = info.channel.checkpoint.timestamp
+        await self._channel.check_storage()
         while True:
             for segment_id, rows in self._channel.read_to_end():
                 if self._channel.position > saved_until.get(segment_id, 0):

@@ -30,3 +30,11 @@ class Storage:
                 os.fsync(directory)
             finally:
                 os.close(directory)
+
+    def keys(self) -> list[str]:
+        """Lists all objects, and the uploads in `staging`."""
+        paths = (Path(directory, name) for directory, _, names in os.walk(self._root) for name in names)
+        return [str(path.relative_to(self._root)) for path in paths]
+
+    def delete(self, key: str) -> None:
+        (self._root / key).unlink(missing_ok=True)

@@ -23,7 +23,7 @@ KINDS = {
 }
 
 
-async def run(kind: str, name: str, seeds: list[str], storage: Path, listen: str, ttl: int) -> None:
+async def run(kind: str, name: str, seeds: list[str], storage: Path, listen: str, ttl: int, gc_interval: int) -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     module, worker_kind = KINDS[kind]
     setup = importlib.import_module(f"{__package__}.{module}").setup
@@ -35,7 +35,14 @@ async def run(kind: str, name: str, seeds: list[str], storage: Path, listen: str
         session = Session(coordinator, session_pb2.Worker(kind=worker_kind, name=name, address=address), handlers, ttl)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, session.drain)
         await server.start()
+        collecting = None
+        if kind == "index" and gc_interval > 0:
+            from .collector import Collector
+
+            collecting = asyncio.create_task(Collector(coordinator, Storage(storage)).run(gc_interval))
         try:
             await session.run()
         finally:
+            if collecting:
+                collecting.cancel()
             await server.stop(grace=5)
