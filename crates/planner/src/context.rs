@@ -195,7 +195,7 @@ impl<'a> Context<'a> {
     }
 
     /// The replicas that occupy nodes which this group's `own` replicas need, and have no node in their own group to
-    /// go to. They take part in the split, so that they move closer together.
+    /// go to. They take part in the split, so that they free the nodes that they can, and stay complete.
     fn stranded_replicas(
         &self,
         group: &str,
@@ -232,12 +232,7 @@ impl<'a> Context<'a> {
                     .iter()
                     .all(|served| served.is_some_and(|id| id != replica.id))
         };
-        let stranded: Vec<_> = all.iter().filter(is_stranded).map(|replica| replica.id).collect();
-        if here.len() >= own.len() + stranded.len() {
-            stranded
-        } else {
-            Vec::new()
-        }
+        all.iter().filter(is_stranded).map(|replica| replica.id).collect()
     }
 
     fn divide_group(
@@ -258,7 +253,10 @@ impl<'a> Context<'a> {
             .map(|(_, worker)| Candidate {
                 zone: &worker.profile.zone,
                 serves: serving.get(&worker.id).copied(),
-                is_failing: worker.keeps_failing(),
+                is_unavailable: worker.keeps_failing()
+                    || serving
+                        .get(&worker.id)
+                        .is_some_and(|served| !replicas.contains(served)),
             })
             .collect();
         // Ties go to a different replica in each collection. Scarce workers go to those that are being served.

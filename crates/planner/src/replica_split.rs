@@ -19,8 +19,9 @@ pub(crate) struct Candidate<'a> {
     pub(crate) zone: &'a str,
     /// The replica that the worker currently serves, if any.
     pub(crate) serves: Option<QueryReplicaId>,
-    /// A failing worker belongs to a replica, so that it can be tried, but does not count towards its share.
-    pub(crate) is_failing: bool,
+    /// The worker keeps failing, or serves a replica of another group. It still belongs to a replica, so that it
+    /// can be tried, but does not count towards its share.
+    pub(crate) is_unavailable: bool,
 }
 
 /// Returns the replica that each of `candidates` belongs to. The earlier of `replicas` wins a tie.
@@ -37,8 +38,8 @@ pub(crate) fn split_workers(
         replica_of: vec![None; candidates.len()],
         counts: vec![0; replicas.len()],
     };
-    let (failing, working): (Vec<_>, Vec<_>) =
-        (0..candidates.len()).partition(|index| candidates[*index].is_failing);
+    let (unavailable, working): (Vec<_>, Vec<_>) =
+        (0..candidates.len()).partition(|index| candidates[*index].is_unavailable);
     let mut zones: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for index in &working {
         zones.entry(candidates[*index].zone).or_default().push(*index);
@@ -58,7 +59,7 @@ pub(crate) fn split_workers(
         allocation.allocate(working.chunks(1));
         allocation.top_up(usize::MAX);
     }
-    allocation.allocate(failing.chunks(1));
+    allocation.allocate(unavailable.chunks(1));
     allocation
         .replica_of
         .iter()
@@ -172,7 +173,7 @@ mod tests {
                 Candidate {
                     zone: zone.trim_matches('_'),
                     serves: serves.parse().ok().map(QueryReplicaId),
-                    is_failing: zone == "!",
+                    is_unavailable: zone == "!",
                 }
             })
             .collect()
