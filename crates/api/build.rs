@@ -12,6 +12,7 @@ const SERVICES: &[&str] = &[
     "client",
     "cluster",
     "data",
+    "garbage",
     "id",
     "index",
     "member",
@@ -23,6 +24,7 @@ const SERVICES: &[&str] = &[
     "timestamp",
     "watch",
     "work",
+    "worker_health",
     "write",
 ];
 

@@ -9,11 +9,13 @@ use prost_types::{FileDescriptorProto, MethodDescriptorProto, ServiceDescriptorP
 const SERVICES: &[&str] = &[
     "Clients",
     "Data",
+    "Garbage",
     "Index",
     "Query",
     "Root",
     "SegmentIndexes",
     "StaleRoot",
+    "WorkerHealth",
     "Workers",
 ];
 

@@ -19,7 +19,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The service names that a client can check. The empty name stands for the whole server.
-const SERVICES: [&str; 27] = [
+const SERVICES: [&str; 29] = [
     "",
     "etcdserverpb.Auth",
     "etcdserverpb.Cluster",
@@ -30,6 +30,7 @@ const SERVICES: [&str; 27] = [
     "quorate.v1.Clients",
     "quorate.v1.Cluster",
     "quorate.v1.Data",
+    "quorate.v1.Garbage",
     "quorate.v1.Ids",
     "quorate.v1.Index",
     "quorate.v1.Members",
@@ -43,6 +44,7 @@ const SERVICES: [&str; 27] = [
     "quorate.v1.StaleRoot",
     "quorate.v1.Timestamps",
     "quorate.v1.Watch",
+    "quorate.v1.WorkerHealth",
     "quorate.v1.Workers",
     "quorate.v1.Writes",
     "v3electionpb.Election",

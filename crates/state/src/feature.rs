@@ -38,5 +38,14 @@ pub const ROLES: u32 = 10;
 /// Adds etcd writes that require leases, and the leases of fenced programs.
 pub const FENCED_WRITES: u32 = 11;
 
+/// Keeps the file names of dropped index builds for a garbage collector.
+pub const DROPPED_INDEXES: u32 = 11;
+
+/// Makes the fencing tokens of roles follow the leader's wall clock instead of log time.
+pub const WALL_CLOCK_TOKENS: u32 = 11;
+
+/// Tells sick workers from bad work, and gives assignments a deadline.
+pub const WORKER_HEALTH: u32 = 11;
+
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL_MAX: u32 = FENCED_WRITES;
+pub const FEATURE_LEVEL_MAX: u32 = DROPPED_INDEXES;

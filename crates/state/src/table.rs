@@ -34,6 +34,8 @@ pub enum TableTag {
     Worker = 15,
     Job = 16,
     TimestampBound = 17,
+    WorkerFaults = 18,
+    SetAsideWork = 19,
     Segment = 20,
     OpenSegment = 21,
     GrowingSegment = 22,
@@ -46,6 +48,7 @@ pub enum TableTag {
     Balance = 29,
     Index = 30,
     SegmentIndex = 31,
+    DroppedIndex = 33,
     DroppedSegment = 35,
     KvAlarms = 36,
     PendingMember = 37,
@@ -54,7 +57,7 @@ pub enum TableTag {
 }
 
 impl TableTag {
-    const ALL: [Self; 34] = [
+    const ALL: [Self; 37] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -85,10 +88,13 @@ impl TableTag {
         Self::DroppedSegment,
         Self::Index,
         Self::SegmentIndex,
+        Self::DroppedIndex,
         Self::KvAlarms,
         Self::PendingMember,
         Self::Role,
         Self::RoleCounters,
+        Self::WorkerFaults,
+        Self::SetAsideWork,
     ];
 
     /// The table of a key.

@@ -9,6 +9,7 @@
 pub(crate) mod assignment;
 mod catalog;
 mod data;
+mod garbage;
 mod index;
 pub(crate) mod member;
 pub(crate) mod page;
@@ -22,6 +23,7 @@ pub(crate) mod selector;
 pub(crate) mod session;
 pub(crate) mod watch;
 pub(crate) mod worker;
+pub(crate) mod worker_health;
 pub(crate) mod write;
 
 #[cfg(test)]
