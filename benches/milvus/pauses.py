@@ -15,6 +15,7 @@ FAULTS = {
 }
 # The round must also see harm that is done when the processes return.
 AFTER_PAUSE_SECONDS = 3
+TIMEOUT_SECONDS = 150
 
 
 def members(store: Store, count: int) -> list[int]:
@@ -25,16 +26,26 @@ def members(store: Store, count: int) -> list[int]:
     return [store.members[(leader + n) % store.size].child.pid for n in range(count)]
 
 
+def active_coordinator(milvus: Milvus) -> str:
+    """Waits for the store, because a failed read says nothing about the role."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not (name := milvus.active()) and not milvus.fell():
+        if time.monotonic() > deadline:
+            raise TimeoutError("no root coordinator is active")
+        time.sleep(0.5)
+    return name
+
+
 def apply(fault: str, store: Store, milvus: Milvus) -> dict[str, object]:
     """Returns whether the active root coordinator has lost its role."""
     _, target, seconds, *_ = fault.split("-")
-    active = milvus.active()
+    active = active_coordinator(milvus)
     process = milvus.processes[active]
     pids = descendants(process.child.pid) if target == "active" else members(store, 2 if target == "two" else store.size)
     with frozen(*pids):
         time.sleep(int(seconds))
     time.sleep(AFTER_PAUSE_SECONDS)
-    replaced = milvus.active() != active
+    replaced = active_coordinator(milvus) != active
     if replaced and target == "active":
         # This is the only exit that does not fail the round.
         process.wanted = False
