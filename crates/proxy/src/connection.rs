@@ -29,6 +29,8 @@ use crate::grpc::{self, GRPC};
 use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// This is longer, so that an overloaded replica does not spend its time on connections that were given up.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 const TOPOLOGY_PATH: &str = "/quorate.v1.Cluster/WatchTopology";
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// This is long, so that a freeze of a replica does not close the connection: the replica would take that for
@@ -122,9 +124,10 @@ impl Http2Connection {
             is_silent: Arc::clone(&client.is_silent),
         };
         let close = disconnect.token.clone().drop_guard();
+        let stream = timeout(CONNECT_TIMEOUT, network.dial_place(socket, address)).await;
+        let stream = stream.map_err(|_| format!("no response within {CONNECT_TIMEOUT:?}"))?;
+        let stream = stream.map_err(|error| error.to_string())?;
         let open = async {
-            let stream = network.dial_place(socket, address).await;
-            let stream = stream.map_err(|error| error.to_string())?;
             let tcp = stream.socket();
             let (stream, activity) = Activity::observe(stream);
             let stream = KeepaliveStream::new(stream, tcp, KEEPALIVE_INTERVAL, || KEEPALIVE_TIMEOUT);
@@ -159,8 +162,8 @@ impl Http2Connection {
             };
             Ok((connection, report?))
         };
-        let opened = timeout(CONNECT_TIMEOUT, Box::pin(open)).await;
-        opened.map_err(|_| format!("no response within {CONNECT_TIMEOUT:?}"))?
+        let opened = timeout(FIRST_RESPONSE_TIMEOUT, Box::pin(open)).await;
+        opened.map_err(|_| format!("no response within {FIRST_RESPONSE_TIMEOUT:?}"))?
     }
 
     /// A round trip for which the replica needs neither its disk nor its peers.

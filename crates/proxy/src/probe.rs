@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use http::{HeaderMap, Method};
 use http_body_util::BodyExt;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 
@@ -96,10 +96,10 @@ impl Prober {
         }
     }
 
-    /// Dials until it succeeds. Attempts overlap, so that none waits for TCP's backoff after a partition.
+    /// Dials until it succeeds. Attempts overlap, so that none waits for TCP's backoff after a partition. Each
+    /// pending attempt delays the next, because more dials would add to the load of a slow or frozen replica.
     async fn connect(&self) -> ProbeConnection {
-        let mut ticks = interval(DIAL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut next_dial = Instant::now();
         let (mut attempts, mut count) = (FuturesUnordered::new(), 0);
         // Attempts alternate between two addresses, each with its own error.
         let mut logged = [String::new(), String::new()];
@@ -115,9 +115,10 @@ impl Prober {
                     }
                     _ => {}
                 },
-                _ = ticks.tick() => {
+                () = sleep_until(next_dial) => {
                     attempts.push(self.dial(count));
                     count += 1;
+                    next_dial = Instant::now() + DIAL_INTERVAL * u32::try_from(attempts.len()).unwrap_or(u32::MAX);
                 }
             }
         }
