@@ -29,6 +29,7 @@ const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(1);
 /// A running replica responds within this time, even if only with an error.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 const DIAL_INTERVAL: Duration = Duration::from_millis(200);
+const DELAY_PER_PENDING_DIAL: Duration = Duration::from_millis(150);
 /// How long a ping may take before another connection is dialled. TCP resends a lost packet after 200 ms.
 const REPLACE_AFTER: Duration = Duration::from_millis(250);
 
@@ -118,7 +119,8 @@ impl Prober {
                 () = sleep_until(next_dial) => {
                     attempts.push(self.dial(count));
                     count += 1;
-                    next_dial = Instant::now() + DIAL_INTERVAL * u32::try_from(attempts.len()).unwrap_or(u32::MAX);
+                    let pending = u32::try_from(attempts.len()).unwrap_or(u32::MAX);
+                    next_dial = Instant::now() + DIAL_INTERVAL.max(DELAY_PER_PENDING_DIAL * pending);
                 }
             }
         }
