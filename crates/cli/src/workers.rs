@@ -261,7 +261,6 @@ impl WorkerView {
             (Some(_), _) if info.suspect => "suspect",
             (Some(_), true) if info.loads.is_empty() => "drained",
             (Some(_), true) => "draining",
-            (Some(_), false) if !sick.is_empty() => "sick",
             (Some(_), false) => "working",
         };
         let session = info.session.clone().unwrap_or_default();
@@ -292,7 +291,11 @@ impl TableRow for WorkerView {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("WORKER"), |row| row.name.clone()),
         (left("KIND"), |row| row.kind.clone()),
-        (left("STATE"), |row| row.state.to_owned()),
+        // JSON keeps its released states, because a sick worker may still serve its assignments.
+        (left("STATE"), |row| match row.state {
+            "working" if !row.sick.is_empty() => "sick".to_owned(),
+            state => state.to_owned(),
+        }),
         (right("CHANNELS"), |row| {
             row.count(&["data_channel", "query_channel"])
         }),

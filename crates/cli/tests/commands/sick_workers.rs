@@ -51,12 +51,13 @@ async fn a_sick_worker_is_shown_with_its_error_until_it_is_repaired() {
     let bad = data_node(&client, "bad", 0, &broken).await;
     cluster.create_collection("books", &["--shards", "4"]);
     let list = || cluster.json_rows(&["workers", "list"]);
-    wait_for("a sick worker", || list()[1]["state"] == "sick").await;
-    assert_eq!(list()[0]["state"], "working");
+    wait_for("a sick worker", || list()[1]["sick"].is_array()).await;
+    assert!(list()[0]["sick"].is_null());
+    assert_eq!(list()[1]["state"], "working");
     assert_eq!(list()[1]["sick"][0]["why"], "wrong password");
     let table = cluster.succeeds(&["workers", "list"]);
     assert!(
-        table.ends_with("data_channel failed: wrong password\n"),
+        table.contains(" sick ") && table.ends_with("data_channel failed: wrong password\n"),
         "{table}"
     );
     let info = r#"quorate_sick_worker_info{fault="fails",kind="data_channel",worker="bad"} 1"#;
@@ -65,7 +66,7 @@ async fn a_sick_worker_is_shown_with_its_error_until_it_is_repaired() {
 
     broken.store(false, Ordering::Relaxed);
     wait_for("its return", || {
-        list()[1]["state"] == "working" && !bad.held().is_empty()
+        list()[1]["sick"].is_null() && !bad.held().is_empty()
     })
     .await;
     assert_page_has(&cluster, "/metrics", &["quorate_workers_sick 0"]);
