@@ -1,6 +1,7 @@
 """The collector deletes every orphaned file, and no other."""
 
 import asyncio
+import os
 
 import pytest
 from admin import Admin
@@ -29,6 +30,7 @@ def test_no_file_outlives_its_index_or_collection(cluster):
     # What workers leave when they die during a save, a build, a compaction and an upload.
     for key in (*(f"{key}000" for key in recorded), f"insert_log/{described.id}/1/1/100/1", "staging/upload"):
         Storage(cluster.storage).create(key, b"")
+    os.utime(cluster.storage / "staging/upload", (0, 0))
     cluster.wait_for("exactly the recorded files", lambda: admin.files(described.id) == recorded)
 
     collection.drop_index(timeout=TIMEOUT)
@@ -48,7 +50,7 @@ def test_files_that_may_still_be_reported_stay(cluster, tmp_path, monkeypatch):
     workload.insert(2000, 2010)
     _, growing = Admin(cluster).segments("pending")
     save, output = (f"insert_log/{growing.collection_id}/1/{segment}/100/1" for segment in (growing.id, 1))
-    for key in save, output, "notes.txt":
+    for key in save, output, "staging/upload", "notes.txt":
         storage.create(key, b"")
     assert find_garbage(cluster, storage) == {output}
     monkeypatch.setattr(collector, "COMPACTION_INPUTS", 1)

@@ -30,6 +30,7 @@ BINLOG = re.compile(r"insert_log/(?P<collection>\d+)/\d+/(?P<segment>\d+)/\d+/\d
 INDEX = re.compile(r"index_files/(?P<collection>\d+)/(?P<index>\d+)/(?P<segment>\d+)/\w+")
 ENTRY = re.compile(r"channels/[^/]+_(?P<collection>\d+)v\d+/\d+")
 OWNER_KEY = "cluster_id"
+UPLOAD_SECONDS = 3600
 
 
 class Collector:
@@ -53,7 +54,7 @@ class Collector:
         await self._check_owner()
         keys = await asyncio.to_thread(self._storage.keys)
         # Deleting an upload that is still in progress makes it fail, and loses nothing.
-        garbage = {key for key in keys if key.startswith("staging/")}
+        garbage = await asyncio.to_thread(self._storage.uploads_older_than, UPLOAD_SECONDS)
         files = defaultdict(list)
         for key in keys:
             if file := BINLOG.fullmatch(key) or INDEX.fullmatch(key) or ENTRY.fullmatch(key):

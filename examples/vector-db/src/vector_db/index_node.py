@@ -18,7 +18,7 @@ def setup(coordinator: Coordinator, storage: Storage, server: grpc.aio.Server) -
         segments = await Segments.open(coordinator, storage, job.work.collection_id)
         (segment,) = await segments.describe([job.work.segment_id])
         rows = await segments.read(segment)
-        # Only now, so that Quorate does not mistake a hung read for a long build.
+        # The build begins only once the storage has responded.
         job.hold(job.assignment)
         content = await asyncio.to_thread(indexes.build, job.assignment.index, rows.vectors)
         # Each attempt has its own file, because a node that has lost the task may still be writing.

@@ -1,7 +1,9 @@
 """A shared directory that stands for object storage with conditional writes."""
 
+import contextlib
 import os
 import tempfile
+import time
 from pathlib import Path
 
 
@@ -35,6 +37,14 @@ class Storage:
         """Lists all objects, and the uploads in `staging`."""
         paths = (Path(directory, name) for directory, _, names in os.walk(self._root) for name in names)
         return [str(path.relative_to(self._root)) for path in paths]
+
+    def uploads_older_than(self, seconds: float) -> set[str]:
+        keys = set()
+        for path in self._staging.iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if time.time() - path.stat().st_mtime > seconds:
+                    keys.add(str(path.relative_to(self._root)))
+        return keys
 
     def delete(self, key: str) -> None:
         (self._root / key).unlink(missing_ok=True)
