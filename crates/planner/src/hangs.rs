@@ -87,7 +87,14 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
         }
         // A timeout leaves an item with a worker that hangs in a reload, because that worker still serves it.
         if timed_out_at(worker).is_some() && has_working_peer(context, worker) {
-            pending.retain(|assignment| assignment.is_served(epoch));
+            let has_timed_out = |work| {
+                context.image.work_state(work).is_some_and(|state| {
+                    state
+                        .failure_on(&worker.profile.name)
+                        .is_some_and(|failure| failure.fault == Fault::Hung && failure.last_at >= started_at)
+                })
+            };
+            pending.retain(|assignment| assignment.is_served(epoch) && has_timed_out(assignment.work));
             move_away(context, state, index, pending.into_iter());
         }
     }
@@ -220,7 +227,16 @@ fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment
         } else {
             0
         };
-        let factor = patience.max(1 << timeouts.max(doublings));
+        // A timeout costs most for a build that has begun, and for an item that no other worker may be able to load.
+        let advanced_at = worker.progress.map(|progress| progress.advanced_at);
+        let has_succeeded_since = |peer: &LiveWorker| {
+            peer.kind == worker.kind
+                && peer.progress.and_then(|progress| progress.succeeded_at(kind)) >= advanced_at
+        };
+        let is_costly = assignment.held_epoch == worker.profile.epoch
+            && (kind.is_task() || !context.pool.live.iter().any(has_succeeded_since));
+        let factor = if is_costly { OUTAGE_FACTOR } else { patience };
+        let factor = factor.max(1 << timeouts.max(doublings));
         // A channel that must leave its node gets the ordinary time, or a slow node could never take over.
         let previous = state.previous.and_then(|id| context.pool.index_of(id));
         let is_trial = previous.is_some_and(|index| !context.pool.live[index].draining || patience == 1)
@@ -231,7 +247,7 @@ fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment
             (_, false) if is_trial => (TRIAL_MS, 0, 1 << timeouts.min(1)),
             (_, false) if previous.is_some() && !is_served => (LOAD_MS, 0, 1 << timeouts),
             (WorkKind::DataChannel, true) => (RELEASE_MS, 0, patience),
-            (WorkKind::IndexTask, true) => (RELEASE_MS, state.weight, 1),
+            (WorkKind::IndexTask, true) => (RELEASE_MS, state.weight, patience),
             (_, true) => (LOAD_MS, 0, 1),
             (WorkKind::IndexTask, false) => (BUILD_MS, state.weight, factor),
             (_, false) => (LOAD_MS, state.weight / LOADED_WEIGHT_PER_MS, factor),

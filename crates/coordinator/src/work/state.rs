@@ -116,8 +116,10 @@ impl WorkState {
         let last = self.failing_since.and(self.failed_on.last())?;
         let times_set_aside = self.attempts.saturating_sub(ATTEMPTS_MAX - 1);
         let (failures, first_ms, max_ms) = match (last.fault, self.is_set_aside()) {
-            (Fault::Failed, true) => (times_set_aside, 8_000, BACKOFF_MS_MAX),
-            (Fault::Hung | Fault::Crashed, true) => (times_set_aside, 600_000, 86_400_000),
+            (Fault::Hung | Fault::Crashed, true) if self.interruptions > 2 => {
+                (times_set_aside.min(self.interruptions - 2), 600_000, 86_400_000)
+            }
+            (_, true) => (times_set_aside, 8_000, BACKOFF_MS_MAX),
             (Fault::Crashed, false) => (self.interruptions, BACKOFF_MS, BACKOFF_MS_MAX),
             (Fault::Failed | Fault::Hung, false) => (self.failures, BACKOFF_MS, OUTAGE_BACKOFF_MS_MAX),
         };
