@@ -148,12 +148,14 @@ pub(crate) fn count_assignment(
         return;
     }
     let mut worker = get(txn, id).expect("a worker is in the table while it has work");
-    if let Some((assignment, weight)) = before {
+    // Subtracting and adding the same weight could change a sum that has saturated.
+    let changes_load = before.map(|(_, weight)| weight) != after.map(|(_, weight)| weight);
+    if changes_load && let Some((assignment, weight)) = before {
         worker.update_load(assignment.work.kind(), |count, sum| {
             (count - 1, sum.saturating_sub(weight))
         });
     }
-    if let Some((assignment, weight)) = after {
+    if changes_load && let Some((assignment, weight)) = after {
         worker.update_load(assignment.work.kind(), |count, sum| {
             (count + 1, sum.saturating_add(weight))
         });
