@@ -95,7 +95,7 @@ enum Command {
     Member(member::Arguments),
     /// Show or transfer the active host of each active/standby service (see `run`)
     Role(role::Arguments),
-    /// Run a program or hold a virtual IP address on exactly one of several hosts
+    /// Run a program or hold a virtual IP address on at most one of several hosts
     Run(run::Arguments),
     /// Create, change and show databases, collections, partitions and aliases
     Catalog(catalog::Catalog),

@@ -55,7 +55,7 @@ json_view! {
         /// The session's fencing token.
         epoch: u64,
         worker: Worker = Worker::of(&session.worker.clone().unwrap_or_default()),
-        /// In a watch event, 0 if the session has since ended.
+        /// The TTL with which the session was opened, not its remaining time.
         ttl_ms: u64,
         opened_at_ms: u64,
     }

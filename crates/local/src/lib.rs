@@ -6,7 +6,8 @@
 //! - No replica outlives its owner, even if it is paused. Replicas die when the [`Cluster`] is dropped, and
 //!   when the owning process is killed.
 //!
-//! Only the flags in [`ClusterConfig`] configure the replicas. Checking their behaviour is up to the caller.
+//! The replicas get the flags in [`ClusterConfig`]. They also inherit the owner's `QUORATE_*` variables,
+//! except the four that name TLS files. Checking their behaviour is up to the caller.
 
 mod cluster;
 mod config;

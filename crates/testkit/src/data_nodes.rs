@@ -151,7 +151,8 @@ impl DataNodes {
                 ..Default::default()
             });
         }
-        // The session list is newer than every recorded overlap, so a session that it lacks has ended.
+        // A session that the list lacks counts as ended. The nodes still run, so this also excuses a session
+        // that was opened after the list was read.
         let status = |_: &u32, holder| {
             if live_sessions.contains(&holder) {
                 HolderStatus::Holds

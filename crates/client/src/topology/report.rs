@@ -4,7 +4,7 @@
 use quorate_api::v1;
 use quorate_types::{ClusterId, NodeId, Term, check_address};
 
-/// A cluster has one to five voters and a few learners. Members beyond this number are ignored.
+/// A cluster has one to seven voters and a few learners. Members beyond this number are ignored.
 pub(super) const MEMBERS_MAX: usize = 16;
 
 /// The leader, as reported by a replica.

@@ -282,7 +282,7 @@ impl LeaderTracker {
     }
 }
 
-const _: () = assert!(MEMBERS_MAX >= 5); // A cluster has up to five voters.
+const _: () = assert!(MEMBERS_MAX >= 5); // Five voters is a common size; the limit is seven.
 
 #[cfg(test)]
 #[path = "tracker_tests.rs"]

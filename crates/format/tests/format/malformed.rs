@@ -1,4 +1,5 @@
-//! Tests that no decoder of stored values panics on random, truncated or bit-flipped bytes.
+//! Tests that decoding does not panic on random, truncated or bit-flipped bytes. It covers entries, results,
+//! snapshot records, Raft's metadata, and the rows of the catalog and of sessions, but no other rows.
 
 use std::collections::BTreeSet;
 

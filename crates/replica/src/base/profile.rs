@@ -1,10 +1,12 @@
 //! Timeout presets, which are scaled up when the other replicas are farther away than the preset assumes.
 //!
 //! Before a follower starts an election, openraft waits for `election_timeout_max` (its leader lease) plus a
-//! random time in `[min, max]`. A silent failure therefore costs about twice the timeout, and the lease
-//! cannot be set separately. A timeout is at least ten round trips, so that a brief overload is not taken for
-//! a failure. Disk latency does not matter: heartbeats do not wait for the disk, and elections wait for the
-//! disk without a timeout.
+//! random time in `[min, max]`. That takes about twice the timeout, and the lease cannot be set separately.
+//! It is only the fallback: the failure detector usually suspects a silent leader much sooner, after at least
+//! `Timing::suspicion_min`.
+//!
+//! A timeout is at least ten round trips, so that a brief overload is not taken for a failure. Disk latency
+//! does not matter: heartbeats do not wait for the disk, and elections wait for the disk without a timeout.
 
 use std::fmt;
 use std::str::FromStr;
