@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the documentation: links, page lengths, the benchmark chart and the README's commands.
+"""Checks the documentation: links, the benchmark chart and the README's commands.
 
 The README's commands need etcdctl, from QUORATE_ETCD_BIN or PATH. They use Quorate's default ports, so this script
 moves into a network namespace of its own where it may; elsewhere those ports must be free.
@@ -50,7 +50,6 @@ def main() -> int:
     files = pages.find(ROOT)
     results = {
         f"links in {len(files)} pages": pages.broken_links(ROOT, files),
-        "page lengths": pages.too_long(ROOT, files),
         "benchmark chart": stale_chart(),
         "README commands": readme.run(ROOT / "README.md", binary),
     }

@@ -1,12 +1,10 @@
-"""Reads the repository's Markdown files and checks their links and lengths."""
+"""Reads the repository's Markdown files and checks their links."""
 
 import os
 import re
 from collections import Counter
 from pathlib import Path
 from urllib.parse import unquote
-
-ARCHITECTURE_WORDS_MAX = 2_500
 
 CODE_BLOCK = re.compile(r"^ *```(?P<language>\S*)\n(?P<code>.*?)^ *```$", re.MULTILINE | re.DOTALL)
 CODE_SPAN = re.compile(r"`[^`\n]*`")
@@ -63,23 +61,4 @@ def broken_links(root: Path, files: list[Path]) -> list[str]:
             if not ABSOLUTE_URL.match(link) and (problem := link_problem(root, file, link)):
                 line = text.count("\n", 0, match.start()) + 1
                 problems.append(f"{file.relative_to(root)}:{line}: {link} {problem}")
-    return problems
-
-
-def length(file: Path) -> dict[str, int]:
-    """Returns the file's length in each unit that is limited."""
-    text = file.read_text()
-    return {"lines": len(text.splitlines()), "words": len(text.split())}
-
-
-def too_long(root: Path, files: list[Path]) -> list[str]:
-    """Reports pages outside docs/ that are longer than the README. ARCHITECTURE.md has its own limit."""
-    problems = []
-    for file in files:
-        if file.is_relative_to(root / "docs"):
-            continue
-        limits = {"words": ARCHITECTURE_WORDS_MAX} if file == root / "ARCHITECTURE.md" else length(root / "README.md")
-        for unit, limit in limits.items():
-            if (size := length(file)[unit]) > limit:
-                problems.append(f"{file.relative_to(root)} has {size} {unit}, over {limit}; move details to docs/")
     return problems

@@ -1,5 +1,5 @@
-//! The directory's metadata in sled: a copy of `IDENTITY`, the snapshot manifest and the memberships. All of
-//! it can be rebuilt or is also stored elsewhere, so a database that does not open is set aside.
+//! The directory's metadata in sled: a copy of `IDENTITY`, the snapshot manifest and the membership history.
+//! A database that does not open is set aside. That loses only the history, which Raft does not need.
 //!
 //! A write is durable when it returns, which takes these precautions:
 //!
