@@ -1,0 +1,30 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # The gate installs Debian packages, so it needs Debian and root.
+    container:
+      image: rust:1.95.0-bookworm
+      # The tests kill processes, and something must reap the orphans.
+      options: --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/schedules/go.mod
+          cache-dependency-path: tests/schedules/go.sum
+      - name: Let git read a checkout that another user owns
+        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
