@@ -44,7 +44,7 @@ fn file_counts(scenario: &Scenario) -> Vec<usize> {
         .state
         .image()
         .list_dropped_indexes(&PageRequest::default());
-    page.unwrap()
+    page.expect("the command succeeds")
         .items
         .iter()
         .map(|dropped| dropped.files.len())
@@ -84,13 +84,13 @@ fn the_segments_of_a_dropped_collection_stay_listed_until_they_are_purged() {
     let page = |token| {
         image
             .list_dropped_segments(&PageRequest { rows: 1, token })
-            .unwrap()
+            .expect("the command succeeds")
     };
     let first = page(String::new());
     let second = page(first.next_token);
     assert_eq!((first.items.len(), second.next_token.as_str()), (1, ""));
     assert_eq!(
-        list(&scenario).unwrap().items,
+        list(&scenario).expect("the command succeeds").items,
         [first.items, second.items].concat()
     );
     purge_at(&mut scenario, 1_000 + DROPPED_SEGMENT_TTL_MS);
