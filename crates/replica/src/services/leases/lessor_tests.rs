@@ -70,7 +70,7 @@ async fn a_fenced_lease_is_neither_shortened_nor_extended() {
             }
             advance(end - Duration::from_millis(1)).await;
             assert_eq!(lessor.take_due(&unresponsive), [], "{lease} {end:?}");
-            advance(Duration::from_millis(2)).await;
+            advance(RECHECK_DELAY_MIN).await;
             assert_eq!(lessor.take_due(&unresponsive).len(), 1, "{lease} {end:?}");
         }
     }
