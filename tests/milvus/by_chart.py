@@ -115,14 +115,14 @@ def main(chart, kafka):
 
     for count, seconds in (2, 4), (3, 15):
         with step(f"{count} replicas pause for {seconds} s, and no container has ended"):
-            with user.writing(), paused(replicas()[:count]):
+            with user.writing(suspended=seconds > 10), paused(replicas()[:count]):
                 time.sleep(seconds)
             assert running() == before, run("kubectl", "get", "pods")
 
     with step("the active coordinator loses the store, is suspended and replaced, and restarts"):
         old = active()
         name = old["metadata"]["name"]
-        with without_store(old), user.writing():
+        with without_store(old), user.writing(suspended=True):
             wait_replaced(old)
             assert is_suspended(old)
         until("the old coordinator restarts", lambda: running()[name] not in (None, before[name]))

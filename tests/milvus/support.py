@@ -9,7 +9,14 @@ from contextlib import contextmanager
 from pathlib import Path
 from threading import Event
 
-from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections
+from pymilvus import (
+    Collection,
+    CollectionSchema,
+    DataType,
+    FieldSchema,
+    MilvusException,
+    connections,
+)
 
 LOGS = Path(os.environ["MILVUS_TESTS"])
 TIMEOUT_S = 300
@@ -76,13 +83,18 @@ class User:
         assert hit.distance == 0, hit
 
     @contextmanager
-    def writing(self):
-        """Inserts rows meanwhile. No insert may fail."""
+    def writing(self, suspended=False):
+        """Inserts rows meanwhile. No insert may fail, except for want of a timestamp from a `suspended` coordinator."""
         done = Event()
 
         def write():
             while not done.wait(0.05):
-                self.insert(1)
+                try:
+                    self.insert(1)
+                except MilvusException as error:
+                    # Milvus waits 10 s for a timestamp. If the row was stored all the same, `check` finds it twice.
+                    if not (suspended and "AllocTimestamp" in error.message):
+                        raise
 
         with ThreadPoolExecutor() as pool:
             writer = pool.submit(write)
