@@ -199,7 +199,7 @@ fn revoke(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment]) ->
 }
 
 fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment]) -> u64 {
-    let patience = if has_working_peer(context, worker) {
+    let outage_factor = if has_working_peer(context, worker) {
         1
     } else {
         OUTAGE_FACTOR
@@ -221,7 +221,7 @@ fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment
         let has_worked = worker
             .progress
             .is_some_and(|progress| progress.succeeded_at(kind).is_some());
-        let might_finish = patience > 1 || (has_worked && !hangs.is_some_and(|faults| faults.sick));
+        let might_finish = outage_factor > 1 || (has_worked && !hangs.is_some_and(|faults| faults.sick));
         let doublings = if might_finish {
             (state.interruptions / 2).min(8)
         } else {
@@ -235,19 +235,19 @@ fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment
         };
         let is_costly = assignment.held_epoch == worker.profile.epoch
             && (kind.is_task() || !context.pool.live.iter().any(has_succeeded_since));
-        let factor = if is_costly { OUTAGE_FACTOR } else { patience };
+        let factor = if is_costly { OUTAGE_FACTOR } else { outage_factor };
         let factor = factor.max(1 << timeouts.max(doublings));
         // A channel that must leave its node gets the ordinary time, or a slow node could never take over.
         let previous = state.previous.and_then(|id| context.pool.index_of(id));
-        let is_trial = previous.is_some_and(|index| !context.pool.live[index].draining || patience == 1)
+        let is_trial = previous.is_some_and(|index| !context.pool.live[index].draining || outage_factor == 1)
             && !worker.is_proven(kind)
             && !is_served;
         let (base_ms, own_size_ms, factor) = match (kind, assignment.release) {
             (WorkKind::DataChannel, true) if state.revoked && !has_worked => (TRIAL_MS, 0, 1),
             (_, false) if is_trial => (TRIAL_MS, 0, 1 << timeouts.min(1)),
             (_, false) if previous.is_some() && !is_served => (LOAD_MS, 0, 1 << timeouts),
-            (WorkKind::DataChannel, true) => (RELEASE_MS, 0, patience),
-            (WorkKind::IndexTask, true) => (RELEASE_MS, state.weight, patience),
+            (WorkKind::DataChannel, true) => (RELEASE_MS, 0, outage_factor),
+            (WorkKind::IndexTask, true) => (RELEASE_MS, state.weight, outage_factor),
             (_, true) => (LOAD_MS, 0, 1),
             (WorkKind::IndexTask, false) => (BUILD_MS, state.weight, factor),
             (_, false) => (LOAD_MS, state.weight / LOADED_WEIGHT_PER_MS, factor),

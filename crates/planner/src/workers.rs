@@ -58,7 +58,7 @@ impl LiveWorker {
         self.faults.iter().find(|faults| faults.kind == kind)
     }
 
-    /// Whether a query replica should not count on this worker, whoever is to blame.
+    /// Whether a query replica should not count on this worker, whatever the cause.
     pub(crate) fn keeps_failing(&self) -> bool {
         self.faults
             .iter()

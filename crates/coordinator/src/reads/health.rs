@@ -36,7 +36,7 @@ pub struct SetAsideWork {
 }
 
 impl CoordinatorState {
-    /// The live workers whose last outcome in a kind of work was a failure, whoever is to blame.
+    /// The live workers whose last outcome in a kind of work was a failure, whatever the cause.
     pub fn worker_faults(&self, now: LogTime) -> impl Iterator<Item = (WorkerId, WorkerFaults)> + use<'_> {
         let rows = &self.metadata.rows;
         faults::all(rows)
