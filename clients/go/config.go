@@ -1,0 +1,109 @@
+package quorate
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc"
+)
+
+// Config describes how to reach a cluster.
+type Config struct {
+	// Seeds are the addresses of some replicas, as HOST or HOST:PORT. The connection finds the others.
+	Seeds []string
+	// TLS is nil for plain TCP.
+	TLS *tls.Config
+	// User logs in with Password, or with the content of PasswordFile, which is read for each login.
+	User, Password, PasswordFile string
+	// RequestIDs gives each unary call to your own services a request id, so that it is resent even if its outcome is
+	// unknown. Set it only if each method stores its response under that id or is safe to repeat.
+	RequestIDs bool
+	// DialOptions apply to the connection to each replica.
+	DialOptions []grpc.DialOption
+}
+
+// NewConnFromEnv is like [NewConn], but takes what the configuration leaves unset from the variables of the command line:
+// QUORATE_SEEDS, QUORATE_TLS_CA, QUORATE_TLS_CERT, QUORATE_TLS_KEY, QUORATE_USER and QUORATE_PASSWORD_FILE.
+func NewConnFromEnv(config Config) (_ *Conn, err error) {
+	if len(config.Seeds) == 0 {
+		seeds := os.Getenv("QUORATE_SEEDS")
+		if seeds == "" {
+			return nil, errors.New("set QUORATE_SEEDS to the addresses of the replicas, separated by commas")
+		}
+		config.Seeds = strings.Split(seeds, ",")
+	}
+	if config.User+config.Password+config.PasswordFile == "" {
+		config.User, config.Password, _ = strings.Cut(os.Getenv("QUORATE_USER"), ":")
+		config.PasswordFile = os.Getenv("QUORATE_PASSWORD_FILE")
+	}
+	ca, cert, key := os.Getenv("QUORATE_TLS_CA"), os.Getenv("QUORATE_TLS_CERT"), os.Getenv("QUORATE_TLS_KEY")
+	if config.TLS == nil && ca+cert+key != "" {
+		if config.TLS, err = loadTLS(ca, cert, key); err != nil {
+			return nil, err
+		}
+	}
+	return NewConn(config)
+}
+
+func loadTLS(ca, cert, key string) (*tls.Config, error) {
+	if ca == "" || (cert == "") != (key == "") {
+		return nil, errors.New("TLS needs QUORATE_TLS_CA, and both or neither of QUORATE_TLS_CERT and QUORATE_TLS_KEY")
+	}
+	pem, err := os.ReadFile(ca)
+	if err != nil {
+		return nil, err
+	}
+	config := &tls.Config{RootCAs: x509.NewCertPool()}
+	if !config.RootCAs.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("%s has no PEM certificate", ca)
+	}
+	if cert != "" {
+		// Read for each connection, so that a renewed certificate needs no restart.
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			pair, err := tls.LoadX509KeyPair(cert, key)
+			return &pair, err
+		}
+		_, err = config.GetClientCertificate(nil)
+	}
+	return config, err
+}
+
+// addresses returns the seeds as HOST:PORT.
+func (c Config) addresses() ([]string, error) {
+	if len(c.Seeds) == 0 {
+		return nil, errors.New("no seed is given")
+	}
+	var addresses []string
+	for _, seed := range c.Seeds {
+		address := strings.TrimSpace(seed)
+		if !strings.Contains(address, ":") || strings.HasSuffix(address, "]") {
+			address += ":2379"
+		}
+		host, port, _ := net.SplitHostPort(address)
+		if _, err := strconv.ParseUint(port, 10, 16); err != nil || host == "" {
+			return nil, fmt.Errorf("the seed %q is not HOST or HOST:PORT", seed)
+		}
+		addresses = append(addresses, address)
+	}
+	return addresses, nil
+}
+
+// password returns the current password, which is empty without a user.
+func (c Config) password() (string, error) {
+	switch {
+	case c.User+c.Password+c.PasswordFile == "":
+		return "", nil
+	case c.User == "" || (c.Password == "") == (c.PasswordFile == ""):
+		return "", errors.New("a login needs a user, and either a password or a password file")
+	case c.Password != "":
+		return c.Password, nil
+	}
+	content, err := os.ReadFile(c.PasswordFile)
+	return strings.TrimRight(strings.TrimPrefix(string(content), "\ufeff"), "\r\n"), err
+}

@@ -1,0 +1,108 @@
+// Package quorate connects Go programs to a Quorate cluster. [Conn] makes any generated gRPC client follow the leader,
+// and [Worker] runs the items of a pool.
+package quorate
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+)
+
+// Conn sends each call to the leader. It is safe for concurrent use.
+//
+// A call waits for a leader until its context ends, and is resent if it was not executed. When the leader changes, the
+// calls in flight fail with Unavailable and an unknown outcome, except that unary calls with a request id are resent.
+type Conn struct {
+	config   Config
+	topology *topology
+	login    login
+	slots    slots
+	// The server keeps a stored response for longer than this.
+	resendFor time.Duration
+}
+
+var _ grpc.ClientConnInterface = (*Conn)(nil)
+
+// NewConn checks the configuration, and connects in the background.
+func NewConn(config Config) (*Conn, error) {
+	seeds, err := config.addresses()
+	if err != nil {
+		return nil, err
+	}
+	if _, err := config.password(); err != nil {
+		return nil, err
+	}
+	transport := insecure.NewCredentials()
+	if config.TLS != nil {
+		transport = credentials.NewTLS(config.TLS)
+	}
+	options := append([]grpc.DialOption{grpc.WithTransportCredentials(transport)}, config.DialOptions...)
+	return &Conn{
+		config:    config,
+		topology:  newTopology(seeds, options),
+		login:     login{config: config, busy: make(chan struct{}, 1)},
+		resendFor: time.Minute,
+	}, nil
+}
+
+// Close cancels all calls and closes the connections.
+func (c *Conn) Close() error {
+	c.topology.close()
+	return nil
+}
+
+// Invoke makes a unary call. Generated clients use it.
+func (c *Conn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) (err error) {
+	var trailer metadata.MD
+	headers, _ := metadata.FromOutgoingContext(ctx)
+	repeatable := value(headers, requestIDHeader) != "" || strings.HasPrefix(method, "/quorate.v1.Pools/")
+	if c.config.RequestIDs && !repeatable && !isBuiltIn(method) {
+		slot := c.slots.take()
+		ctx, repeatable = metadata.AppendToOutgoingContext(ctx, requestIDHeader, slot.String()), true
+		defer func() {
+			// After any other result, the server may still be running the call.
+			if err == nil || value(trailer, outcomeTrailer) == "executed" {
+				c.slots.release(slot)
+			}
+		}()
+	}
+	call := call{conn: c, ctx: ctx, repeatable: repeatable}
+	defer func() {
+		if err != nil && !call.resendUntil.IsZero() && value(trailer, outcomeTrailer) != "executed" {
+			setTrailer(options, metadata.Pairs(outcomeTrailer, "unknown"))
+		}
+	}()
+	for {
+		attempt, err := call.begin()
+		if err != nil {
+			return err
+		}
+		// gRPC sets the peer only if it has opened a stream.
+		var server peer.Peer
+		trailer = nil
+		options := append(slices.Clip(options), grpc.Trailer(&trailer), grpc.Peer(&server))
+		err = attempt.route.conn.Invoke(attempt.ctx, method, request, response, options...)
+		attempt.cancel()
+		if err == nil {
+			return nil
+		}
+		if err := call.retry(attempt, err, trailer, server.Addr != nil); err != nil {
+			return err
+		}
+	}
+}
+
+func setTrailer(options []grpc.CallOption, trailer metadata.MD) {
+	for _, option := range options {
+		if option, ok := option.(grpc.TrailerCallOption); ok {
+			*option.TrailerAddr = trailer
+		}
+	}
+}

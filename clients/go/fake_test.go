@@ -1,0 +1,134 @@
+package quorate
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"quorate/clients/go/internal/wire"
+)
+
+// A fake cluster serves its topology, and hands every other call to the test. Node 1 leads at first.
+type fake struct {
+	*testing.T
+	ctx      context.Context
+	conn     *Conn
+	members  []*wire.MemberInfo
+	servers  []*grpc.Server
+	arrivals chan arrival
+
+	mu      sync.Mutex
+	leader  *wire.LeaderHint
+	elected chan struct{}
+}
+
+type arrival struct {
+	grpc.ServerStream
+	node   uint64
+	result chan error
+}
+
+func newFake(t *testing.T, config Config) *fake {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	t.Cleanup(cancel)
+	f := &fake{T: t, ctx: ctx, arrivals: make(chan arrival, 100), elected: make(chan struct{})}
+	for i := range uint64(3) {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		equal(t, err, nil)
+		server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error { return f.serve(i+1, s) }))
+		go server.Serve(listener)
+		t.Cleanup(server.Stop)
+		f.servers = append(f.servers, server)
+		f.members = append(f.members, &wire.MemberInfo{ClientAddress: listener.Addr().String()})
+	}
+	f.elect(1, 1)
+	config.Seeds = []string{f.members[2].ClientAddress}
+	conn, err := NewConn(config)
+	equal(t, err, nil)
+	t.Cleanup(func() { conn.Close() })
+	f.conn = conn
+	return f
+}
+
+func (f *fake) elect(node, term uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.leader = &wire.LeaderHint{NodeId: node, Term: term, Address: f.members[node-1].ClientAddress}
+	close(f.elected)
+	f.elected = make(chan struct{})
+}
+
+func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
+	result := make(chan error, 1)
+	for {
+		var elected chan struct{}
+		if method, _ := grpc.MethodFromServerStream(stream); method == "/quorate.v1.Cluster/WatchTopology" {
+			f.mu.Lock()
+			stream.SendMsg(&wire.Topology{ClusterId: []byte("fake"), NodeId: node, Leader: f.leader, Members: f.members})
+			elected = f.elected
+			f.mu.Unlock()
+		} else {
+			f.arrivals <- arrival{stream, node, result}
+		}
+		select {
+		case <-elected:
+		case err := <-result:
+			return err
+		case <-stream.Context().Done():
+			return stream.Context().Err()
+		}
+	}
+}
+
+func (f *fake) invoke(method string, options ...grpc.CallOption) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- f.conn.Invoke(f.ctx, method, &wire.Empty{}, &wire.Empty{}, options...) }()
+	return result
+}
+
+// at returns the next call, which must arrive at this node.
+func (f *fake) at(node uint64) (a arrival) {
+	f.Helper()
+	select {
+	case a = <-f.arrivals:
+	case <-f.ctx.Done():
+	}
+	equal(f.T, a.node, node)
+	return a
+}
+
+func (f *fake) redirect(a arrival, node, term uint64) {
+	a.fail(codes.FailedPrecondition, "not-executed", "quorate-leader-id", fmt.Sprint(node),
+		"quorate-leader-term", fmt.Sprint(term), "quorate-leader-address", f.members[node-1].ClientAddress)
+}
+
+func (a arrival) header(key string) string {
+	headers, _ := metadata.FromIncomingContext(a.Context())
+	return value(headers, key)
+}
+
+func (a arrival) respond(response any) {
+	a.result <- a.SendMsg(response)
+}
+
+func (a arrival) fail(code codes.Code, outcome string, trailers ...string) {
+	if outcome != "" {
+		a.SetTrailer(metadata.Pairs(append(trailers, outcomeTrailer, outcome)...))
+	}
+	a.result <- status.Error(code, "scripted")
+}
+
+func equal[T comparable](t *testing.T, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("got %v, want %v", got, want)
+	}
+}
