@@ -24,7 +24,7 @@ class Worker:
             del self.jobs[job.work.collection_id]
 
     async def receive(self, *assignments, **update):
-        await self.table.apply(pb.Assignments(assignments=assignments, **update))
+        self.table.apply(pb.Assignments(assignments=assignments, **update))
         await asyncio.sleep(0)
 
     def reports(self):
@@ -71,5 +71,33 @@ def test_an_unknown_kind_is_declined():
         worker = Worker()
         await worker.receive(pb.Assignment(work=pb.Work(kind=99)), revision=1)
         assert "does not take" in worker.table.next_report().reports[0].failed
+
+    asyncio.run(run())
+
+
+def test_a_slow_cleanup_delays_only_its_own_release_and_its_successor():
+    async def run():
+        started, cleaned = [], asyncio.Event()
+
+        async def hold(job):
+            started.append(job.work.collection_id)
+            try:
+                await asyncio.Future()
+            finally:
+                job.progress()
+                await cleaned.wait()
+
+        worker = Worker()
+        worker.table = AssignmentTable({pb.WORK_KIND_QUERY_CHANNEL: hold}, session_id=1, epoch=1)
+        await worker.receive(pb.Assignment(work=SHARD), revision=1)
+        await worker.receive(pb.Assignment(work=SHARD, release=True), pb.Assignment(work=OTHER), revision=2)
+        assert worker.table.take_progress() == [SHARD] and worker.table.take_progress() == []
+        await worker.receive(gone=[OTHER], revision=3)
+        await worker.receive(pb.Assignment(work=OTHER), revision=4)
+        assert started == [1, 2] and worker.reports() is None
+        cleaned.set()
+        for _ in range(5):
+            await asyncio.sleep(0)
+        assert started == [1, 2, 2] and worker.reports() == ["released"]
 
     asyncio.run(run())

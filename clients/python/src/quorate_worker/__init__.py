@@ -1,11 +1,26 @@
-"""A Quorate worker for asyncio: follows the leader, keeps a session and runs assignments.
+"""Quorate's client for asyncio. See docs/clients.md.
 
-It needs only grpcio and the code generated from proto/quorate/v1, and knows nothing of vectors.
+`LeaderChannel` makes any generated stub follow the leader, and `PoolWorker` runs the items of a pool. `Coordinator` and
+`Session` are for the workers of a vector database.
 """
 
 from .assignments import Handler, Job
-from .coordinator import CHANNEL_OPTIONS, Coordinator, Rejected
+from .channel import LeaderChannel
+from .config import Login, Tls
+from .coordinator import CHANNEL_OPTIONS, Coordinator
+from .errors import Rejected
 from .session import Session
 from .view import View
 
-__all__ = ["CHANNEL_OPTIONS", "Coordinator", "Handler", "Job", "Rejected", "Session", "View"]
+__all__ = [
+    "CHANNEL_OPTIONS",
+    "Coordinator",
+    "Handler",
+    "Job",
+    "LeaderChannel",
+    "Login",
+    "Rejected",
+    "Session",
+    "Tls",
+    "View",
+]

@@ -17,6 +17,7 @@ from quorate.v1.assignment_pb2 import (
     WorkReport,
 )
 
+from .errors import describe_failure
 from .view import View
 
 log = logging.getLogger(__name__)
@@ -38,10 +39,16 @@ class Job:
         self._report = report
         self._changed = asyncio.Event()
         self._changed.set()
+        self._advanced = self._cancelled = False
 
     def hold(self, assignment: Assignment) -> None:
         """Reports that this generation is in service."""
-        self._report(WorkReport(work=self.work, held=assignment.generation))
+        if not self._cancelled:
+            self._report(WorkReport(work=self.work, held=assignment.generation))
+
+    def progress(self) -> None:
+        """Restarts the deadline of a take, build or release. Call it after each step, from any thread."""
+        self._advanced = True
 
     async def next_generation(self) -> Assignment:
         """Waits for a generation that this method has not returned yet."""
@@ -79,6 +86,8 @@ class AssignmentTable:
         self.drained = False
         self._handlers = handlers
         self._jobs: dict[bytes, tuple[Job, asyncio.Task[None]]] = {}
+        # Handlers that were cancelled and have not ended yet.
+        self._stopping: dict[bytes, dict[asyncio.Task[None], Job]] = {}
         self._unsent: dict[bytes, WorkReport] = {}
         self._numbers = itertools.count(1)
         # Assignments that this worker has ended; updates for them are ignored until the acknowledgement (rule 5).
@@ -87,20 +96,20 @@ class AssignmentTable:
         self._listed: set[bytes] | None = None
         self._view_changes: list[ShardView] = []
 
-    async def apply(self, update: Assignments) -> None:
+    def apply(self, update: Assignments) -> None:
         if update.anew:
             self._listed, self._view_changes = set(), []
         for assignment in update.assignments:
-            await self._assign(assignment)
+            self._assign(assignment)
         for work in update.gone:
-            await self._stop(key_of(work))
+            self._stop(key_of(work))
         self._view_changes.extend(update.shards)
         if not update.revision:
             return
         if self._listed is not None:
             for key in self._jobs.keys() - self._listed:
-                await self._stop(key)
-        # No await from here on: the changes to views take effect together (rule 9).
+                self._stop(key)
+        # The changes to views take effect together (rule 9).
         for change in self._view_changes:
             if running := self._jobs.get(key_of(change.shard)):
                 job, _ = running
@@ -111,10 +120,19 @@ class AssignmentTable:
         self.drained = update.draining and not self._jobs and not self._ended
 
     async def stop_all(self) -> None:
-        for _, task in self._jobs.values():
-            task.cancel()
         for key in list(self._jobs):
-            await self._stop(key)
+            self._stop(key)
+        if self._stopping:
+            await asyncio.wait([task for tasks in self._stopping.values() for task in tasks])
+
+    def take_progress(self) -> list[Work]:
+        """The assignments that have advanced since the last call."""
+        jobs = [job for job, _ in self._jobs.values()]
+        jobs += [job for tasks in self._stopping.values() for job in tasks.values()]
+        advanced = [job for job in jobs if job._advanced]
+        for job in advanced:
+            job._advanced = False
+        return [job.work for job in advanced]
 
     def next_report(self) -> ReportWork | None:
         """The next batch to send, unless one is in flight (rule 6)."""
@@ -130,15 +148,17 @@ class AssignmentTable:
             self.in_flight = None
             self.has_reports.set()
 
-    async def _assign(self, assignment: Assignment) -> None:
+    def _assign(self, assignment: Assignment) -> None:
         key = key_of(assignment.work)
         if self._listed is not None:
             self._listed.add(key)
         if key in self._ended:
             return
         if assignment.release:
-            await self._stop(key)
-            self._report(WorkReport(work=assignment.work, released=WorkReleased()))
+            self._stop(key)
+            self._ended.add(key)
+            if key not in self._stopping:
+                self._report(WorkReport(work=assignment.work, released=WorkReleased()))
         elif key in self._jobs:
             self._jobs[key][0].update(assignment)
         else:
@@ -147,25 +167,38 @@ class AssignmentTable:
             self._jobs[key] = job, asyncio.create_task(self._run(job))
 
     async def _run(self, job: Job) -> None:
+        key = key_of(job.work)
+        if key in self._stopping:
+            await asyncio.wait(self._stopping[key])
         try:
             if job.work.kind not in self._handlers:
                 raise NotImplementedError("this worker does not take this kind of assignment")
             report = WorkReport(work=job.work, built=await self._handlers[job.work.kind](job))
         except Exception as error:
             log.exception("failed at %s", describe(job.work))
-            cause = error.exceptions[0] if isinstance(error, ExceptionGroup) else error
-            report = WorkReport(work=job.work, failed=f"{type(cause).__name__}: {cause}")
-        self._jobs.pop(key_of(job.work), None)
-        self._report(report)
+            report = WorkReport(work=job.work, failed=describe_failure(error))
+        if not job._cancelled:
+            del self._jobs[key]
+            self._report(report)
 
-    async def _stop(self, key: bytes) -> None:
+    def _stop(self, key: bytes) -> None:
+        """Does not wait for the handler, whose cleanup must not delay other assignments."""
         if running := self._jobs.pop(key, None):
             job, task = running
             log.info("stopping %s", describe(job.work))
+            job._cancelled = True
             task.cancel()
-            await asyncio.wait([task])
+            self._stopping.setdefault(key, {})[task] = job
+            task.add_done_callback(lambda _: self._stopped(key, task))
         if key not in self._ended:
             self._unsent.pop(key, None)
+
+    def _stopped(self, key: bytes, task: asyncio.Task[None]) -> None:
+        job = self._stopping[key].pop(task)
+        if not self._stopping[key]:
+            del self._stopping[key]
+            if key in self._ended:
+                self._report(WorkReport(work=job.work, released=WorkReleased()))
 
     def _report(self, report: WorkReport) -> None:
         key = key_of(report.work)

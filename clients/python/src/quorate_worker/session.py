@@ -16,9 +16,13 @@ from quorate.v1.session_pb2 import (
     SessionClosed,
     Worker,
 )
+from quorate.v1.session_pb2_grpc import SessionsStub
 
 from .assignments import AssignmentTable, Handler
-from .coordinator import Coordinator, Rejected, Replica
+from .attempts import Headers
+from .coordinator import Coordinator
+from .errors import Rejected
+from .topology import Route
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +37,7 @@ class Session:
         self._table = AssignmentTable(handlers, session_id=0, epoch=0)
         # The requests of the current stream; None ends them.
         self._outbox: asyncio.Queue[AttachRequest | None] = asyncio.Queue()
-        self._attached_to: Replica | None = None
+        self._attached_to: int | None = None
         self._resume_within = 0.0
         self._draining = False
 
@@ -41,7 +45,7 @@ class Session:
         """Returns after `drain`. If the session is fenced, stops all assignments and opens a new one (rule 8)."""
         while True:
             try:
-                await self._coordinator.on_leader(self._attach)
+                await self._coordinator._on_leader(self._attach)
             except Rejected as error:
                 if error.reason not in ("SESSION_FENCED", "SESSION_NOT_FOUND"):
                     raise
@@ -62,11 +66,11 @@ class Session:
         else:
             self._outbox.put_nowait(AttachRequest(close=CloseSession()))
 
-    async def _attach(self, leader: Replica) -> None:
+    async def _attach(self, leader: Route, headers: Headers) -> None:
         """Runs one stream. Returns when the session has ended, and raises if it should be resumed."""
-        if self._attached_to not in (None, leader):
+        if self._attached_to not in (None, leader.node_id):
             await asyncio.sleep(random.uniform(min(0.05, self._resume_within / 2), self._resume_within))
-        self._attached_to = leader
+        self._attached_to = leader.node_id
         outbox = self._outbox = asyncio.Queue()
         opening = OpenSession(
             worker=self._worker,
@@ -82,7 +86,7 @@ class Session:
             while request := await outbox.get():
                 yield request
 
-        stream = leader.sessions.Attach(requests())
+        stream = SessionsStub(leader.channel).Attach(requests(), metadata=headers)
         sender: asyncio.Task[None] | None = None
         try:
             async with asyncio.timeout(self._ttl) as silence:
@@ -90,7 +94,7 @@ class Session:
                     silence.reschedule(asyncio.get_running_loop().time() + self._ttl)
                     if response.closed.why in (SessionClosed.WHY_FENCED, SessionClosed.WHY_CLOSED):
                         return
-                    await self._handle(response)
+                    self._handle(response)
                     sender = sender or asyncio.create_task(self._send_reports_and_keepalives())
         finally:
             stream.cancel()
@@ -99,7 +103,7 @@ class Session:
                 sender.cancel()
         raise ConnectionError("the stream ended")
 
-    async def _handle(self, response: AttachResponse) -> None:
+    def _handle(self, response: AttachResponse) -> None:
         match response.WhichOneof("kind"):
             case "opened":
                 opened = response.opened
@@ -115,7 +119,7 @@ class Session:
             case "reported":
                 self._table.acknowledge(response.reported.number)
             case "assignments":
-                await self._table.apply(response.assignments)
+                self._table.apply(response.assignments)
                 if response.assignments.view:
                     self._outbox.put_nowait(AttachRequest(seen=ViewSeen(view=response.assignments.view)))
                 if self._draining and self._table.drained:

@@ -1,0 +1,76 @@
+"""Seeds, certificates and passwords, given directly or by the variables of the command line."""
+
+import os
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import grpc
+
+
+@dataclass(frozen=True)
+class Tls:
+    """PEM files. They are read for each connection, so a renewed certificate needs no restart."""
+
+    ca: str | Path
+    cert: str | Path | None = None
+    key: str | Path | None = None
+
+    def __post_init__(self) -> None:
+        if not self.ca or bool(self.cert) != bool(self.key):
+            raise ValueError("TLS needs a CA, and both or neither of a certificate and its key")
+        self.credentials()
+
+    def credentials(self) -> grpc.ChannelCredentials:
+        ca, key, cert = (read_pem(path) if path else None for path in (self.ca, self.key, self.cert))
+        return grpc.ssl_channel_credentials(ca, key, cert)
+
+
+@dataclass(frozen=True)
+class Login:
+    """A user with a password, or with a file that is read for each login."""
+
+    user: str
+    password: str = field(default="", repr=False)
+    password_file: str | Path | None = None
+
+    def __post_init__(self) -> None:
+        if not self.user or bool(self.password) == bool(self.password_file):
+            raise ValueError("a login needs a user, and either a password or a password file")
+        self.current_password()
+
+    def current_password(self) -> str:
+        if self.password_file:
+            return Path(self.password_file).read_bytes().decode("utf-8-sig").rstrip("\r\n")
+        return self.password
+
+
+def read_pem(path: str | Path) -> bytes:
+    content = Path(path).read_bytes()
+    if b"-----BEGIN " not in content:
+        raise ValueError(f"{path} is not a PEM file")
+    return content
+
+
+def parse_seeds(seeds: str | Sequence[str]) -> list[str]:
+    """Returns each seed as HOST:PORT."""
+    if not seeds:
+        raise ValueError("no seed is given")
+    addresses = []
+    for seed in seeds.split(",") if isinstance(seeds, str) else seeds:
+        parts = re.fullmatch(r"(\[.+\]|[^:/\s]+)(?::(\d+))?", seed.strip())
+        if not parts or int(parts[2] or 0) > 65535:
+            raise ValueError(f"the seed {seed!r} is not HOST or HOST:PORT")
+        addresses.append(f"{parts[1]}:{parts[2] or 2379}")
+    return addresses
+
+
+def read_environment() -> tuple[str, Tls | None, Login | None]:
+    names = ("SEEDS", "TLS_CA", "TLS_CERT", "TLS_KEY", "USER", "PASSWORD_FILE")
+    seeds, ca, cert, key, user, password_file = (os.environ.get(f"QUORATE_{name}", "") for name in names)
+    if not seeds:
+        raise ValueError("set QUORATE_SEEDS to the addresses of the replicas, separated by commas")
+    name, _, password = user.partition(":")
+    tls = Tls(ca, cert, key) if ca or cert or key else None
+    return seeds, tls, Login(name, password, password_file) if user or password_file else None

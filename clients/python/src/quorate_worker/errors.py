@@ -1,0 +1,41 @@
+"""The package's errors, and the trailers of error.proto."""
+
+from grpc import StatusCode
+from grpc.aio import AioRpcError, Metadata
+
+
+class Rejected(Exception):
+    """The cluster rejected a request. `reason` is a `Reason` without its prefix, or else the gRPC code."""
+
+    def __init__(self, reason: str, message: str) -> None:
+        super().__init__(message)
+        self.reason = reason
+
+
+def trailer(error: AioRpcError, name: str) -> str:
+    return str(next((value for key, value in error.trailing_metadata() or () if key == f"quorate-{name}"), ""))
+
+
+def rpc_error(code: StatusCode, outcome: str, details: str) -> AioRpcError:
+    return AioRpcError(code, Metadata(), Metadata(("quorate-outcome", outcome)), details)
+
+
+def leader_changed() -> AioRpcError:
+    details = "the outcome is unknown: the leader changed, or its connection broke"
+    return rpc_error(StatusCode.UNAVAILABLE, "unknown", details)
+
+
+def outcome_of(error: AioRpcError) -> str:
+    """Empty for an error that gRPC would raise again, such as that of a message that is too large."""
+    if outcome := trailer(error, "outcome"):
+        return outcome
+    # gRPC has no other sign that a request never left this process.
+    if error.code() == StatusCode.UNAVAILABLE and (error.details() or "").startswith("failed to connect to all"):
+        return "not-executed"
+    return "unknown" if error.code() in (StatusCode.UNAVAILABLE, StatusCode.CANCELLED, StatusCode.UNKNOWN) else ""
+
+
+def describe_failure(error: BaseException) -> str:
+    """A handler's exception as text that protobuf can encode."""
+    cause = error.exceptions[0] if isinstance(error, ExceptionGroup) else error
+    return f"{type(cause).__name__}: {cause}"[:255].encode(errors="replace").decode()

@@ -1,0 +1,40 @@
+"""The login token that all calls of a channel share."""
+
+import asyncio
+
+import grpc
+from grpc import StatusCode
+from quorate_login.login_pb2 import AuthenticateRequest, AuthenticateResponse
+
+from .config import Login
+from .errors import rpc_error
+
+
+class Token:
+    def __init__(self, login: Login) -> None:
+        self.value = ""
+        self._login = login
+        self._renewing = asyncio.Lock()
+
+    async def renew(self, channel: grpc.aio.Channel, stale: str) -> None:
+        """Replaces the stale token, unless another call already has. Only the code UNAUTHENTICATED is final."""
+        authenticate = channel.unary_unary(
+            "/etcdserverpb.Auth/Authenticate", AuthenticateRequest.SerializeToString, AuthenticateResponse.FromString
+        )
+        async with self._renewing:
+            if self.value != stale:
+                return
+            try:
+                request = AuthenticateRequest(name=self._login.user, password=self._login.current_password())
+                self.value = (await authenticate(request)).token
+            except OSError as error:
+                raise rpc_error(StatusCode.UNAVAILABLE, "not-executed", str(error)) from error
+            except grpc.aio.AioRpcError as error:
+                # "auth: " is for a user without a password.
+                if error.code() == StatusCode.INVALID_ARGUMENT or (error.details() or "").startswith("auth: "):
+                    details = f"cannot log in as {self._login.user!r}: wrong user name or password"
+                    raise rpc_error(StatusCode.UNAUTHENTICATED, "not-executed", details) from None
+                if error.code() != StatusCode.FAILED_PRECONDITION:
+                    raise
+                # Authentication is off.
+                self.value = ""

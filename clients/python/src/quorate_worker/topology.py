@@ -1,0 +1,202 @@
+"""Keeps a connection to every replica, so that a failover needs no handshake, and knows which one leads."""
+
+import asyncio
+import contextlib
+import logging
+import random
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import dataclass, field
+
+import grpc
+from quorate.v1 import cluster_pb2
+from quorate.v1.cluster_pb2_grpc import ClusterStub
+from quorate.v1.error_pb2 import LeaderHint
+
+from .config import Tls
+from .errors import leader_changed
+
+log = logging.getLogger(__name__)
+CONNECT_SECONDS = 5
+# A replica repeats its topology at least every five seconds.
+SILENCE_SECONDS = 12
+REDIAL_SECONDS_MIN, REDIAL_SECONDS_MAX = 0.05, 1.0
+WARNING_SECONDS = 5
+Options = Sequence[tuple[str, int | str]]
+
+
+async def wait_at_most(event: asyncio.Event, seconds: float) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
+    return event.is_set()
+
+
+def rank(leader: LeaderHint) -> tuple[int, int]:
+    """Within one term, a leader can be succeeded by one with a higher node id."""
+    return leader.term, leader.node_id
+
+
+class Route:
+    """A connection to the leader. It ends when the connection breaks or another replica leads."""
+
+    def __init__(self, channel: grpc.aio.Channel, node_id: int) -> None:
+        self.channel, self.node_id = channel, node_id
+        self.ended = asyncio.Event()
+        self.on_end: set[Callable[[], object]] = set()
+
+    def end(self) -> None:
+        self.ended.set()
+        for callback in list(self.on_end):
+            callback()
+
+    @contextlib.asynccontextmanager
+    async def guard(self) -> AsyncIterator[None]:
+        """Interrupts the block with UNAVAILABLE when the route ends."""
+        scope = asyncio.timeout(None)
+
+        def interrupt() -> None:
+            scope.reschedule(0)
+
+        try:
+            async with scope:
+                self.on_end.add(interrupt)
+                yield
+        except TimeoutError:
+            if scope.expired():
+                raise leader_changed() from None
+            raise
+        finally:
+            self.on_end.discard(interrupt)
+
+
+@dataclass
+class Replica:
+    # Set while the replica responds.
+    channel: grpc.aio.Channel | None = None
+    node_id: int = 0
+    state: str = "no response yet"
+    redial: asyncio.Event = field(default_factory=asyncio.Event)
+    watcher: asyncio.Task[None] = field(init=False)
+
+
+class Topology:
+    def __init__(self, seeds: Sequence[str], tls: Tls | None, options: Options) -> None:
+        self.route: Route | None = None
+        self.closed = False
+        # Set and replaced when one of the above changes.
+        self.changed = asyncio.Event()
+        self._seeds, self._tls = seeds, tls
+        # Otherwise a new channel inherits the connection, or the backoff, of the one that it replaces.
+        self._options = [*options, ("grpc.use_local_subchannel_pool", 1)]
+        self._replicas: dict[str, Replica] = {}
+        self._cluster_id = b""
+        self._leader = LeaderHint()
+        self._warned_at = 0.0
+        for seed in seeds:
+            self._add(seed)
+
+    async def close(self) -> None:
+        if not self.closed:
+            self.closed = True
+            self._set_route(None)
+            for replica in self._replicas.values():
+                replica.watcher.cancel()
+        await asyncio.wait([replica.watcher for replica in self._replicas.values()])
+
+    async def wait_for_leader(self) -> Route:
+        while not self.route:
+            if self.closed:
+                raise grpc.aio.UsageError("the channel is closed")
+            changed = await wait_at_most(self.changed, WARNING_SECONDS)
+            if not changed and time.monotonic() >= self._warned_at + WARNING_SECONDS:
+                self._warned_at = time.monotonic()
+                log.warning("no leader is reachable (%s)", self.describe())
+        return self.route
+
+    def describe(self) -> str:
+        return "; ".join(f"{address}: {replica.state}" for address, replica in self._replicas.items())
+
+    def follow(self, leader: LeaderHint) -> None:
+        if leader.address and rank(leader) > rank(self._leader) and not self.closed:
+            self._leader = leader
+            self._add(leader.address).redial.set()
+        self._reroute()
+
+    def _reroute(self) -> None:
+        # By node id, because a seed may be the only address at which this client can reach the leader.
+        node_id = self._leader.node_id
+        channels = [each.channel for each in self._replicas.values() if each.channel and each.node_id == node_id]
+        if self.route and self.route.channel not in channels:
+            self._set_route(None)
+        if channels and not self.route and not self.closed:
+            self._set_route(Route(channels[0], node_id))
+
+    def _set_route(self, route: Route | None) -> None:
+        if self.route:
+            self.route.end()
+        self.route = route
+        self.changed.set()
+        self.changed = asyncio.Event()
+
+    def _add(self, address: str) -> Replica:
+        if address not in self._replicas:
+            replica = self._replicas[address] = Replica()
+            replica.watcher = asyncio.create_task(self._keep_connected(address, replica))
+        return self._replicas[address]
+
+    async def _keep_connected(self, address: str, replica: Replica) -> None:
+        """Replaces a connection that breaks or falls silent, which also resolves its host name again."""
+        delay = 0.0
+        while True:
+            began = time.monotonic()
+            try:
+                async with self._dial(address) as channel:
+                    await self._watch(channel, replica)
+                replica.state = "closed the stream"
+            except grpc.aio.AioRpcError as error:
+                replica.state = error.details() or error.code().name
+            except (OSError, ValueError) as error:
+                replica.state = str(error) or "no response"
+            if time.monotonic() - began > REDIAL_SECONDS_MAX:
+                delay = 0
+            delay = min(max(2 * delay, REDIAL_SECONDS_MIN), REDIAL_SECONDS_MAX)
+            await wait_at_most(replica.redial, random.uniform(delay / 2, delay))
+            replica.redial.clear()
+
+    def _dial(self, address: str) -> grpc.aio.Channel:
+        if self._tls:
+            return grpc.aio.secure_channel(address, self._tls.credentials(), self._options)
+        return grpc.aio.insecure_channel(address, self._options)
+
+    async def _watch(self, channel: grpc.aio.Channel, replica: Replica) -> None:
+        stream = ClusterStub(channel).WatchTopology(cluster_pb2.WatchTopologyRequest(hurried=True))
+        try:
+            async with asyncio.timeout(CONNECT_SECONDS) as silence:
+                async for report in stream:
+                    silence.reschedule(asyncio.get_running_loop().time() + SILENCE_SECONDS)
+                    self._apply(report, channel, replica)
+        finally:
+            stream.cancel()
+            replica.channel = None
+            self._reroute()
+
+    def _apply(self, report: cluster_pb2.Topology, channel: grpc.aio.Channel, replica: Replica) -> None:
+        if not report.cluster_id:
+            replica.state = "has not joined a cluster yet"
+            return
+        if self._cluster_id not in (b"", report.cluster_id):
+            raise ValueError("belongs to another cluster; after a restore, restart this client")
+        self._cluster_id = report.cluster_id
+        replica.channel, replica.node_id, replica.state = channel, report.node_id, "responds"
+        self.follow(report.leader)
+        members = [member.client_address for member in report.members]
+        # A replica that lags may still list members that were removed.
+        current = rank(report.leader) == rank(self._leader)
+        if current or not self.route:
+            for address in members:
+                self._add(address)
+        if current and report.node_id == self._leader.node_id:
+            for address in self._replicas.keys() - {*members, *self._seeds}:
+                if self._replicas[address] is not replica:
+                    self._replicas.pop(address).watcher.cancel()

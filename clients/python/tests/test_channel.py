@@ -1,0 +1,224 @@
+"""The wire contract, against a fake cluster that hands each call to the test."""
+
+import asyncio
+import re
+from functools import partial
+
+import grpc
+import pytest
+from grpc import StatusCode as Code
+from quorate.v1.cluster_pb2 import MemberInfo, Topology
+from quorate.v1.error_pb2 import LeaderHint
+from quorate_login.login_pb2 import AuthenticateResponse
+
+from quorate_worker import LeaderChannel, Login, attempts
+from quorate_worker.config import parse_seeds
+
+OWN = "/jobs.Jobs/Submit"
+
+
+class Arrival:
+    def __init__(self, node, request, context):
+        self.node, self.request, self.context = node, request, context
+        self.headers = dict(context.invocation_metadata())
+        self.id = self.headers.get("quorate-request-id")
+        self.result = asyncio.Future()
+
+    async def respond(self, response):
+        await self.context.write(response)
+        self.result.set_result(None)
+
+    def fail(self, code, **trailers):
+        trailers = tuple((f"quorate-{key.replace('_', '-')}", str(value)) for key, value in trailers.items())
+        self.result.set_result((code, "scripted", trailers))
+
+
+class Routes(grpc.GenericRpcHandler):
+    def __init__(self, fake, node):
+        self.fake, self.node = fake, node
+
+    def service(self, details):
+        serve = self.fake.watch if details.method.endswith("/WatchTopology") else self.fake.serve
+        return grpc.unary_stream_rpc_method_handler(partial(serve, self.node))
+
+
+class Fake:
+    def __init__(self):
+        self.arrivals, self.elected, self.cluster_id = asyncio.Queue(), asyncio.Event(), b"fake"
+        self.servers = {node: grpc.aio.server(handlers=[Routes(self, node)]) for node in (1, 2, 3)}
+        self.addresses = {n: f"127.0.0.1:{s.add_insecure_port('127.0.0.1:0')}" for n, s in self.servers.items()}
+        self.elect(1, 1)
+
+    def elect(self, node, term):
+        self.leader = LeaderHint(node_id=node, term=term, address=self.addresses[node])
+        self.elected.set()
+        self.elected = asyncio.Event()
+
+    async def watch(self, node, _, context):
+        members = [MemberInfo(client_address=address) for address in self.addresses.values()]
+        while elected := self.elected:
+            report = Topology(cluster_id=self.cluster_id, node_id=node, leader=self.leader, members=members)
+            await context.write(report.SerializeToString())
+            await elected.wait()
+
+    async def serve(self, node, request, context):
+        self.arrivals.put_nowait(arrival := Arrival(node, request, context))
+        if status := await arrival.result:
+            await context.abort(*status)
+
+    async def at(self, node):
+        arrival = await self.arrivals.get()
+        assert arrival.node == node
+        return arrival
+
+    async def redirect(self, node, to, term):
+        leader = {"leader_id": to, "leader_term": term, "leader_address": self.addresses[to]}
+        (await self.at(node)).fail(Code.FAILED_PRECONDITION, outcome="not-executed", **leader)
+
+
+def with_channel(**options):
+    async def run(test):
+        fake = Fake()
+        for server in fake.servers.values():
+            await server.start()
+        try:
+            async with asyncio.timeout(60), LeaderChannel(fake.addresses[3], **options) as channel:
+                await test(fake, channel)
+        finally:
+            for server in fake.servers.values():
+                await server.stop(None)
+
+    return lambda test: lambda: asyncio.run(run(test))
+
+
+async def failure(call):
+    with pytest.raises(grpc.aio.AioRpcError) as raised:
+        await call
+    return raised.value.code(), raised.value.trailing_metadata().get("quorate-outcome")
+
+
+@with_channel()
+async def test_a_call_that_was_not_executed_is_resent(fake, channel):
+    call = channel.unary_unary(OWN)(b"job", metadata=[("own", "header")])
+    (await fake.at(1)).fail(Code.UNAVAILABLE, outcome="not-executed")
+    (await fake.at(1)).fail(Code.RESOURCE_EXHAUSTED, outcome="not-executed")
+    await fake.redirect(1, to=2, term=5)
+    await fake.redirect(2, to=3, term=4)
+    await fake.redirect(2, to=3, term=5)
+    last = await fake.at(3)
+    await last.respond(b"done")
+    assert (last.request, last.headers["own"], await call, await call.code()) == (b"job", "header", b"done", Code.OK)
+
+
+@with_channel(request_ids=True)
+async def test_final_errors_are_not_resent(fake, channel):
+    for code, trailers in {
+        Code.UNAVAILABLE: {"outcome": "executed"},
+        Code.RESOURCE_EXHAUSTED: {"outcome": "not-executed", "reason": "SESSION_LIMIT"},
+        Code.FAILED_PRECONDITION: {"outcome": "not-executed"},
+        Code.UNAUTHENTICATED: {"outcome": "not-executed"},
+        Code.UNIMPLEMENTED: {},
+    }.items():
+        call = channel.unary_unary(OWN)(b"")
+        (await fake.at(1)).fail(code, **trailers)
+        assert await failure(call) == (code, trailers.get("outcome"))
+
+
+@with_channel(request_ids=True)
+async def test_a_new_leader_fails_a_call_without_a_request_id(fake, channel):
+    call = channel.unary_unary("/etcdserverpb.KV/Put")(b"")
+    frozen = await fake.at(1)
+    fake.elect(2, 2)
+    assert await failure(call) == (Code.UNAVAILABLE, "unknown")
+    await asyncio.wait([frozen.result])
+
+
+@with_channel(request_ids=True)
+async def test_a_request_id_survives_a_freeze_and_a_crash(fake, channel):
+    submit = channel.unary_unary(OWN)
+    call = submit(b"")
+    first = (await fake.at(1)).id
+    assert re.fullmatch("[0-9a-f]{32}-1", first)
+    fake.elect(2, 2)
+    assert (await fake.at(2)).id == first
+    await fake.servers[2].stop(None)
+    fake.elect(3, 3)
+    last = await fake.at(3)
+    await last.respond(b"done")
+    assert (last.id, await call) == (first, b"done")
+
+    abandoned = submit(b"")
+    assert (await fake.at(3)).id == first[:33] + "2"
+    assert abandoned.cancel() and await abandoned.code() == Code.CANCELLED
+    call = submit(b"")
+    assert (await fake.at(3)).id[:32] != first[:32]
+    call.cancel()
+
+
+@with_channel(request_ids=True)
+async def test_an_unknown_outcome_is_reported_after_a_rejection_or_the_time_limit(fake, channel):
+    call = channel.unary_unary(OWN)(b"")
+    (await fake.at(1)).fail(Code.UNAVAILABLE, outcome="unknown")
+    (await fake.at(1)).fail(Code.PERMISSION_DENIED, outcome="not-executed")
+    assert await failure(call) == (Code.UNAVAILABLE, "unknown")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(attempts, "RESEND_SECONDS", 0)
+        call = channel.unary_unary(OWN)(b"")
+        (await fake.at(1)).fail(Code.UNAVAILABLE, outcome="unknown")
+        assert await failure(call) == (Code.UNAVAILABLE, "unknown")
+
+
+@with_channel(login=Login("u", "p"))
+async def test_an_expired_token_is_replaced(fake, channel):
+    for token in ("first", "second"):
+        call = channel.unary_unary(OWN)(b"")
+        (await fake.at(1)).fail(Code.UNAUTHENTICATED, outcome="not-executed")
+        await (await fake.at(1)).respond(AuthenticateResponse(token=token).SerializeToString())
+        resent = await fake.at(1)
+        await resent.respond(b"done")
+        assert (resent.headers["token"], await call) == (token, b"done")
+
+
+@with_channel()
+async def test_a_stream_follows_a_redirect_and_ends_with_its_leader(fake, channel):
+    call = channel.unary_stream(OWN)(b"")
+    await fake.redirect(1, to=2, term=2)
+    await (await fake.at(2)).context.write(b"first")
+    assert await call.read() == b"first"
+    fake.elect(3, 3)
+    assert await failure(call.read()) == (Code.UNAVAILABLE, "unknown")
+    call = channel.unary_stream(OWN)(b"")
+    await (await fake.at(3)).respond(b"only")
+    assert [response async for response in call] == [b"only"]
+
+
+@with_channel(login=Login("u", "p"))
+async def test_a_stream_of_requests_logs_in_first_and_ends_with_its_leader(fake, channel):
+    call = channel.stream_stream(OWN)()
+    await (await fake.at(1)).respond(AuthenticateResponse(token="fresh").SerializeToString())
+    await call.write(b"job")
+    arrival = await fake.at(1)
+    assert (arrival.request, arrival.headers["token"]) == (b"job", "fresh")
+    fake.elect(2, 2)
+    assert await call.code() == Code.UNAVAILABLE
+    assert await failure(call.read()) == await failure(call.write(b"")) == (Code.UNAVAILABLE, "unknown")
+
+
+@with_channel()
+async def test_another_cluster_is_not_followed(fake, channel):
+    await channel.channel_ready()
+    fake.cluster_id = b"other"
+    fake.elect(2, 9)
+    await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
+    call = channel.unary_unary(OWN)(b"", timeout=0.3)
+    assert await failure(call) == (Code.DEADLINE_EXCEEDED, "not-executed")
+    assert "belongs to another cluster" in await call.details()
+
+
+def test_seeds_and_logins_are_checked():
+    assert parse_seeds("a, b:1,[::1]") == ["a:2379", "b:1", "[::1]:2379"]
+    for seeds in ("", "a,", "http://a:1", "a:b", "a:65536"):
+        with pytest.raises(ValueError, match="seed"):
+            parse_seeds(seeds)
+    with pytest.raises(ValueError, match="password"):
+        Login("u")
