@@ -22,6 +22,9 @@ class Release:
     def upgrade(self, *settings):
         self.namespace.run(*self._helm("upgrade", self.chart, "--reset-then-reuse-values", settings=settings))
 
+    def start_upgrade(self, *settings):
+        return self.namespace.start(*self._helm("upgrade", self.chart, "--reset-then-reuse-values", settings=settings))
+
     def adopt_copy(self, *settings):
         """Makes copied volumes a cluster of their own, whether the chart is installed or not."""
         recovery = (*settings, "recover.id=drill", "recover.from=quorate-0")

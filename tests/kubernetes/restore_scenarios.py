@@ -1,10 +1,12 @@
 """Scenarios for backups and restores with the Helm chart. Each gets an empty namespace."""
 
+import json
 import subprocess
 import time
 
 from clients import ETCD_BIN, Access, CallFailed, Etcdctl
 from cluster import MIN_READY_S, cluster_id, fails
+from namespace import FINALIZER
 from release import BACKUPS, Release
 from workload import Workload
 
@@ -96,6 +98,38 @@ def restore_fails_in_pod(namespace):
             load.check()
 
 
+def cancelled_restore(namespace):
+    """A restore loses its Job while the first pod restarts, twice. The rollback names that pod and two ways out."""
+    release = Release(namespace)
+    release.install(*BACKUPS)
+    etcdctl = Etcdctl([f"quorate.{namespace.name}.svc:2379"], Access())
+    etcdctl.put("before-backup")
+    file = f"restore.file={release.back_up('first')}"
+    etcdctl.put("after-backup")
+
+    def cancel(name):
+        namespace.kubectl("patch", "pod", "quorate-0", "-p", json.dumps({"metadata": {"finalizers": [FINALIZER]}}))
+        helm = release.start_upgrade(f"restore.id={name}", file)
+        namespace.wait("the restore has begun", lambda: namespace.pods["quorate-0"].terminating)
+        helm.terminate()
+        helm.wait()
+        namespace.kubectl("delete", "job", "quorate-reconcile", "--cascade=foreground")
+        namespace.bring_back("quorate-0")
+        namespace.wait("the restored replica has exited", lambda: any(pod.restarts for pod in namespace.pods.values()))
+        message = fails(lambda: release.rollback("1"))
+        assert "has replaced the data of quorate-0." in message and "with a new restore.id" in message, message
+        return message
+
+    namespace.run(*cancel("a").split("`")[1].split())
+    namespace.wait_ready(3)
+    assert "kvs" in etcdctl.call("get", "after-backup")
+
+    cancel("b")
+    release.upgrade("restore.id=c", file)
+    namespace.wait_ready(3)
+    assert "kvs" in etcdctl.call("get", "before-backup") and "kvs" not in etcdctl.call("get", "after-backup")
+
+
 def continuous_restore(namespace):
     """With `helm template`, a restore fails, another succeeds, and authentication is on although the backup has it off."""
     release = Release(namespace)
@@ -154,4 +188,4 @@ def etcd_snapshot(namespace):
             assert load.read(name, "imported/") == {"imported/a": (4, 2), "imported/b": (3, 1)}
 
 
-SCENARIOS = [failed_restore, repeated_restore, continuous_restore, restore_fails_in_pod, backup, etcd_snapshot]
+SCENARIOS = [failed_restore, repeated_restore, continuous_restore, restore_fails_in_pod, cancelled_restore, backup, etcd_snapshot]

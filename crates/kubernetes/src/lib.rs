@@ -7,6 +7,7 @@
 
 mod api;
 mod auth;
+mod cancelled;
 mod check;
 mod claims;
 mod cluster;

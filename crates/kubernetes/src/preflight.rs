@@ -72,7 +72,10 @@ async fn attempt(api: &KubeClient, options: &Options, connection: &dyn ClientSet
         (None, _) => None,
     };
     records
-        .cancel_rebuilds(requested_again.filter(|_| checked.is_ok() && !options.request.rollback))
+        .cancel_rebuilds(
+            &set,
+            requested_again.filter(|_| checked.is_ok() && !options.request.rollback),
+        )
         .await?;
     checked?;
     // Only a scale-down needs the cluster. Other changes are allowed while it is down, as they may repair it.

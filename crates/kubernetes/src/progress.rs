@@ -21,6 +21,9 @@ pub struct RebuildProgress {
     /// Why the rebuild ended without finishing. A failed rebuild never continues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
+    /// The pods whose data a cancelled rebuild may have replaced, until all pods are in one cluster again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) reached: Vec<String>,
 }
 
 impl RebuildProgress {

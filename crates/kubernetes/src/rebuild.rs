@@ -59,7 +59,7 @@ pub(crate) async fn advance(
 ) -> Result<Option<Error>, Error> {
     let current = set.rebuild.as_ref().filter(|_| !request.rollback);
     records
-        .cancel_rebuilds(current.map(|rebuild| rebuild.name.as_str()))
+        .cancel_rebuilds(set, current.map(|rebuild| rebuild.name.as_str()))
         .await?;
     let Some(rebuild) = &set.rebuild else {
         return Ok(None);
@@ -106,6 +106,7 @@ async fn start(
         pending: set.desired_pods(),
         started_us: u64::try_from(now.as_micros()).ok(),
         failure: None,
+        reached: Vec::new(),
     };
     if request.rollback {
         return Ok(progress.failed("a rollback never starts a restore or a recovery"));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::api::KubeClient;
 use crate::cluster::Cluster;
@@ -16,7 +16,7 @@ use crate::rebuild::{self, RebuildRequest};
 use crate::records::StateConfigMap;
 use crate::stateful_set::StatefulSet;
 use crate::target::Target;
-use crate::{auth, check, claims, plan};
+use crate::{auth, cancelled, check, claims, plan};
 
 const BUSY_POLL_EVERY: Duration = Duration::from_secs(1);
 const IDLE_POLL_EVERY: Duration = Duration::from_secs(5);
@@ -57,6 +57,7 @@ pub async fn run(options: &Options, connection: &dyn ClientSettings) -> Result<(
         options,
         connection,
         auth_enabled_in: None,
+        started: Instant::now(),
         protected: BTreeSet::new(),
     };
     let mut log = DedupLog::default();
@@ -85,6 +86,7 @@ struct Reconciler<'a> {
     auth_enabled_in: Option<String>,
     /// The uids of the pods whose PersistentVolumeClaims are already annotated against deletion by Argo CD.
     protected: BTreeSet<String>,
+    started: Instant,
 }
 
 impl Reconciler<'_> {
@@ -104,6 +106,9 @@ impl Reconciler<'_> {
             other => other,
         };
         self.protect_claims(&set).await?;
+        let half_done = records.half_done_rebuild(&set);
+        let advice = half_done
+            .and_then(|(name, progress)| cancelled::advice(&set, &name, &progress, self.started.elapsed()));
         // A client is tied to one cluster id, which a rebuild changes, so each iteration creates a client.
         let client = self.connection.client()?;
         let iteration = Iteration {
@@ -116,6 +121,9 @@ impl Reconciler<'_> {
         };
         let result = self.converge(iteration).boxed_local().await;
         client.close().await;
+        if let Some(advice) = advice {
+            return Err(Error::Failed(advice));
+        }
         match (result, failed_rebuild) {
             (Ok(()), None) => Ok("every pod is a ready, up-to-date voter".to_owned()),
             (Ok(()), Some(failure)) => Ok(format!("every pod is ready, but {failure}")),

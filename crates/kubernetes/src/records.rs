@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::api::KubeClient;
+use crate::cancelled;
 use crate::error::Error;
 use crate::log::log_line;
 use crate::progress::RebuildProgress;
@@ -93,16 +94,40 @@ impl<'a> StateConfigMap<'a> {
     }
 
     /// Cancels every running rebuild other than `except`, so that no pod acts on it at a later restart.
-    pub(crate) async fn cancel_rebuilds(&mut self, except: Option<&str>) -> Result<(), Error> {
-        for (name, progress) in self.rebuilds.clone() {
+    /// Also records when the pods have recovered from an earlier cancellation.
+    pub(crate) async fn cancel_rebuilds(
+        &mut self,
+        set: &StatefulSet,
+        except: Option<&str>,
+    ) -> Result<(), Error> {
+        let all_are_ready = set.desired_pods().iter().all(|pod| set.is_ready(pod));
+        for (name, mut progress) in self.rebuilds.clone() {
             if progress.is_running() && Some(name.as_str()) != except {
-                let pending = progress.pending.join(", ");
-                let why = format!("it was cancelled before it reached {pending}");
-                self.set_rebuild(&name, progress.failed(&why)).await?;
-                log_line(&format!("{name}: {why}"));
+                let progress = cancelled::cancel(set, &name, progress);
+                let line = format!(
+                    "{name}: {}",
+                    progress.failure.as_deref().unwrap_or("it has finished")
+                );
+                self.set_rebuild(&name, progress).await?;
+                log_line(&line);
+            } else if all_are_ready && !progress.reached.is_empty() {
+                progress.reached.clear();
+                self.set_rebuild(&name, progress).await?;
             }
         }
         Ok(())
+    }
+
+    /// The last rebuild that replaced any data, if it was cancelled and the pods have not recovered since.
+    pub(crate) fn half_done_rebuild(&self, set: &StatefulSet) -> Option<(String, RebuildProgress)> {
+        let effective = self.rebuilds.iter().filter(|(_, progress)| {
+            progress.token == set.uid && (progress.failure.is_none() || !progress.reached.is_empty())
+        });
+        let (name, progress) = effective.max_by_key(|(_, progress)| progress.started_us)?;
+        progress
+            .failure
+            .is_some()
+            .then(|| (name.clone(), progress.clone()))
     }
 
     pub(crate) async fn set_removal(&mut self, pod: &str, removal: Option<Removal>) -> Result<(), Error> {
