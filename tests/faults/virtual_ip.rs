@@ -247,6 +247,12 @@ fn start_up() {
         // Add the addresses as keepalived would leave them behind, with other prefix lengths.
         ip(cluster, 1, &format!("address add {}/32 dev eth0", VIPS[0]));
         ip(cluster, 1, &format!("address add {}/128 dev eth0 nodad", VIPS[1]));
+        let mut command = on_host(cluster, 1);
+        command.args([QUORATE, "run", "--role", "other", "--interface", "eth0"]);
+        command.args(["--vip", VIPS[0], "--vip", VIPS[1], "--seeds", &cluster.seed(1)]);
+        let error = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        assert_eq!(vip_count(cluster, 1), VIPS.len(), "{error}");
+        output(on_host(cluster, 1).args(["sh", "-ec", error.split('`').nth(1).unwrap()]));
         let _standby = Supervisor::start(cluster, 1);
         wait_until("the standby removes the addresses", || vip_count(cluster, 1) == 0);
     });

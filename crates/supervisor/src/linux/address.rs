@@ -22,7 +22,8 @@ struct InterfaceAddress {
     is_long_lived: bool,
 }
 
-/// Checks that the interface can carry the addresses, and that removing them will not cut the host off.
+/// Checks that the interface can carry the addresses, and that none of them is configured on it already. Nothing
+/// distinguishes an address that keepalived left behind from one of the host's own, and a removal cannot be undone.
 pub(super) fn validate(service: &Service) -> Result<(), String> {
     if service.vips.is_empty() {
         return Ok(());
@@ -30,26 +31,39 @@ pub(super) fn validate(service: &Service) -> Result<(), String> {
     let name = &service.interface;
     let mut interface =
         Interface::open(name).map_err(|error| format!("cannot use the interface {name:?}: {error}"))?;
-    let assigned = interface
+    let mut assigned = interface
         .list()
         .map_err(|error| format!("cannot list the addresses of {name}: {error}"))?;
     for vip in &service.vips {
         if vip.ip.is_ipv6() && ipv6_setting(name, "disable_ipv6") != Some(false) {
             return Err(format!("cannot use {vip}: IPv6 is disabled on {name}"));
         }
-        if is_hosts_own_address(vip.ip, service, &assigned) {
-            return Err(format!(
-                "{} is the main address of {name}, so it seems to be this host's own; choose an unused address for \
-                 --vip, or remove it with `ip address del`",
-                vip.ip
-            ));
-        }
     }
-    Ok(())
+    assigned.retain(|item| item.is_long_lived && is_vip(service, item));
+    if assigned.is_empty() {
+        return Ok(());
+    }
+    Err(own_address_error(&assigned, name))
 }
 
-/// Whether `ip` seems to be the host's own: it is the only long-lived address of its family, or the primary
-/// address of a network in which the host has secondary addresses.
+/// The advice gives each address the short lifetime of a VIP. It keeps serving until the supervisor takes it over.
+fn own_address_error(found: &[InterfaceAddress], interface: &str) -> String {
+    let command = |item: &InterfaceAddress| {
+        format!(
+            "ip address change {}/{} dev {interface} valid_lft 30 preferred_lft 30",
+            item.address.ip, item.address.prefix
+        )
+    };
+    format!(
+        "{} is already configured on {interface}, so it seems to be this host's own; choose an unused address for \
+         --vip. Only if keepalived left it behind, stop keepalived, run `{}`, and start again",
+        found[0].address.ip,
+        found.iter().map(command).collect::<Vec<_>>().join("; ")
+    )
+}
+
+/// Whether an address that appeared after the start seems to be the host's own, as when the network is configured
+/// late: it is the host's only long-lived address of its family or in its network, or the primary one there.
 fn is_hosts_own_address(ip: IpAddr, service: &Service, assigned: &[InterfaceAddress]) -> bool {
     let is_comparable = |item: &&InterfaceAddress| {
         item.is_global && item.is_long_lived && item.address.ip.is_ipv4() == ip.is_ipv4()
@@ -65,7 +79,9 @@ fn is_hosts_own_address(ip: IpAddr, service: &Service, assigned: &[InterfaceAddr
                 && is_in_network(other.address.ip, found.address)
                 && !is_vip(service, other)
         };
-        others.is_empty() || !found.is_secondary && others.iter().any(depends_on_it)
+        let has_network = found.address.prefix < if ip.is_ipv4() { 32 } else { 128 };
+        let is_alone = has_network && !others.iter().any(|other| is_in_network(ip, other.address));
+        others.is_empty() || is_alone || !found.is_secondary && others.iter().any(depends_on_it)
     })
 }
 
@@ -125,7 +141,13 @@ pub(super) fn remove_stray_vips(service: &Service) -> Result<bool, String> {
     if !assigned.iter().any(|existing| is_vip(service, existing)) {
         return Ok(false);
     }
-    validate(service)?;
+    if service
+        .vips
+        .iter()
+        .any(|vip| is_hosts_own_address(vip.ip, service, &assigned))
+    {
+        validate(service)?;
+    }
     remove(service).map(|()| true)
 }
 

@@ -172,6 +172,11 @@ impl Checker {
         }
         let running = self.running.as_mut().expect("the check was just started");
         let ended = timeout_at(self.due_at, running.exited()).await;
+        // As under keepalived, a host check may start a service in the background. What the holder's own check
+        // starts must not outlive the role.
+        if ended.is_ok() && self.check.is_host_check {
+            self.running = None;
+        }
         self.kill();
         match ended {
             Ok(ExitStatus::SUCCESS) => Ok(()),

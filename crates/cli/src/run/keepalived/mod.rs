@@ -24,6 +24,16 @@ const STATES: [(&str, &str); 4] = [
     ("FAULT", "notify_fault"),
     ("STOP", "notify_stop"),
 ];
+const HOOK_DIFFERENCES: [(&str, &str); 2] = [
+    (
+        "notify_master",
+        "must finish within hook_timeout, or it is killed and the role moves",
+    ),
+    (
+        "notify_backup",
+        "runs for BACKUP at every start and whenever the role is lost, also at a fault or a stop",
+    ),
+];
 
 pub(super) fn print_translation(path: &Path) -> Result<(), Failure> {
     let text = fs::read(path).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
@@ -155,12 +165,28 @@ impl Translator {
                 deferred.push(statement);
             }
         }
+        let find = |words: &[&str]| instance.block.iter().find(|statement| statement.words() == words);
+        if let (Some(statement), Some(_)) = (find(&["nopreempt"]), find(&["state", "MASTER"])) {
+            self.warn(
+                statement.line,
+                "nopreempt takes effect, although keepalived ignores it with state MASTER".to_owned(),
+            );
+        }
+        let vrrp_interface = role.interface.clone();
         // These statements depend on the interface and the priority, which may come after them.
         for statement in deferred {
             self.translate_clause(
                 statement,
                 &format!("INSTANCE {}", instance.words[1..].join(" ")),
                 &mut role,
+            );
+        }
+        if !vrrp_interface.is_empty() && (role.interface != vrrp_interface || role.vips.is_empty()) {
+            self.warn(
+                instance.line,
+                format!(
+                    "{vrrp_interface} is not tracked, because it gets no address; add it to track_interface"
+                ),
             );
         }
         role
@@ -191,6 +217,11 @@ impl Translator {
                             |(state, _)| (state, format!("{command} {owner} {state} {}", role.priority));
                         let hooks = STATES.map(hook);
                         role.hooks.extend(hooks);
+                    }
+                }
+                for (hook, difference) in HOOK_DIFFERENCES {
+                    if [hook, "notify"].contains(keyword) {
+                        self.warn(statement.line, format!("{keyword} {difference}"));
                     }
                 }
                 if !user.is_empty() {
@@ -226,6 +257,12 @@ impl Translator {
                     format!("the address option {} is not supported", option[0]),
                 ),
             }
+        }
+        if vip.ip.is_ipv6() {
+            self.warn(
+                entry.line,
+                format!("{address} is added as deprecated, so outgoing connections do not use it"),
+            );
         }
         role.vips.push(vip);
     }
@@ -278,6 +315,13 @@ impl Translator {
         }
         let mut members: Vec<ElectedRole> = roles.extract_if(.., |role| is_member(role)).collect();
         let mut merged = members.remove(0);
+        let has_weight = |role: &ElectedRole| role.checks.iter().any(|check| check.weight != 0);
+        if has_weight(&merged) || members.iter().any(has_weight) {
+            self.warn(
+                group.line,
+                "weights take effect, although keepalived ignores them in a vrrp_sync_group".to_owned(),
+            );
+        }
         for member in members {
             merged.instances.extend(member.instances);
             merged.vips.extend(member.vips);

@@ -67,7 +67,12 @@ weight = 10
         .lines()
         .filter_map(|line| line.split(':').nth(2))
         .collect();
-    assert_eq!(reported, ["4", "9", "12", "14", "23", "25"], "{}", output.err);
+    assert_eq!(
+        reported,
+        ["4", "5", "5", "9", "12", "14", "23", "25"],
+        "{}",
+        output.err
+    );
     assert!(!format!("{output:?}").contains("secret"));
 }
 
