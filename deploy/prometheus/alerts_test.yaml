@@ -107,6 +107,27 @@ tests:
                 etcd keys use 858.3MiB on a (quorate ). Puts are rejected once the quota is reached. Compact old
                 revisions, or set auto_compaction_retention.
 
+  # One replica's memory alarm lasts, and another's clears at once.
+  - interval: 15s
+    input_series:
+      - series: 'quorate_memory_alarm{job="quorate", instance="a"}'
+        values: 1x8
+      - series: 'quorate_memory_alarm{job="quorate", instance="b"}'
+        values: 0x7 1 0
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QuorateMemoryAlarm
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              job: quorate
+              instance: a
+            exp_annotations:
+              summary: A replica is short of memory and rejects new data
+              description: >-
+                a (quorate ) rejects writes that add data. Delete data and compact, revoke leases, or raise the memory
+                limit.
+
   # One replica lags, and one cluster's lag is not another's.
   - interval: 15s
     input_series:

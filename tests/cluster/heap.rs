@@ -1,7 +1,7 @@
-//! Checks the page size of a replica's heap (`crates/cli/src/huge_pages.rs`).
+//! Checks the size and the page size of a replica's heap (`crates/quorate/src/huge_pages.rs`).
 
-use quorate_api::etcdserverpb::PutRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 
 use crate::support::{TestCluster, channel, wait_until};
 
@@ -41,4 +41,43 @@ async fn an_empty_replica_is_small_and_a_large_one_gets_huge_pages() {
     if setting.is_ok_and(|setting| !setting.contains("[never]")) {
         wait_until(async || kib_in_small_pages(pid) < 48 << 10).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn memory_is_returned_although_the_remaining_keys_were_scattered() {
+    let cluster = TestCluster::start(1).await;
+    let replica = &cluster.processes()[0];
+    let status = format!("/proc/{}/status", replica.pid().unwrap());
+    let resident_mib = || kib(&std::fs::read_to_string(&status).unwrap(), "RssAnon:") >> 10;
+    let mut kv = KvClient::new(channel(&replica.client_address()));
+    // The allocator puts twelve of these values in a page, so each page keeps one.
+    for number in 0..400 {
+        let put = PutRequest {
+            key: format!("{}/{number}", number % 10).into(),
+            value: vec![1; 320_000].into(),
+            ..Default::default()
+        };
+        kv.put(put).await.unwrap();
+    }
+    let full_mib = resident_mib();
+    let delete = DeleteRangeRequest {
+        key: "1".into(),
+        range_end: "a".into(),
+        ..Default::default()
+    };
+    let revision = kv
+        .delete_range(delete)
+        .await
+        .unwrap()
+        .into_inner()
+        .header
+        .unwrap()
+        .revision;
+    kv.compact(CompactionRequest {
+        revision,
+        physical: true,
+    })
+    .await
+    .unwrap();
+    wait_until(async || resident_mib() + 60 < full_mib).await;
 }

@@ -12,6 +12,7 @@ import drain_scenario
 import drill_scenario
 import helm_scenarios
 import kustomize_scenarios
+import memory_scenario
 import restore_scenarios
 from namespace import Namespace
 
@@ -23,6 +24,9 @@ SCENARIOS = [
     *helm_scenarios.SCENARIOS,
 ]
 BY_NAME = {scenario.__name__.replace("_", "-"): scenario for scenario in SCENARIOS}
+DEFAULT = list(BY_NAME)
+# It has a stage of its own.
+BY_NAME["memory"] = memory_scenario.memory
 
 
 def passes(name, directory):
@@ -51,7 +55,7 @@ def main():
     if unknown := set(arguments.scenarios) - set(BY_NAME):
         parser.error(f"there is no scenario {min(unknown)}; choose from: {' '.join(BY_NAME)}")
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        results = list(pool.map(lambda name: passes(name, arguments.logs / name), arguments.scenarios or BY_NAME))
+        results = list(pool.map(lambda name: passes(name, arguments.logs / name), arguments.scenarios or DEFAULT))
     print(f"{sum(results)} of {len(results)} scenarios passed")
     return 0 if all(results) else 1
 

@@ -15,7 +15,6 @@ mod etcd;
 mod exit;
 mod flag_rules;
 mod fork;
-pub mod huge_pages;
 mod index;
 mod kubernetes;
 mod leader;

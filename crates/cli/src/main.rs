@@ -2,10 +2,8 @@
 
 use std::process::ExitCode;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+quorate::use_allocator!();
 
 fn main() -> ExitCode {
-    quorate_cli::huge_pages::start_with_small_pages();
     quorate_cli::main()
 }

@@ -17,6 +17,7 @@ mod deprecated;
 mod elected_role;
 #[cfg(test)]
 mod fixture;
+mod growth;
 mod handlers;
 mod index;
 mod lease;

@@ -35,6 +35,9 @@ pub(crate) trait AdminApi: ReplicaApi {
 
     fn raft_status(&self) -> RaftStatus;
 
+    /// Returns the memory of deleted data to the kernel.
+    fn defragment(&self) -> impl Future<Output = Result<(), Unavailable>> + Send;
+
     /// A snapshot of the whole state that includes every write acknowledged before this call.
     fn snapshot(&self, deadline: Instant) -> impl Future<Output = Result<SnapshotFile, Unavailable>> + Send;
 }
@@ -59,6 +62,10 @@ pub(crate) struct SnapshotFile {
 }
 
 impl AdminApi for Replica {
+    async fn defragment(&self) -> Result<(), Unavailable> {
+        Replica::defragment(self).await
+    }
+
     async fn membership(&self) -> Result<Membership, Unavailable> {
         self.committed_members().await
     }

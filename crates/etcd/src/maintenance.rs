@@ -156,7 +156,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
 
     async fn defragment(&self, request: Request<DefragmentRequest>) -> RpcResult<DefragmentResponse> {
         self.image_for_root(request.metadata()).await?;
-        tracing::info!("ignoring a defragment request: the state is in memory and its files do not fragment");
+        self.replica.defragment().await.map_err(error::unavailable)?;
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 

@@ -243,7 +243,7 @@ async fn only_the_leader_transfers_leadership_and_only_to_voters() {
 }
 
 #[tokio::test]
-async fn defragment_is_a_no_op_downgrade_is_rejected_and_listing_alarms_needs_a_leader() {
+async fn defragment_succeeds_downgrade_is_rejected_and_listing_alarms_needs_a_leader() {
     let (_, service) = services();
     let done = service.defragment(Request::new(DefragmentRequest {})).await;
     assert_eq!(done.unwrap().into_inner(), DefragmentResponse { header: None });

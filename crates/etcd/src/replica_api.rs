@@ -148,7 +148,12 @@ impl ReplicaApi for Replica {
     }
 
     fn space(&self) -> KvSpace {
-        self.kv_space()
+        let mut space = self.kv_space();
+        // For etcd's clients, the memory alarm is a quota that is used up.
+        if self.has_memory_alarm() {
+            space.quota_bytes = space.quota_bytes.min(space.taken_bytes);
+        }
+        space
     }
 
     async fn renew_lease(

@@ -1,6 +1,7 @@
-//! The memory limit of this process.
+//! The memory limit and the memory use of this process.
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::path::{Component, Path};
 
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
@@ -17,14 +18,39 @@ pub fn memory_limit_bytes() -> u64 {
     }
 }
 
-#[allow(unsafe_code, reason = "rustix reports the size of memory only on Linux")]
+/// Measures the anonymous memory of this process. The page cache does not count, because the kernel reclaims it.
+#[derive(Debug)]
+pub struct ResidentMemory(Option<File>);
+
+impl ResidentMemory {
+    /// The file stays open, so that measuring works when no descriptors are left.
+    #[must_use]
+    pub fn open() -> Self {
+        Self(File::open("/proc/self/statm").ok())
+    }
+
+    /// `None` on a system without `/proc`.
+    #[must_use]
+    pub fn bytes(&self) -> Option<u64> {
+        let mut text = [0; 160];
+        let length = self.0.as_ref()?.read_at(&mut text, 0).ok()?;
+        let mut pages = str::from_utf8(&text[..length])
+            .ok()?
+            .split(' ')
+            .map(str::parse::<u64>);
+        let (resident, of_files) = (pages.nth(1)?.ok()?, pages.next()?.ok()?);
+        Some(resident.saturating_sub(of_files) * sysconf(libc::_SC_PAGESIZE))
+    }
+}
+
 fn physical_memory_bytes() -> u64 {
-    let [pages, page_bytes] = [libc::_SC_PHYS_PAGES, libc::_SC_PAGESIZE].map(|name| {
-        // SAFETY: sysconf takes no pointers and has no preconditions.
-        let value = unsafe { libc::sysconf(name) };
-        u64::try_from(value).unwrap_or(0)
-    });
-    pages.saturating_mul(page_bytes)
+    sysconf(libc::_SC_PHYS_PAGES).saturating_mul(sysconf(libc::_SC_PAGESIZE))
+}
+
+#[allow(unsafe_code, reason = "rustix reports the size of memory only on Linux")]
+fn sysconf(name: libc::c_int) -> u64 {
+    // SAFETY: sysconf takes no pointers and has no preconditions.
+    u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0)
 }
 
 /// The lowest memory limit of the cgroups that `/proc/self/cgroup` lists, and of their ancestors. Supports

@@ -55,6 +55,16 @@ impl Command {
         }
     }
 
+    /// Whether the command adds data for a client, so that a replica that is short of memory rejects it.
+    pub fn grows_state(&self) -> bool {
+        match self {
+            Self::Kv(command) => command.grows_store(),
+            Self::Coordinator(command) => command.grows_state(),
+            Self::AsUser(_, command) | Self::RequireLeases(_, command) => command.grows_state(),
+            Self::RegisterClient { .. } | Self::EvictClients { .. } | Self::RaiseFeatureLevel { .. } => false,
+        }
+    }
+
     /// Whether the command can take long to apply.
     pub(crate) fn is_bulk(&self) -> bool {
         match self {

@@ -18,6 +18,7 @@ use crate::dispatch;
 use crate::entry::{self, Entry};
 use crate::error::{ApplyError, check_feature_level};
 use crate::image::StateImage;
+use crate::memory::{self, DefragmentCursor};
 use crate::outcome::{decode_outcome, encode_outcome};
 use crate::rejection::Rejection;
 use crate::reply::Outcome;
@@ -142,6 +143,18 @@ impl Machine {
     /// caller to drop, because dropping a large one is slow.
     pub fn free_compacted(&mut self, changes_max: usize) -> Vec<Arc<ChangeSet>> {
         self.state.kv.free_compacted(changes_max)
+    }
+
+    /// The approximate memory of all that clients can add and delete. The metadata history and the cached
+    /// results have limits of their own, and do not count. O(1).
+    pub fn state_bytes(&self) -> u64 {
+        memory::state_bytes(&self.state)
+    }
+
+    /// Copies a few rows to new allocations, and returns where to continue. The caller can do this at any time
+    /// between entries.
+    pub fn defragment(&mut self, cursor: &DefragmentCursor) -> Option<DefragmentCursor> {
+        memory::defragment(&mut self.state, cursor)
     }
 
     /// A read-only view of the current state, for readers and watchers. O(1).

@@ -32,17 +32,21 @@
 //! # }
 //! ```
 
+mod allocator;
 mod auth;
 mod config_file;
 mod coordinator;
 mod deprecated;
 mod error;
 mod etcd_directory;
+mod huge_pages;
 mod leader_task;
 mod listen;
 mod startup;
 mod tls;
 
+#[doc(hidden)]
+pub use allocator::Allocator;
 pub use config_file::ConfigFileError;
 pub use coordinator::{Builder, Coordinator};
 pub use deprecated::*;

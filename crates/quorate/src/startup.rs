@@ -116,6 +116,8 @@ impl StartOptions {
             members,
         } = listen::listen(&peer_network, &*self.network, &tls, &self.listen, &own_config).await?;
         let http_address = http.as_ref().and_then(|listener| listener.local_address().ok());
+        // A store of the caller's may be simulated or in memory, so the process's size says nothing about it.
+        let memory = matches!(storage, Storage::Directory(_)).then(crate::allocator::process_memory);
         let store = match storage {
             Storage::Open(store) => store,
             Storage::Directory(path) => Arc::new(DiskStore::open(&path, DiskOptions::default()).await?),
@@ -169,6 +171,9 @@ impl StartOptions {
             services
         };
         let server = Server::start(replica.clone(), listeners, self.server, environment, services);
+        if let Some(memory) = memory {
+            replica.monitor_memory(memory);
+        }
         tracing::info!(name = %own_config.name, clients = own_config.client_address, "replica started");
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));
@@ -197,7 +202,7 @@ impl StartOptions {
             orphan_grace: self.etcd.leases.checked()?.orphan_grace,
             kv_quota_bytes: self
                 .kv_quota_bytes
-                .unwrap_or_else(|| default_quota(memory_limit_bytes())),
+                .unwrap_or_else(|| quorate_replica::default_quota(memory_limit_bytes())),
             version: self.version.clone(),
         };
         let config = config.checked_for_start()?;
@@ -217,29 +222,9 @@ impl StartOptions {
     }
 }
 
-/// The default quota of the etcd store. It leaves memory for the process and its log, for a second state
-/// while a snapshot is installed, and for the allocator's overhead on both.
-fn default_quota(memory_bytes: u64) -> u64 {
-    const PROCESS_BYTES: u64 = 256 << 20;
-    const QUOTA_BYTES_MIN: u64 = 16 << 20;
-    (memory_bytes.saturating_sub(PROCESS_BYTES) / 3).max(QUOTA_BYTES_MIN)
-}
-
 fn own_member_config(config: &ReplicaConfig) -> MemberConfig {
     let own_config = config.listed.iter().find(|listed| listed.name == config.name);
     own_config
         .expect("a checked list names the replica itself")
         .clone()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_default_quota_is_as_documented() {
-        for (memory_mib, quota_mib) in [(128, 16), (512, 85), (2_048, 597)] {
-            assert_eq!(default_quota(memory_mib << 20) >> 20, quota_mib);
-        }
-    }
 }

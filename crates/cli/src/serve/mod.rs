@@ -86,7 +86,6 @@ pub(crate) fn run_replica(builder: Builder, stop_with_parent: Option<u32>, log: 
         log.exit(Err(failure));
     }
     process::exit_on_panic(log.clone());
-    crate::huge_pages::promote_dense_regions();
     log.exit(run::run(builder).map(|()| 0))
 }
 

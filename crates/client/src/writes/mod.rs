@@ -128,6 +128,7 @@ impl Writes {
         counts: Arc<AttemptCounts>,
         deadline: Instant,
     ) -> Result<W::Answer, Error> {
+        let mut overload = None;
         let attempts = async {
             loop {
                 let (queued, result) = (&mut reply).await.map_err(|_| Error::closed(counts.outcome()))?;
@@ -137,7 +138,11 @@ impl Writes {
                             Error::protocol(format!("{} got a response for another type of write", W::NAME))
                         });
                     }
-                    Err(status) => reply = self.retry(W::NAME, queued, &status, deadline).await?,
+                    Err(status) => {
+                        overload = (status.code() == tonic::Code::ResourceExhausted)
+                            .then(|| status.message().to_owned());
+                        reply = self.retry(W::NAME, queued, &status, deadline).await?;
+                    }
                 }
             }
         };
@@ -149,7 +154,7 @@ impl Writes {
                     "{} got no response within {:?}; {}",
                     W::NAME,
                     self.handle.call_timeout(),
-                    self.handle.core().topology.describe()
+                    overload.unwrap_or_else(|| self.handle.core().topology.describe())
                 ),
             }),
         }

@@ -62,6 +62,10 @@ impl TestReplica {
 }
 
 impl AdminApi for TestReplica {
+    async fn defragment(&self) -> Result<(), Unavailable> {
+        Ok(())
+    }
+
     async fn membership(&self) -> Result<Membership, Unavailable> {
         Ok(self.with(|inner| inner.cluster.membership.clone()))
     }

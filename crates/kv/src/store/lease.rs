@@ -162,6 +162,13 @@ impl Leases {
         self.attached.iter().map(|(_, key)| key)
     }
 
+    /// Makes the index use this copy of a key that has `lease`.
+    pub(crate) fn share_key(&mut self, lease: i64, key: &SharedKey) {
+        if lease != 0 {
+            self.attached.insert((lease, key.clone()));
+        }
+    }
+
     /// Updates the index after a key has changed.
     pub(crate) fn update_index(&mut self, change: &Change) {
         let lease = |row: &Option<Arc<Row>>| row.as_ref().map_or(0, |row| row.lease);

@@ -325,6 +325,14 @@ impl KvStore {
             .extend([Arc::new(ChangeSet { revision, changes })].iter());
     }
 
+    /// Copies some rows from key `from` on to new allocations, and returns the key to continue at. Rows that the
+    /// history shares stay, because a copy would double them.
+    pub fn defragment(&mut self, from: &[u8]) -> Option<Vec<u8>> {
+        let floor = self.history_floor();
+        self.rows
+            .defragment_rows(from, floor, |key, row| self.leases.share_key(row.lease, key))
+    }
+
     /// Whether compacted history is still in memory.
     pub fn has_compacted(&self) -> bool {
         self.rows.history().oldest_compacted().is_some()

@@ -48,6 +48,16 @@ pub enum Unavailable {
 }
 
 impl Unavailable {
+    pub(crate) const OUT_OF_MEMORY: Self = Self::Overloaded {
+        what: "memory is short, so writes that add data are rejected until data is deleted or the limit is raised",
+    };
+
+    /// Returns whether a write that adds data was rejected because this replica or the leader is short of memory.
+    #[must_use]
+    pub fn is_out_of_memory(&self) -> bool {
+        *self == Self::OUT_OF_MEMORY
+    }
+
     /// Builds a [`Self::NotLeader`] that names the leader, if another replica is known to lead.
     pub(crate) fn not_leader(leadership: &Leadership) -> Self {
         let leader = leadership.leader.clone().filter(|_| !leadership.is_me);

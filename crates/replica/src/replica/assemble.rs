@@ -58,6 +58,7 @@ pub(super) fn assemble(
         applied_state.feature_level_agreed(), // True once a new cluster has agreed on its version.
         log_clock,
         Arc::clone(&shared.metrics),
+        Arc::clone(&shared.memory),
     );
     tasks.spawn(proposer_task.run(stop()));
     // Serves a ReadIndex without a heartbeat round if the leader and the calling follower are a majority.

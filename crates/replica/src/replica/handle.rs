@@ -67,7 +67,7 @@ impl Replica {
         if entry.len() > COMMAND_BYTES_MAX {
             return Err(Unavailable::TooLarge { bytes: entry.len() });
         }
-        proposer.propose_entry(entry, deadline).await
+        proposer.propose_entry(command, request, entry, deadline).await
     }
 
     /// Linearizable read on the leader: returns a state that includes every write acknowledged before this

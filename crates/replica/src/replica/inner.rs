@@ -17,6 +17,7 @@ use crate::base::profile::Timing;
 use crate::base::tasks::TaskGroup;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::requests::read_index::contact::ContactMonitor;
+use crate::state::memory::gauge::MemoryGauge;
 
 pub(crate) struct ReplicaInner {
     pub(crate) config: ReplicaConfig,
@@ -25,6 +26,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) peer_table: Arc<PeerTable>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) memory: Arc<MemoryGauge>,
     pub(crate) faults: Faults,
     pub(crate) started: Instant,
     pub(crate) leadership: watch::Sender<Leadership>,

@@ -69,6 +69,7 @@ impl Replica {
             bootstrap: Arc::clone(&bootstrap),
             peer_table: PeerTable::new(),
             metrics: Arc::new(Metrics::new()),
+            memory: Arc::default(),
             faults: Faults::new(),
             started: Instant::now(),
             leadership: watch::Sender::default(),

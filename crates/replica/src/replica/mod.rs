@@ -10,6 +10,7 @@ pub(crate) mod handle;
 mod inner;
 mod leases;
 mod lifecycle;
+mod memory;
 mod peer_server;
 pub(crate) mod reports;
 mod start;

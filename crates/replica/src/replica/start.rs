@@ -104,6 +104,7 @@ impl StartupTask {
         let applied_state = AppliedState::new(Machine::genesis())
             .with_kv_quota(inner.config.kv_quota_bytes)
             .with_counters(inner.metrics.applies());
+        let _ = inner.memory.state.set(applied_state.clone());
         let NetworkAndClock { network, clock } = &self.host;
         let setup = ConsensusSetup {
             identity,

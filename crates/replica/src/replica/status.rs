@@ -166,6 +166,7 @@ impl Replica {
             status.warnings.extend(wait_reason);
         }
         status.warnings.extend(self.rejected_put_warnings());
+        status.warnings.extend(self.memory_warnings());
         add_warnings(&mut status);
         if status.uptime >= LEARNER_WARNING_AFTER && self.awaits_promotion() {
             status.warnings.push(format!(
@@ -311,6 +312,7 @@ impl Replica {
         let mut gauges = gauges(&self.status(), self.is_ready());
         if let Some(components) = self.inner().bootstrap.components() {
             gauges.push(unassigned_work_gauge(&components.applied_state.image()));
+            gauges.extend(self.memory_gauges());
             let space = components.applied_state.kv_space();
             gauges.push(Gauge::single(
                 "kv_bytes",

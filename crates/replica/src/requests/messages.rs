@@ -172,7 +172,10 @@ pub(crate) fn encode_unavailable(unavailable: &Unavailable) -> wire::Unavailable
         // The responder is stopping, not the caller, which only needs to try another replica.
         Unavailable::Stopped => not_leader(Term(0), None),
     };
-    wire::Unavailable { why: Some(why) }
+    wire::Unavailable {
+        why: Some(why),
+        out_of_memory: unavailable.is_out_of_memory(),
+    }
 }
 
 pub(crate) fn decode_unavailable(unavailable: wire::Unavailable) -> Result<Unavailable, Status> {
@@ -186,6 +189,7 @@ pub(crate) fn decode_unavailable(unavailable: wire::Unavailable) -> Result<Unava
             }),
         },
         Why::OutcomeUnknown(_) => Unavailable::OutcomeUnknown,
+        Why::Overloaded(_) if unavailable.out_of_memory => Unavailable::OUT_OF_MEMORY,
         Why::Overloaded(_) => Unavailable::Overloaded {
             what: "too many requests in flight at the leader",
         },

@@ -29,6 +29,7 @@ use crate::base::metrics::Metrics;
 use crate::base::proposal_result::ProposalResult;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::{Consensus, EntryResult, EntryResults, QuorumAck, SubmitOutcome};
+use crate::state::memory::gauge::MemoryGauge;
 
 const OVERLOADED: &str = "too many proposals in flight";
 /// While there is no leader, a delayed batch is retried at least this often.
@@ -40,6 +41,7 @@ pub(crate) struct Proposer {
     /// The queue for proposals that need not wait for a new cluster's feature level.
     bypass_queue: batcher::BatchQueue<QueuedProposal>,
     admission: AdmissionControl,
+    memory: Arc<MemoryGauge>,
     /// True while this replica leads but cannot reach a majority.
     isolated: watch::Receiver<bool>,
     pub(crate) clock: ReplicaClock,
@@ -66,6 +68,7 @@ impl Proposer {
         level_agreed: watch::Receiver<bool>,
         clock: ReplicaClock,
         metrics: Arc<Metrics>,
+        memory: Arc<MemoryGauge>,
     ) -> (Self, ProposerTask) {
         let (queue, receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, OVERLOADED);
         let (bypass_queue, bypass_receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, OVERLOADED);
@@ -73,6 +76,7 @@ impl Proposer {
             queue,
             bypass_queue,
             admission: AdmissionControl::new(OVERLOADED),
+            memory,
             isolated: consensus.isolated.clone(),
             clock,
             metrics,
@@ -109,18 +113,23 @@ impl Proposer {
         request: Option<RequestId>,
         deadline: Instant,
     ) -> Result<ProposalResult, Unavailable> {
-        self.propose_entry(command.encode(self.now_ms(), request), deadline)
+        self.propose_entry(command, request, command.encode(self.now_ms(), request), deadline)
             .await
     }
 
-    /// Proposes a command that this replica has encoded and stamped already.
+    /// Proposes a command that this replica has encoded and stamped already, as `entry`. Every write passes here.
     pub(crate) async fn propose_entry(
         &self,
+        command: &Command,
+        request: Option<RequestId>,
         entry: Bytes,
         deadline: Instant,
     ) -> Result<ProposalResult, Unavailable> {
         let started = Instant::now();
-        let decided = self.enqueue(entry, deadline).await;
+        let decided = match self.memory.admit(command, request) {
+            Ok(()) => self.enqueue(entry, deadline).await,
+            Err(error) => Err(error),
+        };
         self.metrics.record_proposal(started.elapsed(), &decided);
         decided
     }

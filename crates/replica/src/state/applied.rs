@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use quorate_machine::{Machine, StateImage};
+use quorate_machine::{DefragmentCursor, Machine, StateImage};
 use quorate_state::feature::FEATURE_LEVEL_FIRST;
 use quorate_types::{Index, LogTime, Revision};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -96,6 +96,13 @@ async fn free_compacted(applied: Weak<Shared>) {
 }
 
 impl Shared {
+    /// Replaces the cached image, which would keep freed rows in memory, and returns it. It is not just cleared,
+    /// because readers use it during `change_blocking`.
+    fn refresh_cached_image(&self, machine: &Machine) -> Option<Arc<StateImage>> {
+        self.cached_image.load().as_ref()?;
+        self.cached_image.swap(Some(Arc::new(machine.image())))
+    }
+
     /// Frees one step of compacted history. Returns whether more is left.
     fn free_step(&self) -> bool {
         let mut machine = match self.machine.try_lock() {
@@ -104,10 +111,7 @@ impl Shared {
             Err(TryLockError::Poisoned(_)) => return false,
         };
         let finished = machine.free_compacted(FREE_STEP_CHANGES);
-        // Replace the cached image, which would keep the freed history in memory. Do not just clear it:
-        // readers use it during `change_blocking`.
-        let is_cached = self.cached_image.load().is_some();
-        let old = is_cached.then(|| self.cached_image.swap(Some(Arc::new(machine.image()))));
+        let old = self.refresh_cached_image(&machine);
         let has_more = machine.has_compacted_history();
         drop(machine);
         drop((finished, old));
@@ -176,6 +180,20 @@ impl AppliedState {
             self.publish();
             changed
         })
+    }
+
+    /// Runs one step of a defragmentation, and returns where to continue. It waits until compacted history is
+    /// freed, because the copies must fill the gaps that this leaves.
+    pub(crate) fn defragment_step(&self, cursor: DefragmentCursor) -> Option<DefragmentCursor> {
+        let mut machine = self.applied.machine.lock().ok()?;
+        if machine.has_compacted_history() {
+            return Some(cursor);
+        }
+        let next = machine.defragment(&cursor);
+        let old = self.applied.refresh_cached_image(&machine);
+        drop(machine);
+        drop(old);
+        next
     }
 
     /// Makes applied entries visible to readers. [`Self::notify_watchers`] follows once responses are sent.

@@ -3,5 +3,6 @@
 pub(crate) mod applied;
 pub(crate) mod demand;
 pub(crate) mod digests;
+pub(crate) mod memory;
 pub(crate) mod quota;
 pub(crate) mod watch;

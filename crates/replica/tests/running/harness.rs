@@ -45,6 +45,7 @@ pub(crate) struct TestCluster {
     /// Time that has passed without a wait. It moves the monotonic clocks too.
     pub(crate) skipped_ms: Arc<AtomicU64>,
     pub(crate) dial_delay: Duration,
+    pub(crate) kv_quota_bytes: u64,
     /// The part of a snapshot that the next replica to start has already received.
     pub(crate) partial_snapshot: Option<(SnapshotId, Vec<u8>)>,
     /// The replica that fails liveness checks, and the listener that occupies its liveness address.
@@ -153,6 +154,7 @@ impl TestCluster {
             orphan_grace: None,
             clock_ahead_ms: Arc::default(),
             skipped_ms: Arc::default(),
+            kv_quota_bytes: u64::MAX,
             dial_delay: Duration::ZERO,
             partial_snapshot: None,
             silenced: None,
@@ -187,6 +189,7 @@ impl TestCluster {
         let listed = self.listed.clone();
         let config = ReplicaConfig {
             joins: index >= self.founders,
+            kv_quota_bytes: self.kv_quota_bytes,
             profile: Profile::Lan,
             snapshot: self.snapshot,
             session_grace: Duration::from_millis(200),

@@ -19,6 +19,7 @@ mod leases;
 mod log_size;
 mod log_time;
 mod members;
+mod memory;
 mod paused; // Helper: clusters on a paused clock.
 mod planning;
 mod pods; // Helper: a simulated Kubernetes StatefulSet.

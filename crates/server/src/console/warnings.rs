@@ -273,7 +273,7 @@ fn add_self_reported(warnings: &mut Warnings, collected: &ClusterReports) {
         // Skip the warnings that `warn_unreachable`, `check_data` and `check_ready` already produce.
         let is_new = |text: &&String| {
             !text.ends_with("cannot be reached")
-                && !text.starts_with("puts are rejected")
+                && !text.starts_with("puts are rejected, because")
                 && Some(*text) != report.not_ready_because.as_ref()
         };
         for text in report.status.warnings.iter().filter(is_new) {

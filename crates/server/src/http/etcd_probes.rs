@@ -94,7 +94,7 @@ fn alarms(replica: &Replica) -> Vec<&'static str> {
             KvAlarmKind::Corrupt => "CORRUPT",
         });
     raised
-        .chain(replica.kv_space().is_full().then_some("NOSPACE"))
+        .chain((replica.kv_space().is_full() || replica.has_memory_alarm()).then_some("NOSPACE"))
         .collect()
 }
 

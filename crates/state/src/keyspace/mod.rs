@@ -9,6 +9,7 @@
 
 pub(crate) mod change_sets;
 pub(crate) mod cursor;
+mod defragment;
 pub(crate) mod history;
 pub(crate) mod key;
 pub(crate) mod packed;
@@ -197,6 +198,11 @@ fn row_bytes(key: &[u8], row: RowRef<'_>) -> u64 {
 }
 
 impl Keyspace {
+    /// Copies some pages from key `from` on to new allocations. Returns the key to continue at.
+    pub fn defragment_pages(&mut self, from: &[u8]) -> Option<Vec<u8>> {
+        self.rows.defragment(from)
+    }
+
     /// A copy of the rows at a later revision, without history.
     #[must_use]
     pub fn at_revision(&self, revision: Revision) -> Self {
@@ -234,6 +240,17 @@ impl Keyspace {
 }
 
 impl Keyspace<SharedRows> {
+    /// Copies some rows from key `from` on to new allocations, if they were written before the given revision.
+    /// Returns the key to continue at.
+    pub fn defragment_rows(
+        &mut self,
+        from: &[u8],
+        written_before: Revision,
+        on_copy: impl FnMut(&SharedKey, &Row),
+    ) -> Option<Vec<u8>> {
+        defragment::copy_rows(&mut self.rows, from, written_before, on_copy)
+    }
+
     /// The row of a key.
     pub fn get(&self, key: &[u8]) -> Option<&Arc<Row>> {
         self.rows.get(key)

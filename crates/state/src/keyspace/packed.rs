@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdSet;
 
+use super::defragment::{STEP_BYTES, STEP_ITEMS};
 use super::key::SharedKey;
 use super::row::{Row, RowRef};
 use super::storage::{Put, RowStorage, ScannedKey};
@@ -51,6 +52,20 @@ impl PackedRows {
             let (key, row) = page.entry(at);
             (join_key(key), row.value)
         })
+    }
+
+    /// Copies some pages from key `from` on, and returns the first key of the next page.
+    pub(crate) fn defragment(&mut self, from: &[u8]) -> Option<Vec<u8>> {
+        let old = self.clone();
+        let mut bytes = 0;
+        for (count, page) in old.pages_from(Bound::Included(from)).0.enumerate() {
+            if count == STEP_ITEMS || bytes >= STEP_BYTES {
+                return Some(join_key(page.entry(0).0).to_vec());
+            }
+            bytes += page.size();
+            self.pages.insert(page.reallocated());
+        }
+        None
     }
 
     /// The page that contains a key, and the key's index in it.

@@ -238,6 +238,17 @@ groups:
             {{ $labels.namespace }}). Puts are rejected once the quota is reached. Compact old revisions, or set
             auto_compaction_retention.
 
+      - alert: QuorateMemoryAlarm
+        expr: quorate_memory_alarm == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: A replica is short of memory and rejects new data
+          description: >-
+            {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) rejects writes that add data. Delete data
+            and compact, revoke leases, or raise the memory limit.
+
       # For the chart's CronJob, with the metrics of kube-state-metrics. A suspended CronJob has no next run, and gets a day.
       - alert: QuorateBackupOld
         expr: |

@@ -219,7 +219,11 @@ impl Forwarder {
             let request = request();
             let entry = encoded.take().unwrap_or_else(|| self.encode(command, request));
             let attempt = if is_me {
-                match self.proposer.propose_entry(entry, deadline).await {
+                match self
+                    .proposer
+                    .propose_entry(command, request, entry, deadline)
+                    .await
+                {
                     Ok(result) => Attempt::Applied {
                         index: result.index,
                         outcome: Some(result.outcome),

@@ -102,6 +102,13 @@ pub(crate) fn size(rows: &[EncodedRow<'_>]) -> usize {
 }
 
 impl Page {
+    pub(crate) fn reallocated(&self) -> Self {
+        Self {
+            head: self.head,
+            body: self.body[..].into(),
+        }
+    }
+
     /// There must be at least one row. If there are more, they must fit the page size limit.
     pub(crate) fn new(rows: &[EncodedRow<'_>]) -> Self {
         let shared = shared_prefix_len(rows);

@@ -257,3 +257,28 @@ fn drained_pages_are_freed() {
     assert_eq!(drained.count(), 10_000 - half);
     assert_eq!(kept(), 0);
 }
+
+#[test]
+fn defragmenting_moves_every_page_and_keeps_every_row() {
+    let mut rows = PackedRows::default();
+    for key in 0..2_000_u32 {
+        let revision = quorate_types::Revision(1);
+        let value = vec![key as u8; 600].into();
+        rows.insert_new(
+            &key.to_be_bytes(),
+            Row {
+                value,
+                create_revision: revision,
+                mod_revision: revision,
+                version: 1,
+                lease: 0,
+            },
+        );
+    }
+    let old = rows.clone();
+    let steps = std::iter::successors(Some(Vec::new()), |from| rows.defragment(from)).count();
+    assert!(steps > 1);
+    assert!(old.values(Bound::Unbounded).eq(rows.values(Bound::Unbounded)));
+    let mut pairs = old.values(Bound::Unbounded).zip(rows.values(Bound::Unbounded));
+    assert!(pairs.all(|(old, new)| old.1.as_ptr() != new.1.as_ptr()));
+}

@@ -1,0 +1,25 @@
+//! Which commands a replica rejects when it is short of memory.
+
+use crate::command::CoordinatorCommand;
+use crate::data::command::DataCommand;
+use crate::index::command::IndexCommand;
+use crate::query::command::QueryCommand;
+
+impl CoordinatorCommand {
+    /// Whether the command adds data for a client. Sessions, roles and assignments do not count: their numbers
+    /// are bounded, and a failover needs them.
+    pub fn grows_state(&self) -> bool {
+        match self {
+            Self::CreateDatabase(_)
+            | Self::CreateCollection(_)
+            | Self::CreatePartition(_)
+            | Self::CreateAlias(_)
+            | Self::Data(DataCommand::AssignSegment { .. } | DataCommand::SaveBinlogPaths(_))
+            | Self::Query(QueryCommand::Load(_) | QueryCommand::CreateResourceGroup { .. })
+            | Self::Index(IndexCommand::Create(_)) => true,
+            Self::AlterDatabase(alter) => !alter.set.is_empty(),
+            Self::AlterCollection(alter) => !alter.set.is_empty() || alter.description.is_some(),
+            _ => false,
+        }
+    }
+}

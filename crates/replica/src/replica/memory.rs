@@ -1,0 +1,70 @@
+//! The replica's memory monitor, with its warnings and metrics.
+
+use std::sync::Arc;
+
+use super::handle::Replica;
+use crate::base::metrics::Gauge;
+use crate::base::unavailable::Unavailable;
+use crate::state::memory::monitor::{self, ProcessMemory};
+
+impl Replica {
+    /// Starts to keep this replica below the memory limit of `process`. Only the first call counts.
+    #[doc(hidden)]
+    pub fn monitor_memory(&self, process: Arc<dyn ProcessMemory>) {
+        let inner = &self.inner;
+        let stop = inner.background_tasks.stop_token();
+        monitor::start(
+            Arc::clone(&inner.memory),
+            process,
+            inner.config.kv_quota_bytes,
+            stop,
+        );
+    }
+
+    /// Whether this replica is short of memory, and so rejects writes that add data. The alarm clears by itself.
+    #[must_use]
+    pub fn has_memory_alarm(&self) -> bool {
+        self.inner.memory.has_alarm()
+    }
+
+    /// Returns the memory of deleted data to the kernel, while this replica keeps serving.
+    #[doc(hidden)]
+    pub async fn defragment(&self) -> Result<(), Unavailable> {
+        self.inner.memory.defragment().await
+    }
+
+    pub(super) fn memory_warnings(&self) -> Vec<String> {
+        let Some(usage) = self.inner.memory.usage() else {
+            return Vec::new();
+        };
+        let alarm = self.has_memory_alarm().then(|| usage.alarm_warning());
+        alarm.into_iter().chain(usage.quota_warning()).collect()
+    }
+
+    pub(super) fn memory_gauges(&self) -> [Gauge; 4] {
+        let usage = self.inner.memory.usage().unwrap_or_default();
+        [
+            (
+                "memory_alarm",
+                "1 while writes that add data are rejected for lack of memory",
+                self.has_memory_alarm().into(),
+            ),
+            (
+                "memory_limit_bytes",
+                "Memory that the process may use, in bytes",
+                usage.limit,
+            ),
+            (
+                "memory_state_bytes",
+                "Approximate memory used by keys, history, leases and the coordinator's state, in bytes",
+                usage.state,
+            ),
+            (
+                "memory_state_max_bytes",
+                "Size of the state that raises the memory alarm, in bytes",
+                usage.state_max(),
+            ),
+        ]
+        .map(|(name, help, value)| Gauge::single(name, help, value as f64))
+    }
+}
