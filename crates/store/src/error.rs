@@ -216,7 +216,7 @@ pub enum OpenError {
         supported: u64,
     },
     /// The `IDENTITY` file is damaged.
-    #[error("{path} is damaged ({what}); move it away so that it is rebuilt from facts.sled, or restore it", path = path.display())]
+    #[error("{path} is damaged ({what})", path = path.display())]
     IdentityDamaged {
         /// The file.
         path: PathBuf,
@@ -224,7 +224,7 @@ pub enum OpenError {
         what: String,
     },
     /// Two copies of the identity differ.
-    #[error("{path} mixes two data directories: IDENTITY has {file}, facts.sled has {facts}; restore the right one, or wipe the directory and let the replica join again", path = path.display())]
+    #[error("{path} mixes two data directories: IDENTITY has {file}, facts.sled has {facts}; put the right files back, or start the replica on another, empty directory if the other replicas are a majority", path = path.display())]
     IdentitiesDisagree {
         /// The directory.
         path: PathBuf,
@@ -234,13 +234,13 @@ pub enum OpenError {
         facts: Box<Identity>,
     },
     /// The directory has a log but no identity.
-    #[error("{path} holds a log, but neither IDENTITY nor facts.sled identifies its replica; restore them, or wipe the directory and let the replica join again", path = path.display())]
+    #[error("{path} holds a log, but neither IDENTITY nor facts.sled identifies its replica; put them back, or start the replica on another, empty directory if the other replicas are a majority", path = path.display())]
     IdentityMissing {
         /// The directory.
         path: PathBuf,
     },
     /// The log is damaged, or a part of it is missing.
-    #[error("the log is damaged in {path} at byte {offset}: {what}; votes and entries may be lost, so wipe the data directory and let the replica join again, or restore it from a copy", path = path.display())]
+    #[error("the log is damaged in {path} at byte {offset}: {what}", path = path.display())]
     LogDamaged {
         /// The file.
         path: PathBuf,
@@ -250,7 +250,7 @@ pub enum OpenError {
         what: String,
     },
     /// A snapshot is damaged or missing, and the log no longer has the entries that it covered.
-    #[error("{path}: {what}, and the log does not hold all entries up to {needs}, which it covered; restore it, or wipe the data directory and let the replica join again", path = path.display())]
+    #[error("{path}: {what}, and the log does not hold all entries up to {needs}, which it covered", path = path.display())]
     SnapshotLost {
         /// The snapshot's file, or the directory when none is known.
         path: PathBuf,
@@ -302,6 +302,34 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Whether the directory's files are damaged or unreadable, rather than misconfigured or in use.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::IdentityDamaged { .. }
+            | Self::IdentityMissing { .. }
+            | Self::LogDamaged { .. }
+            | Self::SnapshotLost { .. } => true,
+            Self::Io { cause, .. } => is_device_error(cause),
+            _ => false,
+        }
+    }
+
+    /// What the operator of a replica without peers can do about damage.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn damage_advice(&self) -> &'static str {
+        match self {
+            Self::LogDamaged { .. } | Self::SnapshotLost { .. } => {
+                "nothing was changed. To see what can be kept, run `quorate recover --force-new-cluster --salvage` \
+                 with this replica's --name and --data-dir"
+            }
+            _ => {
+                "nothing was changed. If no other replica has the data, restore a backup into another directory"
+            }
+        }
+    }
+
     /// Classifies an I/O error by what the operator can do about it.
     pub(crate) fn io(doing: &'static str, path: &Path, cause: io::Error) -> Self {
         let path = path.to_owned();
@@ -325,6 +353,10 @@ impl OpenError {
 
 fn holder(pid: Option<u32>) -> String {
     pid.map_or_else(|| "another process".to_owned(), |pid| format!("process {pid}"))
+}
+
+pub(crate) fn is_device_error(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
 pub(crate) fn is_full(error: &io::Error) -> bool {

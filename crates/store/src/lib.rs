@@ -1,7 +1,7 @@
 //! The durable storage of one replica: its log, vote, snapshots, and the metadata of its data directory.
 //!
 //! An acknowledged write survives a crash of the process or the machine, and reads are verified against
-//! checksums. A disk that fails or returns damaged data causes a [`StoreFault`], which stops the replica.
+//! checksums. A failed write causes a [`StoreFault`], which stops the replica.
 //! [`DiskStore`] implements [`Store`] on files, and [`MemoryStore`] on a simulated disk that loses writes
 //! that were not yet durable.
 //!
@@ -16,18 +16,23 @@ mod log_queue;
 mod log_view;
 mod memory;
 mod metadata;
+mod repair;
+mod repairable;
 mod snapshot;
 mod stats;
 mod store;
+mod volume;
 
 pub use disk::{
-    DirectoryContents, DiskOptions, DiskStore, NewDirectory, OfflineDirectory, current_thread_catches_panics,
-    data_directory_around,
+    DirectoryContents, DiskOptions, DiskStore, NewDirectory, OfflineDirectory, SalvageReport,
+    current_thread_catches_panics, data_directory_around,
 };
 pub use error::{OpenError, SnapshotError, StoreError, StoreFault};
 pub use identity::Identity;
-pub use memory::{MemoryDisk, MemoryLatency, MemoryStore};
+pub use memory::{MemoryDamage, MemoryDisk, MemoryLatency, MemoryStore};
 pub use metadata::{MembershipRecord, StoreMetadata};
+pub use repair::{Damage, Findings, Repair, Scrub, TornWrite};
+pub use repairable::RepairableStore;
 pub use snapshot::{
     Encoder as SnapshotEncoder, EtcdTrailer, RECORDS_PER_WRITE, Snapshot, SnapshotFile, SnapshotId,
     SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotRecords, SnapshotWriter,

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::error::{StoreError, StoreFault};
 use crate::identity::Identity;
 use crate::metadata::StoreMetadata;
+use crate::repair::{Repair, Scrub};
 use crate::snapshot::{Snapshot, SnapshotId, SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotWriter};
 use crate::stats::StoreStats;
 
@@ -109,7 +110,8 @@ pub trait Store: Send + Sync + 'static {
 
     /// Reads the entries in `[from, to)` that the log holds, oldest first, up to `bytes_max` of payload.
     /// Returns at least one entry if there is one. It may return fewer than requested; call again for the
-    /// rest. Fails with [`StoreError::Fault`] when an entry cannot be read back, or the store has stopped.
+    /// rest. Fails with [`StoreError::Fault`] when the store has stopped, or an entry cannot be read back,
+    /// which does not stop it.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>>;
 
     /// Returns the newest complete snapshot. Cheap.
@@ -123,7 +125,7 @@ pub trait Store: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Box<dyn SnapshotWriter>, StoreError>>;
 
     /// Opens the newest complete snapshot for reading or sending. It stays readable when a newer one replaces
-    /// it. Fails with [`StoreError::Fault`] when it cannot be opened.
+    /// it. A file that cannot be opened fails on its first read.
     fn open_snapshot(&self) -> BoxFuture<'_, Result<Option<Box<dyn SnapshotReader>>, StoreError>>;
 
     /// Starts receiving a snapshot from another replica, resuming an earlier transfer of the same id. Only
@@ -156,6 +158,18 @@ pub trait Store: Send + Sync + 'static {
     /// Flushes all accepted writes and stops the store's threads. Later calls fail with
     /// [`StoreError::Closed`].
     fn close(&self) -> BoxFuture<'_, ()>;
+
+    /// The repairs at startup, if this store supports them.
+    #[doc(hidden)]
+    fn repair(&self) -> Option<&dyn Repair> {
+        None
+    }
+
+    /// The background check, if this store supports it.
+    #[doc(hidden)]
+    fn scrub(&self) -> Option<&dyn Scrub> {
+        None
+    }
 }
 
 #[cfg(test)]

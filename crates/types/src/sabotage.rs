@@ -94,6 +94,10 @@ bugs! {
         "any vote that a follower reports confirms the leader's reads";
     AckTooBroad = "ack-too-broad": "an append response also acknowledges requests sent after it";
     TornTailAccepted = "torn-tail-accepted": "damage at the end of the log is taken for an unfinished write";
+    RepairWithoutMajority = "repair-without-majority":
+        "a damaged replica sets its files aside before the others have committed without it";
+    TornWriteDroppedEarly = "torn-write-dropped-early":
+        "a replica drops a torn write without asking the other voters";
     LogTimeFollowsWallClock = "log-time-follows-wall-clock": "log entries are stamped with the wall clock";
     WorkBlamedForWorker = "work-blamed-for-worker": "a sick worker's failures use up the attempts of its work";
     ZonesStayMixed = "zones-stay-mixed": "a query node keeps its replica in another replica's zone";

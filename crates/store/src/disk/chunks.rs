@@ -12,8 +12,10 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::directory::sync_directory;
+use super::directory::{replace_file, sync_directory};
 use super::permissions;
 use super::record::{Record, UnknownKind};
 use crate::error::OpenError;
@@ -21,6 +23,7 @@ use crate::error::OpenError;
 /// The most memory that the write buffer keeps after a large batch.
 const BUFFER_BYTES_KEPT: usize = 1024 * 1024;
 
+#[derive(Clone)]
 pub(super) struct Chunk {
     pub(super) path: PathBuf,
     /// Offset of its first byte in the whole log.
@@ -66,6 +69,31 @@ fn file_name(start: u64) -> String {
     format!("r-{digits}.wal")
 }
 
+/// Writes a whole log into the empty `directory` of a replacement that is being built.
+pub(super) fn write_log(
+    directory: &Path,
+    records: impl IntoIterator<Item = Record>,
+) -> Result<(), OpenError> {
+    let mut bytes = Vec::new();
+    records.into_iter().for_each(|record| record.encode(&mut bytes));
+    replace_file(&directory.join(file_name(0)), &bytes)
+        .map_err(|error| OpenError::io("writing", directory, error))
+}
+
+/// What the log's thread shares with the background check.
+pub(super) struct SharedChunks {
+    durable: Mutex<Vec<Chunk>>,
+    /// Makes the next flush begin a new chunk.
+    pub(super) wants_new_chunk: AtomicBool,
+}
+
+impl SharedChunks {
+    /// The chunks and their synced sizes. A chunk leaves this list before its file is removed.
+    pub(super) fn durable(&self) -> MutexGuard<'_, Vec<Chunk>> {
+        self.durable.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// The open chunks of a log. After an error they must be dropped, which writes nothing.
 pub(super) struct ChunkFiles {
     directory: PathBuf,
@@ -75,6 +103,7 @@ pub(super) struct ChunkFiles {
     written: u64,
     /// The records that follow `written`.
     buffer: Vec<u8>,
+    pub(super) shared: Arc<SharedChunks>,
 }
 
 impl ChunkFiles {
@@ -95,6 +124,10 @@ impl ChunkFiles {
             files,
             written: chunks.last().map_or(0, |last| last.start + last.bytes),
             buffer: Vec::new(),
+            shared: Arc::new(SharedChunks {
+                durable: Mutex::new(chunks),
+                wants_new_chunk: AtomicBool::new(false),
+            }),
         })
     }
 
@@ -129,6 +162,9 @@ impl ChunkFiles {
         file.write_all_at(&self.buffer, self.written - start)?;
         file.sync_data()?;
         self.written = self.end_offset();
+        if let Some(last) = self.shared.durable().last_mut() {
+            last.bytes = self.written - last.start;
+        }
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES_KEPT);
         Ok(())
@@ -137,22 +173,47 @@ impl ChunkFiles {
     /// Makes all records durable, and adds an empty chunk whose name is durable too.
     pub(super) fn add_chunk(&mut self) -> io::Result<()> {
         self.sync()?;
-        let file = permissions::create_new(&self.directory.join(file_name(self.written)))?;
-        self.files.insert(self.written, file);
+        self.create_chunk()?;
         sync_directory(&self.directory)
     }
 
-    /// Removes the chunks at these offsets, durably.
+    /// Like [`Self::add_chunk`], if the background check has asked for it. Returns whether it added one.
+    pub(super) fn add_requested_chunk(&mut self) -> io::Result<bool> {
+        if !self.shared.wants_new_chunk.swap(false, Ordering::Relaxed) {
+            return Ok(false);
+        }
+        self.sync()?;
+        // The last chunk is still usable, so this failure need not stop the store.
+        if let Err(error) = self.create_chunk() {
+            tracing::warn!(%error, "could not begin a new chunk of the log");
+            return Ok(false);
+        }
+        sync_directory(&self.directory).map(|()| true)
+    }
+
+    fn create_chunk(&mut self) -> io::Result<()> {
+        let (start, path) = (self.written, self.directory.join(file_name(self.written)));
+        self.files.insert(start, permissions::create_new(&path)?);
+        self.shared.durable().push(Chunk {
+            path,
+            start,
+            bytes: 0,
+        });
+        Ok(())
+    }
+
+    /// Removes the chunks at these offsets. Each removal is synced before the next, because a power cut that
+    /// kept only a later one would leave a gap in the log.
     pub(super) fn remove(&mut self, starts: impl Iterator<Item = u64>) -> io::Result<()> {
-        let before = self.files.len();
         for start in starts {
-            fs::remove_file(self.directory.join(file_name(start)))?;
+            self.shared.durable().retain(|chunk| chunk.start != start);
+            match fs::remove_file(self.directory.join(file_name(start))) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => sync_directory(&self.directory)?,
+            }
             self.files.remove(&start);
         }
-        match self.files.len() < before {
-            true => sync_directory(&self.directory),
-            false => Ok(()),
-        }
+        Ok(())
     }
 
     pub(super) fn reader(&self) -> ChunkReader<'_> {

@@ -9,12 +9,13 @@
 //!   of the file and that no single flipped bit would complete. (After a crash, ext4 can leave a file with
 //!   its new length but without its last blocks. A payload's length has its own checksum; see
 //!   [`record`](super::record).)
+//! - No later write follows it in the chunk; see [`remains`](super::remains).
 //! - All later chunks are empty, because a chunk is written only after its predecessor was flushed.
 //! - If the very first chunk lacks its first record, the directory was never opened before, because opening
 //!   flushes that record.
 //!
 //! Any other record that does not decode, does not continue the log or is missing counts as damage: the error
-//! names the file, the offset and the remedy, and nothing is modified.
+//! names the file and the offset, and nothing is modified. [`torn`](super::torn) then looks for a torn write.
 
 use std::fs::{self, File};
 use std::io;
@@ -26,11 +27,12 @@ use quorate_types::Position;
 use super::chunks::{Chunk, CountingReader, list_chunks};
 use super::log_index::LogIndex;
 use super::record::{Record, UnknownKind};
+use super::remains::Remains;
 use crate::error::OpenError;
 use crate::identity::DIRECTORY_FORMAT;
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::log_view::{LogView, Violation};
-use crate::store::LogState;
+use crate::store::{Entry, EntryKind, LogState};
 
 /// An upper bound on the size of a record without its payload. A checkpoint has 107 bytes.
 const HEAD_BYTES_MAX: usize = 128;
@@ -38,13 +40,15 @@ const HEAD_BYTES_MAX: usize = 128;
 const CHECKSUM_BYTES: usize = 8;
 const CRC_BYTES: u64 = 4;
 /// The smallest unit that a disk writes atomically.
-const SECTOR_BYTES: u64 = 512;
+pub(super) const SECTOR_BYTES: u64 = 512;
 const BEGINNING_LOST: &str = "its beginning is missing, although this replica has run before";
 const RECORD_BYTES_MAX: u64 = (ENTRY_BYTES_MAX + HEAD_BYTES_MAX) as u64;
 
 pub(super) struct LogScan {
     pub(super) view: LogView,
     pub(super) index: LogIndex,
+    /// The last membership entry.
+    pub(super) membership: Option<Entry>,
     /// An unfinished write, to be truncated before the log is opened.
     pub(super) unfinished: Option<UnfinishedWrite>,
 }
@@ -68,7 +72,7 @@ impl Chunk {
 
 /// Reads the log in `directory`. `was_opened` is true if the directory has been opened successfully before.
 pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> Result<LogScan, OpenError> {
-    let mut chunks = list_chunks(directory)?;
+    let chunks = list_chunks(directory)?;
     if chunks.is_empty() && was_opened {
         return Err(OpenError::LogDamaged {
             path: directory.to_owned(),
@@ -76,6 +80,15 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
             what: "all its files are missing".to_owned(),
         });
     }
+    inspect_chunks(chunks, was_opened, tail_bytes)
+}
+
+/// Reads the log that consists of `chunks`, each up to its given size.
+pub(super) fn inspect_chunks(
+    mut chunks: Vec<Chunk>,
+    was_opened: bool,
+    tail_bytes: usize,
+) -> Result<LogScan, OpenError> {
     // Format 1 allows creating a chunk before its predecessor is flushed, so trailing empty chunks prove
     // nothing about earlier ones.
     while let Some(empty) = chunks.pop_if(|chunk| chunk.bytes == 0) {
@@ -85,6 +98,7 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
     }
     let mut replay = Replay {
         log: None,
+        memberships: Vec::new(),
         tail_bytes,
     };
     let mut unfinished = None;
@@ -114,10 +128,12 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
         }
     }
 
+    let membership = replay.memberships.pop();
     let (view, index) = replay.finish(chunks.first())?;
     Ok(LogScan {
         view,
         index,
+        membership,
         unfinished,
     })
 }
@@ -162,10 +178,14 @@ fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), 
     let written = chunk.bytes - trailing_zeros(&file, offset, chunk.bytes).map_err(io_error)?;
     // A record ends with its CRC, so `CRC_BYTES` zeros after a sector boundary mean an unwritten sector.
     let zeroed = chunk.bytes.saturating_sub(written.next_multiple_of(SECTOR_BYTES));
-    if written == offset || zeroed >= CRC_BYTES {
-        return Ok(());
-    }
     let undecodable = || chunk.damaged(offset, format!("a record cannot be decoded ({error})"));
+    if written == offset || zeroed >= CRC_BYTES {
+        let bytes = fs::read(&chunk.path).map_err(io_error)?;
+        return match Remains::after(&bytes, offset).has_later_write {
+            true => Err(undecodable()),
+            false => Ok(()),
+        };
+    }
     let left = chunk.bytes - offset;
     if left > RECORD_BYTES_MAX {
         return Err(undecodable());
@@ -234,6 +254,7 @@ fn trailing_zeros(file: &File, from: u64, to: u64) -> io::Result<u64> {
 struct Replay {
     /// The index, and the last entry in removed chunks; `None` before the first record.
     log: Option<(LogIndex, Option<Position>)>,
+    memberships: Vec<Entry>,
     tail_bytes: usize,
 }
 
@@ -250,6 +271,13 @@ impl Replay {
             (_, 1.., Some(log)) => log,
             _ => return Err("it does not begin with a checkpoint".to_owned()),
         };
+        match &record {
+            Record::Entry(entry) if entry.kind == EntryKind::Membership => {
+                self.memberships.push(entry.clone())
+            }
+            Record::TruncateAfter(keep) => self.memberships.retain(|entry| Some(entry.position) <= *keep),
+            _ => {}
+        }
         index.apply(record, start + offset)
     }
 

@@ -1,20 +1,21 @@
 //! The log on disk. One thread takes a batch from the queue, writes its records and syncs them.
 //!
-//! Writes reach the disk in queue order, and a batch is acknowledged after one fdatasync. Any error ends the
+//! Writes reach the disk in queue order, and a batch is acknowledged after one fdatasync. A failed write ends the
 //! thread; nothing is retried. Only reads of entries that have left the in-memory tail come here, and those
 //! entries are durable.
 
 use std::io;
 use std::iter;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use quorate_types::Position;
 use tokio::time::Instant;
 
-use super::chunks::{ChunkFiles, list_chunks};
+use super::chunks::{ChunkFiles, SharedChunks, list_chunks};
 use super::log_index::LogIndex;
 use super::record::Record;
-use crate::error::{OpenError, StoreFault};
+use crate::error::{OpenError, StoreError, StoreFault};
 use crate::log_queue::{Batch, Job, LogQueue, WriterAction};
 use crate::log_view::{LogWrite, Violation};
 use crate::store::Entry;
@@ -48,6 +49,10 @@ impl DiskLog {
         self.files.bytes()
     }
 
+    pub(super) fn shared_chunks(&self) -> Arc<SharedChunks> {
+        Arc::clone(&self.files.shared)
+    }
+
     /// Executes batches from `log_queue` until the store is closed or fails.
     pub(super) fn run(mut self, log_queue: &LogQueue) {
         loop {
@@ -79,9 +84,9 @@ impl DiskLog {
                     }
                 }
                 Job::Read(request) => {
-                    let entries = self.read(request.from, request.to, request.bytes_max)?;
+                    let entries = self.read(request.from, request.to, request.bytes_max);
                     if let Some(respond) = request.respond.take() {
-                        let _ = respond.send(Ok(entries));
+                        let _ = respond.send(entries.map_err(|fault| StoreError::Fault(Arc::new(fault))));
                     }
                 }
             }
@@ -135,11 +140,16 @@ impl DiskLog {
 
     fn begin_chunk(&mut self) -> io::Result<()> {
         self.files.add_chunk()?;
+        self.push_checkpoint()
+    }
+
+    fn push_checkpoint(&mut self) -> io::Result<()> {
         self.push(Record::Checkpoint(self.index.state()))
             .map_err(io::Error::other)
     }
 
-    /// Writes the commit position, and makes all applied writes durable.
+    /// Writes the commit position, and makes all applied writes durable. [`remains`](super::remains) relies on
+    /// the commit record being the last of its write.
     fn flush(&mut self, committed: Option<Position>) -> Result<(), StoreFault> {
         if let Some(committed) = committed {
             self.add(Record::Commit(committed))?;
@@ -149,6 +159,9 @@ impl DiskLog {
 
     /// A chunk is removed only once the purge that covers it, and the next chunk's checkpoint, are durable.
     fn sync(&mut self) -> io::Result<()> {
+        if self.files.add_requested_chunk()? {
+            self.push_checkpoint()?;
+        }
         self.files.sync()?;
         self.files.remove(iter::from_fn(|| self.index.pop_purged_chunk()))
     }
@@ -177,7 +190,12 @@ impl DiskLog {
             return Ok(());
         };
         let index = position.index.0;
-        match self.read(index, index.saturating_add(1), 0)?.first() {
+        // A damaged entry must not block the purge that removes it.
+        match self
+            .read(index, index.saturating_add(1), 0)
+            .unwrap_or_default()
+            .first()
+        {
             Some(entry) if entry.position != position => {
                 let what = format!("the log holds {}, not {position}", entry.position);
                 Err(StoreFault::invariant(&what))
@@ -192,8 +210,7 @@ impl DiskLog {
 
     fn read_fault(&self, index: u64, cause: Option<io::Error>) -> StoreFault {
         let message = format!(
-            "the log in {} cannot be read near index {index}: the disk is damaged; wipe the data directory \
-             and let the replica join again, or restore it from a copy",
+            "the log in {} cannot be read near index {index}: it is damaged",
             self.path.display()
         );
         StoreFault::damage(message, cause)

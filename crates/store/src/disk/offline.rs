@@ -9,9 +9,10 @@ use quorate_types::Incarnation;
 
 use super::directory::{DirectoryLock, DirectoryPaths, sync_directory};
 use super::misplaced;
-use super::open::{CheckedDirectory, check_directory};
+use super::open::{CheckedDirectory, check_directory, surviving_metadata};
 use super::options::DiskOptions;
 use super::replacement::prepare_directory;
+use super::salvage::{Salvage, SalvageReport};
 use super::staging::NewDirectory;
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
@@ -26,6 +27,7 @@ pub struct OfflineDirectory {
     directory: DirectoryPaths,
     lock: DirectoryLock,
     contents: DirectoryContents,
+    salvage: Option<Salvage>,
 }
 
 /// The contents of a data directory.
@@ -82,7 +84,42 @@ impl OfflineDirectory {
             directory,
             lock,
             contents,
+            salvage: None,
         })
+    }
+
+    /// Like [`Self::open`], but the contents of a damaged directory are what can still be read of it. Fails
+    /// with the damage if that is nothing.
+    pub fn salvage(root: &Path) -> Result<Self, OpenError> {
+        let error = match Self::open(root) {
+            Err(error) if error.is_damage() => error,
+            opened => return opened,
+        };
+        let (directory, lock) = prepare_directory(root)?;
+        let stored = surviving_metadata(&directory)?;
+        let salvage = Salvage::read(&directory, &error)?;
+        let (Some(file), Some(_)) = (stored.identity, salvage.log.last) else {
+            return Err(error);
+        };
+        let contents = DirectoryContents {
+            identity: file.identity,
+            boots: file.boots,
+            log: salvage.log,
+            snapshot: salvage.snapshot.clone().map(|(snapshot, _)| snapshot),
+            memberships: stored.memberships,
+        };
+        Ok(Self {
+            directory,
+            lock,
+            contents,
+            salvage: Some(salvage),
+        })
+    }
+
+    /// What [`Self::salvage`] has found, if the directory is damaged.
+    #[must_use]
+    pub fn salvage_report(&self) -> Option<&SalvageReport> {
+        self.salvage.as_ref().map(|salvage| &salvage.report)
     }
 
     /// The directory's contents.
@@ -101,8 +138,17 @@ impl OfflineDirectory {
         };
         let from = self.directory;
         NewDirectory::stage(&from.root, self.lock, file, |to| {
-            copy_all(&from.log, &to.log, |_| true, copy)?;
-            let is_snapshot = |path: &Path| path.extension().is_some_and(|extension| extension == "snap");
+            match &self.salvage {
+                Some(salvage) => salvage.write_log(&to.log)?,
+                None => copy_all(&from.log, &to.log, |_| true, copy)?,
+            }
+            let is_snapshot = |path: &Path| match &self.salvage {
+                Some(salvage) => salvage
+                    .snapshot
+                    .as_ref()
+                    .is_some_and(|(_, intact)| intact == path),
+                None => path.extension().is_some_and(|extension| extension == "snap"),
+            };
             copy_all(&from.snapshots, &to.snapshots, is_snapshot, |from, to| {
                 // Snapshot files are immutable, so a hard link is as good as a copy.
                 fs::hard_link(from, to).or_else(|_| copy(from, to))

@@ -56,11 +56,20 @@ pub(super) fn check_directory(
     directory: &DirectoryPaths,
     options: DiskOptions,
 ) -> Result<CheckedDirectory, OpenError> {
-    let file = directory.read_identity()?;
+    let file = match directory.read_identity() {
+        Err(error) if !error.is_damage() => return Err(error),
+        read => read,
+    };
     let (sled, mut stored) = match open_metadata(directory)? {
         OpenedMetadata::Opened(sled, stored) => (Ok(sled), *stored),
         OpenedMetadata::Damaged(why) => (Err(why), StoredMetadata::default()),
     };
+    // Opening writes `IDENTITY` again, so a damaged one is no worse than a missing one.
+    let has_copy = stored
+        .identity
+        .as_ref()
+        .is_some_and(|copy| copy.identity.is_some());
+    let file = file.or_else(|error| if has_copy { Ok(None) } else { Err(error) })?;
     let identity_file = merge_identity_copies(directory, file.as_ref(), stored.identity.take())?;
     let was_opened = identity_file.as_ref().is_some_and(|file| file.boots > 0);
     let log = inspect(&directory.log, was_opened, options.tail_bytes)?;
@@ -91,6 +100,7 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
             view,
             index,
             unfinished,
+            ..
         },
         snapshots,
         memberships,
@@ -168,6 +178,20 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
     })
 }
 
+/// The metadata of a directory that may be damaged. The identity comes from either of its copies.
+pub(super) fn surviving_metadata(directory: &DirectoryPaths) -> Result<StoredMetadata, OpenError> {
+    let file = match directory.read_identity() {
+        Err(error) if error.is_damage() => None,
+        read => read?,
+    };
+    let mut stored = match open_metadata(directory)? {
+        OpenedMetadata::Opened(_, stored) => *stored,
+        OpenedMetadata::Damaged(_) => StoredMetadata::default(),
+    };
+    stored.identity = merge_identity_copies(directory, file.as_ref(), stored.identity.take())?;
+    Ok(stored)
+}
+
 fn open_metadata(directory: &DirectoryPaths) -> Result<OpenedMetadata, OpenError> {
     let opened = DurableSled::open(&directory.metadata).and_then(|sled| {
         let stored = sled.load()?;
@@ -194,7 +218,7 @@ fn merge_identity_copies(
     let Some(file) = file else {
         if stored.is_some() {
             let path = directory.identity.display();
-            tracing::warn!(%path, "the identity file is missing; rebuilding it from facts.sled");
+            tracing::warn!(%path, "the identity file is missing or damaged; rebuilding it from facts.sled");
         }
         return Ok(stored);
     };
@@ -224,7 +248,7 @@ fn merge_identity_copies(
 
 /// Checks that no data was lost with a damaged or missing snapshot. The log must reach back to an intact
 /// snapshot or to the beginning, and forward to the last entry that the lost snapshot covered.
-fn check_snapshots(
+pub(super) fn check_snapshots(
     directory: &DirectoryPaths,
     log: LogState,
     scan: &SnapshotScan,

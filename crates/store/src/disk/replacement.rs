@@ -5,6 +5,7 @@
 //! next/              complete and durable; moved into place by the next opening at the latest
 //! before-<cluster>/  the replaced parts, kept for the operator; named after the new cluster, or after
 //!                    the incarnation (random directory id) of an empty replacement
+//! before-repair-*/   the same, after a replica has rejoined by itself
 //! ```
 //!
 //! A crash leaves either the old contents untouched, or a complete `next`, whose move resumes where it
@@ -23,6 +24,9 @@ use crate::identity::IdentityFile;
 pub(super) const NEXT_TMP_DIR: &str = "next.tmp";
 pub(super) const NEXT_DIR: &str = "next";
 pub(super) const REPLACED_PREFIX: &str = "before-";
+pub(super) const REPAIRED_PREFIX: &str = "before-repair-";
+/// An empty file that marks `next` as a repair. A repair keeps the cluster id, which so cannot name it.
+pub(super) const REPAIR_MARKER: &str = "REPAIR";
 /// `IDENTITY` moves last, because a resumed move reads the name of the `before-*` directory from
 /// `next/IDENTITY`. `facts.sled` is the metadata database.
 pub(super) const TOP_LEVEL_ENTRIES: [&str; 4] = ["log", "snapshots", "facts.sled", "IDENTITY"];
@@ -61,6 +65,7 @@ pub(super) fn resume_replacement(directory: &DirectoryPaths) -> Result<(), OpenE
 /// Moves the parts of `next` into place, and the existing ones aside. Skips parts that have already moved.
 pub(super) fn replace(root: &Path, next: &Path, new: &IdentityFile) -> Result<Option<PathBuf>, OpenError> {
     let aside = root.join(match &new.identity {
+        _ if next.join(REPAIR_MARKER).exists() => format!("{REPAIRED_PREFIX}{}", new.incarnation),
         Some(identity) => format!("{REPLACED_PREFIX}{}", identity.cluster),
         None => format!("{REPLACED_PREFIX}{}", new.incarnation),
     });

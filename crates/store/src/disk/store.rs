@@ -16,34 +16,24 @@ use tokio::sync::{oneshot, watch};
 use super::files::{self, FilesThread, SharedMetadata};
 use super::open::{self, OpenedDirectory, open_directory};
 use super::options::DiskOptions;
+use super::scrub::DiskScrub;
+use super::threads::{FILES_THREAD, LOG_THREAD};
 use super::{metadata_db, snapshots};
 use crate::error::{OpenError, StoreError, StoreFault};
 use crate::identity::Identity;
 use crate::log_queue::LogQueue;
 use crate::metadata::StoreMetadata;
+use crate::repair::Scrub;
 use crate::snapshot::{Snapshot, SnapshotId, SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotWriter};
 use crate::stats::{FlushTimes, StoreStats};
 use crate::store::{Entry, LogState, Store, Vote, WriteCallback};
-
-const LOG_THREAD: &str = "quorate-log";
-const FILES_THREAD: &str = "quorate-files";
-
-/// Returns whether the calling thread belongs to a store. Panics on those threads are caught and become
-/// errors or faults, because sled panics on corruption and disk errors. A panic hook that aborts the process
-/// must skip these threads.
-#[must_use]
-pub fn current_thread_catches_panics() -> bool {
-    let thread = thread::current();
-    thread
-        .name()
-        .is_some_and(|name| [LOG_THREAD, FILES_THREAD].contains(&name))
-}
 
 /// A [`Store`] in a data directory. Dropping it without [`Store::close`] blocks until it has closed.
 pub struct DiskStore {
     log_queue: Arc<LogQueue>,
     files: FilesThread,
     shared: Arc<SharedMetadata>,
+    scrub: DiskScrub,
     /// Empty once the threads have been joined.
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// No value is ever sent; the channel closes when both threads have exited.
@@ -122,6 +112,11 @@ fn run_log_thread(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Op
     let caller_has_store = match spawned {
         Ok(thread) => send_opened(Ok((
             DiskStore {
+                scrub: DiskScrub {
+                    chunks: log.shared_chunks(),
+                    files: files.clone(),
+                    log_queue: Arc::clone(&log_queue),
+                },
                 log_queue: Arc::clone(&log_queue),
                 files,
                 shared,
@@ -267,6 +262,10 @@ impl Store for DiskStore {
 
     fn fault(&self) -> watch::Receiver<Option<Arc<StoreFault>>> {
         self.log_queue.fault()
+    }
+
+    fn scrub(&self) -> Option<&dyn Scrub> {
+        Some(&self.scrub)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

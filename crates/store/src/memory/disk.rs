@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_host::entropy;
-use quorate_types::{Incarnation, NodeId};
+use quorate_types::{Incarnation, NodeId, Position};
 use tokio::sync::Notify;
 
 use crate::error::StoreFault;
 use crate::log_queue::{Batch, Job, LogQueue};
 use crate::log_view::{LogView, LogWrite, Lookup};
 use crate::metadata::StoreMetadata;
+use crate::repair::TornWrite;
 use crate::snapshot::Snapshot;
 use crate::store::{Entry, LogState};
 
@@ -31,6 +32,24 @@ pub(super) struct DurableState {
     pub(super) log: LogView,
     pub(super) snapshot: Option<(Snapshot, Bytes)>,
     pub(super) metadata: StoreMetadata,
+    pub(super) damaged: DamagedParts,
+    /// How many earlier contents a repair has set aside.
+    pub(super) set_aside: usize,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct DamagedParts {
+    pub(super) snapshot: bool,
+    pub(super) chunk: Option<DamagedChunk>,
+    pub(super) torn: Option<TornWrite>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct DamagedChunk {
+    /// The entry that cannot be read, unless the damage hit another record.
+    pub(super) entry: Option<Position>,
+    /// The chunk's last entry, once a later chunk has begun. Purging it removes the chunk.
+    pub(super) closed_at: Option<Position>,
 }
 
 impl Default for DurableState {
@@ -38,6 +57,8 @@ impl Default for DurableState {
         Self {
             log: LogView::new(LogState::default(), 0, Vec::new(), usize::MAX),
             snapshot: None,
+            damaged: DamagedParts::default(),
+            set_aside: 0,
             metadata: StoreMetadata {
                 incarnation: Incarnation(entropy::random_u128()),
                 ..StoreMetadata::default()
@@ -196,7 +217,7 @@ impl MemoryDisk {
     }
 }
 
-fn random_up_to(max: usize) -> usize {
+pub(super) fn random_up_to(max: usize) -> usize {
     let max = u64::try_from(max).unwrap_or(u64::MAX);
     usize::try_from(entropy::random_u64() % (max + 1)).unwrap_or(0)
 }

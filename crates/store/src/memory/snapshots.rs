@@ -11,7 +11,7 @@ use super::handle::DiskHandle;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{
     Encoder, Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotMeta, SnapshotReader,
-    SnapshotReceiver, SnapshotRecords, SnapshotWriter, check_chunk, check_received,
+    SnapshotReceiver, SnapshotRecords, SnapshotWriter, check_chunk, check_received, damaged,
 };
 
 pub(super) fn writer(handle: DiskHandle, meta: SnapshotMeta) -> Box<dyn SnapshotWriter> {
@@ -85,8 +85,8 @@ impl SnapshotReader for Reader {
             if self.at_end {
                 return Ok(None);
             }
-            let frames = self.frames.as_mut().expect("the simulated disk damages nothing");
-            match frames.next().expect("the simulated disk damages nothing") {
+            let frame = self.frames.as_mut().ok().and_then(|frames| frames.next().ok());
+            match frame.ok_or_else(|| damaged(0, "a bit has flipped"))? {
                 Frame::Records(records) => Ok(Some(records)),
                 Frame::End(_) => {
                     self.at_end = true;
@@ -212,6 +212,7 @@ impl DiskState {
             return Err(SnapshotError::Superseded.into());
         }
         self.durable.snapshot = Some((snapshot.clone(), bytes));
+        self.durable.damaged.snapshot = false;
         Ok(snapshot)
     }
 }

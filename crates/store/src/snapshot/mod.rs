@@ -46,7 +46,7 @@ pub trait SnapshotReader: Send {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>>;
 
     /// Reads up to `bytes_max` raw bytes at `offset`; the result is empty at the end. The receiver verifies
-    /// them. Fails with [`StoreError::Fault`] when the file cannot be read.
+    /// them. Fails with [`StoreError::Snapshot`] when the file cannot be read; the store keeps running.
     fn read_range(&mut self, offset: u64, bytes_max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>>;
 }
 

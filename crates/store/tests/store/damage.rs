@@ -14,7 +14,7 @@ use crate::support::{
 };
 use quorate_store::{DiskStore, Store, StoreError};
 
-async fn open(dir: &Path) -> Result<Arc<dyn Store>, String> {
+pub(crate) async fn open(dir: &Path) -> Result<Arc<dyn Store>, String> {
     match DiskStore::open(dir, small_chunks()).await {
         Ok(store) => Ok(Arc::new(store)),
         Err(error) => Err(error.to_string()),
@@ -22,7 +22,7 @@ async fn open(dir: &Path) -> Result<Arc<dyn Store>, String> {
 }
 
 /// A directory with an identity, a snapshot at 9 and a log of 40 entries, purged up to `purged`.
-async fn populated_dir(purged: Option<u64>) -> tempfile::TempDir {
+pub(crate) async fn populated_dir(purged: Option<u64>) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await.unwrap();
     store.save_identity(identity(&*store, 1)).await.unwrap();
@@ -41,7 +41,7 @@ async fn populated_dir(purged: Option<u64>) -> tempfile::TempDir {
 }
 
 /// The contents of all files, except those that opening may modify: the lock and the database `facts.sled`.
-fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     let mut pending = vec![dir.to_owned()];
     while let Some(path) = pending.pop() {
@@ -54,7 +54,7 @@ fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     all
 }
 
-fn flip(path: &Path, offset: u64) {
+pub(crate) fn flip(path: &Path, offset: u64) {
     let file = fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, offset).unwrap();
@@ -72,7 +72,7 @@ async fn assert_open_fails(dir: &Path, want: &[&str]) {
     assert!(content(dir) == before, "a file was changed: {message}");
 }
 
-fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
+pub(crate) fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     let files = fs::read_dir(dir).unwrap().map(|file| file.unwrap().path());
     let mut files: Vec<PathBuf> = files
         .filter(|path| path.to_string_lossy().ends_with(suffix))
@@ -90,11 +90,7 @@ async fn a_damaged_log_is_rejected() {
         for offset in [2, 70, 400] {
             flip(chunk, offset);
             let name = chunk.to_string_lossy();
-            assert_open_fails(
-                dir.path(),
-                &["the log is damaged in", &name, "let the replica join again"],
-            )
-            .await;
+            assert_open_fails(dir.path(), &["the log is damaged in", &name]).await;
             flip(chunk, offset);
         }
     }
@@ -166,7 +162,7 @@ async fn interrupted_removal_of_purged_chunks_is_completed() {
 }
 
 #[tokio::test]
-async fn entry_damaged_while_the_store_runs_stops_it() {
+async fn entry_damaged_while_the_store_runs_fails_only_its_read() {
     let dir = populated_dir(None).await;
     let store = open(dir.path()).await.unwrap();
     let first = &files(&dir.path().join("log"), ".wal")[0];
@@ -174,8 +170,8 @@ async fn entry_damaged_while_the_store_runs_stops_it() {
     let error = store.read(0, 40, usize::MAX).await.unwrap_err();
     assert!(matches!(error, StoreError::Fault(_)));
     assert!(error.to_string().contains("cannot be read near index"), "{error}");
-    assert!(append(&store, entries(1, 40..41)).await.is_err());
-    assert!(store.fault().borrow().is_some());
+    append(&store, entries(1, 40..41)).await.unwrap();
+    assert!(store.fault().borrow().is_none());
 }
 
 #[tokio::test]
@@ -190,7 +186,6 @@ async fn a_damaged_snapshot_is_rejected_when_the_log_needs_it() {
             &[
                 "1-1-9.snap: the snapshot is damaged",
                 "does not hold all entries up to 1-1-9",
-                "let the replica join again",
             ],
         )
         .await;
@@ -296,25 +291,30 @@ async fn snapshot_files_left_by_a_crash_are_removed() {
 }
 
 #[tokio::test]
-async fn a_damaged_identity_is_rejected_and_a_missing_one_is_written_again() {
+async fn a_damaged_identity_is_rejected_unless_it_has_a_copy() {
     let dir = populated_dir(None).await;
     let path = dir.path().join("IDENTITY");
     let text = fs::read(&path).unwrap();
+    let (copy, aside) = (dir.path().join("facts.sled"), dir.path().join("aside"));
+    fs::rename(&copy, &aside).unwrap();
     for offset in 0..text.len() as u64 {
         flip(&path, offset);
-        assert_open_fails(dir.path(), &["IDENTITY is damaged", "move it away"]).await;
+        assert_open_fails(dir.path(), &["IDENTITY is damaged"]).await;
         flip(&path, offset);
     }
     for cut in [0, 1, text.len() / 2, text.len() - 1] {
         fs::write(&path, &text[..cut]).unwrap();
         assert_open_fails(dir.path(), &["IDENTITY is damaged"]).await;
     }
+    fs::remove_dir_all(&copy).unwrap();
+    fs::rename(&aside, &copy).unwrap();
+    open(dir.path()).await.unwrap().close().await;
     fs::remove_file(&path).unwrap();
     let store = open(dir.path()).await.unwrap();
     let recovered_metadata = store.facts();
     assert_eq!(
         (recovered_metadata.identity, recovered_metadata.boots),
-        (Some(identity(&*store, 1)), 2)
+        (Some(identity(&*store, 1)), 3)
     );
     assert!(path.exists());
 }

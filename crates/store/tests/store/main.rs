@@ -6,6 +6,7 @@ mod damage;
 mod earlier_releases;
 mod model;
 mod permissions;
+mod repair;
 mod simulated;
 #[path = "../support/mod.rs"]
 mod support;

@@ -20,7 +20,8 @@ pub(in crate::disk) struct Reader {
     thread: FilesThread,
     snapshot: Snapshot,
     path: PathBuf,
-    file: Arc<File>,
+    /// An error is reported on the first read, because a failure to open would stop Raft.
+    file: Result<Arc<File>, SnapshotError>,
     cursor: Cursor,
 }
 
@@ -35,7 +36,6 @@ enum Cursor {
 impl Reader {
     /// Opens the newest snapshot. Returns `None` if there is none.
     pub(in crate::disk) async fn open(thread: FilesThread) -> Result<Option<Self>, StoreError> {
-        let job_thread = thread.clone();
         let opened = thread
             .run(move |files_state| {
                 let (Some(snapshot), Some(path)) = (
@@ -44,9 +44,8 @@ impl Reader {
                 ) else {
                     return Ok(None);
                 };
-                let file = File::open(&path)
-                    .map_err(|error| job_thread.fail_store("opening a snapshot", &path, error))?;
-                Ok(Some((snapshot, path, Arc::new(file))))
+                let file = File::open(&path).map_err(|error| SnapshotError::io(&path, error));
+                Ok(Some((snapshot, path, file.map(Arc::new))))
             })
             .await?;
         Ok(opened.map(|(snapshot, path, file)| Self {
@@ -59,10 +58,7 @@ impl Reader {
     }
 
     fn damaged(thread: &FilesThread, path: &Path, error: &SnapshotError) -> StoreError {
-        let message = format!(
-            "{}: {error}; restore it, or wipe the data directory and let the replica join again",
-            path.display()
-        );
+        let message = format!("{}: {error}", path.display());
         thread.fail_store_on_damage(message, None)
     }
 }
@@ -83,7 +79,7 @@ impl SnapshotReader for Reader {
                 }
                 Cursor::Failed => return Err(SnapshotError::Cancelled.into()),
             };
-            let (file, path, thread) = (Arc::clone(&self.file), self.path.clone(), self.thread.clone());
+            let (file, path, thread) = (self.file.clone()?, self.path.clone(), self.thread.clone());
             let (frames, frame) = self
                 .thread
                 .run(move |_| {
@@ -120,7 +116,7 @@ impl SnapshotReader for Reader {
 
     fn read_range(&mut self, offset: u64, bytes_max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
-            let (file, path, thread) = (Arc::clone(&self.file), self.path.clone(), self.thread.clone());
+            let (file, path) = (self.file.clone()?, self.path.clone());
             let left = self.snapshot.id.bytes.saturating_sub(offset);
             let bytes_max = bytes_max
                 .min(READ_RANGE_BYTES_MAX)
@@ -129,7 +125,7 @@ impl SnapshotReader for Reader {
                 .run(move |_| {
                     let mut bytes = vec![0; bytes_max];
                     file.read_exact_at(&mut bytes, offset)
-                        .map_err(|error| thread.fail_store("reading a snapshot", &path, error))?;
+                        .map_err(|error| SnapshotError::io(&path, error))?;
                     Ok(bytes.into())
                 })
                 .await

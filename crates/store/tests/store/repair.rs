@@ -1,0 +1,183 @@
+//! Tests torn writes, the background check and salvage on real files.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_store::{Entry, Findings, OfflineDirectory, Repair, RepairableStore, Store};
+use quorate_types::Term;
+
+use crate::behaviour::identity;
+use crate::damage::{content, files, flip, open, populated_dir};
+use crate::support::{
+    append, entries, entry, pos, purge, read_all, records, save_vote, truncate, vote, write_snapshot,
+};
+
+async fn repairable(dir: &Path) -> RepairableStore {
+    RepairableStore::open(dir, |_| true).await.unwrap()
+}
+
+/// Three writes of one entry each, which commit the entry before. Returns the chunk, and where the last begins.
+async fn three_writes(dir: &Path) -> (PathBuf, usize) {
+    let store: Arc<dyn Store> = Arc::new(repairable(dir).await);
+    store.save_identity(identity(&*store, 1)).await.unwrap();
+    save_vote(&store, vote(1, true)).await.unwrap();
+    let (chunk, mut start) = (files(&dir.join("log"), ".wal").remove(0), 0);
+    for index in 0..3 {
+        start = fs::read(&chunk).unwrap().len();
+        store.save_committed(store.log_state().last);
+        append(
+            &store,
+            vec![Entry {
+                payload: vec![7; 1_700].into(),
+                ..entry(1, index)
+            }],
+        )
+        .await
+        .unwrap();
+    }
+    store.close().await;
+    (chunk, start)
+}
+
+#[tokio::test]
+async fn any_lost_sectors_of_the_last_write_are_dropped_and_the_vote_rises() {
+    let dir = tempfile::tempdir().unwrap();
+    let (chunk, start) = three_writes(dir.path()).await;
+    let intact = fs::read(&chunk).unwrap();
+    // The last sector is kept; otherwise the write is merely unfinished.
+    let sectors = (intact.len() - 1) / 512 - start / 512;
+    for lost in 1..1_u32 << sectors {
+        let mut torn = intact.clone();
+        for (at, byte) in torn.iter_mut().enumerate().skip(start) {
+            *byte *= u8::from(lost >> (at / 512 - start / 512) & 1 == 0);
+        }
+        fs::write(&chunk, &torn).unwrap();
+        let before = content(dir.path());
+        let store = repairable(dir.path()).await;
+        let found = store.damage().unwrap().torn.unwrap();
+        assert_eq!(
+            (found.last, found.is_committed),
+            (Some(pos(1, 1)), false),
+            "{lost:b}"
+        );
+        assert!(content(dir.path()) == before);
+        assert!(
+            open(dir.path())
+                .await
+                .is_err_and(|error| error.contains("is in use"))
+        );
+        store.drop_torn_write(Term(99)).await.unwrap();
+        let log = store.log_state();
+        assert_eq!((log.last, log.vote.unwrap().term), (Some(pos(1, 1)), Term(99)));
+        assert_eq!(fs::read(dir.path().join("torn-write-99")).unwrap(), torn[start..]);
+        store.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_flipped_bit_or_a_lost_sector_of_an_earlier_write_is_not_a_torn_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let (chunk, start) = three_writes(dir.path()).await;
+    let intact = fs::read(&chunk).unwrap();
+    let changes: [fn(&mut [u8], usize); 3] = [
+        |bytes, last_write| bytes[last_write + 900] ^= 1,
+        |bytes, _| bytes[512..1_024].fill(0),
+        // An unfinished last write must not hide earlier damage.
+        |bytes, last_write| {
+            bytes[900] ^= 1;
+            bytes[last_write..].fill(0);
+        },
+    ];
+    for change in changes {
+        let mut bytes = intact.clone();
+        change(&mut bytes, start);
+        fs::write(&chunk, bytes).unwrap();
+        assert_eq!(repairable(dir.path()).await.damage().unwrap().torn, None);
+    }
+}
+
+#[tokio::test]
+async fn the_check_finds_damage_in_any_file_and_a_snapshot_and_a_purge_remove_it() {
+    let changes: [fn(&Path); 3] = [
+        |path| flip(path, 200),
+        |path| fs::write(path, b"").unwrap(),
+        |path| fs::remove_file(path).unwrap(),
+    ];
+    for (change, number) in changes
+        .into_iter()
+        .flat_map(|change| [0, 1, 2].map(|number| (change, number)))
+    {
+        let dir = populated_dir(Some(9)).await;
+        let store = open(dir.path()).await.unwrap();
+        let scrub = store.scrub().unwrap();
+        assert_eq!(scrub.check().await, Findings::default());
+        let (chunks, snapshots) = (
+            files(&dir.path().join("log"), ".wal"),
+            files(&dir.path().join("snapshots"), ".snap"),
+        );
+        let path = [&chunks[0], chunks.last().unwrap(), &snapshots[0]][number];
+        change(path);
+        let Findings { log, snapshot } = scrub.check().await;
+        assert!(log.xor(snapshot).unwrap().contains(path.to_str().unwrap()));
+        drop(
+            store
+                .open_snapshot()
+                .await
+                .unwrap()
+                .unwrap()
+                .read_range(0, 99)
+                .await,
+        );
+
+        scrub.begin_chunk().await;
+        append(&store, entries(1, 40..41)).await.unwrap();
+        write_snapshot(&store, Some(pos(1, 39)), &records(5))
+            .await
+            .unwrap();
+        purge(&store, pos(1, 39)).await.unwrap();
+        assert_eq!(scrub.check().await, Findings::default());
+        store.close().await;
+        let store = open(dir.path()).await.unwrap();
+        assert_eq!(store.log_state().vote, Some(vote(1, true)));
+        assert_eq!(read_all(&store).await, entries(1, 40..41));
+    }
+}
+
+#[tokio::test]
+async fn salvage_keeps_the_entries_from_the_snapshot_to_the_first_gap() {
+    // The snapshot covers the start of the first chunk. The second chunk begins with a checkpoint and entry 12.
+    for (chunk, offset, last) in [(0, 400, 39), (1, 10, 39), (1, 200, 11)] {
+        let dir = populated_dir(None).await;
+        flip(&files(&dir.path().join("log"), ".wal")[chunk], offset);
+        let directory = OfflineDirectory::salvage(dir.path()).unwrap();
+        assert_eq!(directory.salvage_report().unwrap().last_known.0, 39);
+        let identity = directory.contents().identity.clone().unwrap();
+        directory.stage_copy(&identity).unwrap().finish().unwrap();
+        let kept = read_all(&open(dir.path()).await.unwrap()).await;
+        assert!(
+            kept.iter().map(|entry| entry.position.index.0).eq(10..=last),
+            "{chunk}, {offset}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn salvage_does_not_join_the_logs_of_two_leaders_across_a_lost_truncation() {
+    let dir = populated_dir(None).await;
+    let store = open(dir.path()).await.unwrap();
+    let chunk = files(&dir.path().join("log"), ".wal").pop().unwrap();
+    let from = fs::read(&chunk).unwrap().len();
+    truncate(&store, Some(pos(1, 38))).await.unwrap();
+    append(&store, entries(2, 39..40)).await.unwrap();
+    let to = fs::read(&chunk).unwrap().len();
+    append(&store, entries(2, 40..42)).await.unwrap();
+    store.close().await;
+    let mut bytes = fs::read(&chunk).unwrap();
+    bytes[from..to].fill(9);
+    fs::write(chunk, bytes).unwrap();
+    assert_eq!(
+        OfflineDirectory::salvage(dir.path()).unwrap().contents().log.last,
+        Some(pos(1, 39))
+    );
+}
