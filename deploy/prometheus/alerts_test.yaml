@@ -128,6 +128,28 @@ tests:
                 a (quorate ) rejects writes that add data. Delete data and compact, revoke leases, or raise the memory
                 limit.
 
+  # Damage lasts for five minutes, and is then repaired from memory.
+  - interval: 1m
+    input_series:
+      - series: 'quorate_storage_damaged{job="quorate", instance="a"}'
+        values: 1x4 0x70
+      - series: 'quorate_storage_repairs{job="quorate", instance="a"}'
+        values: 0x4 1x70
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertname=~"QuorateStorage.*", alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - labels: '{alertname="QuorateStorageDamaged"}'
+            value: 1
+      - expr: count by (alertname) (ALERTS{alertname=~"QuorateStorage.*", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - labels: '{alertname="QuorateStorageRepaired"}'
+            value: 1
+      - expr: ALERTS{alertname=~"QuorateStorage.*"}
+        eval_time: 70m
+        exp_samples: []
+
   # One replica lags, and one cluster's lag is not another's.
   - interval: 15s
     input_series:

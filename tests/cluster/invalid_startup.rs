@@ -225,35 +225,3 @@ async fn data_directory_of_another_replica_is_rejected() {
     cluster.restart(victim).await;
     cluster.check_workload_without_failures(load).await;
 }
-
-/// Corruption that a checksum detects stops only the affected replica.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
-    let cluster = TestCluster::start(3).await;
-    let load = cluster.start_workload("damage").await;
-    load.progress(300, LONG_TIMEOUT).await.unwrap();
-    let victim = cluster.followers().await[0];
-    terminate(victim).await;
-    let chunks = std::fs::read_dir(victim.data_dir().join("log")).unwrap();
-    let chunks = chunks.map(|entry| entry.unwrap().path());
-    let chunk = chunks
-        .max_by_key(|path| std::fs::metadata(path).unwrap().len())
-        .unwrap();
-    let good = std::fs::read(&chunk).unwrap();
-    let mut damaged = good.clone();
-    damaged[good.len() / 2] ^= 1;
-    std::fs::write(&chunk, damaged).unwrap();
-
-    victim.start().unwrap();
-    wait_for_exit(victim).await;
-    let tail = victim.log_tail();
-    let last = tail.lines().last().unwrap_or_default();
-    let name = chunk.file_name().unwrap().to_string_lossy().into_owned();
-    assert!(last.starts_with("quorate: ") && last.contains(&name), "{last}");
-    assert_exit_code(victim, 1);
-    load.progress(100, LONG_TIMEOUT).await.unwrap();
-
-    std::fs::write(&chunk, good).unwrap();
-    cluster.restart(victim).await;
-    cluster.check_workload_without_failures(load).await;
-}

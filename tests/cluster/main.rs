@@ -8,6 +8,7 @@ mod bulk;
 mod catalog;
 mod compaction;
 mod crash;
+mod damage;
 mod directories;
 mod disaster;
 mod end_to_end;

@@ -234,7 +234,7 @@ pub(crate) fn run(seed: u64) -> Report {
 }
 
 /// Prints the trace on a panic, which ends the run.
-fn print_on_panic(oracle: &Oracle) {
+pub(crate) fn print_on_panic(oracle: &Oracle) {
     let oracle = oracle.clone();
     std::panic::set_hook(Box::new(move |panic| {
         print!("{}", oracle.take_trace());

@@ -31,13 +31,14 @@
 //! `QUORATE_SIM_SEEDS=1..200` selects other seeds, `QUORATE_SIM_SECONDS=60` makes runs longer ([`phases`]),
 //! and `QUORATE_SIM_REPORT=page.md` writes a report. `QUORATE_SIM_LOG` takes a filter for the replicas' logs.
 //!
-//! Disk corruption is not simulated; the store's tests cover it. Nor is a real pause of a process: a frozen
-//! replica's own clock keeps running.
+//! The seeds from 1,000,000 on run the short [`damage`] scenario instead. A real pause of a process is not
+//! simulated: a frozen replica's own clock keeps running.
 #![allow(missing_docs)]
 
 mod clock;
 mod cluster;
 mod config;
+mod damage;
 mod faults;
 mod grants;
 mod invariants;
@@ -76,7 +77,11 @@ const REPORT_VAR: &str = "QUORATE_SIM_REPORT";
 const LOG_VAR: &str = "QUORATE_SIM_LOG";
 const THREADS: usize = 2;
 /// The tests that `cargo test` can select by name.
-const TESTS: [(&str, fn() -> bool); 2] = [("simulation", simulation), ("sabotage", sabotage::run)];
+const TESTS: [(&str, fn() -> bool); 3] = [
+    ("simulation", simulation),
+    ("damage", damage),
+    ("sabotage", sabotage::run),
+];
 
 fn main() -> ExitCode {
     if !phases::is_setting_valid() {
@@ -125,6 +130,11 @@ fn simulation() -> bool {
     run_all(seeds)
 }
 
+/// Runs each episode of the damage scenario at least once. Returns whether all passed.
+fn damage() -> bool {
+    run_all(damage::FIRST_SEED..damage::FIRST_SEED + 5)
+}
+
 fn seeds() -> Option<Range<u64>> {
     let Some(text) = std::env::var(SEEDS_VAR).ok().filter(|text| !text.is_empty()) else {
         return Some(SEEDS_DEFAULT);
@@ -151,7 +161,10 @@ fn run_one(seed: u64) -> ExitCode {
             .with_ansi(false)
             .init();
     }
-    let report = cluster::run(seed);
+    let report = match seed {
+        damage::FIRST_SEED.. => damage::run(seed),
+        _ => cluster::run(seed),
+    };
     print!("{}{}", report.trace, report.stats.line());
     eprintln!("seed {seed}: {}", summary(&report.stats));
     for violation in report.violations.iter().take(5) {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate_types::sabotage::{BUG_ENV, Bug, IS_BUILT_IN};
 
-use super::{SEED_VAR, in_parallel, run_in_child};
+use super::{SEED_VAR, damage, in_parallel, run_in_child};
 
 /// A bug counts as missed after this many seeds.
 const SEEDS_MAX: u64 = 40;
@@ -76,6 +76,8 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         Bug::SnapshotOmitsResults => &["diverged"],
         Bug::EpochNotChecked => &["a report under"],
         Bug::TimestampsNotReserved => &["the cluster returned timestamp"],
+        Bug::RepairWithoutMajority => &["without a healthy majority"],
+        Bug::TornWriteDroppedEarly => &["has lost the acknowledged key", "diverged"],
         Bug::CopyAccepted => &["takes part in the cluster"],
         Bug::NoCrashQuorum
         | Bug::LeaseBypassTrusted
@@ -124,9 +126,13 @@ fn look_for(bug: Bug) -> Search {
         took: Duration::ZERO,
         message: None,
     };
+    let base = match bug {
+        Bug::RepairWithoutMajority | Bug::TornWriteDroppedEarly => damage::FIRST_SEED,
+        _ => 0,
+    };
     while found.message.is_none() && found.seeds < SEEDS_MAX {
         found.seeds += 1;
-        let run = run_in_child(found.seeds, Some(bug));
+        let run = run_in_child(base + found.seeds, Some(bug));
         if run.status.success() {
             continue;
         }
@@ -137,7 +143,7 @@ fn look_for(bug: Bug) -> Search {
             eprintln!(
                 "{}: seed {} found something else: {message}",
                 bug.name(),
-                found.seeds
+                base + found.seeds
             )
         }
     }

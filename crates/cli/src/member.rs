@@ -61,7 +61,7 @@ until the replica has joined, or until `quorate member remove` withdraws it.")]
     #[command(after_help = "\
 Example, from five voters to three: quorate member remove quorate-3 quorate-4
 
-A removed replica stops automatically. Delete its data directory, which cannot be reused.
+A removed replica stops automatically. Its data directory cannot be reused.
 If the leader is removed, it transfers leadership first.")]
     Remove {
         #[command(flatten)]

@@ -18,7 +18,7 @@ Use this only when a majority of the replicas is lost permanently, so that no le
 directory of one survivor into a new cluster of one member, with everything in its log. Stop the replica first.
 
 If several replicas survived, run this without --yes on each, and choose the one whose log ends at the highest term and,
-among those, at the highest index. The old members can never rejoin with their data: wipe their directories.
+among those, at the highest index. The old members can never rejoin with their data: give them empty directories.
 
 Example:
   quorate recover --force-new-cluster --data-dir /var/lib/quorate/data --name b --yes
@@ -39,6 +39,9 @@ pub(crate) struct Arguments {
     /// The replica's new address, if it has changed, as one entry of `serve --replicas`
     #[arg(long, value_name = "NAME=HOST")]
     replicas: Option<String>,
+    /// Accept a damaged directory, and keep its data up to the first entry that cannot be read
+    #[arg(long)]
+    salvage: bool,
     /// Do not ask for confirmation; required without a terminal
     #[arg(long)]
     yes: bool,
@@ -54,7 +57,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         .as_deref()
         .map(|list| parse_own_entry(list, &name))
         .transpose()?;
-    let recovery = Recovery::open(&arguments.data_dir, &name).map_err(|error| to_failure(&error))?;
+    let recovery = open(&arguments, &name)?;
     for line in describe_consequences(&recovery) {
         print_note(&line);
     }
@@ -69,6 +72,25 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let view = RecoveredView::of(&recovered, last.index.0);
     let format = arguments.output;
     Output { format }.print(&view, || view.show())
+}
+
+fn open(arguments: &Arguments, name: &MemberName) -> Result<Recovery, Failure> {
+    let (opened, advice) = match arguments.salvage {
+        true => (
+            Recovery::salvage(&arguments.data_dir, name),
+            "use another replica's directory, or restore a backup into a new one",
+        ),
+        false => (
+            Recovery::open(&arguments.data_dir, name),
+            "add --salvage to keep what can be read",
+        ),
+    };
+    opened.map_err(|error| match &error {
+        RecoverError::Open(cause) if cause.is_damage() => {
+            Failure::Failed(format!("{}; {advice}", format_error_chain(&error)))
+        }
+        _ => to_failure(&error),
+    })
 }
 
 fn parse_own_entry(list: &str, name: &MemberName) -> Result<MemberConfig, Failure> {
@@ -102,18 +124,39 @@ fn describe_consequences(recovery: &Recovery) -> Vec<String> {
             format!("; the last {uncommitted} entries may not have been committed, but they will be applied")
         }
     };
-    vec![
+    let salvage = recovery.salvage_report();
+    let log_name = if salvage.is_some() {
+        "the readable part of its log"
+    } else {
+        "its log"
+    };
+    let mut lines = vec![
         format!(
             "{} (node {}) of cluster {} becomes the only member of a new cluster; {others} can never take part in it",
             identity.name, identity.node, identity.cluster
         ),
         format!(
-            "kept: everything in its log, which ends at index {} of term {}{uncommitted}",
+            "kept: everything in {log_name}, which ends at index {} of term {}{uncommitted}",
             last.index, last.term
         ),
         "lost: what the other replicas committed without this one; the amount cannot be determined here"
             .to_owned(),
-    ]
+    ];
+    if let Some(salvage) = salvage {
+        let lost = match salvage.last_known > last.index {
+            true => format!(
+                "the entries from index {} to {}, and any later one",
+                last.index.0 + 1,
+                salvage.last_known
+            ),
+            false => "only any last entry".to_owned(),
+        };
+        lines.push(format!(
+            "lost by damage: {lost} that has left no trace; {}",
+            salvage.damage
+        ));
+    }
+    lines
 }
 
 /// Asks for confirmation, if there is a terminal.
@@ -164,9 +207,10 @@ impl RecoveredView {
     }
 
     fn show(&self) -> String {
-        let kept = self.kept.as_ref().map_or_else(String::new, |kept| {
-            format!("; the old data is kept in {kept}: remove it once the cluster works")
-        });
+        let kept = self
+            .kept
+            .as_ref()
+            .map_or_else(String::new, |kept| format!("; the old data is kept in {kept}"));
         let line = format!(
             "{} is the new cluster {}, with everything up to index {}; start it before the other replicas, which need empty data directories; \
              it serves clients at {}{kept}",
@@ -213,10 +257,7 @@ mod tests {
         assert!(text(&recovered).ends_with("clients at b:2379\n"));
         recovered.kept = Some("/data/before-1\u{1b}".into());
         let text = text(&recovered);
-        assert!(
-            text.contains("kept in /data/before-1\\u{1b}: remove it"),
-            "{text}"
-        );
+        assert!(text.contains("kept in /data/before-1\\u{1b}"), "{text}");
         assert_eq!(text.lines().count(), 1);
     }
 }

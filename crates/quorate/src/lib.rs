@@ -66,7 +66,7 @@ pub mod backup {
 /// one. Also turns copies of a cluster's data directories into a separate cluster.
 pub mod recovery {
     pub use quorate_replica::{ForkError, Forked, RecoverError, Recovered, Recovery};
-    pub use quorate_store::{Identity, LogState};
+    pub use quorate_store::{Identity, LogState, SalvageReport};
 }
 
 pub use quorate_etcd::limits::{REQUEST_BYTES_CEILING, TXN_OPS_MAX};

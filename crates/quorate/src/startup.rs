@@ -8,10 +8,10 @@ use quorate_etcd::TokenChecker;
 use quorate_etcd::limits::TOKEN_TTL;
 use quorate_host::{Clock, Network, SystemClock, Tcp, memory_limit_bytes};
 use quorate_replica::{
-    AutoCompaction, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery,
+    AutoCompaction, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery, may_repair,
 };
 use quorate_server::{Environment, Lifecycle, Options, Server};
-use quorate_store::{DiskOptions, DiskStore, Store};
+use quorate_store::{RepairableStore, Store};
 use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -120,7 +120,9 @@ impl StartOptions {
         let memory = matches!(storage, Storage::Directory(_)).then(crate::allocator::process_memory);
         let store = match storage {
             Storage::Open(store) => store,
-            Storage::Directory(path) => Arc::new(DiskStore::open(&path, DiskOptions::default()).await?),
+            Storage::Directory(path) => {
+                Arc::new(RepairableStore::open(&path, |damage| may_repair(&config, damage)).await?)
+            }
         };
         let stats_store = Arc::clone(&store);
         let environment = Environment {

@@ -53,6 +53,7 @@ pub use consensus::failover::transfer::TransferError;
 pub use consensus::membership::{MemberChange, MemberError, Relocation};
 pub use recover::fork::{ForkError, Forked};
 pub use recover::{RecoverError, Recovered, Recovery};
+pub use replica::bootstrap::repair::may_repair;
 pub use replica::handle::{Replica, StaleRead};
 pub use replica::reports::ReportError;
 pub use replica::status::{PeerStatus, Readiness, Status};

@@ -19,8 +19,8 @@ use quorate_format::raft::{Membership, RaftMetadata};
 use quorate_host::entropy;
 use quorate_machine::Command;
 use quorate_store::{
-    Entry, EntryKind, Identity, LogState, MembershipRecord, OfflineDirectory, OpenError, Snapshot, Store,
-    StoreError, Vote,
+    Entry, EntryKind, Identity, LogState, MembershipRecord, OfflineDirectory, OpenError, SalvageReport,
+    Snapshot, Store, StoreError, Vote,
 };
 use quorate_types::{ClusterId, Index, Member, MemberName, Position, Term};
 
@@ -94,7 +94,22 @@ impl Recovery {
     /// Locks, reads and verifies the data directory of replica `name`, without changing it. Blocks the
     /// calling thread.
     pub fn open(data_dir: &Path, name: &MemberName) -> Result<Self, RecoverError> {
-        let directory = OfflineDirectory::open(data_dir)?;
+        Self::of(OfflineDirectory::open(data_dir)?, data_dir, name)
+    }
+
+    /// Like [`Self::open`], but accepts a damaged directory. It keeps the newest intact snapshot and the
+    /// entries that follow it, up to the first one that cannot be read. Fails if that is nothing.
+    pub fn salvage(data_dir: &Path, name: &MemberName) -> Result<Self, RecoverError> {
+        Self::of(OfflineDirectory::salvage(data_dir)?, data_dir, name)
+    }
+
+    /// Returns what [`Self::salvage`] has found, if the directory is damaged.
+    #[must_use]
+    pub fn salvage_report(&self) -> Option<&SalvageReport> {
+        self.directory.salvage_report()
+    }
+
+    fn of(directory: OfflineDirectory, data_dir: &Path, name: &MemberName) -> Result<Self, RecoverError> {
         let contents = directory.contents();
         let path = || data_dir.to_owned();
         let (Some(identity), Some(last)) = (contents.identity.clone(), contents.log.last) else {

@@ -65,6 +65,9 @@ pub(crate) fn to_failure(error: &StartError) -> Failure {
         | StartError::Tls(_)
         | StartError::Leases(_)
         | StartError::NoStore => Failure::Usage(line),
+        StartError::Store(error) if error.is_damage() => {
+            Failure::Fault(format!("{line}; {}", error.damage_advice()))
+        }
         StartError::Listen { .. } | StartError::Store(_) => Failure::Failed(line),
     }
 }

@@ -33,7 +33,7 @@ pub enum Fault {
     /// This replica's state differs from that of a majority.
     #[error(
         "this replica's state differs from that of a majority at index {index}: its memory, disk or binary \
-         is faulty; wipe its data directory and let it join again"
+         is faulty; check them, and start it on another, empty data directory"
     )]
     Diverged {
         /// The log index at which the states were compared.
@@ -48,7 +48,7 @@ pub enum Fault {
     /// This replica was removed from its cluster.
     #[error(
         "this replica (node {node}) was removed from its cluster, and node ids are never reused; leave it \
-         stopped, or delete its data directory to let it join as a new member"
+         stopped, or start it on another, empty data directory to let it join as a new member"
     )]
     Removed {
         /// The node id that it had.

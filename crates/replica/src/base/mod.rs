@@ -1,6 +1,7 @@
 //! Configuration, errors, metrics and other plain types that every layer uses.
 
 pub(crate) mod config;
+pub(crate) mod damage;
 pub(crate) mod fault;
 pub(crate) mod leadership;
 pub(crate) mod metrics;

@@ -12,6 +12,7 @@ mod leader_tracker;
 pub(crate) mod liveness;
 pub(crate) mod membership;
 mod raft;
+mod scrub;
 mod start;
 pub(crate) mod term;
 pub(crate) mod transport;

@@ -110,7 +110,8 @@ impl ConsensusSetup<'_> {
         let config = Arc::new(config.map_err(|error| raft_fault(error.to_string()))?);
         let disk_waits = DiskWaitTracker::new(self.timing.election_max);
         let replication_paused = watch::Sender::new(false);
-        let log = RaftLog::new(me, Arc::clone(self.store), disk_waits.clone());
+        let mut log = RaftLog::new(me, Arc::clone(self.store), disk_waits.clone());
+        log.damage_suspected = Arc::clone(&peers.damage_suspected);
         let network = PeerNetwork {
             peers: Arc::clone(&peers),
             members: self.members.subscribe(),

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::bootstrap::Bootstrap;
 use super::peer_server::report::ConsoleReporter;
 use crate::base::config::ReplicaConfig;
+use crate::base::damage::DamageStatus;
 use crate::base::fault::Faults;
 use crate::base::leadership::{LeaderChange, Leadership};
 use crate::base::metrics::Metrics;
@@ -28,6 +29,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) memory: Arc<MemoryGauge>,
     pub(crate) faults: Faults,
+    pub(crate) damage: watch::Sender<DamageStatus>,
     pub(crate) started: Instant,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) contact: ContactMonitor,

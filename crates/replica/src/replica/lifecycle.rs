@@ -12,7 +12,6 @@ use quorate_store::Store;
 use quorate_types::BootId;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::bootstrap::Bootstrap;
 use super::handle::Replica;
@@ -71,6 +70,7 @@ impl Replica {
             metrics: Arc::new(Metrics::new()),
             memory: Arc::default(),
             faults: Faults::new(),
+            damage: watch::Sender::default(),
             started: Instant::now(),
             leadership: watch::Sender::default(),
             contact: ContactMonitor::new(timing),
@@ -99,16 +99,12 @@ impl Replica {
         inner.liveness.spawn(liveness);
         let service = PeerService {
             bootstrap,
+            store: Arc::clone(&inner.store),
             reporter: inner.reporter.clone(),
         };
         inner
             .background_tasks
             .spawn(port::serve(service, listeners.peer, &inner.background_tasks));
-        inner.background_tasks.spawn(watch_store(
-            Arc::clone(&inner.store),
-            inner.faults.clone(),
-            inner.background_tasks.stop_token(),
-        ));
         let start = StartupTask {
             inner: Arc::clone(&inner),
             host,
@@ -217,19 +213,5 @@ impl Replica {
         self.inner.store.close().await;
         self.inner.liveness.cancel_and_join().await;
         *stopped = true;
-    }
-}
-
-async fn watch_store(store: Arc<dyn Store>, faults: Faults, stop: CancellationToken) {
-    let mut fault = store.fault();
-    tokio::select! {
-        fault = fault.wait_for(Option::is_some) => {
-            if let Ok(fault) = fault
-                && let Some(fault) = &*fault
-            {
-                faults.raise(Fault::Store(quorate_store::StoreError::Fault(Arc::clone(fault))));
-            }
-        }
-        () = stop.cancelled() => {}
     }
 }

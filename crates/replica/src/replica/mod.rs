@@ -3,7 +3,7 @@
 mod assemble;
 mod auth;
 mod backups;
-mod bootstrap;
+pub(crate) mod bootstrap;
 mod components;
 mod deprecated;
 pub(crate) mod handle;

@@ -7,19 +7,23 @@ use std::sync::Arc;
 
 use quorate_machine::Machine;
 use quorate_state::feature::FEATURE_LEVEL_MAX;
+use quorate_store::Store;
 use quorate_types::BootId;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::assemble::assemble;
 use super::bootstrap::copy_gate::CopyGate;
 use super::bootstrap::decide::StartPlan;
 use super::bootstrap::first_entry::{first_candidate, write_first_entry};
+use super::bootstrap::repair::StartupRepair;
 use super::inner::ReplicaInner;
 use crate::base::config::NetworkAndClock;
-use crate::base::fault::Fault;
+use crate::base::fault::{Fault, Faults};
 use crate::consensus::ConsensusSetup;
 use crate::consensus::liveness::ProcessIdentity;
 use crate::consensus::membership::copy_check::DataDirCopyCheck;
+use crate::recover::applied_members;
 use crate::state::applied::AppliedState;
 
 pub(crate) struct StartupTask {
@@ -32,13 +36,44 @@ pub(crate) struct StartupTask {
 impl StartupTask {
     pub(crate) async fn run(self) {
         let faults = self.inner.faults.clone();
-        if let Err(fault) = self.bootstrap_and_start().await {
+        if let Err(fault) = self.repair_and_start().await {
             faults.raise(fault);
         }
     }
 
-    async fn bootstrap_and_start(self) -> Result<(), Fault> {
+    async fn repair_and_start(&self) -> Result<(), Fault> {
         let store = &self.inner.store;
+        let repair = store.repair().map(|store| StartupRepair {
+            bootstrap: &self.inner.bootstrap,
+            store,
+            network: &self.host.network,
+            status: &self.inner.damage,
+        });
+        if let Some(repair) = &repair
+            && let Some(damage) = repair.store.damage()
+        {
+            repair.repair_damage(&damage).await?;
+        }
+        while let Some(outdated) = self.bootstrap_and_start().await? {
+            let metadata = store.facts();
+            let (Some(repair), Some(identity)) = (&repair, &metadata.identity) else {
+                // A store that the program has opened itself cannot be replaced, so the replica stays blocked.
+                return std::future::pending().await;
+            };
+            let members = applied_members(&metadata.memberships, store.snapshot().as_ref());
+            repair.repair(&outdated, identity, &members).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts the replica, or returns why its data directory is outdated.
+    async fn bootstrap_and_start(&self) -> Result<Option<String>, Fault> {
+        let (store, tasks) = (&self.inner.store, &self.inner.background_tasks);
+        tasks.spawn(watch_store(
+            Arc::clone(store),
+            self.inner.faults.clone(),
+            tasks.stop_token(),
+        ));
         let plan = self
             .inner
             .bootstrap
@@ -83,13 +118,15 @@ impl StartupTask {
             network: &self.host.network,
             timing: self.inner.timing,
         };
-        gate.block_if_copy().await?;
+        if let Some(why) = gate.block_if_copy().await? {
+            return Ok(Some(why));
+        }
         self.identity.send_replace(Some(identity));
-        self.start_layers(plan, identity, check).await
+        self.start_layers(plan, identity, check).await.map(|()| None)
     }
 
     async fn start_layers(
-        self,
+        &self,
         plan: StartPlan,
         identity: ProcessIdentity,
         copy_check: DataDirCopyCheck,
@@ -128,6 +165,13 @@ impl StartupTask {
             last_change: &inner.last_change,
         };
         let consensus = setup.start().await?;
+        let (scrub, stop) = (
+            consensus.clone().scrub(inner.damage.clone()),
+            inner.background_tasks.stop_token(),
+        );
+        inner
+            .background_tasks
+            .spawn(async move { _ = stop.run_until_cancelled(scrub).await });
         let components = assemble(
             plan.identity,
             self.boot,
@@ -146,5 +190,19 @@ impl StartupTask {
             consensus.campaign().await?;
         }
         Ok(())
+    }
+}
+
+async fn watch_store(store: Arc<dyn Store>, faults: Faults, stop: CancellationToken) {
+    let mut fault = store.fault();
+    tokio::select! {
+        fault = fault.wait_for(Option::is_some) => {
+            if let Ok(fault) = fault
+                && let Some(fault) = &*fault
+            {
+                faults.raise(Fault::Store(quorate_store::StoreError::Fault(Arc::clone(fault))));
+            }
+        }
+        () = stop.cancelled() => {}
     }
 }

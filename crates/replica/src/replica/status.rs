@@ -168,6 +168,7 @@ impl Replica {
         status.warnings.extend(self.rejected_put_warnings());
         status.warnings.extend(self.memory_warnings());
         add_warnings(&mut status);
+        status.warnings.extend(inner.damage.borrow().warnings());
         if status.uptime >= LEARNER_WARNING_AFTER && self.awaits_promotion() {
             status.warnings.push(format!(
                 "this replica has caught up but is still a learner, so it adds no fault tolerance; run `quorate member \
@@ -329,6 +330,7 @@ impl Replica {
             let help = "Number of etcd watches on this replica, including those of locks and elections";
             gauges.push(Gauge::single("kv_watches", help, count() as f64));
         }
+        gauges.extend(self.inner().damage.borrow().gauges());
         self.inner().metrics.render(&gauges)
     }
 }

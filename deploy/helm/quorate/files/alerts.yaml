@@ -135,6 +135,27 @@ groups:
             {{ $labels.instance }} of {{ $labels.job }} {{ $labels.namespace }} started {{ $value }} times in an hour.
             Check the last log line before each exit for the reason.
 
+      - alert: QuorateStorageDamaged
+        expr: quorate_storage_damaged > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: A replica cannot repair its data directory
+          description: >-
+            The log of {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) gives the reason. If the replica
+            is ready, keep it running: its memory holds the intact data.
+
+      - alert: QuorateStorageRepaired
+        expr: quorate_storage_set_aside > 0 or quorate_storage_repairs > 0 unless quorate_storage_repairs == quorate_storage_repairs offset 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica has repaired its data directory
+          description: >-
+            Check the disk of {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}), and move any
+            before-repair-* directory out of its data directory.
+
       - alert: QuorateDiskSlow
         expr: quorate_log_flush_p99_seconds > 0.1
         for: 10m

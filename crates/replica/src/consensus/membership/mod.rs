@@ -154,7 +154,7 @@ pub enum MemberError {
         needed: usize,
     },
     /// The change would remove the last voter.
-    #[error("the last voter cannot be removed; to delete a cluster, stop it and delete its data directories")]
+    #[error("the last voter cannot be removed; to shut the cluster down, stop its replicas")]
     LastVoter,
     /// The change would leave too many voters.
     #[error(

@@ -28,7 +28,7 @@ use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use quorate_store::{EntryKind, Store, StoreError};
 use quorate_types::NodeId;
 use quorate_types::limits::APPEND_BYTES_MAX;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 use super::membership;
 use super::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
@@ -45,6 +45,8 @@ pub(crate) struct RaftLog {
     store: Arc<dyn Store>,
     disk_waits: DiskWaitTracker,
     last_index: watch::Sender<u64>,
+    /// Notified when an entry cannot be read for a follower.
+    pub(crate) damage_suspected: Arc<Notify>,
 }
 
 impl RaftLog {
@@ -54,6 +56,7 @@ impl RaftLog {
             store,
             disk_waits,
             last_index: watch::Sender::default(),
+            damage_suspected: Arc::default(),
         }
     }
 
@@ -187,7 +190,17 @@ impl RaftLogReader<TypeConfig> for RaftLog {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let page = self.read_page(start, end, REQUEST_BYTES_MAX).await?;
+        let page = match self.store.read(start, end, REQUEST_BYTES_MAX).await {
+            // An error would stop Raft. It retries an empty page, until the repair has purged the damaged entry.
+            Err(StoreError::Fault(_))
+                if self.store.scrub().is_some() && self.store.fault().borrow().is_none() =>
+            {
+                self.damage_suspected.notify_one();
+                Vec::new()
+            }
+            read => read.map_err(io::Error::other)?,
+        };
+        let page: Vec<Entry> = page.into_iter().map(from_stored).collect::<Result<_, _>>()?;
         // Workaround: an abandoned replication stream may ask for purged entries, and would send later ones
         // in their place.
         let is_purged = page.first().is_some_and(|first| first.index() != start);

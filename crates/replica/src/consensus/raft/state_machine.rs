@@ -55,6 +55,7 @@ pub(crate) struct StateMachine {
     chunk_end: watch::Sender<Index>,
     /// The time spent on entries since the task last yielded.
     busy: Duration,
+    adopted: Option<SnapshotBuilder>,
 }
 
 impl StateMachine {
@@ -79,6 +80,7 @@ impl StateMachine {
             chunk_bytes: 0,
             chunk_end: watch::Sender::default(),
             busy: Duration::ZERO,
+            adopted: None,
         }
     }
 
@@ -89,6 +91,11 @@ impl StateMachine {
 
     pub(crate) fn last_term_change(&self) -> watch::Receiver<Option<LeaderTermChange>> {
         self.last_term_change.subscribe()
+    }
+
+    /// Makes openraft's next request for a snapshot return the one that `builder` has written.
+    pub(crate) fn adopt_snapshot(&mut self, builder: SnapshotBuilder) {
+        self.adopted = Some(builder);
     }
 
     /// Raises a fault, and returns it as an error for openraft, which then stops.
@@ -249,6 +256,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        if self.adopted.is_some() {
+            return self.adopted.take();
+        }
         let newest = self.store.snapshot().map_or(0, |snapshot| snapshot.id.bytes);
         if !force && !self.log_growth.is_worth_a_snapshot(newest) {
             return None;
@@ -320,18 +330,18 @@ pub(crate) struct SnapshotBuilder {
     store: Arc<dyn Store>,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    type SnapshotData = Box<dyn SnapshotReader>;
+impl SnapshotBuilder {
+    pub(crate) fn index(&self) -> Option<Index> {
+        self.applied.map(|last| Index(last.index))
+    }
 
-    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
+    async fn write(&self, image: StateImage) -> io::Result<()> {
         let meta = quorate_store::SnapshotMeta {
             last: self.applied.as_ref().map(types::position),
             membership_position: self.membership.log_id().as_ref().map(types::position),
             membership: membership::encode(self.membership.membership()),
         };
         let mut writer = self.store.create_snapshot(meta).await.map_err(io::Error::other)?;
-        let image = self.image.take();
-        let image = image.ok_or_else(|| io::Error::other("a builder writes one snapshot"))?;
         let records = Box::new(image.snapshot_records());
         drop(image);
         writer.write_all(records).await.map_err(io::Error::other)?;
@@ -348,6 +358,17 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                 );
             }
             Err(error) => return Err(io::Error::other(error)),
+        }
+        Ok(())
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = Box<dyn SnapshotReader>;
+
+    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
+        if let Some(image) = self.image.take() {
+            self.write(image).await?;
         }
         let newest = current_snapshot(&*self.store).await?;
         let newest = newest.ok_or_else(|| io::Error::other("the snapshot that was just taken is gone"))?;

@@ -7,6 +7,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -197,8 +198,13 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 .append(peer.request(requests))
                 .await
                 .map_err(unreachable)?;
+            let generation = &self.network.peers.stream_generation;
+            let opened_in = generation.load(Ordering::Relaxed);
             let results = response.into_inner().map(move |response| {
                 let _dropped_with_the_responses = &abandon;
+                if generation.load(Ordering::Relaxed) != opened_in {
+                    return Err(unreachable(Status::aborted("the log is being repaired")));
+                }
                 let response = response.map_err(unreachable)?;
                 peer.set_commit_can_wait(response.commit_can_wait);
                 convert::from_append_result(response).map_err(unreachable)
@@ -290,7 +296,14 @@ impl NetSnapshot<TypeConfig> for RaftClient {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = sending => match sent {
                 Ok(vote) => Ok(SnapshotResponse::new(vote)),
-                Err(status) => Err(StreamingError::Unreachable(Unreachable::new(&status))),
+                Err(status) => {
+                    if status.code() == tonic::Code::Aborted {
+                        let (peer, why) = (&self.member.name, status.message());
+                        tracing::warn!(%peer, why, "a snapshot transfer failed");
+                        self.network.peers.damage_suspected.notify_one();
+                    }
+                    Err(StreamingError::Unreachable(Unreachable::new(&status)))
+                }
             },
         }
     }

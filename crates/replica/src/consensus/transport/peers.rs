@@ -7,6 +7,7 @@
 //! peer gone.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -38,6 +39,10 @@ pub(crate) struct Peers {
     /// The newest leader term whose first entry this replica has applied.
     applied_term: watch::Receiver<Option<LeaderTerm>>,
     connected: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
+    /// Notified when an entry cannot be read for a peer, or a peer rejects a snapshot.
+    pub(crate) damage_suspected: Arc<Notify>,
+    /// Raising it ends each replication stream at its next response.
+    pub(crate) stream_generation: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -73,6 +78,8 @@ impl Peers {
             stored_indexes,
             applied_term,
             connected: Mutex::default(),
+            damage_suspected: Arc::default(),
+            stream_generation: AtomicU64::new(0),
         })
     }
 

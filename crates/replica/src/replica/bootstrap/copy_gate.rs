@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Bootstrap, ROUND_PAUSE};
 use crate::base::fault::Fault;
 use crate::base::profile::Timing;
-use crate::consensus::membership::copy_check::{CopyCheckResult, DataDirCopyCheck};
+use crate::consensus::membership::copy_check::{CopyCheckResult, CopyError, DataDirCopyCheck};
 use crate::consensus::transport::caller::Caller;
 use crate::consensus::transport::identify::{MemberRecord, identify_peer};
 use crate::recover::applied_members;
@@ -48,23 +48,22 @@ pub(crate) struct CopyGate<'a> {
 
 impl CopyGate<'_> {
     /// Returns when the replica may take part in its cluster. Never returns if the data directory is a copy.
-    pub(crate) async fn block_if_copy(&self) -> Result<(), Fault> {
-        quorate_types::planted_bug!(CopyAccepted => return Ok(());); // A bug that only tests can inject.
+    pub(crate) async fn block_if_copy(&self) -> Result<Option<String>, Fault> {
+        quorate_types::planted_bug!(CopyAccepted => return Ok(None);); // A bug that only tests can inject.
         let node = self.check.me.node;
         let members = self.stored_members().await.map_err(Fault::Store)?;
         let (own, peers): (Vec<_>, Vec<_>) = members.into_iter().partition(|member| member.node == node);
         // Skip the check in two cases. A replica that is not a member yet dials no peer. A sole member has no
         // peer to disturb, and no peer that could update its address.
         let Some(own) = own.first().filter(|_| !peers.is_empty()) else {
-            return Ok(());
+            return Ok(None);
         };
         tokio::select! {
             biased;
             () = self.wait_until_reachable_at(&own.peer_address) => {}
             () = self.wait_for_member_call() => {}
         }
-        self.block_if_peers_detect_copy(&peers).await;
-        Ok(())
+        Ok(self.block_if_peers_detect_copy(&peers).await)
     }
 
     async fn wait_until_reachable_at(&self, address: &str) {
@@ -110,23 +109,26 @@ impl CopyGate<'_> {
         }
         match identify_peer(&self.bootstrap.name, address, self.network).await {
             Ok(found) if found.boot == Some(self.check.me.boot) => Responder::ThisProcess,
-            Ok(found) if found.incarnation == self.bootstrap.incarnation => Responder::OtherCopy,
+            Ok(found) if found.incarnation == self.bootstrap.incarnation() => Responder::OtherCopy,
             _ => Responder::Unknown,
         }
     }
 
     /// Never returns if a peer knows that this directory is a copy. The check is not repeated: otherwise the
     /// copy would take the original's place whenever the original restarts.
-    async fn block_if_peers_detect_copy(&self, peers: &[Member]) {
+    async fn block_if_peers_detect_copy(&self, peers: &[Member]) -> Option<String> {
         loop {
             let requested = Instant::now();
             let responses = join_all(peers.iter().map(|peer| self.records_of(peer))).await;
             let records: Vec<_> = responses.into_iter().flatten().flatten().collect();
             match self.check.evaluate(&records, requested) {
-                CopyCheckResult::NoCopy => return,
+                CopyCheckResult::NoCopy => return None,
                 CopyCheckResult::Undecided => sleep(ROUND_PAUSE).await,
                 CopyCheckResult::Copy(copied) => {
                     self.report_blocked(copied.to_string());
+                    if copied != CopyError::Duplicate {
+                        return Some(copied.to_string());
+                    }
                     return pending().await;
                 }
             }

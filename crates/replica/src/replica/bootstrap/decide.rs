@@ -197,7 +197,7 @@ fn use_existing_cluster(
     if let Some((other, another, _)) = in_cluster().find(|(_, other, _)| *other != cluster) {
         return Some(Decision::Wait(format!(
             "waiting for the peers to belong to one cluster: {first} belongs to cluster {cluster}, and \
-             {other} to {another}; correct the replica list, or delete the data that a recovery or restore replaced"
+             {other} to {another}; correct the replica list, or stop the replicas of the cluster that was replaced"
         )));
     }
     let ours = |response: &PeerIdentity| {

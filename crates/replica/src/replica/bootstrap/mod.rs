@@ -19,8 +19,10 @@ pub(crate) mod copy_gate;
 pub(crate) mod decide;
 pub(crate) mod first_entry;
 mod join;
+pub(crate) mod repair;
 mod stateful_set;
 mod survivors;
+pub(crate) mod torn_write;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,7 +32,7 @@ use std::time::Duration;
 
 use quorate_host::{Network, entropy};
 use quorate_store::{Identity as StoredIdentity, Store};
-use quorate_types::{BootId, ClusterId, Incarnation, MemberName, NodeId, Term};
+use quorate_types::{BootId, ClusterId, Incarnation, Member, MemberName, NodeId, Term};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataMap;
@@ -66,7 +68,8 @@ const VOTE_HOLD_MAX: Duration = Duration::from_millis(500);
 /// The state of forming or joining a cluster. Once that is done, it also holds the running [`Components`].
 pub(crate) struct Bootstrap {
     name: MemberName,
-    incarnation: Incarnation,
+    /// It changes when a [`repair`] sets the directory's files aside.
+    incarnation: watch::Sender<Incarnation>,
     boot: BootId,
     listed: Vec<MemberConfig>,
     join_only: bool,
@@ -96,7 +99,7 @@ impl Bootstrap {
     ) -> Arc<Self> {
         Arc::new(Self {
             name: config.name.clone(),
-            incarnation,
+            incarnation: watch::Sender::new(incarnation),
             boot,
             listed: config.listed.clone(),
             join_only: config.joins,
@@ -114,6 +117,22 @@ impl Bootstrap {
 
     pub(crate) fn name(&self) -> &MemberName {
         &self.name
+    }
+
+    fn incarnation(&self) -> Incarnation {
+        *self.incarnation.borrow()
+    }
+
+    /// Fails if the directory, which knows of `members`, belongs to another replica.
+    fn check_directory(
+        &self,
+        directory: StoredIdentity,
+        members: &[Member],
+    ) -> Result<StoredIdentity, Fault> {
+        match self.etcd_membership && may_rename(&self.name, &directory, &self.listed, members) {
+            true => Ok(directory),
+            false => check_owner(&self.name, directory),
+        }
     }
 
     /// Whether this replica responds to a peer that calls it `name`. With etcd's rules, a member's name can
@@ -192,7 +211,7 @@ impl Bootstrap {
         let mut identity = wire::IdentifyResponse {
             client_address: own.map(|own| own.client_address.clone()).unwrap_or_default(),
             name: self.name.to_string(),
-            incarnation: self.incarnation.to_bytes().to_vec().into(),
+            incarnation: self.incarnation().to_bytes().to_vec().into(),
             boot: self.boot.to_bytes().to_vec().into(),
             listed: names(&self.listed),
             cluster_id: match self.cluster.get() {
@@ -232,15 +251,10 @@ impl Bootstrap {
     ) -> Result<StartPlan, Fault> {
         let store_metadata = || store.facts();
         let members = || applied_members(&store_metadata().memberships, store.snapshot().as_ref());
-        let directory = match store_metadata().identity {
-            Some(directory)
-                if self.etcd_membership && may_rename(&self.name, &directory, &self.listed, &members()) =>
-            {
-                Some(directory)
-            }
-            Some(directory) => Some(check_owner(&self.name, directory)?),
-            None => None,
-        };
+        let directory = store_metadata()
+            .identity
+            .map(|directory| self.check_directory(directory, &members()))
+            .transpose()?;
         if let Some(directory) = &directory
             && has_raft_state(store)
         {
@@ -256,7 +270,7 @@ impl Bootstrap {
         }
         let me = ThisReplica {
             name: &self.name,
-            incarnation: self.incarnation,
+            incarnation: self.incarnation(),
             join_only: self.join_only,
             directory: directory.as_ref(),
         };
@@ -388,7 +402,7 @@ impl Bootstrap {
     ) -> Result<StartPlan, NotJoined> {
         let request = JoinRequest {
             cluster,
-            applicant: member(UNASSIGNED_NODE_ID, self.own_config(), self.incarnation),
+            applicant: member(UNASSIGNED_NODE_ID, self.own_config(), self.incarnation()),
             must_be_added: self.etcd_membership,
             network,
         };
@@ -410,7 +424,7 @@ impl Bootstrap {
             identity: StoredIdentity {
                 cluster,
                 node,
-                incarnation: self.incarnation,
+                incarnation: self.incarnation(),
                 name: self.name.clone(),
             },
             founders: None,

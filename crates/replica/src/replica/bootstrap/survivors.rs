@@ -83,7 +83,7 @@ impl Survivors {
         let (cluster, who) = all.find(|(cluster, _)| *cluster != new)?;
         Some(format!(
             "not forming a new cluster: {who} a member of cluster {cluster}; {QUORUM_LOSS_ADVICE}. To start \
-             empty instead, delete the data of that cluster's members, and then restart the empty replicas"
+             empty instead, stop that cluster's members or give them empty directories, and then restart the empty replicas"
         ))
     }
 }

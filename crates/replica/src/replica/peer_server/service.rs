@@ -1,4 +1,4 @@
-//! The gRPC service for peers. Only `identify` is served before this replica is a member of a cluster.
+//! The gRPC service for peers. Only `identify` and `report_log` are served before Raft has started.
 //!
 //! A call is accepted only if its cluster, node ids and data directory match what this replica knows.
 
@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 use futures_util::stream::TryReadyChunksError;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use quorate_store::Store;
 use quorate_types::{Index, Member, NodeId, Term};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::log_report::log_report;
 use super::report::ConsoleReporter;
 use super::{forwarded, streams};
 use crate::consensus::Consensus;
@@ -28,6 +30,7 @@ use crate::state::applied::run_blocking;
 #[derive(Clone)]
 pub(crate) struct PeerService {
     pub(crate) bootstrap: Arc<Bootstrap>,
+    pub(crate) store: Arc<dyn Store>,
     pub(crate) reporter: ConsoleReporter,
 }
 
@@ -198,6 +201,16 @@ impl Peer for PeerService {
             Err(error) => Joined::Refused(error.to_string()),
         };
         Ok(Response::new(wire::JoinResponse { result: Some(result) }))
+    }
+
+    async fn report_log(
+        &self,
+        request: Request<wire::ReportLogRequest>,
+    ) -> Result<Response<wire::LogReport>, Status> {
+        let report = log_report(&self.bootstrap, &*self.store, request.get_ref());
+        report
+            .map(Response::new)
+            .ok_or_else(|| Status::unavailable("this replica cannot report its log now"))
     }
 
     async fn append(

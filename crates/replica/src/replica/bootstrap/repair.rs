@@ -1,0 +1,196 @@
+//! Repairs a damaged or outdated data directory before Raft starts: the replica drops a torn write, or joins
+//! as a new learner and then sets its files aside. Until either is safe, it waits and changes nothing. The
+//! argument is in `docs/safety.md`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_host::{Network, entropy};
+use quorate_store::{Damage, Identity, OpenError, Repair};
+use quorate_types::{Incarnation, Member, MemberName, NodeId, Term, format_error_chain};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::decide::member;
+use super::join::{JoinRequest, NotJoined};
+use super::survivors::QUORUM_LOSS_ADVICE;
+use super::torn_write::{membership_of, term_after_drop, torn_report};
+use super::{Bootstrap, UNASSIGNED_NODE_ID};
+use crate::base::config::ReplicaConfig;
+use crate::base::damage::DamageStatus;
+use crate::base::fault::Fault;
+use crate::consensus::transport::identify::identify_peer;
+use crate::consensus::transport::{peers, wire};
+
+/// A replica does not rejoin while it keeps this many earlier sets of files, so a bad disk cannot loop.
+const KEPT_MAX: usize = 3;
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+const NO_MAJORITY: &str = "it repairs itself once the other replicas have a leader, so start them. If most data \
+    directories are damaged or lost, stop all replicas, and run `quorate recover --force-new-cluster --salvage` with \
+    the --name and --data-dir of each, which shows what it would keep";
+
+type Contacts = [(MemberName, String)];
+
+/// Whether a replica can repair `damage` by itself, or has peers that it can wait for.
+#[must_use]
+pub fn may_repair(config: &ReplicaConfig, damage: &Damage) -> bool {
+    let has_peers = membership_of(damage).is_some_and(|membership| membership.members.len() > 1);
+    has_peers || config.listed.len() > 1 || torn_report(damage).is_some()
+}
+
+pub(crate) struct StartupRepair<'a> {
+    pub(crate) bootstrap: &'a Bootstrap,
+    pub(crate) store: &'a dyn Repair,
+    pub(crate) network: &'a Arc<dyn Network>,
+    pub(crate) status: &'a watch::Sender<DamageStatus>,
+}
+
+impl StartupRepair<'_> {
+    pub(crate) async fn repair_damage(&self, damage: &Damage) -> Result<(), Fault> {
+        let members = membership_of(damage)
+            .map(|membership| membership.members)
+            .unwrap_or_default();
+        self.bootstrap
+            .check_directory(damage.identity.clone(), &members)?;
+        self.repair(&damage.what, &damage.identity, &members).await
+    }
+
+    /// Returns once the directory of `old` is usable. `what` is wrong with it, and it knows of `members`.
+    pub(crate) async fn repair(&self, what: &str, old: &Identity, members: &[Member]) -> Result<(), Fault> {
+        self.status.send_modify(|status| status.is_waiting = true);
+        let stored = members
+            .iter()
+            .filter(|member| member.name != old.name && member.node != old.node);
+        let stored = stored.map(|member| (member.name.clone(), member.peer_address.clone()));
+        let listed = self
+            .bootstrap
+            .listed_peers()
+            .map(|peer| (peer.name.clone(), peer.peer_address.clone()));
+        let contacts = Vec::from_iter(stored.chain(listed).collect::<BTreeSet<_>>());
+        let new = Identity {
+            incarnation: Incarnation(entropy::random_u128()),
+            name: self.bootstrap.name.clone(),
+            ..old.clone()
+        };
+        loop {
+            let (running, admitted) = self.ask_for_membership(&new, &contacts).await;
+            if let Some(node) = admitted {
+                tracing::warn!(
+                    node = node.0,
+                    "{what}; the others have committed without this replica, so it sets its files aside and rejoins"
+                );
+                self.bootstrap.incarnation.send_replace(new.incarnation);
+                self.store
+                    .set_aside(Identity { node, ..new })
+                    .await
+                    .map_err(failed)?;
+                break;
+            }
+            if let Some(term) = self.ask_about_torn_write(old, &contacts).await {
+                self.store.drop_torn_write(term).await.map_err(failed)?;
+                break;
+            }
+            if let Err(why) = self.ask_to_join(&new, &running).await {
+                let why = format!("{what}. This replica waits and has changed nothing: {why}");
+                if self.bootstrap.wait_reason.send_replace(why.clone()) != why {
+                    tracing::warn!("{why}");
+                }
+            }
+            sleep(ROUND_PAUSE).await;
+        }
+        self.status.send_modify(|status| {
+            status.is_waiting = false;
+            status.record_repair(what.to_owned());
+        });
+        Ok(())
+    }
+
+    /// Returns the contacts that run Raft in the cluster, and the node id of `new` in a committed membership.
+    async fn ask_for_membership(
+        &self,
+        new: &Identity,
+        contacts: &Contacts,
+    ) -> (Vec<(MemberName, String)>, Option<NodeId>) {
+        quorate_types::planted_bug!(RepairWithoutMajority => return (Vec::new(), Some(new.node)););
+        let requests = contacts
+            .iter()
+            .map(|(name, address)| identify_peer(name, address, self.network));
+        let responses = join_all(requests).await;
+        let (mut running, mut admitted) = (Vec::new(), None);
+        for (contact, response) in contacts.iter().zip(responses) {
+            if let Ok(peer) = response
+                && peer.cluster == Some(new.cluster)
+                && !peer.members.is_empty()
+            {
+                running.push(contact.clone());
+                let own = peer
+                    .members
+                    .iter()
+                    .find(|member| member.incarnation == new.incarnation);
+                admitted = admitted.or(own.filter(|_| peer.members_committed).map(|own| own.node));
+            }
+        }
+        (running, admitted)
+    }
+
+    async fn ask_about_torn_write(&self, old: &Identity, contacts: &Contacts) -> Option<Term> {
+        let own = torn_report(&self.store.damage()?)?;
+        let reports = join_all(contacts.iter().map(|(_, address)| self.report_from(address, old))).await;
+        term_after_drop(&own, &Vec::from_iter(reports.into_iter().flatten()))
+    }
+
+    async fn report_from(&self, address: &str, old: &Identity) -> Option<wire::LogReport> {
+        let request = wire::ReportLogRequest {
+            cluster_id: old.cluster.to_bytes().to_vec().into(),
+            node: old.node.0,
+        };
+        let mut client = peers::dial(address, self.network).ok()?;
+        let response = timeout(REPORT_TIMEOUT, client.report_log(request)).await;
+        Some(response.ok()?.ok()?.into_inner())
+    }
+
+    /// Fails with the reason to wait.
+    async fn ask_to_join(&self, new: &Identity, running: &Contacts) -> Result<(), String> {
+        let kept = self.store.kept().await;
+        let kept_count = kept.len();
+        self.status.send_modify(|status| status.kept = kept);
+        if kept_count >= KEPT_MAX {
+            return Err(format!(
+                "it has rejoined {kept_count} times already; check its disk, and move the before-repair-* directories out of the data directory"
+            ));
+        }
+        if self.store.missing_space().await > 0 {
+            return Err("its disk has no space for a second copy of the data; enlarge the disk".to_owned());
+        }
+        let request = JoinRequest {
+            cluster: new.cluster,
+            applicant: member(UNASSIGNED_NODE_ID, self.bootstrap.own_config(), new.incarnation),
+            // The leader then rejects a removed member, and a copy at another address.
+            must_be_added: true,
+            network: self.network,
+        };
+        match request.send(running).await {
+            Ok(_) => Ok(()),
+            Err(NotJoined::Waiting(why)) if why.is_empty() || why.ends_with(QUORUM_LOSS_ADVICE) => {
+                Err(NO_MAJORITY.to_owned())
+            }
+            Err(NotJoined::Waiting(why)) => Err(why),
+            Err(NotJoined::NotAdded) => Err(
+                "the cluster has no member with its name and peer address; to make it one, start it on \
+                another, empty data directory"
+                    .to_owned(),
+            ),
+        }
+    }
+}
+
+fn failed(error: OpenError) -> Fault {
+    let why = format!(
+        "the data directory cannot be repaired: {}",
+        format_error_chain(&error)
+    );
+    Fault::Formation { why }
+}
