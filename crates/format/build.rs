@@ -4,7 +4,7 @@ use std::error::Error;
 use std::path::PathBuf;
 
 const FILES: &[&str] = &[
-    "answer", "command", "data", "index", "query", "role", "row", "snapshot", "work",
+    "answer", "command", "data", "index", "pool", "query", "role", "row", "snapshot", "work",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -19,6 +19,7 @@ use quorate_testkit::invariant::watches::WatchChecker;
 use quorate_types::{Epoch, Revision};
 
 use super::grants::GrantChecker;
+use super::owners::OwnerChecker;
 use super::sessions::SessionChecker;
 
 /// Work that stays unassigned for longer than this, by the log's clock, has been overlooked. Failed work
@@ -33,6 +34,7 @@ pub(crate) struct Invariants {
     /// The row counts that data nodes have reported for each collection.
     pub(crate) rows: BTreeMap<u64, ReportedRows>,
     pub(crate) watched: WatchChecker<ChangeSummary>,
+    pub(crate) owners: OwnerChecker,
     pub(crate) sessions: SessionChecker,
     pub(crate) grants: GrantChecker,
     /// True while a check counts elections, which a client's leadership transfer would distort.

@@ -18,6 +18,7 @@
 //! - In about half of the runs they use `quorate proxy`, and no write with a long deadline may fail.
 //! - The invariants of stored logs, ids, timestamps, exclusive assignments, rows and watches hold
 //!   ([`invariants`], `quorate_testkit::invariant`), as do those of [`sessions`] and of a role's [`grants`].
+//! - The tokens of pool items rise, and strict [`owners`] never overlap.
 //! - Each term has one leader, which is not deposed while only liveness links are broken.
 //! - An index always has the same digest on every replica, and each state is consistent.
 //! - A cluster whose disks are all slow keeps serving and does not keep electing.
@@ -45,6 +46,7 @@ mod invariants;
 mod load;
 mod network;
 mod oracle;
+mod owners;
 mod phases;
 mod report;
 mod sabotage;

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::invariants::Invariants;
-use super::{grants, sessions};
+use super::{grants, owners, sessions};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PartitionState {
@@ -401,5 +401,6 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
         .map(|(name, ..)| name)
         .chain(sessions)
         .chain(grants)
+        .chain((!owners::passes_self_test()).then_some("the pool owner checker"))
         .collect()
 }

@@ -24,6 +24,7 @@ mod log_queue;
 mod member;
 mod output;
 mod placement;
+mod pool;
 mod proxy;
 mod recover;
 #[cfg(test)]
@@ -106,6 +107,8 @@ enum Command {
     Loaded(loaded::Arguments),
     /// Manage groups of query nodes
     ResourceGroup(resource_group::Arguments),
+    /// Manage pools of your own work items, and their workers
+    Pool(pool::Arguments),
     /// Pause and resume rebalancing across workers
     Balance(balance::Arguments),
     /// Show, flush and drop segments
@@ -245,6 +248,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Release(arguments) => connect::block_on(load::release(arguments)),
         Command::Loaded(arguments) => connect::block_on(loaded::run(arguments)),
         Command::ResourceGroup(arguments) => connect::block_on(resource_group::run(arguments)),
+        Command::Pool(arguments) => connect::block_on(pool::run(arguments)),
         Command::Balance(arguments) => connect::block_on(balance::run(arguments)),
         Command::Segment(arguments) => connect::block_on(segment::run(arguments)),
         Command::Channel(arguments) => connect::block_on(channel::run(arguments)),

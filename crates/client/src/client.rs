@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::handle::Handle;
 use crate::ids::Ids;
 use crate::indexes::Indexes;
+use crate::pool::Pool;
 use crate::query::Query;
 use crate::range_batcher::RangeBatcher;
 use crate::roles::Roles;
@@ -155,6 +156,20 @@ impl Client {
     #[must_use]
     pub fn sessions(&self) -> Sessions {
         Sessions::new(self.handle.clone())
+    }
+
+    /// Returns a handle for a pool of your own work items. A pool exists while it has an item or a worker.
+    #[must_use]
+    pub fn pool(&self, name: impl Into<String>) -> Pool {
+        Pool::new(self.handle.clone(), name.into())
+    }
+
+    /// Lists all pools, ordered by name.
+    pub async fn pools(&self) -> Result<Vec<v1::PoolInfo>, Error> {
+        let listed = self
+            .handle
+            .call_leader("/quorate.v1.Pools/ListPools", v1::ListPoolsRequest {});
+        listed.await.map(|listed: v1::ListPoolsResponse| listed.pools)
     }
 
     /// Returns a handle for inspecting and controlling worker assignments.

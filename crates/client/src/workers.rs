@@ -17,6 +17,7 @@ pub struct Workers {
 
 impl Workers {
     quorate_api::with_methods!(Workers, methods);
+    quorate_api::with_methods!(Fencing, methods);
     quorate_api::with_methods!(WorkerHealth, methods);
 
     pub(crate) fn new(handle: Handle) -> Self {

@@ -4,7 +4,7 @@
 //! are correct. Code that reads rows relies on this. The watch history is not checked, because watchers skip
 //! a change that cannot be decoded.
 
-use quorate_state::{Inconsistency, Keyspace, Metadata, TableTag};
+use quorate_state::{Inconsistency, Keyspace, Metadata, Scope, TableTag, feature};
 
 use crate::catalog::alias::{self, Alias};
 use crate::catalog::channel::{self, ChannelUsage};
@@ -15,7 +15,7 @@ use crate::object_id::{CollectionId, DatabaseId, LeaseId, WorkerId};
 use crate::query::audit::QueryAudit;
 use crate::txn::ObjectCounts;
 use crate::work::audit::WorkAudit;
-use crate::{elected_role, index, lease, session, timestamp};
+use crate::{elected_role, index, lease, pool, session, timestamp};
 
 /// The data collected from the rows, for cross-checking. Rows are visited in key order, so the objects of
 /// each table are sorted by id.
@@ -37,6 +37,8 @@ struct Audit {
     work_items: WorkAudit,
     query: QueryAudit,
     segments: DataAudit,
+    rows: usize,
+    scoped_rows: usize,
     last_id: u64,
     last_epoch: u64,
 }
@@ -44,13 +46,7 @@ struct Audit {
 /// Checks the coordinator's rows, and counts their objects. Returns the first inconsistency.
 pub fn audit_rows(metadata: &Metadata) -> Result<ObjectCounts, Inconsistency> {
     let (meta, counters) = (&metadata.rows, &metadata.counters);
-    let mut audit = Audit::default();
-    for (key, value) in meta.scan(Vec::new(), None) {
-        audit.visit_row(&key, value).ok_or_else(|| Inconsistency::Row {
-            key: key.to_vec(),
-            len: value.len(),
-        })?;
-    }
+    let mut audit = Audit::visit(meta)?;
     audit.check_collections()?;
     audit.check_indexes()?;
     audit.check_channels(meta)?;
@@ -59,8 +55,14 @@ pub fn audit_rows(metadata: &Metadata) -> Result<ObjectCounts, Inconsistency> {
     audit.segments.check()?;
     audit.last_id = audit.last_id.max(audit.segments.last_id);
     index::audit::check(meta, &audit.collections)?;
-    // Each session has a lease with the same id, and both lists are in id order.
-    if audit.sessions != audit.leases {
+    audit.check_pools(meta)?;
+    // Each session has a lease with the same id. Only a strict worker's lease can outlast its session.
+    if audit
+        .sessions
+        .iter()
+        .any(|id| audit.leases.binary_search(id).is_err())
+        || (counters.feature_level < feature::POOLS && audit.sessions != audit.leases)
+    {
         let id = audit.leases.len() as u64;
         let what = "the pairing of sessions and leases; lease count"; // The message continues with `id`.
         return Err(Inconsistency::Object { what, id });
@@ -91,12 +93,54 @@ pub fn count_objects(meta: &Keyspace) -> ObjectCounts {
         collections,
         partitions: count(TableTag::Partition),
         aliases: count(TableTag::Alias),
-        sessions: count(TableTag::Session),
+        sessions: count(TableTag::Session) + count(TableTag::PoolSession),
         capacity,
     }
 }
 
 impl Audit {
+    fn visit(meta: &Keyspace) -> Result<Self, Inconsistency> {
+        let mut audit = Self::default();
+        for (key, value) in meta.scan(Vec::new(), None) {
+            audit.visit_row(&key, value).ok_or_else(|| Inconsistency::Row {
+                key: key.to_vec(),
+                len: value.len(),
+            })?;
+            audit.rows += 1;
+        }
+        Ok(audit)
+    }
+
+    /// Audits the tables of each pool, and adds its sessions to this audit.
+    fn check_pools(&mut self, meta: &Keyspace) -> Result<(), Inconsistency> {
+        let (mut rows, mut sessions) = (0, 0);
+        for pool in pool::row::all(meta) {
+            let mut scoped = meta.clone();
+            scoped.read_in(Scope(pool.id));
+            let mut own = Self::visit(&scoped)?;
+            own.check_indexes()?;
+            own.work_items.check(&own.workers)?;
+            if !pool::audit::is_consistent(&scoped, &pool, &own.sessions) {
+                return Err(Inconsistency::Object {
+                    what: "pool",
+                    id: pool.id,
+                });
+            }
+            (rows, sessions) = (rows + own.rows, sessions + own.sessions.len());
+            self.sessions.extend(own.sessions);
+            self.last_id = self.last_id.max(own.last_id).max(pool.id);
+            self.last_epoch = self.last_epoch.max(own.last_epoch);
+        }
+        self.counts.sessions += sessions as u64;
+        if rows != self.scoped_rows || sessions != meta.scan(vec![TableTag::PoolSession as u8], None).count()
+        {
+            return Err(Inconsistency::Recomputed {
+                what: "number of rows in pools",
+            });
+        }
+        Ok(())
+    }
+
     /// Records a row. Returns `None` if it cannot be decoded.
     fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match TableTag::of(key)? {
@@ -142,6 +186,12 @@ impl Audit {
             TableTag::Index | TableTag::SegmentIndex | TableTag::DroppedIndex => {
                 self.last_id = self.last_id.max(index::audit::decode_row_id(key, value)?);
             }
+            TableTag::Scoped => self.scoped_rows += 1,
+            TableTag::Pool
+            | TableTag::PoolItem
+            | TableTag::PoolSession
+            | TableTag::WorkName
+            | TableTag::NamedWork => pool::audit::is_valid_row(key, value).then_some(())?,
             TableTag::ChannelUse => channel::is_valid_row(key, value).then_some(())?,
             TableTag::TimestampBound => timestamp::is_valid_row(key, value).then_some(())?,
             // The etcd store audits these tables.

@@ -12,6 +12,7 @@ use crate::data::command::DataCommand;
 use crate::elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, TransferRole};
 use crate::index::command::IndexCommand;
 use crate::object_id::LeaseId;
+use crate::pool::command::PoolCommand;
 use crate::query::command::QueryCommand;
 use crate::session::Worker;
 use crate::work::command::WorkCommand;
@@ -57,6 +58,10 @@ pub enum CoordinatorCommand {
         /// Unknown ids are skipped.
         ids: Vec<LeaseId>,
     },
+    /// Ends a session against its worker's will. A strict worker keeps its work until its lease expires.
+    FenceSession(LeaseId),
+    /// Changes a pool.
+    Pool(PoolCommand),
     /// Changes the assignment of work to workers.
     Work(WorkCommand),
     /// Changes segments, or channels' checkpoints.
@@ -106,6 +111,7 @@ impl CoordinatorCommand {
             | Self::Index(_)
             | Self::ReserveTimestamps { .. } => feature::WORK,
             Self::RoleHeartbeat(_) | Self::TransferRole(_) | Self::ExpireRoleCandidate(_) => feature::ROLES,
+            Self::FenceSession(_) | Self::Pool(_) => feature::POOLS,
             _ => FEATURE_LEVEL_FIRST,
         }
     }

@@ -3,6 +3,7 @@
 use crate::command::CoordinatorCommand;
 use crate::data::command::DataCommand;
 use crate::index::command::IndexCommand;
+use crate::pool::command::PoolChange;
 use crate::query::command::QueryCommand;
 
 impl CoordinatorCommand {
@@ -19,6 +20,7 @@ impl CoordinatorCommand {
             | Self::Index(IndexCommand::Create(_)) => true,
             Self::AlterDatabase(alter) => !alter.set.is_empty(),
             Self::AlterCollection(alter) => !alter.set.is_empty() || alter.description.is_some(),
+            Self::Pool(command) => matches!(command.change, PoolChange::Put { .. }),
             _ => false,
         }
     }

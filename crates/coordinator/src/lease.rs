@@ -4,7 +4,7 @@
 //! When a lease runs out, the leader proposes an `ExpireLeases` command.
 
 use quorate_format::v1;
-use quorate_state::{Rows, Table, TableTag, stored_row};
+use quorate_state::{Change, Rows, Table, TableTag, stored_row};
 
 use crate::object_id::LeaseId;
 use crate::txn::Txn;
@@ -17,6 +17,16 @@ pub(crate) const LEASES: Table<LeaseId, Lease> = Table::new(TableTag::Lease);
 pub struct Lease {
     pub id: LeaseId,
     pub ttl_ms: u64,
+}
+
+impl Lease {
+    /// The lease that a change grants or ends.
+    pub fn changed_by(change: &Change) -> Option<Self> {
+        decode_row(
+            &change.key,
+            &change.after.as_ref().or(change.before.as_ref())?.value,
+        )
+    }
 }
 
 stored_row! {

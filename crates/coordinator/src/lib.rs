@@ -6,6 +6,7 @@
 //! - `catalog`, `session`, `lease`, `timestamp` and `elected_role` define independent tables.
 //! - `work` tracks the assignments of workers.
 //! - `data`, `query` and `index` store segments, loaded collections and indexes, and create their work items.
+//! - `pool` stores users' own work items.
 //! - `handlers` executes commands across these modules.
 //! - [`CoordinatorState`] applies commands, `reads` has its queries, and `audit` validates the stored rows.
 
@@ -22,6 +23,7 @@ mod handlers;
 mod index;
 mod lease;
 mod object_id;
+mod pool;
 mod query;
 mod reads;
 mod rejection;
@@ -69,6 +71,8 @@ pub use lease::Lease;
 pub use object_id::{
     CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
 };
+pub use pool::command::{PoolChange, PoolCommand, RunReport};
+pub use pool::row::{POOL_WEIGHT_MAX, PoolItem};
 pub use query::command::{
     LoadCollection, QueryCommand, QueryReply, ReleaseCollection, TransferNode, TransferReplicas,
 };
@@ -78,6 +82,7 @@ pub use query::read::{LoadProgress, ServedCount, ServedSegment, ShardLeader};
 pub use query::resource_group::{BalanceSetting, DEFAULT_RESOURCE_GROUP, ResourceGroup};
 pub use query::segment_map::{SegmentLocation, ShardSegment};
 pub use reads::health::{SetAsideWork, SickWorker};
+pub use reads::pools::{PoolSummary, PoolView};
 pub use reads::worker_updates::WorkerUpdate;
 pub use rejection::CoordinatorRejection;
 pub use rejection::catalog::{AliasConflict, NameKind, NameViolation, PartitionProtection, SchemaViolation};
@@ -85,7 +90,7 @@ pub use rejection::index::{IndexConflict, IndexViolation};
 pub use reply::CoordinatorReply;
 pub use resource::{Resource, ResourceChange, ResourceKind};
 pub use segment_state::SegmentState;
-pub use session::{Session, Worker, WorkerKind};
+pub use session::{STRICT_CAPACITY, Session, Worker, WorkerKind};
 pub use state::CoordinatorState;
 pub use txn::ObjectCounts;
 pub use work::command::{BuiltIndex, WorkCommand, WorkMove, WorkReply, WorkReport, WorkStatus};

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use quorate_format::v1;
 use quorate_state::{
-    Page, PageRequest, Rows, ScopedName, Table, TableTag, code_key, coded_enum, stored_row, stored_struct,
+    Page, PageRequest, Rows, ScopedName, Table, TableTag, code_key, coded_enum, feature, stored_row,
+    stored_struct,
 };
 use quorate_types::{Epoch, LogTime};
 
@@ -17,6 +18,9 @@ use crate::rejection::CoordinatorRejection as Rejection;
 
 pub(crate) const SESSIONS: Table<LeaseId, Session> = Table::new(TableTag::Session);
 pub(crate) const BY_WORKER: Table<ScopedName<WorkerKind>, LeaseId> = Table::new(TableTag::SessionWorker);
+
+/// The key in [`Worker::capacity`] with which a worker promises to give up its work before its session can expire.
+pub const STRICT_CAPACITY: &str = "quorate.strict";
 
 coded_enum! {
     /// The kind of a worker.
@@ -47,6 +51,13 @@ pub struct Worker {
     pub capacity: BTreeMap<String, u64>,
 }
 
+impl Worker {
+    /// Whether the worker asks for the strict mode.
+    pub fn is_strict(&self) -> bool {
+        self.capacity.get(STRICT_CAPACITY) == Some(&1)
+    }
+}
+
 /// A live session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
@@ -63,6 +74,14 @@ pub struct Session {
 }
 
 impl Session {
+    /// Whether the worker's items may move only after its report, its close or the expiry of its whole TTL. Such a
+    /// worker inherits no id, so its id names its lease even after the session has ended.
+    pub fn is_strict(&self, feature_level: u32) -> bool {
+        feature_level >= feature::POOLS
+            && self.worker.is_strict()
+            && self.work_as == Some(WorkerId(self.id.0))
+    }
+
     /// The worker id, or the session id if the session has no worker id.
     pub fn worker_or_session_id(&self) -> WorkerId {
         self.work_as.unwrap_or(WorkerId(self.id.0))

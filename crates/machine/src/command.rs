@@ -4,8 +4,8 @@
 use quorate_coordinator::{
     AllocId, AlterAlias, AlterCollection, AlterDatabase, CloseSession, CoordinatorCommand, CreateAlias,
     CreateCollection, CreateDatabase, CreatePartition, DataCommand, DropAlias, DropCollection, DropDatabase,
-    DropPartition, ExpireRoleCandidate, IndexCommand, OpenSession, QueryCommand, RenameCollection,
-    RoleHeartbeat, TransferRole, WorkCommand,
+    DropPartition, ExpireRoleCandidate, IndexCommand, OpenSession, PoolCommand, QueryCommand,
+    RenameCollection, RoleHeartbeat, TransferRole, WorkCommand,
 };
 use quorate_format::v1;
 use quorate_format::v1::entry::Command as StoredCommand;
@@ -114,7 +114,7 @@ impl_from_payloads!(Coordinator(CoordinatorCommand):
     RenameCollection(RenameCollection), CreatePartition(CreatePartition), DropPartition(DropPartition),
     CreateAlias(CreateAlias), DropAlias(DropAlias), AlterAlias(AlterAlias),
     AllocId(AllocId), OpenSession(OpenSession), CloseSession(CloseSession),
-    Work(WorkCommand), Data(DataCommand), Query(QueryCommand),
+    Work(WorkCommand), Pool(PoolCommand), Data(DataCommand), Query(QueryCommand),
     Index(IndexCommand), RoleHeartbeat(RoleHeartbeat), TransferRole(TransferRole),
     ExpireRoleCandidate(ExpireRoleCandidate)
 );
@@ -154,6 +154,8 @@ stored_enum! {
         AllocId(command) <=> AllocId(command);
         OpenSession(command) <=> OpenSession(command);
         CloseSession(command) <=> CloseSession(command);
+        FenceSession(session) <=> FenceSession(session);
+        Pool(command) <=> Pool(command);
         ExpireLeases { ids } <=> ExpireLeases(v1::ExpireLeases { ids });
         Work(command) <=> Work(v1::WorkCommand { command });
         Query(command) <=> Query(v1::QueryCommand { command });

@@ -176,6 +176,10 @@ fn fence(
         return None;
     }
     state.releases.remove(&worker.id);
+    let session = context.image.session(worker.profile.session)?;
+    if session.is_strict(context.image.feature_level()) {
+        return Some(CoordinatorCommand::FenceSession(session.id));
+    }
     Some(CoordinatorCommand::ExpireLeases {
         ids: vec![worker.profile.session],
     })

@@ -125,7 +125,9 @@ impl WorkerPool {
         let mut profiles = std::mem::take(&mut state.profiles);
         for worker in image.workers() {
             let Some(session) = worker.session else {
-                lost.push((worker.id, worker.loads.iter().map(|load| load.count).sum()));
+                if image.worker_is_gone(worker.id) {
+                    lost.push((worker.id, worker.loads.iter().map(|load| load.count).sum()));
+                }
                 continue;
             };
             let cached = profiles

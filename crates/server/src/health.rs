@@ -19,7 +19,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The service names that a client can check. The empty name stands for the whole server.
-const SERVICES: [&str; 29] = [
+const SERVICES: [&str; 31] = [
     "",
     "etcdserverpb.Auth",
     "etcdserverpb.Cluster",
@@ -30,11 +30,13 @@ const SERVICES: [&str; 29] = [
     "quorate.v1.Clients",
     "quorate.v1.Cluster",
     "quorate.v1.Data",
+    "quorate.v1.Fencing",
     "quorate.v1.Garbage",
     "quorate.v1.Ids",
     "quorate.v1.Index",
     "quorate.v1.Members",
     "quorate.v1.PendingMembers",
+    "quorate.v1.Pools",
     "quorate.v1.Query",
     "quorate.v1.Roles",
     "quorate.v1.Root",

@@ -47,5 +47,8 @@ pub const WALL_CLOCK_TOKENS: u32 = 11;
 /// Tells sick workers from bad work, and gives assignments a deadline.
 pub const WORKER_HEALTH: u32 = 11;
 
+/// Adds pools, strict workers and the fencing tokens of assignments.
+pub const POOLS: u32 = 12;
+
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL_MAX: u32 = DROPPED_INDEXES;
+pub const FEATURE_LEVEL_MAX: u32 = 12;

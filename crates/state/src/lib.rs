@@ -12,8 +12,10 @@ mod inconsistency;
 mod keyspace;
 mod page;
 mod parameter;
+mod scope;
 pub mod stored;
 mod table;
+mod table_tag;
 mod txn;
 
 pub use digest::DigestInput;
@@ -33,5 +35,7 @@ pub use parameter::{
     InvalidParameter, ParameterRule, REJECTED_NAME_BYTES_MAX, ValueRule, check_count, check_length,
     check_range, truncated,
 };
-pub use table::{FixedKey, Key, STORED_ROW_DECODES, ScopedName, Table, TableTag, Value};
+pub use scope::Scope;
+pub use table::{FixedKey, Key, STORED_ROW_DECODES, ScopedName, Table, Value};
+pub use table_tag::TableTag;
 pub use txn::{Counters, Metadata, Rows, Txn};

@@ -2,7 +2,7 @@
 //!
 //! A table's tag is the first byte of its keys, so a table sees only its own rows. Keys sort by their
 //! components, so the keys with a common prefix are contiguous. Each table is a private constant of the file
-//! that uses it. Only the tags are listed here, so that no two tables share one.
+//! that uses it.
 //!
 //! A stored row always decodes: it was either written here, or validated when a snapshot was restored.
 
@@ -11,98 +11,8 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 
 use crate::keyspace::storage::ScannedKey;
+use crate::table_tag::TableTag;
 use crate::txn::{Rows, Txn};
-
-/// The tables of the metadata keyspace. The number is part of every key, and must never be reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)] // The names are self-explanatory.
-pub enum TableTag {
-    Database = 1,
-    DatabaseName = 2,
-    Collection = 3,
-    CollectionName = 4,
-    Alias = 5,
-    Partition = 6,
-    PartitionName = 7,
-    ChannelUse = 8,
-    Lease = 9,
-    Session = 10,
-    SessionWorker = 11,
-    Work = 12,
-    Assignment = 13,
-    UnassignedWork = 14,
-    Worker = 15,
-    Job = 16,
-    TimestampBound = 17,
-    WorkerFaults = 18,
-    SetAsideWork = 19,
-    Segment = 20,
-    OpenSegment = 21,
-    GrowingSegment = 22,
-    PartitionSize = 23,
-    Checkpoint = 24,
-    Load = 25,
-    Handoff = 26,
-    ResourceGroup = 27,
-    NodeGroup = 28,
-    Balance = 29,
-    Index = 30,
-    SegmentIndex = 31,
-    DroppedIndex = 33,
-    DroppedSegment = 35,
-    KvAlarms = 36,
-    PendingMember = 37,
-    Role = 38,
-    RoleCounters = 39,
-}
-
-impl TableTag {
-    const ALL: [Self; 37] = [
-        Self::Database,
-        Self::DatabaseName,
-        Self::Collection,
-        Self::CollectionName,
-        Self::Alias,
-        Self::Partition,
-        Self::PartitionName,
-        Self::ChannelUse,
-        Self::Lease,
-        Self::Session,
-        Self::SessionWorker,
-        Self::Work,
-        Self::Assignment,
-        Self::UnassignedWork,
-        Self::Worker,
-        Self::Job,
-        Self::TimestampBound,
-        Self::Segment,
-        Self::Load,
-        Self::Handoff,
-        Self::ResourceGroup,
-        Self::NodeGroup,
-        Self::Balance,
-        Self::OpenSegment,
-        Self::GrowingSegment,
-        Self::PartitionSize,
-        Self::Checkpoint,
-        Self::DroppedSegment,
-        Self::Index,
-        Self::SegmentIndex,
-        Self::DroppedIndex,
-        Self::KvAlarms,
-        Self::PendingMember,
-        Self::Role,
-        Self::RoleCounters,
-        Self::WorkerFaults,
-        Self::SetAsideWork,
-    ];
-
-    /// The table of a key.
-    pub fn of(key: &[u8]) -> Option<Self> {
-        let first = *key.first()?;
-        Self::ALL.into_iter().find(|tag| *tag as u8 == first)
-    }
-}
 
 /// A part of a key with a fixed length.
 pub trait FixedKey: Copy {

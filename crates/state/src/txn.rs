@@ -3,6 +3,7 @@
 //! A transaction reads the rows plus its own writes, which it keeps in the order of each key's first write.
 //! Dropping it discards them, so a rejection needs no rollback.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::ops::Bound;
@@ -14,7 +15,8 @@ use quorate_types::{Epoch, LogTime, Revision};
 use crate::feature::FEATURE_LEVEL_FIRST;
 use crate::keyspace::Keyspace;
 use crate::keyspace::row::{ChangeSet, KeyspaceTag};
-use crate::keyspace::storage::ScannedKey;
+use crate::keyspace::storage::{ScannedKey, without_prefix};
+use crate::scope::Scope;
 
 /// A source of rows: the current state, or a transaction with its own writes on top.
 pub trait Rows {
@@ -72,6 +74,7 @@ impl Metadata {
         Txn {
             rows: &self.rows,
             writes: BTreeMap::new(),
+            scope: Scope::ROOT,
             counters: self.counters,
             counts,
             log_time: self.log_time,
@@ -98,6 +101,7 @@ impl Metadata {
 /// The buffered writes of one command, on top of the metadata.
 pub struct Txn<'a, C = ()> {
     rows: &'a Keyspace,
+    scope: Scope,
     /// Each value is paired with its index in the write order.
     writes: BTreeMap<Bytes, (usize, Option<Bytes>)>,
     /// The counters, including this transaction's changes.
@@ -109,6 +113,19 @@ pub struct Txn<'a, C = ()> {
 }
 
 impl<C> Txn<'_, C> {
+    /// The scope whose tables the transaction reads and writes.
+    pub fn scope(&self) -> Scope {
+        self.scope
+    }
+
+    /// Runs `handler` on the tables of `scope`.
+    pub fn within<T>(&mut self, scope: Scope, handler: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = std::mem::replace(&mut self.scope, scope);
+        let result = handler(self);
+        self.scope = outer;
+        result
+    }
+
     /// Allocates an id, for any kind of object.
     pub fn next_id(&mut self) -> u64 {
         self.counters.last_id = self
@@ -128,6 +145,10 @@ impl<C> Txn<'_, C> {
 
     /// Buffers a write; `None` deletes.
     pub fn write(&mut self, key: Bytes, value: Option<Bytes>) {
+        let key = match self.scope.stored(&key) {
+            Cow::Owned(stored) => stored.into(),
+            Cow::Borrowed(_) => key,
+        };
         let order = self.writes.len();
         self.writes
             .entry(key)
@@ -152,6 +173,7 @@ impl Rows for Keyspace {
 
 impl<'t, C> Rows for Txn<'t, C> {
     fn value(&self, key: &[u8]) -> Option<&[u8]> {
+        let key = &*self.scope.stored(key);
         match self.writes.get(key) {
             Some((_, written)) => written.as_deref(),
             None => self.rows.value(key),
@@ -163,6 +185,9 @@ impl<'t, C> Rows for Txn<'t, C> {
         prefix: Vec<u8>,
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = (ScannedKey, &'b [u8])> + use<'b, 't, C> {
+        let (added, prefix) = self.scope.stored_prefix(prefix);
+        let after = after.map(|after| self.scope.stored(after));
+        let after = after.as_deref();
         let from = match after {
             Some(after) if after >= prefix.as_slice() => Bound::Excluded(after),
             _ => Bound::Included(prefix.as_slice()),
@@ -175,7 +200,9 @@ impl<'t, C> Rows for Txn<'t, C> {
             rows: Rows::scan(self.rows, prefix.clone(), after).peekable(),
             written: written.peekable(),
         };
-        merged.take_while(move |(key, _)| key.starts_with(&prefix))
+        merged
+            .take_while(move |(key, _)| key.starts_with(&prefix))
+            .map(move |(key, value)| (without_prefix(key, added), value))
     }
 }
 

@@ -7,6 +7,8 @@ use quorate_client::v1;
 pub enum Activity {
     /// The worker holds the assignment. An index task is held while the index is built.
     Accepted,
+    /// The worker holds a data channel under this fencing token.
+    AcceptedWithToken(u64),
     /// The worker wrote rows from a channel, and the cluster accepted them.
     Wrote(WrittenBinlog),
     /// The worker built an index.

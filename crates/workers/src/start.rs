@@ -85,13 +85,18 @@ pub async fn start(
             if assignment.work.unwrap_or_default().kind() == v1::WorkKind::IndexTask {
                 on_event((Activity::Accepted, &assignment));
             }
+            // The token is only shown, so a cluster that has none yet is no failure.
+            let token = match assignment.channel {
+                Some(_) => fence.token(&data_client, &assignment).await.unwrap_or(None),
+                None => None,
+            };
             let result = run_assignment(&assignment, &simulation, &memory).await;
             let activity = match &result {
-                Ok(Taken::Held) => Activity::Accepted,
+                Ok(Taken::Held) => token.map_or(Activity::Accepted, Activity::AcceptedWithToken),
                 Ok(Taken::Built(_)) => Activity::Built,
                 Err(_) => Activity::Failed,
             };
-            if activity == Activity::Accepted {
+            if result == Ok(Taken::Held) {
                 consumers.start(&data_client, fence, &assignment, &on_event);
             }
             on_event((activity, &assignment));

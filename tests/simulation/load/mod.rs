@@ -7,6 +7,7 @@ mod collection_owner;
 mod etcd;
 mod large_values;
 mod operator;
+mod pools;
 mod proxy;
 mod roles;
 mod watcher;
@@ -78,7 +79,11 @@ pub(crate) async fn run_etcd(context: ClientContext, uses_bulk_client: bool) -> 
 
 /// Runs a host with workers and a candidate for an elected role.
 pub(crate) async fn run_worker_host(number: usize, context: ClientContext) -> turmoil::Result {
-    tokio::join!(workers::run(number, &context), roles::run(number, &context));
+    tokio::join!(
+        workers::run(number, &context),
+        roles::run(number, &context),
+        pools::run(number, &context)
+    );
     Ok(())
 }
 

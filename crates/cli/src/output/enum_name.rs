@@ -26,6 +26,7 @@ enum_names! {
     work_kind: v1::WorkKind, "WORK_KIND_";
     assignment_state: v1::explanation::Standing, "STANDING_";
     fault: v1::sick_worker::Fault, "FAULT_";
+    pool_item_state: v1::pool_item::State, "STATE_";
     load_state: v1::LoadState, "LOAD_STATE_";
     index_state: v1::IndexState, "INDEX_STATE_";
     resource_kind: v1::ResourceKind, "RESOURCE_KIND_";

@@ -16,6 +16,9 @@ pub(super) struct EventLine {
     event: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<u64>,
+    /// The fencing token of a data channel.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     work: Option<AssignedItem>,
     /// The assignment's version, which increases when its content changes.
@@ -55,6 +58,7 @@ impl EventLine {
             worker: name.to_string(),
             event,
             epoch: None,
+            token: None,
             work: None,
             generation: None,
             binlog: None,
@@ -75,7 +79,7 @@ impl EventLine {
 
     pub(super) fn of_assignment(name: &WorkerName, activity: Activity, assignment: &v1::Assignment) -> Self {
         let (event, written) = match activity {
-            Activity::Accepted => ("took", None),
+            Activity::Accepted | Activity::AcceptedWithToken(_) => ("took", None),
             Activity::Wrote(written) => ("wrote", Some(written)),
             Activity::Built => ("built", None),
             Activity::Released => ("left", None),
@@ -94,6 +98,10 @@ impl EventLine {
         };
         Self {
             work: Some(view),
+            token: match activity {
+                Activity::AcceptedWithToken(token) => Some(token),
+                _ => None,
+            },
             generation: Some(assignment.generation),
             binlog: written.as_ref().map(Binlog::of),
             ..Self::new(name, event)

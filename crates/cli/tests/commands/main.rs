@@ -15,6 +15,7 @@ mod leader;
 mod listing;
 mod load;
 mod mock_worker;
+mod pool;
 mod role;
 #[cfg(target_os = "linux")]
 mod run;

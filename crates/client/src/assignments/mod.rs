@@ -111,6 +111,17 @@ impl SharedAssignments {
         self.change(|tracker| tracker.on_lost(key, why))
     }
 
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        self.change(|tracker| tracker.set_suspended(is_suspended));
+    }
+
+    /// Releases all assignments, takes no others, and waits for the handlers.
+    pub(crate) async fn release_all(&self) {
+        self.change(AssignmentTracker::suspend_for_good);
+        self.wait_for(|tracker| tracker.serves_nothing().then_some(()))
+            .await;
+    }
+
     /// Requests a drain, and waits until the worker has no assignments left.
     pub(crate) async fn drain_and_wait(&self) {
         self.change(AssignmentTracker::drain);

@@ -43,6 +43,9 @@ pub(crate) enum ActionResult {
 pub(crate) struct AssignmentTracker {
     revision: u64,
     draining: bool,
+    /// A strict worker serves nothing while its session may be about to expire, or is being closed.
+    is_suspended: bool,
+    is_closing: bool,
     entries: BTreeMap<WorkKey, Entry>,
     /// While a full list of assignments is arriving: the keys that it has named so far.
     listed: Option<BTreeSet<WorkKey>>,
@@ -148,6 +151,25 @@ impl AssignmentTracker {
         }
     }
 
+    /// Releases all assignments without a report, or takes them again.
+    pub(crate) fn set_suspended(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended || self.is_closing;
+        for key in self.entries.keys().copied().collect::<Vec<_>>() {
+            self.reconcile(key);
+        }
+    }
+
+    pub(crate) fn suspend_for_good(&mut self) {
+        self.is_closing = true;
+        self.set_suspended(true);
+    }
+
+    pub(crate) fn serves_nothing(&self) -> bool {
+        self.entries
+            .values()
+            .all(|entry| matches!(entry.stage, LocalState::Absent | LocalState::Ended))
+    }
+
     pub(crate) fn on_assignments(&mut self, update: v1::Assignments) {
         let starts_full_list = update.anew; // The full list replaces all known assignments.
         if starts_full_list {
@@ -237,10 +259,14 @@ impl AssignmentTracker {
         };
         match (entry.desired, entry.stage) {
             (_, LocalState::Ended | LocalState::Releasing) => {}
-            (DesiredState::Hold, LocalState::Taking) => {}
+            (DesiredState::Hold, LocalState::Absent) if self.is_suspended => {}
+            (DesiredState::Hold, LocalState::Taking) if !self.is_suspended => {}
             (DesiredState::Hold, LocalState::Held { generation })
-                if generation == entry.assignment.generation => {}
-            (DesiredState::Hold, LocalState::Absent | LocalState::Partial | LocalState::Held { .. }) => {
+                if generation == entry.assignment.generation && !self.is_suspended => {}
+            (DesiredState::Hold, LocalState::Absent) => {
+                self.to_take.insert(key);
+            }
+            (DesiredState::Hold, LocalState::Partial | LocalState::Held { .. }) if !self.is_suspended => {
                 self.to_take.insert(key);
             }
             (_, LocalState::Taking) => {
@@ -270,7 +296,9 @@ impl AssignmentTracker {
         if let Some(key) = self.to_interrupt.pop_first() {
             return Some(Action::Interrupt(key));
         }
-        if may_release && let Some(key) = self.to_release.pop_first() {
+        if (may_release || self.is_suspended)
+            && let Some(key) = self.to_release.pop_first()
+        {
             return self.begin(key, LocalState::Releasing).map(Action::Release);
         }
         if may_take && let Some(key) = self.next_to_take() {

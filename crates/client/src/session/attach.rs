@@ -18,7 +18,7 @@ use crate::topology::{Leader, Route, Topology};
 /// longer than the leader's timeout for opening a session: if the client gave up first, the leader would take
 /// the disconnect for the worker's death and end the session. A dead connection or a leader change is
 /// detected much sooner.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The capacity of a stream's request queue. Requests are rare, so a full queue means a stuck stream.
 pub(super) const REQUEST_QUEUE_MAX: usize = 8;
 
@@ -42,14 +42,14 @@ pub(super) enum AttachResult {
 }
 
 /// Why the server closed a session's stream.
-pub(super) enum CloseReason {
+pub(crate) enum CloseReason {
     Closed, // The client asked to close the session.
     Fenced, // The cluster has ended the session.
     /// The leader changed; holds the new leader, if it is known.
     LeaderChanged(Option<Leader>),
 }
 
-pub(super) fn close_reason(closed: &v1::SessionClosed) -> CloseReason {
+pub(crate) fn close_reason(closed: &v1::SessionClosed) -> CloseReason {
     match closed.why() {
         session_closed::Why::Closed => CloseReason::Closed,
         session_closed::Why::Fenced => CloseReason::Fenced,

@@ -314,6 +314,6 @@ async fn close_cancelled(pending_close: &mut Option<CloseRequest>) {
     }
 }
 
-pub(super) fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

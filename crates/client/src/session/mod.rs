@@ -25,10 +25,13 @@ use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::pages::all_pages;
 use attach::{AttachResult, SessionStream, attach};
-use keepalive::{CloseRequest, KeepaliveTask, millis};
-use state::{SessionTracker, resume_delay};
+use keepalive::{CloseRequest, KeepaliveTask};
+use state::SessionTracker;
 
+pub(crate) use attach::{CloseReason, RESPONSE_TIMEOUT, close_reason};
+pub(crate) use keepalive::millis;
 pub use state::SessionState;
+pub(crate) use state::{failover_delay, resume_delay};
 
 /// A session that is configured but not open yet; [`OpenSession::open`] opens it.
 #[derive(Debug)]
@@ -48,7 +51,8 @@ pub struct OpenSession {
 /// # What a worker may do in each state
 ///
 /// - `Connecting`: nothing, because there is no epoch yet.
-/// - `Ready`: everything. Every effect outside the worker's memory must carry the epoch or be guarded by it.
+/// - `Ready`: everything. Every effect outside the worker's memory must be guarded: in the cluster by the
+///   epoch, and elsewhere by the assignment's [token](crate::Fence::token).
 /// - `Jeopardy`: keep serving reads, finish started work, and retry reports. Nothing is lost if the session
 ///   is resumed; if it is not, the cluster rejects effects that carry its epoch. Do not start exclusive work
 ///   that no epoch guards: after a short grace period, the cluster may consider the worker dead and reassign
@@ -66,7 +70,7 @@ pub struct Session {
     id: u64,
     epoch: Epoch,
     states: watch::Receiver<SessionState>,
-    confirmed_until: watch::Receiver<Instant>,
+    pub(crate) confirmed_until: watch::Receiver<Instant>,
     close_sender: mpsc::Sender<CloseRequest>,
 }
 
@@ -202,7 +206,7 @@ impl Session {
         self.id
     }
 
-    /// Returns the session's epoch, a fencing token: each later session of the worker has a higher one.
+    /// Returns the session's epoch. Each later session has a higher one, but work can move to an earlier session.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch

@@ -139,7 +139,7 @@ fn clamp_ttl(ttl: Duration) -> Duration {
 /// The delay before resuming at a new leader, where all workers reconnect at once. It is random, up to
 /// `within`; the cluster extends each TTL by that much. The delay has a minimum, so that the new leader
 /// serves other requests first. `fraction` in `[0, 1)` is the jitter.
-pub(super) fn failover_delay(within: Duration, fraction: f64) -> Duration {
+pub(crate) fn failover_delay(within: Duration, fraction: f64) -> Duration {
     let within = within.min(FAILOVER_DELAY_MAX);
     let earliest = (within / 2).min(Duration::from_millis(SESSION_RESUME_DELAY_MS_MAX));
     earliest + (within - earliest).mul_f64(fraction)
@@ -147,7 +147,7 @@ pub(super) fn failover_delay(within: Duration, fraction: f64) -> Duration {
 
 /// The delay before resuming at the same leader, or before a retry. It is at most 100 ms at first, less for a
 /// short TTL, and grows with each failure. `fraction` in `[0, 1)` is the jitter.
-pub(super) fn resume_delay(failures: u32, ttl: Duration, fraction: f64) -> Duration {
+pub(crate) fn resume_delay(failures: u32, ttl: Duration, fraction: f64) -> Duration {
     let first = Duration::from_millis(100).min(ttl / 30);
     let grown = first.saturating_mul(1 << failures.min(10));
     grown.min(Duration::from_secs(1)).min(ttl / 6).mul_f64(fraction)

@@ -5,18 +5,35 @@ use quorate_api::v1;
 use quorate_types::Epoch;
 
 use crate::assignments::Shard;
+use crate::client::Client;
+use crate::error::Error;
 
 /// The error type of handlers. Any error or string converts to it with `?`.
 pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Identifies a worker's session. Pass it with every write that the worker makes; the cluster rejects writes
-/// from an earlier session.
+/// from an earlier session. Other systems need the assignment's [token](Self::token) instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fence {
     /// The session id.
     pub session_id: u64,
     /// The session's epoch.
     pub epoch: Epoch,
+}
+
+impl Fence {
+    /// Fetches the fencing token of an assignment, which is higher than that of every earlier owner of the same work.
+    /// Returns `None` if this session does not own it. A query node that takes over from another becomes the owner
+    /// only after its handler has returned.
+    pub async fn token(self, client: &Client, assignment: &v1::Assignment) -> Result<Option<u64>, Error> {
+        let request = v1::GetTokensRequest {
+            session_id: self.session_id,
+            epoch: self.epoch.0,
+            work: assignment.work.into_iter().collect(),
+        };
+        let tokens = client.workers().get_tokens(request).await?.tokens;
+        Ok(tokens.into_iter().find(|token| *token != 0))
+    }
 }
 
 /// The result of taking an assignment, which means starting to serve it.

@@ -3,6 +3,7 @@
 mod handlers;
 mod runner;
 mod state;
+mod strict;
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,16 +16,17 @@ use tokio::time::timeout;
 
 use crate::assignments::{AssignmentTracker, Shard, SharedAssignments, work_key};
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, Outcome};
 use crate::session::Session;
 
 use handlers::Handlers;
 pub use handlers::{Fence, HandlerError, Taken};
 use runner::HandlerRunner;
 pub use state::WorkerState;
+use strict::{STRICT_CAPACITY, StrictDeadline};
 
 /// The default session TTL. It matters only if a worker falls silent while its connection stays open.
-const TTL_DEFAULT: Duration = Duration::from_secs(10);
+pub(crate) const TTL_DEFAULT: Duration = Duration::from_secs(10);
 const CONCURRENCY_DEFAULT: usize = 16;
 
 /// A worker that receives assignments from the cluster.
@@ -93,6 +95,8 @@ pub struct Worker {
     session: Session,
     assignments: Arc<SharedAssignments>,
     states: watch::Receiver<WorkerState>,
+    /// For a strict worker: how long `close` waits for the releases.
+    release_timeout: Option<Duration>,
 }
 
 impl Worker {
@@ -163,12 +167,24 @@ impl Worker {
         // The count below shows whether the drain finished in time.
         let _ = timeout(within, drained).await;
         let remaining = self.assignments.inspect(AssignmentTracker::len);
-        self.session.close().await?;
+        self.close().await?;
         Ok(remaining)
     }
 
-    /// Ends the session immediately and drops running handlers. The cluster reassigns the work.
+    /// Ends the session immediately and drops running handlers. The cluster reassigns the work. A strict
+    /// worker first releases its assignments.
     pub async fn close(self) -> Result<(), Error> {
+        if let Some(limit) = self.release_timeout {
+            let mut states = self.state();
+            tokio::select! {
+                biased;
+                _ = states.wait_for(|state| state.is_over()) => {}
+                released = timeout(limit, self.assignments.release_all()) => released.map_err(|_| Error::Unavailable {
+                    outcome: Outcome::NotExecuted,
+                    why: format!("`on_revoke` did not return within {limit:?}, so the session is left to expire"),
+                })?,
+            }
+        }
         self.session.close().await
     }
 }
@@ -220,6 +236,14 @@ impl WorkerBuilder {
         self
     }
 
+    /// Keeps the owners of a data channel or index task from overlapping. After two thirds of the TTL without a renewal,
+    /// the worker calls `on_revoke` for all assignments at once, and each call must return within the last third. It
+    /// takes them again if the session has survived. The work of a lost worker waits for the whole TTL.
+    #[must_use]
+    pub fn strict(self) -> Self {
+        self.capacity(STRICT_CAPACITY, 1)
+    }
+
     /// Sets how many `on_assign` calls may run at once, and how many `on_revoke` calls (16 each by default).
     #[must_use]
     pub fn concurrency(mut self, limit: usize) -> Self {
@@ -231,7 +255,7 @@ impl WorkerBuilder {
     /// and returns the result. If the assignment changes, it runs again with a higher generation and must
     /// replace the assignment in place. If the assignment is revoked while the handler runs, its future is
     /// dropped and `on_revoke` cleans up. A handler that returns an error must clean up first. The [`Fence`]
-    /// is the session's fencing token. The result, [`Taken`], is `()` or, for an index task, the built index.
+    /// identifies the session. The result, [`Taken`], is `()` or, for an index task, the built index.
     #[must_use]
     pub fn on_assign<F, R, T>(mut self, on_assign: F) -> Self
     where
@@ -286,11 +310,21 @@ impl WorkerBuilder {
     /// Opens the worker's session and starts taking assignments.
     pub async fn start(self) -> Result<Worker, Error> {
         let assignments = Arc::new(SharedAssignments::new());
+        let is_strict = self.worker.capacity.get(STRICT_CAPACITY) == Some(&1);
         let opening = self
             .client
             .session(self.worker, self.ttl)
             .with_assignments(Arc::clone(&assignments));
         let session = opening.open().await?;
+        if is_strict {
+            // An earlier release would ignore the strict mode, and does not have this call.
+            let request = v1::GetTokensRequest {
+                session_id: session.id(),
+                epoch: session.epoch().0,
+                work: Vec::new(),
+            };
+            self.client.workers().get_tokens(request).await?;
+        }
         let (state_sender, states) = watch::channel(WorkerState::new(*session.state().borrow(), false));
         let runner = HandlerRunner {
             assignments: Arc::clone(&assignments),
@@ -302,12 +336,18 @@ impl WorkerBuilder {
             session: session.state(),
             state_sender,
             concurrency: self.concurrency,
+            strict: is_strict.then(|| StrictDeadline {
+                confirmed_until: session.confirmed_until.clone(),
+                margin: self.ttl / 3,
+                has_passed: false,
+            }),
         };
         self.client.handle.core().spawn(runner.run());
         Ok(Worker {
             session,
             assignments,
             states,
+            release_timeout: is_strict.then_some(self.ttl),
         })
     }
 }

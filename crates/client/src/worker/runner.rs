@@ -13,7 +13,10 @@ use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::handlers::{Fence, Handlers, Taken};
 use super::state::WorkerState;
-use crate::assignments::{Action, ActionResult, Shard, SharedAssignments, WorkKey, work_key};
+use super::strict::{self, StrictDeadline};
+use crate::assignments::{
+    Action, ActionResult, AssignmentTracker, Shard, SharedAssignments, WorkKey, work_key,
+};
 use crate::session::SessionState;
 
 /// The largest index result that fits into a report message.
@@ -28,6 +31,7 @@ pub(super) struct HandlerRunner {
     pub(super) state_sender: watch::Sender<WorkerState>,
     /// How many handlers of each kind, taking and releasing, may run at once.
     pub(super) concurrency: usize,
+    pub(super) strict: Option<StrictDeadline>,
 }
 
 #[derive(Default)]
@@ -84,6 +88,7 @@ impl HandlerRunner {
                     Ok(()) => changed = true,
                     Err(_) => break,
                 },
+                has_passed = strict::crossed(self.strict.as_mut()) => self.assignments.set_suspended(has_passed),
                 Some(ended) = active.running.join_next_with_id() => {
                     if let Some((key, result)) = active.on_exit(ended) {
                         self.assignments.on_result(key, result);
@@ -94,7 +99,10 @@ impl HandlerRunner {
             }
         }
         active.running.shutdown().await;
-        if *self.state_sender.borrow() == WorkerState::Fenced {
+        // The session of a strict worker that was dropped expires, so its work must stop too.
+        let is_abandoned =
+            self.strict.is_some() && !self.assignments.inspect(AssignmentTracker::serves_nothing);
+        if is_abandoned || *self.state_sender.borrow() == WorkerState::Fenced {
             (self.handlers.on_fenced)().await;
         }
     }

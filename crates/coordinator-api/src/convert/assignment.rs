@@ -38,7 +38,7 @@ pub(crate) fn work_to_proto(work: WorkItemId) -> v1::Work {
     message
 }
 
-fn work_from_proto(message: &v1::Work) -> Result<WorkItemId, Malformed> {
+pub(super) fn work_from_proto(message: &v1::Work) -> Result<WorkItemId, Malformed> {
     let collection = CollectionId(message.collection_id);
     let (replica, segment) = (QueryReplicaId(message.replica_id), SegmentId(message.segment_id));
     let shard = message.shard;

@@ -9,10 +9,12 @@
 pub(crate) mod assignment;
 mod catalog;
 mod data;
+mod fencing;
 mod garbage;
 mod index;
 pub(crate) mod member;
 pub(crate) mod page;
+pub(crate) mod pool;
 mod proto;
 mod query;
 pub(crate) mod read;

@@ -6,6 +6,7 @@ mod handler;
 mod ids;
 mod login;
 mod members;
+mod pools;
 mod roles;
 mod sessions;
 mod snapshots;
@@ -58,6 +59,10 @@ pub fn start(
 
     let ids = ids::Ids(context.clone());
     let members = members::Members(context.clone());
+    let pools = pools::Pools {
+        context: context.clone(),
+        registry: Arc::clone(&registry),
+    };
     let roles = roles::Roles(context.clone());
     let sessions = sessions::Sessions {
         context: context.clone(),
@@ -77,6 +82,7 @@ pub fn start(
         .add_service(with_limit!(ids_server::IdsServer, ids))
         .add_service(with_limit!(members_server::MembersServer, members.clone()))
         .add_service(with_limit!(pending_members_server::PendingMembersServer, members))
+        .add_service(with_limit!(pools_server::PoolsServer, pools))
         .add_service(with_limit!(roles_server::RolesServer, roles))
         .add_service(with_limit!(sessions_server::SessionsServer, sessions))
         .add_service(with_limit!(snapshots_server::SnapshotsServer, snapshots))

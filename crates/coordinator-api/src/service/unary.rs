@@ -42,6 +42,7 @@ const SERVICES: &[&[Method]] = &[
     with_methods!(Root, methods),
     with_methods!(StaleRoot, methods),
     with_methods!(Data, methods),
+    with_methods!(Fencing, methods),
     with_methods!(Garbage, methods),
     with_methods!(Query, methods),
     with_methods!(Index, methods),

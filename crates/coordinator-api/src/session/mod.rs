@@ -1,7 +1,10 @@
 //! The streams of worker sessions: keepalives, reports, and updates of assignments and segment maps.
 
+mod lifecycle;
 mod notifier;
 mod pending_updates;
+mod pool_orders;
+pub(crate) mod pool_stream;
 pub(crate) mod registry;
 pub(crate) mod stream;
 mod update_batch;

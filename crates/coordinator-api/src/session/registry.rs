@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_coordinator::{LeaseId, Resource, ResourceChange, ResourceKind};
+use quorate_coordinator::{LeaseId, PoolView, Resource, ResourceChange, ResourceKind};
 use quorate_host::{Connection, EndReason};
 use quorate_machine::StateImage;
 use quorate_replica::{Replica, Sessions, WatchCancelled, Watcher};
@@ -234,7 +234,7 @@ async fn recent_history(image: &StateImage) -> RecentHistory {
 
 fn ended_session(change: &Change) -> Option<LeaseId> {
     if change.kind() != Some(ResourceKind::Session) || change.after.is_some() {
-        return None;
+        return PoolView::ended_session(change);
     }
     match change.resource_before()? {
         Resource::Session(session) => Some(session.id),
@@ -243,6 +243,15 @@ fn ended_session(change: &Change) -> Option<LeaseId> {
 }
 
 impl Registration {
+    /// Whether the session has no newer stream.
+    pub(crate) fn is_current(&self) -> bool {
+        self.registry
+            .lock()
+            .streams
+            .get(&self.session)
+            .is_some_and(|stream| stream.stream_id == self.stream_id)
+    }
+
     /// Returns whether this was still the session's current stream.
     pub(crate) fn unregister(&self) -> bool {
         let mut state = self.registry.lock();

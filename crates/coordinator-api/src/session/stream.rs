@@ -7,7 +7,6 @@
 //! worker's reports on its assignments are acknowledged once committed.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind as RequestKind;
@@ -17,29 +16,27 @@ use quorate_coordinator::{
     CoordinatorRejection, CoordinatorReply, LeaseId, WorkCommand, WorkReply, WorkStatus as ReportKind,
 };
 use quorate_host::Connection;
-use quorate_machine::{Command, Rejection, Reply};
-use quorate_replica::{SessionGrant, Unavailable};
+use quorate_machine::{Rejection, Reply};
+use quorate_replica::SessionGrant;
 use quorate_server::status_message::millis;
+use quorate_state::feature;
 use quorate_types::{Epoch, Revision};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
+use super::lifecycle::{
+    ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, close, closed, commit, leader_changed, renew,
+    shutdown_message,
+};
 use super::notifier::Notifier;
-use super::registry::{Registration, StreamRegistry};
+use super::registry::StreamRegistry;
 use crate::context::ServiceContext;
 use crate::convert::session::{OpenRequest, open_request};
 use crate::convert::{Malformed, assignment};
 use crate::status;
-
-const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout of one attempt to open, renew or close a session, or to commit a command.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay between retries after a transient error. Retries poll, because nothing signals that a new leader
-/// has started serving or that an expiry has been committed.
-const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The server side of one `Sessions.Attach` call.
 pub(crate) struct AttachStream {
@@ -175,14 +172,19 @@ impl AttachStream {
         let fail = |error| Action::Fail(status::unavailable(error));
         match request {
             OpenRequest::New { worker, ttl_ms } => {
+                if worker.is_strict() {
+                    self.context
+                        .require_feature_level(feature::POOLS, deadline)
+                        .await
+                        .map_err(Action::Fail)?;
+                }
                 let sessions = self.context.replica().sessions().map_err(fail)?;
                 let granted = sessions.open(worker, ttl_ms, deadline).await.map_err(fail)?;
                 let grant = granted.map_err(|rejection| Action::Fail(status::rejected(rejection)))?;
                 Ok((grant, false))
             }
             OpenRequest::Resume { session, epoch } => {
-                let renewed = self
-                    .renew(session, epoch, Some(deadline))
+                let renewed = renew(&self.context, session, epoch, Some(deadline))
                     .await
                     .map_err(Action::Fail)?;
                 match renewed {
@@ -251,7 +253,7 @@ impl AttachStream {
             biased;
             () = session_ended.cancelled() => return Action::End(closed(Why::Fenced)),
             hint = self.context.wait_for_other_leader() => return Action::End(leader_changed(Some(hint))),
-            () = self.context.shutdown_token().cancelled() => return Action::End(self.shutdown_message()),
+            () = self.context.shutdown_token().cancelled() => return Action::End(shutdown_message(&self.context)),
             request = self.requests.message() => Wakeup::Request(request),
             permit = update => Wakeup::Update(permit),
         };
@@ -269,6 +271,10 @@ impl AttachStream {
                 self.unless_interrupted(session_ended, self.keep_alive(session, epoch))
                     .await
             }
+            // The worker repeats the report on its newer stream. A late copy could end a later assignment of the item.
+            Some(RequestKind::Report(_)) if !guard.registration.is_current() => {
+                Action::End(leader_changed(None))
+            }
             Some(RequestKind::Report(report)) => {
                 self.unless_interrupted(session_ended, self.report(session, epoch, report))
                     .await
@@ -280,9 +286,9 @@ impl AttachStream {
             Some(RequestKind::Seen(seen)) => self.acknowledge_maps(seen.view),
             // The close itself ends the session, so ignore `session_ended`, which would report `Fenced`.
             Some(RequestKind::Close(_)) => tokio::select! {
-                action = self.close(session, epoch) => action,
+                closed = close(&self.context, session, epoch) => Action::End(closed),
                 hint = self.context.wait_for_other_leader() => Action::End(leader_changed(Some(hint))),
-                () = self.context.shutdown_token().cancelled() => Action::End(self.shutdown_message()),
+                () = self.context.shutdown_token().cancelled() => Action::End(shutdown_message(&self.context)),
             },
             Some(RequestKind::Open(_)) => {
                 let why = "was already sent; open another stream for another session";
@@ -294,13 +300,13 @@ impl AttachStream {
 
     async fn keep_alive(&self, session: LeaseId, epoch: Epoch) -> Action {
         self.registry.next_keepalive_batch().await;
-        match self.renew(session, epoch, None).await {
+        match renew(&self.context, session, epoch, None).await {
             Ok(Ok(grant)) => Action::Send(ResponseKind::KeptAlive(v1::KeptAlive {
                 ttl_ms: millis(grant.ttl),
                 resume_within_ms: millis(grant.resume_within),
             })),
             Ok(Err(_)) => Action::End(closed(Why::Fenced)),
-            Err(_) => Action::End(self.shutdown_message()),
+            Err(_) => Action::End(shutdown_message(&self.context)),
         }
     }
 
@@ -314,7 +320,7 @@ impl AttachStream {
             action = action => action,
             () = session_ended.cancelled() => Action::End(closed(Why::Fenced)),
             hint = self.context.wait_for_other_leader() => Action::End(leader_changed(Some(hint))),
-            () = self.context.shutdown_token().cancelled() => Action::End(self.shutdown_message()),
+            () = self.context.shutdown_token().cancelled() => Action::End(shutdown_message(&self.context)),
         }
     }
 
@@ -413,123 +419,19 @@ impl AttachStream {
         }
     }
 
-    /// Proposes a command, and retries until it has a result. These commands are idempotent.
     async fn commit(&self, command: WorkCommand) -> Result<Result<WorkReply, Rejection>, Action> {
-        let command = Command::from(command);
-        loop {
-            let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-            match self.context.replica().propose(&command, None, deadline).await {
-                Ok(proposed) => {
-                    return Ok(proposed.outcome.map(|reply| match reply {
-                        Reply::Coordinator(CoordinatorReply::Work(reply)) => reply,
-                        other => unreachable!("unexpected reply to a work command: {other:?}"),
-                    }));
-                }
-                Err(Unavailable::Stopped) => return Err(Action::End(self.shutdown_message())),
-                Err(unavailable @ Unavailable::TooLarge { .. }) => {
-                    return Err(Action::Fail(status::unavailable(unavailable)));
-                }
-                Err(_) => sleep(RETRY_DELAY).await,
-            }
-        }
-    }
-
-    /// Renews the session. Retries until there is a result, the replica stops, or `retry_deadline` passes.
-    /// The caller must watch for another replica becoming the leader.
-    async fn renew(
-        &self,
-        session: LeaseId,
-        epoch: Epoch,
-        retry_deadline: Option<Instant>,
-    ) -> Result<Result<SessionGrant, Rejection>, Status> {
-        loop {
-            let deadline = retry_deadline.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT);
-            let sessions = self.context.replica().sessions();
-            let unavailable = match sessions {
-                Ok(sessions) => match sessions.renew(session, epoch, deadline).await {
-                    Ok(renewed) => return Ok(renewed),
-                    Err(unavailable) => unavailable,
-                },
-                Err(unavailable) => unavailable,
-            };
-            let is_late = retry_deadline.is_some_and(|limit| Instant::now() + RETRY_DELAY >= limit);
-            if is_late || unavailable == Unavailable::Stopped {
-                return Err(status::unavailable(unavailable));
-            }
-            sleep(RETRY_DELAY).await;
-        }
-    }
-
-    /// Closes the session, and retries until the outcome is known. Closing twice is harmless.
-    async fn close(&self, session: LeaseId, epoch: Epoch) -> Action {
-        let mut may_have_closed = false;
-        loop {
-            let Ok(sessions) = self.context.replica().sessions() else {
-                return Action::End(self.shutdown_message());
-            };
-            match sessions
-                .close(session, epoch, Instant::now() + ATTEMPT_TIMEOUT)
-                .await
-            {
-                Ok(Ok(())) => return Action::End(closed(Why::Closed)),
-                // The session has already ended, through an earlier attempt or for another reason.
-                Ok(Err(_)) if may_have_closed => return Action::End(closed(Why::Closed)),
-                Ok(Err(_)) => return Action::End(closed(Why::Fenced)),
-                Err(Unavailable::Stopped) => return Action::End(self.shutdown_message()),
-                Err(unavailable) => may_have_closed |= unavailable.outcome_unknown(),
-            }
-            sleep(RETRY_DELAY).await;
-        }
-    }
-
-    /// The last message when this replica is about to stop. The session continues at the leader.
-    fn shutdown_message(&self) -> v1::SessionClosed {
-        leader_changed(status::other_leader_hint(&self.context.leadership()))
-    }
-}
-
-/// Detects a broken stream by being dropped: HTTP/2 drops the response stream when the connection is gone.
-struct SessionGuard {
-    registration: Registration,
-    connection: Option<Connection>,
-    /// `None` if the worker does not accept assignments.
-    notifier: Option<Notifier>,
-    context: ServiceContext,
-    ended_cleanly: bool,
-}
-
-impl Drop for SessionGuard {
-    fn drop(&mut self) {
-        let was_current = self.registration.unregister();
-        // A replica that stops or loses leadership also breaks the streams of healthy workers.
-        let is_serving = self.context.leadership().serving && !self.context.shutdown_token().is_cancelled();
-        if was_current
-            && is_serving
-            && !self.ended_cleanly
-            && let Ok(sessions) = self.context.replica().sessions()
-        {
-            self.registration
-                .on_stream_broken(self.connection.take(), sessions);
-        }
+        let outcome = commit(&self.context, &command.into())
+            .await
+            .map_err(|end| end.map_or_else(Action::Fail, Action::End))?;
+        Ok(outcome.map(|reply| match reply {
+            Reply::Coordinator(CoordinatorReply::Work(reply)) => reply,
+            other => unreachable!("unexpected reply to a work command: {other:?}"),
+        }))
     }
 }
 
 fn response(kind: ResponseKind) -> v1::AttachResponse {
     v1::AttachResponse { kind: Some(kind) }
-}
-
-fn closed(why: Why) -> v1::SessionClosed {
-    v1::SessionClosed {
-        why: why.into(),
-        leader: None,
-    }
-}
-
-fn leader_changed(leader: Option<v1::LeaderHint>) -> v1::SessionClosed {
-    v1::SessionClosed {
-        why: Why::LeaderChanged.into(),
-        leader,
-    }
 }
 
 fn malformed(error: Malformed) -> Action {

@@ -99,8 +99,7 @@ fn serves_another_replica(txn: &Txn<'_>, to: WorkerId, work: WorkItemId) -> bool
 
 /// Reclaims a batch of assignments from a worker whose session has ended. Does nothing for a live worker.
 pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
-    let is_gone = work::worker::get(txn, id).is_some_and(|worker| worker.session.is_none());
-    if !is_gone {
+    if !work::worker::is_gone(txn, id) {
         return WorkReply::Reclaimed { done: 0, more: false };
     }
     // `held_epoch` is 0 until the worker confirms that it has begun the item.

@@ -1,7 +1,7 @@
 //! Routes each coordinator command to its handler.
 
 use super::{
-    alias, collection, compaction, database, drop_segments, id, index, job, load, partition, report,
+    alias, collection, compaction, database, drop_segments, id, index, job, load, partition, pool, report,
     save_binlogs, session, timestamp,
 };
 use crate::command::CoordinatorCommand as Command;
@@ -9,6 +9,8 @@ use crate::data::command::{DataCommand, DataReply};
 use crate::data::{assign, checkpoint, flush};
 use crate::elected_role::election;
 use crate::index::command::{IndexCommand, IndexReply};
+use crate::pool::command::{PoolChange, PoolCommand};
+use crate::pool::row::with_session;
 use crate::query::command::{QueryCommand, QueryReply};
 use crate::query::resource_group;
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -33,7 +35,11 @@ pub(crate) fn execute(txn: &mut Txn<'_>, command: &Command) -> Result<Reply, Rej
         Command::AlterAlias(command) => alias::alter(txn, command),
         Command::AllocId(command) => id::allocate(txn, command),
         Command::OpenSession(command) => session::open(txn, command),
-        Command::CloseSession(command) => session::close(txn, command),
+        Command::CloseSession(command) => {
+            with_session(txn, command.session, |txn| session::close(txn, command))
+        }
+        Command::FenceSession(id) => Ok(with_session(txn, *id, |txn| session::fence(txn, *id))),
+        Command::Pool(command) => execute_pool(txn, command),
         Command::ExpireLeases { ids } => session::expire_leases(txn, ids),
         Command::Work(command) => execute_work(txn, command).map(Reply::Work),
         Command::Query(command) => execute_query(txn, command).map(Reply::Query),
@@ -44,6 +50,20 @@ pub(crate) fn execute(txn: &mut Txn<'_>, command: &Command) -> Result<Reply, Rej
         Command::TransferRole(transfer) => election::transfer(txn, transfer).map(Reply::Role),
         Command::ExpireRoleCandidate(expiry) => Ok(Reply::Role(election::expire(txn, expiry))),
     }
+}
+
+fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<Reply, Rejection> {
+    pool::with_pool(txn, &command.pool, |txn, own| match &command.change {
+        PoolChange::Put { key, payload, weight } => pool::put(txn, own, key, payload, *weight),
+        PoolChange::Delete(key) => pool::delete(txn, own, key),
+        PoolChange::Join { worker, ttl_ms } => pool::join(txn, own, worker, *ttl_ms),
+        PoolChange::Report {
+            session,
+            epoch,
+            reports,
+        } => pool::report(txn, *session, *epoch, reports),
+        PoolChange::Work(command) => execute_work(txn, command).map(Reply::Work),
+    })
 }
 
 fn execute_data(txn: &mut Txn<'_>, command: &DataCommand) -> Result<DataReply, Rejection> {

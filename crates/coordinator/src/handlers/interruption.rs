@@ -86,7 +86,9 @@ pub(super) fn record_crash(txn: &mut Txn<'_>, session: LeaseId) -> Option<()> {
         let mut after = before.clone();
         incident.record(txn, work, &mut after);
         // One restart is ordinary, so the worker keeps an item unless it can stay with its earlier holder.
-        if after.needs_idle_worker() || after.previous.is_some() || after.next == Some(worker.id) {
+        let should_move =
+            after.needs_idle_worker() || after.previous.is_some() || after.next == Some(worker.id);
+        if should_move && !session.is_strict(txn.counters.feature_level) {
             after.unassign(worker.id, txn.log_time);
         }
         update::put(txn, work, Some(&before), after);

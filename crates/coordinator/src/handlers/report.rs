@@ -16,7 +16,7 @@ use crate::txn::Txn;
 use crate::work::command::{WorkReply, WorkReport, WorkStatus};
 use crate::work::failure::Fault;
 use crate::work::item::WorkItemId;
-use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
+use crate::work::row::{ASSIGNMENTS_WITH_TOKENS, WORK_ITEMS, WithToken};
 use crate::work::state::WorkState;
 use crate::{session, work};
 
@@ -44,16 +44,16 @@ pub(crate) fn report(
 
 /// Applies one report. Returns `None` if it is stale. `Held` confirms that the worker serves the item, or,
 /// for a task that runs to completion (`kind().is_task()`: an index build), only that it has started.
-fn apply_report(txn: &mut Txn<'_>, session: &Session, report: &WorkReport) -> Option<()> {
+pub(super) fn apply_report(txn: &mut Txn<'_>, session: &Session, report: &WorkReport) -> Option<()> {
     let (work, worker, epoch, now) = (report.work, session.work_as?, session.epoch, txn.log_time);
-    let mut assignment = ASSIGNMENTS.get(txn, (worker, work))?;
+    let WithToken(mut assignment, token) = ASSIGNMENTS_WITH_TOKENS.get(txn, (worker, work))?;
     let before = WORK_ITEMS.get(txn, work)?;
     let mut after = before.clone();
     match &report.status {
         WorkStatus::Held { generation } => {
             let old = assignment;
             (assignment.held_epoch, assignment.held_generation) = (epoch, *generation);
-            ASSIGNMENTS.put(txn, (worker, work), &assignment);
+            ASSIGNMENTS_WITH_TOKENS.put(txn, (worker, work), &WithToken(assignment, token));
             if assignment != old && !work.kind().is_task() {
                 let change = i64::from(assignment.is_pending(epoch)) - i64::from(old.is_pending(epoch));
                 work::worker::update_progress(txn, worker, |progress| {

@@ -1,7 +1,7 @@
 //! Opens, closes and expires worker sessions. From feature level (cluster version) `WORK` on, a session also
 //! has a worker id, `work_as`, under which it receives assignments.
 
-use quorate_state::{ValueRule, check_count, check_length, check_range, feature};
+use quorate_state::{Scope, ValueRule, check_count, check_length, check_range, feature};
 use quorate_types::check_address;
 use quorate_types::limits::{
     SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_BEFORE_LEVEL_5_MAX, SESSIONS_MAX, WORKER_CAPACITIES_MAX,
@@ -12,6 +12,7 @@ use super::{blame, interruption};
 use crate::command::{CloseSession, OpenSession};
 use crate::lease::{self, LEASES};
 use crate::object_id::{LeaseId, WorkerId};
+use crate::pool::row::{POOL_SESSIONS, with_session};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
 use crate::session::{self, BY_WORKER, SESSIONS, Session, Worker, WorkerKind};
@@ -19,14 +20,14 @@ use crate::txn::Txn;
 use crate::work;
 
 impl Worker {
-    fn check(&self) -> Result<(), Rejection> {
+    fn check(&self, needs_address: bool) -> Result<(), Rejection> {
         if self.name.is_empty() {
             return Err(Rejection::invalid("worker.name", ValueRule::Empty));
         }
         check_text("worker.name", &self.name)?;
         check_text("worker.zone", &self.zone)?;
         check_text("worker.resource_group", &self.resource_group)?;
-        if check_address(&self.address).is_err() {
+        if (needs_address || !self.address.is_empty()) && check_address(&self.address).is_err() {
             return Err(Rejection::invalid("worker.address", ValueRule::NotHostPort));
         }
         check_count("worker.capacity", self.capacity.len(), WORKER_CAPACITIES_MAX)?;
@@ -40,7 +41,7 @@ impl Worker {
     }
 }
 
-fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
+pub(super) fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
     check_length(parameter, text.len(), WORKER_TEXT_BYTES_MAX)?;
     if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Rejection::invalid(parameter, ValueRule::NotVisibleAscii));
@@ -49,10 +50,10 @@ fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
 }
 
 /// Opens a session, which ends (fences) the worker's previous one. The new session inherits the worker id,
-/// and with it the assignments.
+/// and with it the assignments, unless either session is strict.
 pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Rejection> {
     let OpenSession { worker, ttl_ms } = command;
-    worker.check()?;
+    worker.check(txn.scope() == Scope::ROOT)?;
     check_range("ttl_ms", *ttl_ms, SESSION_TTL_MS_MIN, SESSION_TTL_MS_MAX)?;
     let replaced = BY_WORKER.get(txn, (worker.kind, &worker.name));
     let sessions_max = if txn.counters.feature_level < feature::WORK {
@@ -65,7 +66,13 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
     }
 
     let mut worker_id = None;
-    if let Some(old) = replaced {
+    let level = txn.counters.feature_level;
+    if let Some(old) = replaced
+        && level >= feature::POOLS
+        && (worker.is_strict() || session::get(txn, old).is_some_and(|old| old.is_strict(level)))
+    {
+        fence(txn, old);
+    } else if let Some(old) = replaced {
         interruption::record_crash(txn, old);
         worker_id = remove(txn, old).and_then(|old| old.work_as);
         lease::revoke(txn, old);
@@ -94,6 +101,21 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
         epoch: session.epoch,
         replaced,
     })
+}
+
+/// Ends a session whose worker may still be working. A strict worker's lease stays, without any further renewal,
+/// and its work is reclaimed only when that expires.
+pub(crate) fn fence(txn: &mut Txn<'_>, id: LeaseId) -> Reply {
+    let Some(session) = session::get(txn, id) else {
+        return Reply::LeasesExpired { count: 0 };
+    };
+    interruption::record_crash(txn, id);
+    end(txn, id);
+    let has_work = work::worker::get(txn, session.worker_or_session_id()).is_some();
+    if !(has_work && session.is_strict(txn.counters.feature_level)) {
+        lease::revoke(txn, id);
+    }
+    Reply::LeasesExpired { count: 1 }
 }
 
 /// Closes a session at its worker's request. A session that has already ended is rejected as fenced, so that
@@ -125,6 +147,7 @@ pub(crate) fn end(txn: &mut Txn<'_>, id: LeaseId) {
 fn remove(txn: &mut Txn<'_>, id: LeaseId) -> Option<Session> {
     let session = SESSIONS.get(txn, id)?;
     SESSIONS.delete(txn, id);
+    POOL_SESSIONS.delete(txn, id);
     BY_WORKER.delete(txn, (session.worker.kind, &session.worker.name));
     txn.counts.sessions -= 1;
     Some(session)
@@ -150,8 +173,10 @@ pub(crate) fn expire_leases(txn: &mut Txn<'_>, ids: &[LeaseId]) -> Result<Reply,
     let mut count = 0;
     for &id in ids {
         if LEASES.has(txn, id) {
-            interruption::record_crash(txn, id);
-            end(txn, id);
+            with_session(txn, id, |txn| {
+                interruption::record_crash(txn, id);
+                end(txn, id);
+            });
             lease::revoke(txn, id);
             count += 1;
         }

@@ -8,6 +8,7 @@ mod elected_roles;
 pub(crate) mod health;
 mod index;
 mod metadata;
+pub(crate) mod pools;
 mod query;
 mod sessions;
 mod work;

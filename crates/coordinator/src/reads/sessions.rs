@@ -20,9 +20,14 @@ impl CoordinatorState {
         session::of_worker(&self.metadata.rows, kind, name)
     }
 
+    /// Like [`Self::session`], but also finds the sessions of pools.
+    pub fn any_session(&self, id: LeaseId) -> Option<Session> {
+        self.session(id).or_else(|| self.pool_of_session(id)?.session(id))
+    }
+
     /// Whether this session and epoch are current, and so not fenced.
     pub fn session_is_live(&self, id: LeaseId, epoch: Epoch) -> bool {
-        session::is_live(&self.metadata.rows, id, epoch)
+        self.any_session(id).is_some_and(|session| session.epoch == epoch)
     }
 
     /// Lists the sessions of one kind or of all, ordered by kind and name.

@@ -5,6 +5,7 @@ use quorate_types::LogTime;
 
 use crate::object_id::{CollectionId, WorkerId};
 use crate::rejection::CoordinatorRejection as Rejection;
+use crate::session::Session;
 use crate::state::CoordinatorState;
 use crate::work;
 use crate::work::item::{WorkItemId, WorkKind};
@@ -91,6 +92,16 @@ impl CoordinatorState {
     /// A worker's assignment of one work item; `None` if the item is not assigned to that worker.
     pub fn assignment(&self, worker: WorkerId, work: WorkItemId) -> Option<Assignment> {
         work::worker::assignment(&self.metadata.rows, worker, work)
+    }
+
+    /// The fencing token of a live session for a work item; `None` unless its worker is the item's holder.
+    pub fn token(&self, session: &Session, work: WorkItemId) -> Option<u64> {
+        work::row::token(&self.metadata.rows, session, work)
+    }
+
+    /// Whether a worker's assignments can be reclaimed.
+    pub fn worker_is_gone(&self, id: WorkerId) -> bool {
+        work::worker::is_gone(&self.metadata.rows, id)
     }
 
     /// Lists the workers that accept assignments, in id order.

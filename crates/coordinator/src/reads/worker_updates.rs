@@ -5,7 +5,7 @@
 //! [`SegmentLocation`](crate::SegmentLocation) may have changed. So a leader that receives its shard's full
 //! segment map once, and then these updates, knows the map at every revision.
 
-use quorate_state::{Change, FixedKey, Row, TableTag};
+use quorate_state::{Change, FixedKey, Row, Scope, TableTag};
 
 use crate::object_id::{CollectionId, QueryReplicaId, SegmentId, WorkerId};
 use crate::query::{handoff, load};
@@ -41,6 +41,12 @@ impl CoordinatorState {
     /// The return value only serves to exit early with `?`.
     fn collect_updates(&self, change: &Change, updates: &mut Vec<(WorkerId, WorkerUpdate)>) -> Option<()> {
         match TableTag::of(&change.key)? {
+            // Worker ids are unique across pools, and the arms below read nothing else for a pool's rows.
+            TableTag::Scoped => {
+                let mut unscoped = change.clone();
+                unscoped.key = Scope::split(&change.key)?.1.into();
+                self.collect_updates(&unscoped, updates);
+            }
             TableTag::Assignment => {
                 let (old, new) = decode_both(change, |key, value| ASSIGNMENTS.decode(key, value));
                 let desired = |assignment: &Assignment| (assignment.release, assignment.generation);

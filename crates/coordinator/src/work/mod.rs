@@ -19,6 +19,7 @@ pub(crate) mod faults;
 pub(crate) mod item;
 pub(crate) mod job;
 pub(crate) mod leadership;
+pub(crate) mod name;
 pub(crate) mod progress;
 pub(crate) mod row;
 pub(crate) mod served;

@@ -1,15 +1,20 @@
 //! The tables of work items (channels, segments and index tasks) and of their assignments to workers.
 
+use prost::Message;
 use quorate_format::v1;
-use quorate_state::{FixedKey, Rows, Table, TableTag, stored_row};
+use quorate_state::{FixedKey, Rows, Table, TableTag, Value, stored_row};
 use quorate_types::{Epoch, LogTime};
 
 use super::item::{WorkItemId, WorkKind};
 use super::state::WorkState;
 use crate::object_id::{CollectionId, WorkerId};
+use crate::session::Session;
 
 pub(crate) const WORK_ITEMS: Table<WorkItemId, WorkState> = Table::new(TableTag::Work);
+/// For reads. Writes go through [`ASSIGNMENTS_WITH_TOKENS`].
 pub(crate) const ASSIGNMENTS: Table<(WorkerId, WorkItemId), Assignment> = Table::new(TableTag::Assignment);
+pub(crate) const ASSIGNMENTS_WITH_TOKENS: Table<(WorkerId, WorkItemId), WithToken> =
+    Table::new(TableTag::Assignment);
 /// The unassigned work items, by kind and in placement order.
 pub(crate) const UNASSIGNED: Table<(WorkKind, (QueueOrder, WorkItemId)), ()> =
     Table::new(TableTag::UnassignedWork);
@@ -70,9 +75,56 @@ stored_row! {
         free_at_ms: free_at, stays_until_ms: stays_until, failing_since_ms: failing_since
     }
     key WorkItemId = _ => [];
+}
 
-    Assignment <=> v1::AssignmentRow { generation, release, held_epoch, held_generation }
-    key (WorkerId, WorkItemId) = (_, work) => [work];
+/// An assignment, and the epoch that was allocated when its worker became the holder, or 0.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct WithToken(pub(crate) Assignment, pub(crate) u64);
+
+impl Value<(WorkerId, WorkItemId)> for WithToken {
+    fn encode(&self) -> Vec<u8> {
+        let Self(assignment, token) = *self;
+        let row = v1::AssignmentRow {
+            release: assignment.release,
+            generation: assignment.generation,
+            held_epoch: assignment.held_epoch.0,
+            held_generation: assignment.held_generation,
+            token,
+        };
+        row.encode_to_vec()
+    }
+
+    fn decode((_, work): (WorkerId, WorkItemId), bytes: &[u8]) -> Option<Self> {
+        let row = v1::AssignmentRow::decode(bytes).ok()?;
+        let assignment = Assignment {
+            work,
+            release: row.release,
+            generation: row.generation,
+            held_epoch: Epoch(row.held_epoch),
+            held_generation: row.held_generation,
+        };
+        Some(Self(assignment, row.token))
+    }
+}
+
+impl Value<(WorkerId, WorkItemId)> for Assignment {
+    fn encode(&self) -> Vec<u8> {
+        WithToken(*self, 0).encode()
+    }
+
+    fn decode(key: (WorkerId, WorkItemId), bytes: &[u8]) -> Option<Self> {
+        Some(WithToken::decode(key, bytes)?.0)
+    }
+}
+
+/// The fencing token of a live session for an item; `None` unless its worker is the holder.
+pub(crate) fn token(rows: &impl Rows, session: &Session, work: WorkItemId) -> Option<u64> {
+    let holder = work_state(rows, work)?
+        .holder
+        .filter(|holder| Some(*holder) == session.work_as)?;
+    let WithToken(_, token) = ASSIGNMENTS_WITH_TOKENS.get(rows, (holder, work))?;
+    // Tokens and epochs share a counter, so a restarted worker that inherits the item outranks its predecessor.
+    Some(token.max(session.epoch.0))
 }
 
 pub(crate) fn work_state(rows: &impl Rows, work: WorkItemId) -> Option<WorkState> {

@@ -2,12 +2,15 @@
 //!
 //! Every change to a [`WorkState`] goes through [`put`], which keeps all derived rows consistent with it.
 
+use quorate_state::feature;
 use quorate_types::{Epoch, LogTime};
 
 use super::item::WorkItemId;
-use super::row::{ASSIGNMENTS, Assignment, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key};
+use super::row::{
+    ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, SET_ASIDE, UNASSIGNED, WORK_ITEMS, WithToken, queue_key,
+};
 use super::state::WorkState;
-use super::worker;
+use super::{name, worker};
 use crate::txn::Txn;
 
 /// Creates an unassigned work item (a channel, segment or index task). If it exists, updates its weight and
@@ -40,6 +43,15 @@ pub(crate) fn retire(txn: &mut Txn<'_>, work: WorkItemId) {
     if let Some(before) = WORK_ITEMS.get(txn, work) {
         let mut after = before.clone();
         after.retire(work.kind().is_exclusive());
+        put(txn, work, Some(&before), after);
+    }
+}
+
+/// Makes the holder of an exclusive item release it, so that the item is assigned again with a new token.
+pub(crate) fn restart(txn: &mut Txn<'_>, work: WorkItemId) {
+    if let Some(before) = WORK_ITEMS.get(txn, work).filter(|before| before.holder.is_some()) {
+        let mut after = before.clone();
+        after.revoked = true;
         put(txn, work, Some(&before), after);
     }
 }
@@ -91,7 +103,15 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         }
     }
     for &(worker, must_release) in &new_workers {
-        let existing = ASSIGNMENTS.get(txn, (worker, work));
+        let stored = ASSIGNMENTS_WITH_TOKENS.get(txn, (worker, work));
+        let existing = stored.map(|WithToken(assignment, _)| assignment);
+        let becomes_holder =
+            after.holder == Some(worker) && before.and_then(|before| before.holder) != after.holder;
+        let token = if becomes_holder && txn.counters.feature_level >= feature::POOLS {
+            txn.next_epoch().0
+        } else {
+            stored.map_or(0, |WithToken(_, token)| token)
+        };
         let (confirmed_epoch, confirmed_generation) = existing.as_ref().map_or((Epoch(0), 0), |existing| {
             (existing.held_epoch, existing.held_generation)
         });
@@ -108,7 +128,12 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
             existing.zip(old_weight),
             Some((assignment, after.weight)),
         );
-        ASSIGNMENTS.replace(txn, (worker, work), existing.as_ref(), &assignment);
+        ASSIGNMENTS_WITH_TOKENS.replace(
+            txn,
+            (worker, work),
+            stored.as_ref(),
+            &WithToken(assignment, token),
+        );
     }
     let old_queue_key = before
         .filter(|before| before.needs_worker())
@@ -128,6 +153,7 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
     if after.can_be_deleted() {
         if before.is_some() {
             WORK_ITEMS.delete(txn, work);
+            name::remove(txn, work);
         }
     } else {
         WORK_ITEMS.replace(txn, work, before, &after);

@@ -11,9 +11,9 @@ use super::progress::WorkerProgress;
 use super::row::{ASSIGNMENTS, Assignment};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::rejection::CoordinatorRejection as Rejection;
-use crate::session;
 use crate::session::{Session, WorkerKind};
 use crate::txn::Txn;
+use crate::{lease, session};
 
 const WORKERS: Table<WorkerId, WorkerState> = Table::new(TableTag::Worker);
 
@@ -205,6 +205,11 @@ pub(crate) fn get(rows: &impl Rows, id: WorkerId) -> Option<WorkerState> {
 
 pub(crate) fn session(rows: &impl Rows, id: WorkerId) -> Option<Session> {
     session::get(rows, get(rows, id)?.session?)
+}
+
+/// Whether a worker's assignments can be reclaimed: its session has ended, and so has a strict worker's lease.
+pub(crate) fn is_gone(rows: &impl Rows, id: WorkerId) -> bool {
+    get(rows, id).is_some_and(|worker| worker.session.is_none()) && lease::get(rows, LeaseId(id.0)).is_none()
 }
 
 pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<WorkerState> {

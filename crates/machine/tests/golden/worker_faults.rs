@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use quorate_coordinator::{
     Binlog, BinlogFile, BinlogKind, BuiltIndex, CollectionId, CoordinatorCommand, CoordinatorReply,
     CreateIndex, DataCommand, DataReply, DataType, IndexCommand, IndexType, LoadCollection, OpenSession,
-    QueryCommand, RowRequest, SaveBinlogPaths, SegmentId, SegmentReport, SegmentState, Session, WorkCommand,
-    WorkItemId, WorkKind, WorkMove, WorkReport, WorkStatus, Worker, WorkerKind,
+    PoolChange, QueryCommand, RowRequest, RunReport, STRICT_CAPACITY, SaveBinlogPaths, SegmentId,
+    SegmentReport, SegmentState, Session, WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport,
+    WorkStatus, Worker, WorkerKind,
 };
 use quorate_machine::{Command, Machine, Reply};
 use quorate_state::PageRequest;
@@ -44,6 +45,7 @@ pub(super) fn append_to(steps: Vec<LogStep>) -> Vec<LogStep> {
     script.build_and_drop_index(&good, collection);
     script.fail_channels(&good, collection);
     script.interrupt_moves();
+    script.use_pool();
     script.steps
 }
 
@@ -176,6 +178,61 @@ impl Script {
         while let Some(job) = self.machine.image().jobs().next() {
             self.apply(WorkCommand::Step(job));
         }
+    }
+
+    /// Leaves a pool in which a fenced strict worker still has a deleted item.
+    fn use_pool(&mut self) {
+        for key in ["kept", "deleted"] {
+            self.apply(
+                PoolChange::Put {
+                    key: key.into(),
+                    payload: "payload".into(),
+                    weight: 2,
+                }
+                .in_pool("p"),
+            );
+        }
+        let mut worker = self.open(WorkerKind::DataNode, "pooled").worker;
+        worker.capacity.insert(STRICT_CAPACITY.into(), 1);
+        let join = PoolChange::Join {
+            worker,
+            ttl_ms: 5_000,
+        }
+        .in_pool("p");
+        self.apply(join.clone());
+        let pool = self.machine.image().pool("p").unwrap();
+        let (session, work) = (
+            pool.session_of(WorkerKind::DataNode, "pooled").unwrap(),
+            pool.work_of("deleted").unwrap(),
+        );
+        let moves = vec![WorkMove {
+            work,
+            from: None,
+            to: session.worker_or_session_id(),
+        }];
+        self.apply(PoolChange::Work(WorkCommand::Assign { moves }).in_pool("p"));
+        let token = self
+            .machine
+            .image()
+            .pool("p")
+            .unwrap()
+            .token(&session, work)
+            .unwrap();
+        let reports = vec![RunReport {
+            token,
+            report: WorkReport { work, status: HELD },
+        }];
+        self.apply(
+            PoolChange::Report {
+                session: session.id,
+                epoch: session.epoch,
+                reports,
+            }
+            .in_pool("p"),
+        );
+        self.apply(PoolChange::Delete("deleted".into()).in_pool("p"));
+        self.apply(CoordinatorCommand::FenceSession(session.id));
+        self.apply(join);
     }
 
     fn open(&mut self, kind: WorkerKind, name: &str) -> Session {

@@ -94,6 +94,13 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
         "quorate.v1.Garbage",
         "ListDroppedSegments ListDroppedIndexes",
     ),
+    (Access::Coordinator, "quorate.v1.Fencing", "GetTokens"),
+    (
+        Access::Coordinator,
+        "quorate.v1.Pools",
+        "PutPoolItem DeletePoolItem ListPoolItems ListPools ListPoolWorkers DrainPoolWorker \
+         RetryPoolItems JoinPool",
+    ),
     (Access::Coordinator, "quorate.v1.Ids", "AllocID"),
     (
         Access::Coordinator,

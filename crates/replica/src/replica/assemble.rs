@@ -170,6 +170,8 @@ pub(super) fn assemble(
         members,
         read_barrier: read_index.clone(),
         peers: Arc::clone(peers),
+        last_leader_change: shared.last_change.subscribe(),
+        session_grace: shared.config.session_grace,
         last_term_change: consensus.last_term_change.clone(),
         planning_metrics: shared.metrics.planning(),
     };

@@ -1,10 +1,12 @@
 //! The dependencies of the leader's background jobs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 
+use crate::base::leadership::LeaderChange;
 use crate::base::metrics::PlanningMetrics;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::term::LeaderTermChange;
@@ -24,6 +26,8 @@ pub(crate) struct JobContext {
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) read_barrier: ReadBarrier,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) last_leader_change: watch::Receiver<Option<LeaderChange>>,
+    pub(crate) session_grace: Duration,
     /// The newest leader term in the log, and the term of the entries just before it.
     pub(crate) last_term_change: watch::Receiver<Option<LeaderTermChange>>,
     pub(crate) planning_metrics: PlanningMetrics,

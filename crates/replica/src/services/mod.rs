@@ -12,6 +12,7 @@ pub(crate) mod ids;
 pub(crate) mod leases;
 pub(crate) mod members;
 pub(crate) mod planning;
+mod pool_planning;
 pub(crate) mod roles;
 pub(crate) mod timestamps;
 
@@ -92,6 +93,12 @@ impl LeaderServices {
             term_ended.clone(),
         ));
         services.spawn(leases::handover::run(
+            self.context.clone(),
+            Arc::clone(&self.lessor),
+            term,
+            term_ended.clone(),
+        ));
+        services.spawn(leases::missing::run(
             self.context.clone(),
             Arc::clone(&self.lessor),
             term,

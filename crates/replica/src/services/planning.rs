@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::context::JobContext;
+use super::pool_planning::PoolPlanner;
 use crate::state::applied::run_blocking;
 
 /// A new leader delays its first plan by this time, because clients are waiting for responses and the first
@@ -38,6 +39,7 @@ pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
 async fn plan_forever(context: &JobContext) {
     sleep(FIRST_PLAN_DELAY).await;
     let (mut state, mut limits) = (PlannerState::default(), Limits::default());
+    let mut pools = PoolPlanner::default();
     let mut revisions = context.applied_state.subscribe();
     loop {
         revisions.mark_unchanged();
@@ -48,7 +50,8 @@ async fn plan_forever(context: &JobContext) {
         let started = Instant::now();
         let (plan, took) = run_blocking(|| {
             let began = Instant::now();
-            let plan = plan(&image, now, &mut state, &limits);
+            let mut plan = plan(&image, now, &mut state, &limits);
+            pools.extend(&mut plan, &image, now, &limits);
             drop(image);
             (plan, began.elapsed())
         });

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::collect::ClusterReports;
 use super::history::Sample;
-use super::{elected_roles, warnings, workers};
+use super::{elected_roles, pools, warnings, workers};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
 
 /// `image` is this replica's state, or `None` before the replica has joined and after a fatal error.
@@ -41,6 +41,7 @@ pub(super) fn build(
         "leader_changes": leader_changes(cluster, &collected.leader_changes),
         "data": image.map(data),
         "workers": image.map(|image| workers::table(image, disconnected, hides_names)),
+        "pools": image.map(|image| pools::table(image, hides_names)),
         "roles": image.map(|image| elected_roles::table(image, hides_names)),
     })
 }

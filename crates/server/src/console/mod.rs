@@ -8,6 +8,7 @@ mod collect;
 mod document;
 mod elected_roles;
 mod history;
+mod pools;
 mod report;
 mod warnings;
 mod workers;

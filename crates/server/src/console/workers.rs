@@ -76,7 +76,11 @@ pub(super) fn table(image: &StateImage, disconnected: Option<&[u64]>, hides_name
         (count > 0)
             .then(|| json!({ "kind": kind.to_string(), "count": count, "or_more": count == UNASSIGNED_MAX }))
     });
-    json!({ "total": image.counts().sessions, "rows": rows, "unassigned": unassigned.collect::<Vec<_>>() })
+    let in_pools = image
+        .pools()
+        .map(|pool| pool.workers().filter(|worker| worker.session.is_some()).count() as u64);
+    let total = image.counts().sessions - in_pools.sum::<u64>();
+    json!({ "total": total, "rows": rows, "unassigned": unassigned.collect::<Vec<_>>() })
 }
 
 /// The first collections in which the worker has assignments, and whether there may be more.

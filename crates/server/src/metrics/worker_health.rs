@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_coordinator::SickWorker;
+use quorate_coordinator::{CoordinatorState, PoolView, SickWorker};
 use quorate_machine::StateImage;
 
 use super::family::{Family, Value};
@@ -12,16 +12,36 @@ const SERIES_MAX: usize = 100;
 
 /// Metrics need no login, so with `hides_names` the label of a worker is its id.
 pub(super) fn families(image: &StateImage, hides_names: bool) -> [Family; 3] {
-    let sick: Vec<_> = image.sick_workers().collect();
-    let ids: BTreeSet<_> = sick.iter().map(|sick| sick.worker).collect();
-    let sample = |sick: &SickWorker| {
-        let worker = match hides_names {
-            true => sick.worker.0.to_string(),
-            false => image.session(image.worker(sick.worker)?.session?)?.worker.name,
+    let pools: Vec<_> = image.pools().collect();
+    let in_pools = pools
+        .iter()
+        .flat_map(|pool| pool.sick_workers().map(move |sick| (sick, Some(pool))));
+    let sick: Vec<_> = image
+        .sick_workers()
+        .map(|sick| (sick, None))
+        .chain(in_pools)
+        .collect();
+    let set_aside = image
+        .set_aside_work()
+        .chain(pools.iter().flat_map(|pool| pool.set_aside_work()));
+    let ids: BTreeSet<_> = sick.iter().map(|(sick, _)| sick.worker).collect();
+    let sample = |(sick, pool): &(SickWorker, Option<&PoolView>)| {
+        let name =
+            |state: &CoordinatorState| Some(state.session(state.worker(sick.worker)?.session?)?.worker.name);
+        let worker = match pool {
+            _ if hides_names => sick.worker.0.to_string(),
+            Some(pool) => format!("{}/{}", pool.name(), name(pool)?),
+            None => name(image)?,
         };
         let labels = vec![
             ("fault", sick.fault.to_string()),
-            ("kind", sick.work_kind.to_string().replace(' ', "_")),
+            (
+                "kind",
+                pool.map_or_else(
+                    || sick.work_kind.to_string().replace(' ', "_"),
+                    |_| "pool_item".to_owned(),
+                ),
+            ),
             ("worker", worker),
         ];
         Some((labels, Value::Gauge(1.0)))
@@ -35,7 +55,7 @@ pub(super) fn families(image: &StateImage, hides_names: bool) -> [Family; 3] {
         Family::gauge(
             "quorate_work_set_aside",
             "Number of assignments that are set aside because they fail on every worker",
-            image.set_aside_work().count() as f64,
+            set_aside.count() as f64,
         ),
         Family {
             name: "quorate_sick_worker_info",

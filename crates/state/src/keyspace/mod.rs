@@ -28,7 +28,9 @@ use history::History;
 use key::SharedKey;
 use packed::PackedRows;
 use row::{Change, ChangeSet, KeyspaceTag, Row, RowRef, RowWrite, Write, row_digest};
-use storage::{Put, RowStorage, ScannedKey, SharedRows};
+use storage::{Put, RowStorage, ScannedKey, SharedRows, without_prefix};
+
+use crate::scope::Scope;
 
 /// The rows, revision, history and digest of one keyspace.
 #[derive(Debug, Clone)]
@@ -41,6 +43,7 @@ pub struct Keyspace<S = PackedRows> {
     digest: u128,
     /// Bytes of all keys and values.
     bytes: u64,
+    scope: Scope,
 }
 
 impl<S: RowStorage> Keyspace<S> {
@@ -53,6 +56,7 @@ impl<S: RowStorage> Keyspace<S> {
             history: History::new(floor),
             digest: 0,
             bytes: 0,
+            scope: Scope::ROOT,
         }
     }
 
@@ -70,6 +74,7 @@ impl<S: RowStorage> Keyspace<S> {
             history,
             digest,
             bytes,
+            scope: Scope::ROOT,
         }
     }
 
@@ -213,9 +218,14 @@ impl Keyspace {
         Self::from_parts(self.tag, revision, rows, History::restored(revision.next(), []))
     }
 
+    /// Makes [`Self::value`] and [`Self::scan`] read the tables of `scope`. Only for a copy that is never written.
+    pub fn read_in(&mut self, scope: Scope) {
+        self.scope = scope;
+    }
+
     /// The value of a key.
     pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
-        self.rows.value(key)
+        self.rows.value(&self.scope.stored(key))
     }
 
     /// Copies a row out of its page.
@@ -229,13 +239,16 @@ impl Keyspace {
         prefix: Vec<u8>,
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = (ScannedKey, &'a [u8])> + use<'a> {
-        let from = match after {
+        let (added, prefix) = self.scope.stored_prefix(prefix);
+        let after = after.map(|after| self.scope.stored(after));
+        let from = match after.as_deref() {
             Some(after) if after >= prefix.as_slice() => Bound::Excluded(after),
             _ => Bound::Included(prefix.as_slice()),
         };
         self.rows
             .values(from)
             .take_while(move |(key, _)| key.starts_with(&prefix))
+            .map(move |(key, value)| (without_prefix(key, added), value))
     }
 }
 

@@ -69,6 +69,15 @@ pub struct Put {
 /// A copy of a key that a scan returns. The keys of the largest tables fit inline, without an allocation.
 pub type ScannedKey = SmallVec<[u8; 36]>;
 
+#[inline]
+pub(crate) fn without_prefix(key: ScannedKey, bytes: usize) -> ScannedKey {
+    if bytes == 0 {
+        key
+    } else {
+        ScannedKey::from_slice(&key[bytes..])
+    }
+}
+
 /// Each row has its own allocation, which readers share.
 pub type SharedRows = OrdMap<SharedKey, Arc<Row>>;
 

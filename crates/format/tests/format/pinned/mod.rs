@@ -6,6 +6,7 @@
 
 mod data;
 mod etcd;
+mod pool;
 mod query;
 mod role;
 mod snapshot;

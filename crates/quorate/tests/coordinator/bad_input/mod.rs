@@ -30,6 +30,7 @@ mod data;
 mod fixture;
 mod index;
 mod other_services;
+mod pools;
 mod query;
 mod workers;
 
@@ -52,10 +53,11 @@ use crate::hostile::assert_still_serving;
 use fixture::Fixture;
 
 /// The requests of these methods are empty, or hold only a field without invalid values.
-const METHODS_WITHOUT_BAD_INPUT: [&str; 7] = [
+const METHODS_WITHOUT_BAD_INPUT: [&str; 8] = [
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
     "/quorate.v1.PendingMembers/List",
+    "/quorate.v1.Pools/ListPools",
     "/quorate.v1.Query/CheckBalanceStatus",
     "/quorate.v1.Query/ListResourceGroups",
     "/quorate.v1.Snapshots/Save",
@@ -216,6 +218,7 @@ async fn every_method_rejects_bad_input_with_a_precise_error() {
         other_services::cases(&fixture),
         data::cases(&fixture),
         index::cases(),
+        pools::cases(),
         query::cases(&fixture),
         workers::cases(&fixture),
     ];

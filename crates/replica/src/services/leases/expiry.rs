@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_coordinator::{CoordinatorCommand, Resource, ResourceChange};
+use quorate_coordinator::{CoordinatorCommand, Lease};
 use quorate_kv::{KvCommand, KvGrant};
 use quorate_machine::Command;
 use quorate_types::{Revision, Term};
@@ -68,7 +68,8 @@ pub(crate) async fn run(
                 }
             },
             () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {
-                expire(&context, &lessor).await;
+                // The proposer must not keep an expiry for a later term: another leader may renew the lease.
+                term_ended.run_until_cancelled(expire(&context, &lessor)).await;
             }
             Ok(()) = kv_leases.changed() => lessor.sync_leases(&context.applied_state.image().kv_leases()),
             () = lessor.wake.notified() => {}
@@ -79,14 +80,12 @@ pub(crate) async fn run(
 
 fn track_sessions(context: &JobContext, lessor: &Lessor, changes: &[quorate_state::Change]) {
     for change in changes {
-        match (change.resource_before(), change.resource_after()) {
-            (None, Some(Resource::Session(session))) => {
-                // The session may have ended already. A later change set then reports that.
-                if let Some(lease) = context.applied_state.image().lease(session.id) {
-                    lessor.on_session_opened(lease);
-                }
+        match Lease::changed_by(change) {
+            Some(lease) if change.after.is_none() => lessor.on_session_ended(lease.id),
+            // The lease may have ended already. A later change set then reports that.
+            Some(lease) if context.applied_state.image().lease(lease.id).is_some() => {
+                lessor.on_session_opened(lease)
             }
-            (Some(Resource::Session(session)), None) => lessor.on_session_ended(session.id),
             _ => {}
         }
     }

@@ -486,6 +486,23 @@ impl Lessor {
         self.wake.notify_one();
     }
 
+    /// Whether a session from an earlier term has yet to resume. If so, it gets at most `grace` to do that.
+    pub(super) fn awaits_resume(&self, lease: LeaseId, grace: Option<Duration>) -> bool {
+        let (timer, now) = (LeaseKey::Session(lease), self.now());
+        let mut running = self.running();
+        let Some(running) = running
+            .as_mut()
+            .filter(|running| running.timers.is_unrenewed(timer))
+        else {
+            return false;
+        };
+        if let Some(grace) = grace {
+            running.timers.shorten(timer, now, grace);
+            self.wake.notify_one();
+        }
+        true
+    }
+
     /// Removes and returns the due leases. Lease holders may be stuck at the `unresponsive` replicas.
     pub(super) fn take_due(&self, unresponsive: &[NodeId]) -> Vec<LeaseKey> {
         let now = self.now();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_coordinator::{CoordinatorRejection, CoordinatorReply, LeaseId, OpenSession, Worker};
 use quorate_machine::{Command, Rejection, Reply};
 use quorate_types::Epoch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::lessor::{Lessor, session_resume_time};
 use crate::base::unavailable::Unavailable;
@@ -97,10 +97,37 @@ impl Sessions {
         }
     }
 
+    /// Checks that the cluster has reached a feature level. Waits for a new cluster to agree on its level.
+    pub async fn require_feature_level(
+        &self,
+        needs: u32,
+        deadline: Instant,
+    ) -> Result<Result<(), Rejection>, Unavailable> {
+        if self.applied_state.image().feature_level() < needs {
+            let mut agreed = self.applied_state.feature_level_agreed();
+            if timeout_at(deadline, agreed.wait_for(|agreed| *agreed))
+                .await
+                .is_err()
+            {
+                return Err(Unavailable::TimedOut);
+            }
+            self.barrier.wait(deadline).await?;
+        }
+        let has = self.applied_state.image().feature_level();
+        Ok((has >= needs)
+            .then_some(())
+            .ok_or(Rejection::FeatureLevel { needs, has }))
+    }
+
     /// Reports that the session's stream broke. The session expires after the grace period unless it is
-    /// renewed. Does nothing on a follower.
+    /// renewed. Does nothing on a follower, or for a strict worker.
     pub fn suspect(&self, session: LeaseId) {
-        if let Some(lease) = self.applied_state.image().lease(session) {
+        let image = self.applied_state.image();
+        if image
+            .any_session(session)
+            .is_some_and(|session| !session.is_strict(image.feature_level()))
+            && let Some(lease) = image.lease(session)
+        {
             self.lessor.on_stream_broken(lease, self.grace);
         }
     }

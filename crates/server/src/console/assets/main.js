@@ -6,7 +6,7 @@ import { clock } from "./format.js";
 import { membersTable } from "./members.js";
 import { health, overview, warnings } from "./overview.js";
 import { timeline } from "./timeline.js";
-import { rolesTable, workersTable } from "./workers.js";
+import { poolsTable, rolesTable, workersTable } from "./workers.js";
 
 const TIMEOUT_MS = 5000;
 const RETRY_MS = 2000;
@@ -27,6 +27,7 @@ function showCluster(cluster) {
   show("members", membersTable(cluster));
   showCharts(cluster);
   show("timeline", timeline(cluster));
+  show("pools", poolsTable(cluster));
   show("roles", rolesTable(cluster));
   show("workers", workersTable(cluster));
   show("cluster", cluster.cluster_id && `Cluster ${cluster.cluster_id}`);

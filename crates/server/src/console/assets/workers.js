@@ -1,4 +1,4 @@
-// The tables of workers and of roles.
+// The tables of workers, pools and roles.
 
 import { html, note, prose, span, state, table } from "./dom.js";
 import { capitalized, count, elapsed, plural } from "./format.js";
@@ -31,6 +31,7 @@ export function workersTable(cluster) {
   const unassigned =
     waiting.length > 0 && note(prose(`Unassigned: ${waiting.join(", ")}. \`quorate explain COLLECTION\` tells why.`));
   if (workers.total === 0) {
+    if (cluster.pools?.rows.some((pool) => pool.workers > 0)) return [note("All workers belong to pools."), unassigned];
     return [note("No worker has a session. Clients of the etcd API, such as Milvus, hold leases instead."), unassigned];
   }
   const name = (worker) => [span("name", worker.name ?? `Worker ${worker.id}`), span("address", worker.address)];
@@ -48,6 +49,29 @@ export function workersTable(cluster) {
     !cluster.names_hidden && { title: "Collections", class: "wide text", cell: collections },
   ];
   return [framed(cluster, columns.filter(Boolean), workers, "quorate sessions list"), unassigned];
+}
+
+function poolState(pool) {
+  if (pool.workers === 0) return state("warning", "No workers");
+  if (pool.sick_workers > 0 || pool.set_aside > 0) return state("warning", "Failures");
+  return pool.waiting > 0 ? state("muted", "Placing") : state("good", "Placed");
+}
+
+export function poolsTable(cluster) {
+  const { pools } = cluster;
+  if (!pools) return note(NO_STATE);
+  if (pools.total === 0) return note(prose("No pools. `quorate pool put` adds an item for your own workers."));
+  const number = (title, field) => ({ title, class: "number", cell: (pool) => count(pool[field]) });
+  const columns = [
+    { title: "Pool", class: "first", cell: (pool) => span("name", pool.name ?? `Pool ${pools.rows.indexOf(pool) + 1}`) },
+    { title: "Status", cell: poolState },
+    number("Items", "items"),
+    number("Waiting", "waiting"),
+    number("Set aside", "set_aside"),
+    number("Workers", "workers"),
+    number("Sick", "sick_workers"),
+  ];
+  return framed(cluster, columns, pools, "quorate pool list");
 }
 
 function roleState({ holder, successor }) {

@@ -1,0 +1,253 @@
+//! `quorate pool`: the items and workers of pools.
+
+use std::time::Duration;
+
+use quorate_client::{Client, Pool, v1};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::connect::ConnectionFlags;
+use crate::exit::Failure;
+use crate::output::json_view::json_view;
+use crate::output::table::{Column, left, or_dash, right};
+use crate::output::{Output, TableRow, enum_name};
+
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    connection: ConnectionFlags,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// List the pools
+    #[command(after_help = "Example: quorate pool list")]
+    List,
+    /// Create or change an item; a new payload restarts it
+    #[command(after_help = "Example: quorate pool put shards eu-1 s3://bucket/eu-1 --weight 2")]
+    Put {
+        #[command(flatten)]
+        item: ItemName,
+        /// Text that the item's worker receives
+        payload: Option<String>,
+        /// Load that the item puts on its worker
+        #[arg(long, value_name = "N", default_value_t = 1)]
+        weight: u64,
+    },
+    /// Delete an item, if it exists
+    #[command(after_help = "Example: quorate pool delete shards eu-1")]
+    Delete(ItemName),
+    /// List a pool's items with their owners and errors
+    #[command(after_help = "Example: quorate pool items shards")]
+    Items(PoolName),
+    /// List a pool's workers
+    #[command(after_help = "Example: quorate pool workers shards")]
+    Workers(PoolName),
+    /// Move all items away from a worker
+    #[command(after_help = "Example: quorate pool drain shards worker-1 --wait")]
+    Drain {
+        #[command(flatten)]
+        worker: WorkerName,
+        /// Wait until the worker has no items, at most until the deadline
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Let a drained worker take items again
+    #[command(after_help = "Example: quorate pool resume shards worker-1")]
+    Resume(WorkerName),
+    /// Retry the items that are set aside
+    #[command(after_help = "Example: quorate pool retry shards")]
+    Retry(PoolName),
+}
+
+#[derive(Debug, clap::Args)]
+struct PoolName {
+    /// Name of the pool
+    pool: String,
+}
+
+#[derive(Debug, clap::Args)]
+struct ItemName {
+    /// Name of the pool
+    pool: String,
+    /// Key of the item
+    #[arg(value_name = "KEY")]
+    item: String,
+}
+
+#[derive(Debug, clap::Args)]
+struct WorkerName {
+    /// Name of the pool
+    pool: String,
+    /// Name of the worker
+    worker: String,
+}
+
+json_view! {
+    struct PoolRow from pool: v1::PoolInfo {
+        name: String,
+        items: u64,
+        waiting: u64,
+        set_aside: u64,
+        workers: u64,
+        sick_workers: u64,
+    }
+
+    struct ItemRow from item: v1::PoolItem {
+        key: String,
+        /// `None` unless the payload is UTF-8.
+        payload: Option<String> = String::from_utf8(item.payload.clone()).ok(),
+        payload_bytes: usize = item.payload.len(),
+        weight: u64,
+        state: String = enum_name::pool_item_state(item.state),
+        owner: String,
+        address: String,
+        token: u64,
+        failures: u32,
+        error: String,
+    }
+
+    struct WorkerRow from worker: v1::PoolWorkerInfo {
+        name: String,
+        address: String,
+        capacity: u64,
+        strict: bool,
+        draining: bool,
+        items: u64,
+        weight: u64,
+        sick: bool,
+        error: String,
+    }
+}
+
+impl TableRow for PoolRow {
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("POOL"), |row| row.name.clone()),
+        (right("ITEMS"), |row| row.items.to_string()),
+        (right("WAITING"), |row| row.waiting.to_string()),
+        (right("SET ASIDE"), |row| row.set_aside.to_string()),
+        (right("WORKERS"), |row| row.workers.to_string()),
+        (right("SICK"), |row| row.sick_workers.to_string()),
+    ];
+}
+
+impl TableRow for ItemRow {
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("KEY"), |row| row.key.clone()),
+        (right("WEIGHT"), |row| row.weight.to_string()),
+        (left("STATE"), |row| row.state.clone()),
+        (left("OWNER"), |row| {
+            or_dash((row.token != 0).then_some(&row.owner))
+        }),
+        (right("TOKEN"), |row| {
+            or_dash((row.token != 0).then_some(row.token))
+        }),
+        (left("ERROR"), |row| row.error.clone()),
+    ];
+}
+
+impl TableRow for WorkerRow {
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("WORKER"), |row| row.name.clone()),
+        (left("STATE"), |row| row.state().to_owned()),
+        (left("STRICT"), |row| {
+            if row.strict { "yes" } else { "no" }.to_owned()
+        }),
+        (right("ITEMS"), |row| row.items.to_string()),
+        (right("WEIGHT"), |row| row.weight.to_string()),
+        (right("CAPACITY"), |row| row.capacity.to_string()),
+        (left("ERROR"), |row| row.error.clone()),
+    ];
+}
+
+impl WorkerRow {
+    fn state(&self) -> &'static str {
+        match (self.draining, self.sick) {
+            (true, _) if self.items == 0 => "drained",
+            (true, _) => "draining",
+            (false, true) => "sick",
+            (false, false) => "active",
+        }
+    }
+}
+
+pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
+    let deadline = Instant::now() + arguments.connection.deadline();
+    let run = async |client: &Client, output: &Output| match &arguments.command {
+        Command::List => output.print_rows(&Vec::from_iter(client.pools().await?.iter().map(PoolRow::of))),
+        Command::Put {
+            item: ItemName { pool, item },
+            payload,
+            weight,
+        } => {
+            client
+                .pool(pool)
+                .put(item, payload.clone().unwrap_or_default(), *weight)
+                .await?;
+            output.print(&json!({ "pool": pool, "key": item }), || {
+                format!("{item:?} is in the pool {pool}\n")
+            })
+        }
+        Command::Delete(ItemName { pool, item }) => {
+            client.pool(pool).delete(item).await?;
+            output.print(&json!({ "pool": pool, "key": item }), || {
+                format!("{item:?} is not in the pool {pool} now\n")
+            })
+        }
+        Command::Items(PoolName { pool }) => {
+            let items = client.pool(pool).list().await?;
+            output.print_rows(&Vec::from_iter(items.iter().map(ItemRow::of)))
+        }
+        Command::Workers(PoolName { pool }) => {
+            let workers = client.pool(pool).workers().await?;
+            output.print_rows(&Vec::from_iter(workers.iter().map(WorkerRow::of)))
+        }
+        Command::Drain { worker: name, wait } => {
+            let (pool, worker) = (client.pool(&name.pool), &name.worker);
+            pool.drain(worker).await?;
+            if *wait {
+                wait_until_drained(&pool, name, deadline).await?;
+            }
+            let state = if *wait { "drained" } else { "draining" };
+            output.print(&json!({ "worker": worker, "draining": true }), || {
+                format!("{worker} is {state}\n")
+            })
+        }
+        Command::Resume(WorkerName { pool, worker }) => {
+            client.pool(pool).resume(worker).await?;
+            output.print(&json!({ "worker": worker, "draining": false }), || {
+                format!("{worker} takes items again\n")
+            })
+        }
+        Command::Retry(PoolName { pool }) => {
+            let retried = client.pool(pool).retry().await?;
+            output.print(&json!({ "retried": retried }), || {
+                format!("items retried: {retried}\n")
+            })
+        }
+    };
+    arguments.connection.run(run).await
+}
+
+async fn wait_until_drained(pool: &Pool, name: &WorkerName, deadline: Instant) -> Result<(), Failure> {
+    while pool
+        .workers()
+        .await?
+        .iter()
+        .any(|worker| worker.name == name.worker && worker.items > 0)
+    {
+        if Instant::now() + DRAIN_POLL_INTERVAL > deadline {
+            return Err(Failure::Failed(format!(
+                "timed out: {} still has items; draining continues: `quorate pool workers {}` shows whether \
+                 another worker can take them",
+                name.worker, name.pool
+            )));
+        }
+        sleep(DRAIN_POLL_INTERVAL).await;
+    }
+    Ok(())
+}

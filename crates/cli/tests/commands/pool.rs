@@ -1,0 +1,174 @@
+//! Tests of `quorate pool`, with the Rust client's workers.
+
+use std::future::pending;
+use std::time::Duration;
+
+use quorate_client::{Client, HandlerError, Item, Worker, v1};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::test_cluster::{TIMEOUT, TestCluster, words};
+
+/// Longer than any test, so that only something other than the TTL can move an item.
+const HOUR: Duration = Duration::from_secs(3_600);
+
+async fn serve(item: Item) -> Result<(), HandlerError> {
+    assert!(item.payload != b"bad", "a bad payload");
+    item.ready();
+    pending().await
+}
+
+async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
+    let waiting = async {
+        while !condition().await {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(TIMEOUT, waiting).await.unwrap();
+}
+
+async fn wait_for_owners(client: &Client, pool: &str, want: &[&str]) -> Vec<v1::PoolItem> {
+    let mut items = Vec::new();
+    wait_until(async || {
+        items = client.pool(pool).list().await.unwrap();
+        let ready = items
+            .iter()
+            .filter(|item| item.state() == v1::pool_item::State::Ready);
+        let mut owners: Vec<_> = ready.map(|item| item.owner.as_str()).collect();
+        owners.sort_unstable();
+        owners == want
+    })
+    .await;
+    items
+}
+
+async fn next<T>(events: &mut UnboundedReceiver<T>) -> T {
+    timeout(TIMEOUT, events.recv()).await.unwrap().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn items_are_balanced_drained_and_repaired() {
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    let run = |line: &str| cluster.succeeds(&words(line));
+    for key in 0..3 {
+        run(&format!("pool put p k{key} text"));
+    }
+    assert_eq!(cluster.json(&words("pool list"))["waiting"], 3);
+    let a = Worker::pool(&client, "p", "a")
+        .ttl(HOUR)
+        .start(serve)
+        .await
+        .unwrap();
+    let before = wait_for_owners(&client, "p", &["a"; 3]).await;
+    let b = Worker::pool(&client, "p", "b")
+        .ttl(HOUR)
+        .strict()
+        .capacity(2)
+        .start(serve)
+        .await
+        .unwrap();
+    wait_for_owners(&client, "p", &["a", "b", "b"]).await;
+    assert!(cluster.json_rows(&words("sessions list")).is_empty());
+
+    assert_eq!(run("pool drain p a --wait"), "a is drained\n");
+    let after = wait_for_owners(&client, "p", &["b"; 3]).await;
+    assert!(before.iter().zip(&after).all(|(old, new)| new.token > old.token));
+    assert!(run("pool workers p").contains("drained"));
+    run("pool resume p a");
+    assert_eq!(b.drain(TIMEOUT).await.unwrap(), 0);
+
+    run("pool put p k0 bad");
+    wait_until(async || run("pool items p").contains("the handler panicked: a bad payload")).await;
+    run("pool retry p");
+    run("pool put p k0 good");
+    wait_for_owners(&client, "p", &["a"; 3]).await;
+    assert_eq!(
+        client.pool("p").get("k0").await.unwrap().unwrap().payload,
+        b"good"
+    );
+    assert_eq!(client.pool("p").get("k").await.unwrap(), None);
+    for key in 0..3 {
+        run(&format!("pool delete p k{key}"));
+    }
+    a.close().await.unwrap();
+    wait_until(async || client.pools().await.unwrap().is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_dies_with_the_leader_is_replaced_early_unless_it_is_strict_or_alone() {
+    let cluster = TestCluster::start(3).await;
+    let client = cluster.local.client().unwrap();
+    let (mut dying, mut surviving) = (Vec::new(), Vec::new());
+    for pool in ["alone", "strict", "plain"] {
+        client.pool(pool).put("k", "", 1).await.unwrap();
+        let worker = Worker::pool(&client, pool, "dying").ttl(HOUR);
+        let worker = if pool == "strict" { worker.strict() } else { worker };
+        dying.push(worker.start(serve).await.unwrap());
+        wait_for_owners(&client, pool, &["dying"]).await;
+        if pool != "alone" {
+            surviving.push(
+                Worker::pool(&client, pool, "other")
+                    .ttl(HOUR)
+                    .start(serve)
+                    .await
+                    .unwrap(),
+            );
+        }
+    }
+    let leader = cluster.local.ready(TIMEOUT).await.unwrap();
+    drop(dying);
+    cluster
+        .local
+        .process_by_node(leader.node)
+        .unwrap()
+        .kill()
+        .unwrap();
+    wait_for_owners(&client, "plain", &["other"]).await;
+    sleep(Duration::from_secs(1)).await;
+    for pool in ["alone", "strict"] {
+        assert_eq!(
+            client.pool(pool).list().await.unwrap()[0].owner,
+            "dying",
+            "{pool}"
+        );
+    }
+}
+
+/// Sends the token when it takes a channel, and `None` when it gives the channel up.
+async fn strict_data_node(client: &Client, ttl: Duration, events: &UnboundedSender<Option<u64>>) -> Worker {
+    let (own, taken, revoked) = (client.clone(), events.clone(), events.clone());
+    let worker = Worker::builder(client, v1::WorkerKind::DataNode, "d", "d:1")
+        .ttl(ttl)
+        .strict()
+        .on_assign(move |work, fence| {
+            let (client, taken) = (own.clone(), taken.clone());
+            async move { Ok::<(), HandlerError>(taken.send(fence.token(&client, &work).await?)?) }
+        })
+        .on_revoke(move |_| std::future::ready(revoked.send(None).unwrap_or(())));
+    worker.start().await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_strict_data_node_pauses_without_a_leader_and_its_successor_waits_for_the_ttl() {
+    let ttl = Duration::from_secs(4);
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    cluster.create_collection("books", &[]);
+    let (sender, mut events) = unbounded_channel();
+    let old = strict_data_node(&client, ttl, &sender).await;
+    let token = next(&mut events).await.unwrap();
+
+    let replica = &cluster.local.processes()[0];
+    replica.kill().unwrap();
+    assert_eq!(next(&mut events).await, None);
+    replica.exited().await;
+    replica.start().unwrap();
+    assert_eq!(next(&mut events).await, Some(token));
+
+    let new = strict_data_node(&client, ttl, &sender).await;
+    assert!(next(&mut events).await > Some(token));
+    assert!(Instant::now() >= old.session().confirmed_until());
+    new.close().await.unwrap();
+    assert_eq!(events.try_recv(), Ok(None));
+}

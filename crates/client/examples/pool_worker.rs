@@ -1,0 +1,82 @@
+//! A pool worker that prints when each item starts and stops. The payload selects how the item behaves.
+//!
+//! Usage: `pool_worker POOL NAME TTL_MS strict|lax [broken]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
+//! `QUORATE_USER` say. SIGTERM drains it, and SIGINT closes it.
+
+use std::env;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use quorate_client::{Client, Credentials, HandlerError, Item, TlsFiles, Worker};
+use tokio::signal::unix::{SignalKind, signal};
+
+struct PrintOnStop<'a>(&'a Item);
+
+impl Drop for PrintOnStop<'_> {
+    fn drop(&mut self) {
+        println!("stop {} {}", self.0.key, self.0.token);
+    }
+}
+
+async fn handle(item: Item, is_broken: bool) -> Result<(), HandlerError> {
+    let payload = String::from_utf8_lossy(&item.payload);
+    println!("start {} {} {payload}", item.key, item.token);
+    let _stop = PrintOnStop(&item);
+    match if is_broken { "fail" } else { &*payload } {
+        "fail" => return Err(format!("cannot run {}", item.key).into()),
+        "panic" => panic!("cannot run {}", item.key),
+        "return" => return Ok(()),
+        "load" => loop {
+            item.loading();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        },
+        "silent" => {}
+        _ => item.ready(),
+    }
+    std::future::pending().await
+}
+
+fn connect() -> Result<Client, HandlerError> {
+    let seeds = env::var("QUORATE_SEEDS").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
+    let mut builder = Client::builder(seeds.split(','));
+    let path = |name| env::var_os(name).map(Into::into);
+    if let Some(ca) = path("QUORATE_TLS_CA") {
+        let identity = path("QUORATE_TLS_CERT").zip(path("QUORATE_TLS_KEY"));
+        builder = builder.tls(TlsFiles { ca, identity });
+    }
+    if let Some(credentials) = Credentials::from_env()? {
+        builder = builder.credentials(credentials);
+    }
+    Ok(builder.connect()?)
+}
+
+async fn run() -> Result<(), HandlerError> {
+    let arguments: Vec<_> = env::args().skip(1).collect();
+    let [pool, name, ttl_ms, mode, rest @ ..] = &arguments[..] else {
+        return Err("usage: pool_worker POOL NAME TTL_MS strict|lax [broken]".into());
+    };
+    let is_broken = rest == ["broken"];
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut builder = Worker::pool(&connect()?, pool, name).ttl(Duration::from_millis(ttl_ms.parse()?));
+    if mode == "strict" {
+        builder = builder.strict();
+    }
+    let mut worker = builder.start(move |item| handle(item, is_broken)).await?;
+    tokio::select! {
+        error = worker.failed() => return Err(error.into()),
+        _ = terminate.recv() => _ = worker.drain(Duration::from_secs(30)).await?,
+        _ = interrupt.recv() => worker.close().await?,
+    }
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    match run().await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Connects a pool worker's runs with its sessions, and ends them: rules 5 and 7 of pool.proto.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::v1;
+use quorate_api::v1::join_pool_request::Kind as RequestKind;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use super::connection::{Connection, Event};
+use super::runs::Runs;
+use crate::core::Core;
+use crate::error::Error;
+
+/// Slows down two processes with one name, which keep fencing each other.
+const REJOIN_DELAY: Duration = Duration::from_secs(1);
+
+/// What the application wants the worker to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    Work,
+    Drain,
+    Close,
+}
+
+pub(super) struct Driver {
+    pub(super) core: Arc<Core>,
+    pub(super) open: v1::OpenPoolSession,
+    pub(super) runs: Runs,
+    pub(super) goal: watch::Receiver<Goal>,
+    /// The last error, until the first session is open.
+    pub(super) joined: watch::Sender<Result<(), String>>,
+    pub(super) requests: Option<mpsc::UnboundedSender<RequestKind>>,
+    /// Set once the worker is closing: the number of runs that it cancelled for that.
+    pub(super) cancelled: Option<usize>,
+}
+
+impl Driver {
+    /// Returns the number of items that were not handed over.
+    pub(super) async fn run(mut self) -> Result<usize, Error> {
+        loop {
+            let ended = self.run_session().await;
+            let cancelled = self.cancelled.unwrap_or(self.runs.running());
+            self.runs.clear().await;
+            self.requests = None;
+            let (pool, name) = (&self.open.pool, &self.open.name);
+            ended.inspect_err(|error| tracing::warn!(pool, name, %error, "a pool worker has stopped"))?;
+            if timeout(REJOIN_DELAY, self.goal.wait_for(|goal| *goal != Goal::Work))
+                .await
+                .is_ok()
+            {
+                return Ok(cancelled);
+            }
+            tracing::warn!(
+                pool,
+                name,
+                "the session expired, or another worker has this name; joining again"
+            );
+        }
+    }
+
+    async fn run_session(&mut self) -> Result<(), Error> {
+        let (core, (sender, mut events)) = (Arc::clone(&self.core), mpsc::unbounded_channel());
+        let connection = Connection::new(self.open.clone(), sender);
+        // The connection also runs while the worker waits for its handlers to end.
+        let serve = async {
+            loop {
+                tokio::select! {
+                    biased;
+                    Ok(()) = self.goal.changed() => self.pursue_goal().await,
+                    report = self.runs.next_report() => self.send(RequestKind::Report(report)),
+                    Some(event) = events.recv() => self.on_event(event).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            never = serve => never,
+            ended = connection.run(&core.topology) => ended,
+        }
+    }
+
+    async fn on_event(&mut self, event: Event) {
+        match event {
+            Event::Opened(requests) => {
+                self.requests = Some(requests);
+                let _ = self.joined.send_replace(Ok(()));
+                self.runs
+                    .reports()
+                    .for_each(|report| self.send(RequestKind::Report(report)));
+                self.pursue_goal().await;
+            }
+            Event::Renewed(sent_at) if self.open.strict => self
+                .runs
+                .set_deadline(sent_at + Duration::from_millis(self.open.ttl_ms) * 2 / 3),
+            Event::Order(order) if self.cancelled.is_none() => {
+                if let Some(report) = self.runs.on_order(order) {
+                    self.send(RequestKind::Report(report));
+                }
+            }
+            Event::Drained if *self.goal.borrow() == Goal::Drain => self.close().await,
+            Event::Failed(why) => {
+                tracing::debug!(why, "a pool worker's stream failed");
+                if self.joined.borrow().is_err() {
+                    let _ = self.joined.send_replace(Err(why));
+                }
+            }
+            Event::Renewed(_) | Event::Order(_) | Event::Drained => {}
+        }
+    }
+
+    async fn pursue_goal(&mut self) {
+        let goal = *self.goal.borrow();
+        match goal {
+            Goal::Work => {}
+            Goal::Drain if self.cancelled.is_none() => self.send(RequestKind::Drain(v1::DrainPoolSession {})),
+            Goal::Drain | Goal::Close => self.close().await,
+        }
+    }
+
+    async fn close(&mut self) {
+        self.cancelled.get_or_insert(self.runs.running());
+        self.runs.clear().await;
+        self.send(RequestKind::Close(v1::CloseSession {}));
+    }
+
+    /// A request that is lost with its stream is repeated on the next one.
+    fn send(&self, request: RequestKind) {
+        if let Some(requests) = &self.requests {
+            let _ = requests.send(request);
+        }
+    }
+}

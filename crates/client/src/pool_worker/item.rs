@@ -1,0 +1,65 @@
+//! The item that a pool worker's handler gets, and through which it reports that it is loading or ready.
+
+use std::time::Duration;
+
+use quorate_api::v1;
+use quorate_api::v1::run_report::State;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// A handler that has run this long without a word is ready. An error before then counts as a failure to start.
+const READY_AFTER: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An item of a pool that this worker owns.
+#[derive(Debug, Clone)]
+pub struct Item {
+    /// The item's key.
+    pub key: String,
+    /// The item's payload. A new payload starts a new handler.
+    pub payload: Vec<u8>,
+    /// The item's weight when the handler started.
+    pub weight: u64,
+    /// The fencing token, which is higher than that of every earlier owner of this key.
+    pub token: u64,
+    is_ready: watch::Sender<bool>,
+}
+
+impl Item {
+    pub(super) fn new(order: v1::RunOrder, is_ready: watch::Sender<bool>) -> Self {
+        Self {
+            key: order.key,
+            payload: order.payload,
+            weight: order.weight,
+            token: order.token,
+            is_ready,
+        }
+    }
+
+    /// Reports that the item is still loading, and has advanced. Call it first, then every few seconds, and finally
+    /// call [`Self::ready`]. A load that stops advancing counts as hung. Calls are cheap, and any thread can make them.
+    pub fn loading(&self) {
+        self.is_ready.send_modify(|_| {});
+    }
+
+    /// Reports that the item works. A handler that has not called [`Self::loading`] is ready after one second.
+    pub fn ready(&self) {
+        self.is_ready.send_replace(true);
+    }
+}
+
+/// Reports an item's progress, and returns after reporting it as ready.
+pub(super) async fn report_until_ready(mut is_ready: watch::Receiver<bool>, report: impl Fn(State)) {
+    let mut is_loading = timeout(READY_AFTER, is_ready.changed()).await.is_ok();
+    while is_loading && !*is_ready.borrow_and_update() {
+        report(State::Loading);
+        let mut meanwhile = is_ready.clone();
+        tokio::select! {
+            biased;
+            _ = meanwhile.wait_for(|is_ready| *is_ready) => {}
+            () = sleep(PROGRESS_INTERVAL) => {}
+        }
+        is_loading = is_ready.changed().await.is_ok();
+    }
+    report(State::Ready);
+}

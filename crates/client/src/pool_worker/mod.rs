@@ -1,0 +1,200 @@
+//! The worker of a pool, which runs one handler for each item that it owns.
+
+mod connection;
+mod driver;
+mod item;
+mod runs;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use quorate_api::v1;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::client::Client;
+use crate::error::{Error, Outcome};
+use crate::handle::Handle;
+use crate::session::millis;
+use crate::worker::{HandlerError, TTL_DEFAULT, Worker};
+use driver::{Driver, Goal};
+pub use item::Item;
+use runs::{Handler, Runs};
+
+impl Worker {
+    /// Returns a builder for a worker of a [pool](crate::Pool). `name` must be unique in the pool.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// quorate_client::Worker::pool(&client, "shards", "worker-1")
+    ///     .run(|item| async move {
+    ///         loop {
+    ///             println!("working on {} with token {}", item.key, item.token);
+    ///             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    ///         }
+    ///     })
+    ///     .await
+    /// # }
+    /// ```
+    pub fn pool(client: &Client, pool: impl Into<String>, name: impl Into<String>) -> PoolWorkerBuilder {
+        let open = v1::OpenPoolSession {
+            pool: pool.into(),
+            name: name.into(),
+            ttl_ms: millis(TTL_DEFAULT),
+            ..Default::default()
+        };
+        PoolWorkerBuilder {
+            handle: client.handle.clone(),
+            open,
+        }
+    }
+}
+
+/// Configures and starts a [`PoolWorker`]. See [`Worker::pool`].
+#[derive(Debug)]
+#[must_use]
+pub struct PoolWorkerBuilder {
+    handle: Handle,
+    open: v1::OpenPoolSession,
+}
+
+impl PoolWorkerBuilder {
+    /// Keeps an item's owners from overlapping. The worker cancels its handlers after two thirds of the TTL without a
+    /// renewal, and the items of a lost worker wait for the whole TTL.
+    pub fn strict(mut self) -> Self {
+        self.open.strict = true;
+        self
+    }
+
+    /// Sets the session TTL, from 1 second to 1 day (10 seconds by default).
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.open.ttl_ms = millis(ttl);
+        self
+    }
+
+    /// Sets the capacity (1 by default). Workers get weight in proportion to it.
+    pub fn capacity(mut self, capacity: u64) -> Self {
+        self.open.capacity = capacity;
+        self
+    }
+
+    /// Sets the `host:port` of the worker's own service, which is listed with its items.
+    pub fn address(mut self, address: impl Into<String>) -> Self {
+        self.open.address = address.into();
+        self
+    }
+
+    /// Joins the pool, and runs `handler` in a task for each item that the worker gets.
+    ///
+    /// The handler's future is dropped when the item must be given up. Tasks and threads that it has spawned are not
+    /// stopped. An error or a panic is a failure, after which the item is assigned again. After `Ok`, the worker
+    /// keeps the item and does nothing.
+    pub async fn start<F, R>(self, handler: F) -> Result<PoolWorker, Error>
+    where
+        F: Fn(Item) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        let mut worker = self.spawn(Arc::new(move |item| handler(item).boxed()));
+        let joining = async { worker.joined.wait_for(Result::is_ok).await.is_ok() };
+        match timeout(worker.handle.call_timeout(), joining).await {
+            Ok(true) => Ok(worker),
+            Ok(false) => Err(worker.failed().await),
+            Err(_) => Err(worker.timed_out("join")),
+        }
+    }
+
+    /// Like [`Self::start`], but waits for the cluster without a limit, and works until an error that no retry can fix.
+    pub async fn run<F, R>(self, handler: F) -> Result<(), Error>
+    where
+        F: Fn(Item) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        Err(self
+            .spawn(Arc::new(move |item| handler(item).boxed()))
+            .failed()
+            .await)
+    }
+
+    fn spawn(self, handler: Handler) -> PoolWorker {
+        let goal = watch::Sender::new(Goal::Work);
+        let (joined_sender, joined) = watch::channel(Err("no leader has responded".to_owned()));
+        let driver = Driver {
+            core: Arc::clone(self.handle.core()),
+            open: self.open,
+            runs: Runs::new(handler),
+            goal: goal.subscribe(),
+            joined: joined_sender,
+            requests: None,
+            cancelled: None,
+        };
+        PoolWorker {
+            handle: self.handle,
+            goal,
+            joined,
+            driver: JoinSet::from_iter([driver.run()]),
+        }
+    }
+}
+
+/// A running worker of a pool. It follows the leader, and joins again if it loses its session. Dropping it cancels
+/// its handlers, and looks like a crash to the cluster.
+#[derive(Debug)]
+#[must_use = "dropping the worker stops it"]
+pub struct PoolWorker {
+    handle: Handle,
+    goal: watch::Sender<Goal>,
+    joined: watch::Receiver<Result<(), String>>,
+    driver: JoinSet<Result<usize, Error>>,
+}
+
+impl PoolWorker {
+    /// Hands the items over to other workers, waits at most `within` for that, and closes. Returns the number of
+    /// items that remained.
+    pub async fn drain(mut self, within: Duration) -> Result<usize, Error> {
+        self.goal.send_replace(Goal::Drain);
+        match timeout(within, self.ended()).await {
+            Ok(ended) => ended,
+            Err(_) => self.leave().await,
+        }
+    }
+
+    /// Cancels all handlers, waits until they have ended, and leaves the pool. The items move at once.
+    pub async fn close(self) -> Result<(), Error> {
+        self.leave().await.map(drop)
+    }
+
+    /// Waits until the worker has stopped for an error that no retry can fix, such as a wrong password. Cancel-safe.
+    pub async fn failed(&mut self) -> Error {
+        self.ended()
+            .await
+            .err()
+            .unwrap_or_else(|| Error::closed(Outcome::NotExecuted))
+    }
+
+    async fn leave(mut self) -> Result<usize, Error> {
+        self.goal.send_replace(Goal::Close);
+        let ended = timeout(self.handle.call_timeout(), self.ended()).await;
+        ended.unwrap_or_else(|_| Err(self.timed_out("leave")))
+    }
+
+    async fn ended(&mut self) -> Result<usize, Error> {
+        let ended = self.driver.join_next().await.and_then(Result::ok);
+        ended.unwrap_or_else(|| Err(Error::closed(Outcome::Unknown)))
+    }
+
+    fn timed_out(&self, action: &str) -> Error {
+        let (limit, topology) = (self.handle.call_timeout(), self.handle.core().topology.describe());
+        let last = self
+            .joined
+            .borrow()
+            .clone()
+            .err()
+            .unwrap_or_else(|| "the session will expire".to_owned());
+        Error::Unavailable {
+            outcome: Outcome::Unknown,
+            why: format!("could not {action} the pool within {limit:?}; {last}; {topology}"),
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! The deadline by which a strict worker gives up its assignments: rule 14 of assignment.proto.
+
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// The key in a worker's capacity that selects the strict mode.
+pub(super) const STRICT_CAPACITY: &str = "quorate.strict";
+
+pub(super) struct StrictDeadline {
+    pub(super) confirmed_until: watch::Receiver<Instant>,
+    /// The time that releases get before the session can expire.
+    pub(super) margin: Duration,
+    pub(super) has_passed: bool,
+}
+
+/// Waits until the deadline passes, or moves into the future again, and returns whether it has passed. Cancel-safe.
+pub(super) async fn crossed(deadline: Option<&mut StrictDeadline>) -> bool {
+    let Some(deadline) = deadline else {
+        return pending().await;
+    };
+    loop {
+        let at = *deadline.confirmed_until.borrow_and_update() - deadline.margin;
+        if (at <= Instant::now()) != deadline.has_passed {
+            deadline.has_passed = !deadline.has_passed;
+            return deadline.has_passed;
+        }
+        if !deadline.has_passed {
+            sleep_until(at).await;
+        } else if deadline.confirmed_until.changed().await.is_err() {
+            return pending().await;
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Validates the requests of the `Pools` service, and builds its listings.
+
+use quorate_api::v1;
+use quorate_api::v1::pool_item::State;
+use quorate_coordinator::{
+    POOL_WEIGHT_MAX, PoolChange, PoolItem, PoolView, STRICT_CAPACITY, Session, WorkKind, WorkerFaults,
+};
+use quorate_types::limits::NAME_BYTES_MAX;
+
+use super::read::{impl_reads, name_lengths};
+use super::session::{self, OpenRequest};
+use super::write::Proposal;
+use super::{Malformed, check_size, page, valid_name};
+
+/// The capacity by which the planner divides a data node's load.
+const CAPACITY: &str = "memory_mb";
+/// Capacities are stored times this, so that the planner's fixed-point load cannot overflow for a full pool.
+const CAPACITY_SCALE: u64 = 32;
+
+impl_reads! {
+    self, image;
+
+    ListPoolsRequest -> ListPoolsResponse {
+        respond { pools: image.pools().map(|pool| info(&pool)).collect() }
+    }
+    ListPoolItemsRequest -> ListPoolItemsResponse {
+        check name_lengths!(self.pool, self.prefix);
+        check page::check(self.page.as_ref());
+        let listed = image.pool(&self.pool).map(|pool| {
+            page::read_with(self.page.as_ref(), |page| pool.list_items(&self.prefix, page), |row| item(&pool, row))
+        });
+        let (items, next_token) = listed.transpose()?.unwrap_or_default();
+        respond { items, next_token }
+    }
+    ListPoolWorkersRequest -> ListPoolWorkersResponse {
+        check name_lengths!(self.pool);
+        check page::check(self.page.as_ref());
+        let listed = image.pool(&self.pool).map(|pool| {
+            let faults: Vec<_> = pool.worker_faults(pool.log_time()).map(|(_, faults)| faults).collect();
+            let convert = |session| worker(&pool, session, &faults);
+            page::read_with(self.page.as_ref(), |page| pool.list_sessions(None, page), convert)
+        });
+        let (workers, next_token) = listed.transpose()?.unwrap_or_default();
+        respond { workers, next_token }
+    }
+}
+
+pub(crate) fn proposal(pool: String, change: PoolChange) -> Result<Proposal, Malformed> {
+    let command = change.in_pool(valid_name("pool", pool)?).into();
+    Ok(Proposal {
+        command,
+        request_id: None,
+    })
+}
+
+pub(crate) fn open_request(open: &v1::OpenPoolSession) -> Result<OpenRequest, Malformed> {
+    name_lengths!(open.pool, open.name)?;
+    if open.capacity > POOL_WEIGHT_MAX {
+        return Err(Malformed::new(
+            "capacity",
+            format!("must be at most {POOL_WEIGHT_MAX}"),
+        ));
+    }
+    let capacity = [
+        (CAPACITY, open.capacity.max(1) * CAPACITY_SCALE),
+        (STRICT_CAPACITY, open.strict.into()),
+    ];
+    let worker = v1::Worker {
+        kind: v1::WorkerKind::DataNode.into(),
+        name: open.name.clone(),
+        address: open.address.clone(),
+        capacity: capacity.map(|(unit, amount)| (unit.to_owned(), amount)).into(),
+        ..Default::default()
+    };
+    session::open_request(v1::OpenSession {
+        worker: Some(worker),
+        ttl_ms: open.ttl_ms,
+        session_id: open.session_id,
+        epoch: open.epoch,
+        takes_work: None,
+    })
+}
+
+pub(crate) fn check_report(report: &v1::RunReport) -> Result<(), Malformed> {
+    if report.state() == v1::run_report::State::Unspecified {
+        return Err(Malformed::unknown_value("report.state", report.state));
+    }
+    check_size("report.key", report.key.len(), NAME_BYTES_MAX)
+}
+
+fn info(pool: &PoolView) -> v1::PoolInfo {
+    let summary = pool.summary();
+    v1::PoolInfo {
+        name: pool.name().to_owned(),
+        items: summary.items,
+        waiting: summary.waiting,
+        set_aside: summary.set_aside,
+        workers: summary.workers,
+        sick_workers: summary.sick_workers,
+    }
+}
+
+fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
+    let work = pool.work_of(&item.key);
+    let stored = work.and_then(|work| pool.work_state(work)).unwrap_or_default();
+    let owner = work.zip(stored.holder).and_then(|(work, id)| {
+        Some((
+            pool.session(pool.worker(id)?.session?)?,
+            pool.assignment(id, work)?,
+        ))
+    });
+    let state = match &owner {
+        _ if stored.is_set_aside() => State::SetAside,
+        None if stored.holder.is_none() => State::Waiting,
+        Some((session, assignment)) if !assignment.is_pending(session.epoch) => State::Ready,
+        Some((_, assignment)) if !assignment.release => State::Loading,
+        _ => State::Stopping,
+    };
+    let owner = owner.and_then(|(session, assignment)| {
+        Some((
+            pool.token(&session, assignment.work)?,
+            session.worker.name,
+            session.worker.address,
+        ))
+    });
+    let (token, owner, address) = owner.unwrap_or_default();
+    v1::PoolItem {
+        key: item.key,
+        payload: item.payload.into(),
+        weight: stored.weight,
+        state: state.into(),
+        owner,
+        address,
+        token,
+        failures: stored.failures,
+        error: stored.failure,
+    }
+}
+
+fn worker(pool: &PoolView, session: Session, faults: &[WorkerFaults]) -> v1::PoolWorkerInfo {
+    let state = pool.worker(session.worker_or_session_id());
+    let load = state.as_ref().map(|state| state.load(WorkKind::DataChannel));
+    let faults = faults.iter().find(|faults| faults.name == session.worker.name);
+    v1::PoolWorkerInfo {
+        capacity: session
+            .worker
+            .capacity
+            .get(CAPACITY)
+            .map_or(1, |scaled| scaled / CAPACITY_SCALE),
+        strict: session.worker.is_strict(),
+        name: session.worker.name,
+        address: session.worker.address,
+        draining: state.is_some_and(|state| state.draining),
+        items: load.map_or(0, |load| load.count),
+        weight: load.map_or(0, |load| load.weight),
+        sick: faults.is_some_and(|faults| faults.sick),
+        error: faults.map(|faults| faults.why.clone()).unwrap_or_default(),
+    }
+}

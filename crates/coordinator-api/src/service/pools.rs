@@ -1,0 +1,134 @@
+//! The `Pools` service: users' own work items, and the streams of their workers.
+
+use std::sync::Arc;
+
+use quorate_api::v1;
+use quorate_coordinator::{CoordinatorReply, PoolChange, WorkCommand, WorkReply, WorkerKind};
+use quorate_host::Connection;
+use quorate_machine::Reply;
+use quorate_state::{feature, truncated};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::handler::{ResponseStream, RpcResult};
+use crate::context::ServiceContext;
+use crate::convert::pool::proposal;
+use crate::convert::selector::WorkerLookupError;
+use crate::session::pool_stream::PoolStream;
+use crate::session::registry::StreamRegistry;
+use crate::{deadline, status};
+
+pub(super) struct Pools {
+    pub(super) context: ServiceContext,
+    pub(super) registry: Arc<StreamRegistry>,
+}
+
+impl Pools {
+    async fn change(&self, pool: String, change: PoolChange, deadline: Instant) -> Result<Reply, Status> {
+        let proposal = proposal(pool, change).map_err(status::malformed)?;
+        self.context
+            .require_feature_level(feature::POOLS, deadline)
+            .await?;
+        self.context.propose(&proposal, deadline).await
+    }
+}
+
+#[tonic::async_trait]
+impl v1::pools_server::Pools for Pools {
+    type JoinPoolStream = ResponseStream<v1::JoinPoolResponse>;
+
+    async fn join_pool(
+        &self,
+        request: Request<Streaming<v1::JoinPoolRequest>>,
+    ) -> RpcResult<Self::JoinPoolStream> {
+        let stream = PoolStream {
+            connection: request.extensions().get::<Connection>().cloned(),
+            requests: request.into_inner(),
+            context: self.context.clone(),
+            registry: Arc::clone(&self.registry),
+        };
+        Ok(Response::new(Box::pin(stream.responses())))
+    }
+
+    async fn put_pool_item(
+        &self,
+        request: Request<v1::PutPoolItemRequest>,
+    ) -> RpcResult<v1::PutPoolItemResponse> {
+        let deadline = deadline::for_call(request.metadata());
+        let item = request.into_inner();
+        let (key, payload, weight) = (item.key, item.payload.into(), item.weight);
+        self.change(item.pool, PoolChange::Put { key, payload, weight }, deadline)
+            .await?;
+        Ok(Response::new(v1::PutPoolItemResponse {}))
+    }
+
+    async fn delete_pool_item(
+        &self,
+        request: Request<v1::DeletePoolItemRequest>,
+    ) -> RpcResult<v1::DeletePoolItemResponse> {
+        let deadline = deadline::for_call(request.metadata());
+        let v1::DeletePoolItemRequest { pool, key } = request.into_inner();
+        self.change(pool, PoolChange::Delete(key), deadline).await?;
+        Ok(Response::new(v1::DeletePoolItemResponse {}))
+    }
+
+    async fn list_pools(&self, request: Request<v1::ListPoolsRequest>) -> RpcResult<v1::ListPoolsResponse> {
+        self.context.read(request).await
+    }
+
+    async fn list_pool_items(
+        &self,
+        request: Request<v1::ListPoolItemsRequest>,
+    ) -> RpcResult<v1::ListPoolItemsResponse> {
+        self.context.read(request).await
+    }
+
+    async fn list_pool_workers(
+        &self,
+        request: Request<v1::ListPoolWorkersRequest>,
+    ) -> RpcResult<v1::ListPoolWorkersResponse> {
+        self.context.read(request).await
+    }
+
+    async fn drain_pool_worker(
+        &self,
+        request: Request<v1::DrainPoolWorkerRequest>,
+    ) -> RpcResult<v1::DrainPoolWorkerResponse> {
+        let deadline = deadline::for_call(request.metadata());
+        let v1::DrainPoolWorkerRequest { pool, name, draining } = request.into_inner();
+        let view = self.context.image(deadline).await?.pool(&pool);
+        let worker = view.and_then(|view| view.session_of(WorkerKind::DataNode, &name)?.work_as);
+        let worker = worker.ok_or_else(|| {
+            let name = format!("{} in the pool {}", truncated(&name), truncated(&pool));
+            status::lookup_error(WorkerLookupError::NotFound(name))
+        })?;
+        self.change(
+            pool,
+            PoolChange::Work(WorkCommand::Drain { worker, draining }),
+            deadline,
+        )
+        .await?;
+        Ok(Response::new(v1::DrainPoolWorkerResponse {}))
+    }
+
+    async fn retry_pool_items(
+        &self,
+        request: Request<v1::RetryPoolItemsRequest>,
+    ) -> RpcResult<v1::RetryPoolItemsResponse> {
+        let deadline = deadline::for_call(request.metadata());
+        let mut retried = 0;
+        loop {
+            let retry = PoolChange::Work(WorkCommand::Retry { collection: None });
+            let reply = self
+                .change(request.get_ref().pool.clone(), retry, deadline)
+                .await?;
+            let Reply::Coordinator(CoordinatorReply::Work(WorkReply::Retried { done, more })) = reply else {
+                return Err(Status::internal("a retry had the result of another command"));
+            };
+            retried += u64::from(done);
+            if !more {
+                return Ok(Response::new(v1::RetryPoolItemsResponse { retried }));
+            }
+        }
+    }
+}

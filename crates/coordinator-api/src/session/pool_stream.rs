@@ -1,0 +1,266 @@
+//! Serves one `Pools.JoinPool` call. pool.proto has the protocol.
+
+use std::sync::Arc;
+
+use futures_util::{Stream, stream};
+use quorate_api::v1;
+use quorate_api::v1::join_pool_request::Kind as RequestKind;
+use quorate_api::v1::join_pool_response::Kind as ResponseKind;
+use quorate_api::v1::session_closed::Why;
+use quorate_coordinator::{CoordinatorReply, LeaseId, PoolChange, PoolView, WorkCommand};
+use quorate_host::Connection;
+use quorate_machine::Reply;
+use quorate_server::status_message::millis;
+use quorate_state::feature;
+use quorate_types::{Epoch, Revision};
+use tokio::task::coop::consume_budget;
+use tokio::time::{Instant, timeout};
+use tonic::{Status, Streaming};
+
+use super::lifecycle::{
+    ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, StreamEnd, close, closed, commit, leader_changed,
+    renew, shutdown_message,
+};
+use super::pending_updates::Subscription;
+use super::pool_orders::PoolOrders;
+use super::registry::StreamRegistry;
+use crate::context::ServiceContext;
+use crate::convert::session::OpenRequest;
+use crate::convert::{Malformed, pool};
+use crate::status;
+
+pub(crate) struct PoolStream {
+    pub(crate) requests: Streaming<v1::JoinPoolRequest>,
+    pub(crate) connection: Option<Connection>,
+    pub(crate) context: ServiceContext,
+    pub(crate) registry: Arc<StreamRegistry>,
+}
+
+struct Joined {
+    guard: SessionGuard,
+    updates: Subscription,
+    orders: PoolOrders,
+}
+
+impl PoolStream {
+    pub(crate) fn responses(self) -> impl Stream<Item = Result<v1::JoinPoolResponse, Status>> {
+        stream::unfold(Some((self, None)), |state| async move {
+            let (mut stream, mut joined) = state?;
+            let response = |kind| v1::JoinPoolResponse { kind: Some(kind) };
+            Some(match Box::pin(stream.next(&mut joined)).await {
+                Ok(kind) => (Ok(response(kind)), Some((stream, joined))),
+                Err(end) => {
+                    if let Some(joined) = &mut joined {
+                        joined.guard.ended_cleanly = end.is_ok();
+                    }
+                    (end.map(ResponseKind::Closed).map(response), None)
+                }
+            })
+        })
+    }
+
+    async fn next(&mut self, joined: &mut Option<Joined>) -> Result<ResponseKind, StreamEnd> {
+        let context = self.context.clone();
+        let Some(joined) = joined else {
+            return tokio::select! {
+                biased;
+                opened = self.open(joined) => opened,
+                status = context.wait_for_stream_end() => Err(Err(status)),
+            };
+        };
+        tokio::select! {
+            biased;
+            hint = context.wait_for_other_leader() => Err(Ok(leader_changed(Some(hint)))),
+            () = context.shutdown_token().cancelled() => Err(Ok(shutdown_message(&context))),
+            response = self.serve(joined) => response,
+        }
+    }
+
+    async fn open(&mut self, joined: &mut Option<Joined>) -> Result<ResponseKind, StreamEnd> {
+        let open = match timeout(FIRST_REQUEST_TIMEOUT, self.receive()).await {
+            Ok(Ok(RequestKind::Open(open))) => open,
+            Ok(Ok(_)) => return Err(malformed(Malformed::new("open", "must be the first request"))),
+            Ok(Err(end)) => return Err(end),
+            Err(_) => return Err(Err(Status::deadline_exceeded("`open` was not received in time"))),
+        };
+        let (resumed, deadline) = (open.session_id != 0, Instant::now() + ATTEMPT_TIMEOUT);
+        let (id, epoch) = self.session_for(open, deadline).await.map_err(Err)?;
+        let renewed = renew(&self.context, id, epoch, Some(deadline))
+            .await
+            .map_err(Err)?;
+        let grant = renewed.map_err(|_| fenced())?;
+        // The state is read after the registration, so that the session's end cannot be missed.
+        let registration = self.registry.register(id, epoch);
+        let pool = self.pool(id)?;
+        let session = pool.session(id).ok_or_else(fenced)?;
+        *joined = Some(Joined {
+            guard: SessionGuard {
+                registration,
+                connection: self.connection.clone(),
+                notifier: None,
+                context: self.context.clone(),
+                ended_cleanly: false,
+            },
+            updates: self.registry.pending_updates.subscribe(
+                session.worker_or_session_id(),
+                Revision(0),
+                pool.revision(),
+            ),
+            orders: PoolOrders::new(&pool, session),
+        });
+        Ok(ResponseKind::Opened(v1::SessionOpened {
+            session_id: id.0,
+            epoch: epoch.0,
+            ttl_ms: millis(grant.ttl),
+            resumed,
+            resume_within_ms: millis(grant.resume_within),
+        }))
+    }
+
+    async fn session_for(
+        &mut self,
+        open: v1::OpenPoolSession,
+        deadline: Instant,
+    ) -> Result<(LeaseId, Epoch), Status> {
+        let request =
+            pool::open_request(&open).map_err(|error| status::malformed(error.nested_in("open")))?;
+        self.context
+            .require_feature_level(feature::POOLS, deadline)
+            .await?;
+        let join = match request {
+            OpenRequest::Resume { session, epoch } => return Ok((session, epoch)),
+            OpenRequest::New { worker, ttl_ms } => PoolChange::Join { worker, ttl_ms },
+        };
+        let proposal = pool::proposal(open.pool, join).map_err(status::malformed)?;
+        match self.context.propose(&proposal, deadline).await? {
+            Reply::Coordinator(CoordinatorReply::SessionOpened { session, epoch, .. }) => {
+                Ok((session, epoch))
+            }
+            _ => Err(Status::internal("a join had the result of another command")),
+        }
+    }
+
+    async fn serve(&mut self, joined: &mut Joined) -> Result<ResponseKind, StreamEnd> {
+        let (id, epoch) = (joined.orders.session.id, joined.orders.session.epoch);
+        loop {
+            consume_budget().await;
+            // Requests come first, so that a keepalive never waits for more than one commit.
+            let request = tokio::select! {
+                biased;
+                () = joined.guard.registration.session_ended.cancelled() => return Err(fenced()),
+                request = self.receive(), if !joined.orders.is_full() => Some(request?),
+                () = joined.updates.changed() => None,
+                () = std::future::ready(()), if !joined.orders.is_idle() => None,
+            };
+            if let Some(update) = joined.updates.take() {
+                joined.orders.on_update(&self.pool(id)?, update);
+            }
+            let response = if let Some(request) = request {
+                self.on_request(joined, request).await?
+            } else if let Some(reports) = joined.orders.take_reports() {
+                self.commit(
+                    id,
+                    PoolChange::Report {
+                        session: id,
+                        epoch,
+                        reports,
+                    },
+                )
+                .await?;
+                None
+            } else {
+                joined.orders.next(&self.pool(id)?)
+            };
+            if let Some(response) = response {
+                return Ok(response);
+            }
+        }
+    }
+
+    async fn on_request(
+        &mut self,
+        joined: &mut Joined,
+        request: RequestKind,
+    ) -> Result<Option<ResponseKind>, StreamEnd> {
+        let session = &joined.orders.session;
+        let (id, epoch, worker) = (session.id, session.epoch, session.worker_or_session_id());
+        match request {
+            // A delayed `open` of an abandoned stream has taken the updates, so the worker must reconnect.
+            RequestKind::KeepAlive(_) if !joined.guard.registration.is_current() => {
+                Err(Ok(leader_changed(None)))
+            }
+            RequestKind::KeepAlive(_) => {
+                joined.orders.on_keepalive();
+                self.registry.next_keepalive_batch().await;
+                let grant = renew(&self.context, id, epoch, None)
+                    .await
+                    .map_err(Err)?
+                    .map_err(|_| fenced())?;
+                Ok(Some(ResponseKind::KeptAlive(v1::KeptAlive {
+                    ttl_ms: millis(grant.ttl),
+                    resume_within_ms: millis(grant.resume_within),
+                })))
+            }
+            RequestKind::Report(report) => {
+                pool::check_report(&report).map_err(malformed)?;
+                joined.orders.on_report(&self.pool(id)?, report);
+                Ok(None)
+            }
+            RequestKind::Drain(_) => {
+                self.commit(
+                    id,
+                    PoolChange::Work(WorkCommand::Drain {
+                        worker,
+                        draining: true,
+                    }),
+                )
+                .await?;
+                joined.orders.may_be_drained = true;
+                Ok(None)
+            }
+            RequestKind::Close(_) => Err(Ok(close(&self.context, id, epoch).await)),
+            RequestKind::Open(_) => Err(malformed(Malformed::new(
+                "open",
+                "was already sent; open another stream for another session",
+            ))),
+        }
+    }
+
+    /// Cancel-safe.
+    async fn receive(&mut self) -> Result<RequestKind, StreamEnd> {
+        match self.requests.message().await {
+            Ok(Some(request)) => request.kind.ok_or_else(|| malformed(Malformed::missing("kind"))),
+            Ok(None) => Err(Err(Status::cancelled(
+                "the worker ended its stream without `close`",
+            ))),
+            Err(broken) => Err(Err(status::decode_error(&broken).unwrap_or(broken))),
+        }
+    }
+
+    /// Commits a change that is rejected only if the session has ended.
+    async fn commit(&mut self, session: LeaseId, change: PoolChange) -> Result<(), StreamEnd> {
+        let command = change.in_pool(self.pool(session)?.name()).into();
+        commit(&self.context, &command)
+            .await?
+            .map(drop)
+            .map_err(|_| fenced())
+    }
+
+    /// The current state of the pool, as long as the session is live in it.
+    fn pool(&self, session: LeaseId) -> Result<PoolView, StreamEnd> {
+        let local = self
+            .context
+            .replica()
+            .read_stale()
+            .map_err(|error| Err(status::unavailable(error)))?;
+        local.image.pool_of_session(session).ok_or_else(fenced)
+    }
+}
+
+fn fenced() -> StreamEnd {
+    Ok(closed(Why::Fenced))
+}
+
+fn malformed(error: Malformed) -> StreamEnd {
+    Err(status::malformed(error))
+}

@@ -1,0 +1,133 @@
+//! Changes the items of pools, opens their workers' sessions, and applies those workers' reports.
+
+use bytes::Bytes;
+use quorate_state::{ValueRule, check_count, check_length, check_range};
+use quorate_types::Epoch;
+use quorate_types::limits::NAME_BYTES_MAX;
+
+use super::session::{check_text, open};
+use crate::command::OpenSession;
+use crate::object_id::LeaseId;
+use crate::pool::command::RunReport;
+use crate::pool::row::{self, ITEMS, POOL_SESSIONS, POOL_WEIGHT_MAX, POOLS, Pool, PoolItem, PoolSession};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::reply::CoordinatorReply as Reply;
+use crate::session::{self, Worker};
+use crate::txn::Txn;
+use crate::work::command::WorkReply;
+use crate::work::{self, name, update};
+
+const DONE: Reply = Reply::Work(WorkReply::Stepped { done: true });
+
+/// Runs `handler` on the tables of a pool, which is created if the handler adds an item or a worker.
+pub(super) fn with_pool(
+    txn: &mut Txn<'_>,
+    name: &str,
+    handler: impl FnOnce(&mut Txn<'_>, &mut Pool) -> Result<Reply, Rejection>,
+) -> Result<Reply, Rejection> {
+    if let Some(pool) = POOLS.get(txn, name) {
+        return row::change(txn, pool, handler);
+    }
+    check_name("pool", name)?;
+    check_text("pool", name)?;
+    let pool = Pool {
+        name: name.to_owned(),
+        id: txn.next_id(),
+        items: 0,
+        bytes: 0,
+    };
+    let reply = row::change(txn, pool, handler)?;
+    check_count(
+        "pool exceeds a limit: with it, the list of pools",
+        row::all(txn).count(),
+        row::POOLS_MAX,
+    )?;
+    Ok(reply)
+}
+
+fn check_name(parameter: &str, name: &str) -> Result<(), Rejection> {
+    if name.is_empty() {
+        return Err(Rejection::invalid(parameter, ValueRule::Empty));
+    }
+    Ok(check_length(parameter, name.len(), NAME_BYTES_MAX)?)
+}
+
+pub(super) fn put(
+    txn: &mut Txn<'_>,
+    pool: &mut Pool,
+    key: &str,
+    payload: &Bytes,
+    weight: u64,
+) -> Result<Reply, Rejection> {
+    check_name("key", key)?;
+    check_length("payload", payload.len(), row::PAYLOAD_BYTES_MAX)?;
+    check_range("weight", weight, 0, POOL_WEIGHT_MAX)?;
+    let item = PoolItem {
+        key: key.to_owned(),
+        payload: payload.clone(),
+    };
+    let before = ITEMS.get(txn, key);
+    pool.items += u64::from(before.is_none());
+    pool.bytes = pool.bytes + item.bytes() - before.as_ref().map_or(0, PoolItem::bytes);
+    check_count(
+        "key exceeds a limit: with it, the pool",
+        pool.items as usize,
+        row::ITEMS_MAX,
+    )?;
+    let others = row::all(txn).filter(|other| other.id != pool.id);
+    let total = pool.bytes + others.map(|other| other.bytes).sum::<u64>();
+    check_length(
+        "payload exceeds a limit: with it, the content of all pools",
+        total as usize,
+        row::TOTAL_BYTES_MAX,
+    )?;
+
+    let work = name::find(txn, key).unwrap_or_else(|| name::add(txn, key));
+    if before.as_ref() != Some(&item) {
+        ITEMS.put(txn, key, &item);
+        update::restart(txn, work);
+        // The new payload may be the repair.
+        update::retry(txn, work);
+    }
+    work::create_or_update(txn, work, weight.max(1), 0);
+    Ok(DONE)
+}
+
+pub(super) fn delete(txn: &mut Txn<'_>, pool: &mut Pool, key: &str) -> Result<Reply, Rejection> {
+    check_name("key", key)?;
+    if let Some((item, work)) = ITEMS.get(txn, key).zip(name::find(txn, key)) {
+        pool.items -= 1;
+        pool.bytes -= item.bytes();
+        ITEMS.delete(txn, key);
+        work::retire(txn, work);
+    }
+    Ok(DONE)
+}
+
+pub(super) fn join(txn: &mut Txn<'_>, pool: &Pool, worker: &Worker, ttl_ms: u64) -> Result<Reply, Rejection> {
+    let worker = Worker {
+        kind: session::WorkerKind::DataNode,
+        ..worker.clone()
+    };
+    let reply = open(txn, &OpenSession { worker, ttl_ms })?;
+    if let Reply::SessionOpened { session: id, .. } = reply {
+        let pool = pool.name.clone();
+        POOL_SESSIONS.put(txn, id, &PoolSession { id, pool });
+    }
+    Ok(reply)
+}
+
+pub(super) fn report(
+    txn: &mut Txn<'_>,
+    id: LeaseId,
+    epoch: Epoch,
+    reports: &[RunReport],
+) -> Result<Reply, Rejection> {
+    let session = session::require_live(txn, id, epoch)?;
+    for RunReport { token, report } in reports {
+        if work::row::token(txn, &session, report.work) == Some(*token) {
+            super::report::apply_report(txn, &session, report);
+        }
+    }
+    Ok(DONE)
+}

@@ -1,0 +1,40 @@
+//! Audits the tables that only pools have.
+
+use quorate_state::{Keyspace, TableTag};
+
+use super::row::{ITEMS, POOL_SESSIONS, POOLS, Pool};
+use crate::object_id::LeaseId;
+use crate::work::item::WorkKind;
+use crate::work::{self, name};
+
+pub(crate) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
+    POOLS.decode(key, value).is_some()
+        || ITEMS.decode(key, value).is_some()
+        || POOL_SESSIONS.decode(key, value).is_some()
+        || name::is_valid_row(key, value)
+}
+
+/// Whether a pool's items, work items, names, counts and `sessions` agree. `rows` reads in the pool's scope.
+pub(crate) fn is_consistent(rows: &Keyspace, pool: &Pool, sessions: &[LeaseId]) -> bool {
+    let (mut named, mut items, mut bytes) = (0, 0, 0);
+    for (work, state) in work::of_kind(rows, WorkKind::DataChannel) {
+        let Some(key) = name::of(rows, work).filter(|key| name::find(rows, key) == Some(work)) else {
+            return false;
+        };
+        named += 1;
+        match (ITEMS.get(rows, &key), state.retired) {
+            (Some(item), false) => (items, bytes) = (items + 1, bytes + item.bytes()),
+            (None, true) => {}
+            _ => return false,
+        }
+    }
+    let count = |tag: TableTag| rows.scan(vec![tag as u8], None).count() as u64;
+    let is_listed = |id: &LeaseId| {
+        POOL_SESSIONS
+            .get(rows, *id)
+            .is_some_and(|listed| listed.pool == pool.name)
+    };
+    [TableTag::Work, TableTag::WorkName, TableTag::NamedWork].map(count) == [named; 3]
+        && (count(TableTag::PoolItem), pool.items, pool.bytes) == (items, items, bytes)
+        && sessions.iter().all(is_listed)
+}

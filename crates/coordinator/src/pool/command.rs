@@ -1,0 +1,78 @@
+//! The commands that change a pool, and their encoding.
+
+use bytes::Bytes;
+use quorate_format::v1;
+use quorate_format::v1::pool_command::Change as StoredChange;
+use quorate_state::{stored_enum, stored_struct};
+use quorate_types::Epoch;
+
+use crate::object_id::LeaseId;
+use crate::session::Worker;
+use crate::work::command::{WorkCommand, WorkReport};
+
+/// A change to the pool with this name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+#[non_exhaustive]
+pub struct PoolCommand {
+    pub pool: String,
+    pub change: PoolChange,
+}
+
+/// What a [`PoolCommand`] does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+#[non_exhaustive]
+pub enum PoolChange {
+    /// Creates or changes an item.
+    Put {
+        key: String,
+        payload: Bytes,
+        weight: u64,
+    },
+    /// Deletes the item with this key, if it exists.
+    Delete(String),
+    /// Opens the session of a worker, whose kind is ignored.
+    Join { worker: Worker, ttl_ms: u64 },
+    /// Records a worker's reports.
+    Report {
+        session: LeaseId,
+        epoch: Epoch,
+        reports: Vec<RunReport>,
+    },
+    /// Runs a command of the planner or of an operator.
+    Work(WorkCommand),
+}
+
+impl PoolChange {
+    /// The command that makes this change to `pool`.
+    pub fn in_pool(self, pool: impl Into<String>) -> PoolCommand {
+        PoolCommand {
+            pool: pool.into(),
+            change: self,
+        }
+    }
+}
+
+/// A report that counts only while its item has this token, so that a late copy cannot end a newer run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub struct RunReport {
+    pub token: u64,
+    pub report: WorkReport,
+}
+
+stored_enum! {
+    PoolChange <=> StoredChange {
+        Put { key, payload, weight } <=> Put(v1::PutPoolItem { key, payload, weight });
+        Delete(key) <=> Delete(key);
+        Join { worker, ttl_ms } <=> Join(v1::JoinPool { worker, ttl_ms });
+        Report { session, epoch, reports } <=> Report(v1::ReportRuns { session_id: session, epoch, reports });
+        Work(command) <=> Work(v1::WorkCommand { command });
+    }
+}
+
+stored_struct! {
+    PoolCommand <=> v1::PoolCommand { pool, change }
+    RunReport <=> v1::RunReport { token, report }
+}

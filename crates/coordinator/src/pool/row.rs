@@ -1,0 +1,103 @@
+//! The tables and limits of pools.
+
+use bytes::Bytes;
+use quorate_format::v1;
+use quorate_state::{Rows, Scope, Table, TableTag, stored_row};
+
+use crate::object_id::LeaseId;
+use crate::txn::Txn;
+use crate::work::faults;
+
+pub(crate) const POOLS_MAX: usize = 256;
+pub(crate) const ITEMS_MAX: usize = 100_000;
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 << 10;
+/// The limit on the [size](PoolItem::bytes) of the items of all pools.
+pub(crate) const TOTAL_BYTES_MAX: usize = 256 << 20;
+/// The highest weight of a pool's item, and the highest capacity of its worker.
+pub const POOL_WEIGHT_MAX: u64 = 1_000_000;
+/// About the size of an item's other rows.
+const ITEM_OVERHEAD_BYTES: usize = 512;
+
+pub(crate) const POOLS: Table<String, Pool> = Table::new(TableTag::Pool);
+pub(crate) const ITEMS: Table<String, PoolItem> = Table::new(TableTag::PoolItem);
+pub(crate) const POOL_SESSIONS: Table<LeaseId, PoolSession> = Table::new(TableTag::PoolSession);
+
+#[derive(Debug, Clone)]
+pub(crate) struct Pool {
+    pub(crate) name: String,
+    pub(crate) id: u64,
+    pub(crate) items: u64,
+    pub(crate) bytes: u64,
+}
+
+/// An item of a pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+#[non_exhaustive]
+pub struct PoolItem {
+    pub key: String,
+    pub payload: Bytes,
+}
+
+impl PoolItem {
+    pub(crate) fn bytes(&self) -> u64 {
+        (self.key.len() + self.payload.len() + ITEM_OVERHEAD_BYTES) as u64
+    }
+}
+
+/// Names the pool of a live session.
+pub(crate) struct PoolSession {
+    pub(crate) id: LeaseId,
+    pub(crate) pool: String,
+}
+
+stored_row! {
+    Pool <=> v1::PoolRow { id, items, bytes }
+    key String = name => [name];
+
+    PoolItem <=> v1::PoolItemRow { payload }
+    key String = key => [key];
+
+    PoolSession <=> v1::PoolNameRow { ; name: pool }
+    key LeaseId = id => [id];
+}
+
+pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Pool> + use<'_, R> {
+    POOLS.scan(rows, POOLS.table_prefix(), None).map(|(_, pool)| pool)
+}
+
+pub(crate) fn of_session(rows: &impl Rows, session: LeaseId) -> Option<Pool> {
+    POOLS.get(rows, &POOL_SESSIONS.get(rows, session)?.pool)
+}
+
+/// Runs `handler` on a pool's tables. Then stores the pool, or deletes it if it has neither items nor workers.
+pub(crate) fn change<T>(
+    txn: &mut Txn<'_>,
+    mut pool: Pool,
+    handler: impl FnOnce(&mut Txn<'_>, &mut Pool) -> T,
+) -> T {
+    txn.within(Scope(pool.id), |txn| {
+        let result = handler(txn, &mut pool);
+        if pool.items > 0 || txn.scan(vec![TableTag::Worker as u8], None).next().is_some() {
+            POOLS.put(txn, &pool.name, &pool);
+        } else {
+            for left in faults::all(txn).collect::<Vec<_>>() {
+                faults::clear(txn, left.kind, &left.name);
+            }
+            POOLS.delete(txn, &pool.name);
+        }
+        result
+    })
+}
+
+/// Runs `handler` on the tables that hold a session: those of its pool, if it has one.
+pub(crate) fn with_session<T>(
+    txn: &mut Txn<'_>,
+    session: LeaseId,
+    handler: impl FnOnce(&mut Txn<'_>) -> T,
+) -> T {
+    match of_session(txn, session) {
+        Some(pool) => change(txn, pool, |txn, _| handler(txn)),
+        None => handler(txn),
+    }
+}

@@ -1,0 +1,107 @@
+//! Reads of pools.
+
+use std::ops::Deref;
+
+use quorate_state::{Change, Page, PageRequest, Scope};
+
+use crate::object_id::LeaseId;
+use crate::pool::row::{self, ITEMS, POOL_SESSIONS, POOLS, Pool, PoolItem};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::state::CoordinatorState;
+use crate::work::item::{WorkItemId, WorkKind};
+use crate::work::{self, name};
+
+/// One pool. It dereferences to a state in which the pool's workers are the only data nodes, and its items the only
+/// data channels.
+#[derive(Debug, Clone)]
+pub struct PoolView {
+    pool: Pool,
+    state: CoordinatorState,
+}
+
+/// The numbers of a pool's items and live workers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+#[non_exhaustive]
+pub struct PoolSummary {
+    pub items: u64,
+    pub waiting: u64,
+    pub set_aside: u64,
+    pub workers: u64,
+    pub sick_workers: u64,
+}
+
+impl CoordinatorState {
+    /// A pool by its name.
+    pub fn pool(&self, name: &str) -> Option<PoolView> {
+        Some(self.view(POOLS.get(&self.metadata.rows, name)?))
+    }
+
+    /// All pools, ordered by name.
+    pub fn pools(&self) -> impl Iterator<Item = PoolView> + use<'_> {
+        row::all(&self.metadata.rows).map(|pool| self.view(pool))
+    }
+
+    /// The pool in which a session is live.
+    pub fn pool_of_session(&self, session: LeaseId) -> Option<PoolView> {
+        Some(self.view(row::of_session(&self.metadata.rows, session)?))
+    }
+
+    fn view(&self, pool: Pool) -> PoolView {
+        let mut state = self.clone();
+        state.metadata.rows.read_in(Scope(pool.id));
+        PoolView { pool, state }
+    }
+}
+
+impl Deref for PoolView {
+    type Target = CoordinatorState;
+
+    fn deref(&self) -> &CoordinatorState {
+        &self.state
+    }
+}
+
+impl PoolView {
+    /// The session of a pool's worker that a change ends.
+    pub fn ended_session(change: &Change) -> Option<LeaseId> {
+        let before = change.before.as_ref().filter(|_| change.after.is_none())?;
+        Some(POOL_SESSIONS.decode(&change.key, &before.value)?.id)
+    }
+
+    /// The pool's name.
+    pub fn name(&self) -> &str {
+        &self.pool.name
+    }
+
+    /// Counts the items and workers, without reading the items that are in order.
+    pub fn summary(&self) -> PoolSummary {
+        PoolSummary {
+            items: self.pool.items,
+            waiting: self.unassigned_work(WorkKind::DataChannel).count() as u64,
+            set_aside: work::row::set_aside(&self.metadata.rows).count() as u64,
+            workers: self.workers().filter(|worker| worker.session.is_some()).count() as u64,
+            sick_workers: self.sick_workers().count() as u64,
+        }
+    }
+
+    /// An item by its key.
+    pub fn item(&self, key: &str) -> Option<PoolItem> {
+        ITEMS.get(&self.metadata.rows, key)
+    }
+
+    /// Lists the items whose keys start with `prefix`.
+    pub fn list_items(&self, prefix: &str, page: &PageRequest) -> Result<Page<PoolItem>, Rejection> {
+        page.read(ITEMS, &self.metadata.rows, ITEMS.key(prefix), |item| item)
+    }
+
+    /// The work item of a key. It outlasts a deleted item until the owner has stopped.
+    pub fn work_of(&self, key: &str) -> Option<WorkItemId> {
+        name::find(&self.metadata.rows, key)
+    }
+
+    /// The key of a work item.
+    pub fn key_of(&self, work: WorkItemId) -> Option<String> {
+        name::of(&self.metadata.rows, work)
+    }
+}

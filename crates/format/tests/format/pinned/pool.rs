@@ -1,0 +1,76 @@
+//! Pins the stored bytes of the commands and rows of pools.
+
+use prost::Message;
+use quorate_format::v1::pool_command::Change;
+use quorate_format::v1::*;
+
+use super::hex;
+
+fn assert_bytes(message: &impl Message, want: &str) {
+    assert_eq!(hex(&message.encode_to_vec()), want);
+}
+
+#[test]
+fn commands() {
+    let put = PutPoolItem {
+        key: "k".into(),
+        payload: "v".into(),
+        weight: 3,
+    };
+    let join = JoinPool {
+        worker: Some(Worker::default()),
+        ttl_ms: 2,
+    };
+    let reports = vec![RunReport {
+        token: 3,
+        report: Some(WorkReport::default()),
+    }];
+    let report = ReportRuns {
+        session_id: 1,
+        epoch: 2,
+        reports,
+    };
+    for (change, want) in [
+        (Change::Put(put), "0a017012080a016b1201761803"),
+        (Change::Delete("k".into()), "0a01701a016b"),
+        (Change::Join(join), "0a017022040a001002"),
+        (Change::Report(report), "0a01702a0a080110021a0408031200"),
+        (Change::Work(WorkCommand::default()), "0a01703200"),
+    ] {
+        let (pool, change) = ("p".into(), Some(change));
+        assert_bytes(&PoolCommand { pool, change }, want);
+    }
+    for (command, want) in [
+        (entry::Command::Pool(PoolCommand::default()), "e20300"),
+        (entry::Command::FenceSession(1), "e80301"),
+    ] {
+        assert_bytes(
+            &Entry {
+                command: Some(command),
+                ..Entry::default()
+            },
+            want,
+        );
+    }
+}
+
+#[test]
+fn rows() {
+    assert_bytes(
+        &PoolRow {
+            id: 1,
+            items: 2,
+            bytes: 3,
+        },
+        "080110021803",
+    );
+    assert_bytes(&PoolItemRow { payload: "v".into() }, "0a0176");
+    assert_bytes(&PoolNameRow { name: "k".into() }, "0a016b");
+    assert_bytes(
+        &AssignmentRow {
+            token: 7,
+            ..AssignmentRow::default()
+        },
+        "2807",
+    );
+}

@@ -1,0 +1,50 @@
+//! Invalid requests and their expected errors, for the gRPC services `Pools` and `Fencing`.
+
+use quorate_api::v1;
+use quorate_api::v1::join_pool_request::Kind;
+
+use super::{Case, TOO_LONG, UNKNOWN, long, many, s};
+
+fn open(change: fn(&mut v1::OpenPoolSession)) -> Option<Kind> {
+    let mut open = v1::OpenPoolSession {
+        pool: s("p"),
+        name: s("w"),
+        ttl_ms: 5_000,
+        ..Default::default()
+    };
+    change(&mut open);
+    Some(Kind::Open(open))
+}
+
+pub(super) fn cases() -> Vec<Case> {
+    cases! {
+        "no pool" PutPoolItemRequest { key: s("k") } => InvalidArgument, "INVALID_PARAMETER", "pool is empty";
+        "a space in the pool" PutPoolItemRequest { pool: s("a b"), key: s("k") }
+            => InvalidArgument, "INVALID_PARAMETER", "visible ASCII";
+        "a long key" PutPoolItemRequest { pool: s("p"), key: long() }
+            => InvalidArgument, "INVALID_PARAMETER", "key is longer than 255 bytes";
+        "a large payload" PutPoolItemRequest { pool: s("p"), key: s("k"), payload: vec![0; 65_537] }
+            => InvalidArgument, "INVALID_PARAMETER", "payload is longer than 65536 bytes";
+        "a large weight" PutPoolItemRequest { pool: s("p"), key: s("k"), weight: u64::MAX }
+            => InvalidArgument, "INVALID_PARAMETER", "weight must be from 0 to 1000000";
+        "no key" DeletePoolItemRequest { pool: s("p") } => InvalidArgument, "INVALID_PARAMETER", "key is empty";
+        "a long prefix" ListPoolItemsRequest { prefix: long() } => InvalidArgument, "prefix", TOO_LONG;
+        "a long pool" ListPoolWorkersRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
+        "a long pool" RetryPoolItemsRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
+        "an unknown worker" DrainPoolWorkerRequest { pool: s("p"), name: s("w") }
+            => NotFound, "WORKER_NOT_FOUND", "w in the pool p";
+
+        "an empty request" JoinPoolRequest {} => InvalidArgument, "kind", "is missing";
+        "no open" JoinPoolRequest { kind: Some(Kind::KeepAlive(v1::KeepAlive {})) }
+            => InvalidArgument, "open", "must be the first request";
+        "no name" JoinPoolRequest { kind: open(|open| open.name.clear()) }
+            => InvalidArgument, "INVALID_PARAMETER", "name is empty";
+        "no TTL" JoinPoolRequest { kind: open(|open| open.ttl_ms = 0) }
+            => InvalidArgument, "INVALID_PARAMETER", "ttl_ms must be from 1000";
+        "a large capacity" JoinPoolRequest { kind: open(|open| open.capacity = u64::MAX) }
+            => InvalidArgument, "open.capacity", "at most 1000000";
+
+        "an unknown session" GetTokensRequest { session_id: UNKNOWN } => Aborted, "SESSION_FENCED", "has ended";
+        "too much work" GetTokensRequest { work: many(v1::Work::default()) } => InvalidArgument, "work", "512";
+    }
+}

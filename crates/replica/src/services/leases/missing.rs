@@ -1,0 +1,82 @@
+//! Ends the sessions of workers that died together with the previous leader, without waiting for their TTL.
+//!
+//! When a leader's process ends, the kernel closes every worker's stream, so each live worker resumes at once. The
+//! new leader gives a missing worker only the grace period of a broken stream, once half of its pool or kind has
+//! shown that resuming works. Strict workers keep their TTL, and so do all workers after any other leader change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_coordinator::{CoordinatorState, LeaseId, WorkerKind};
+use quorate_types::Term;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::lessor::Lessor;
+use crate::base::leadership::{ChangeReason, LeaderChange};
+use crate::services::context::JobContext;
+use crate::state::applied::run_blocking;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// If workers need longer than this to resume, a missing one is more likely slow than dead.
+const RESUME_TIME_MAX: Duration = Duration::from_secs(3);
+/// Finding a new leader takes longer than reconnecting, for which a shorter grace period may have been chosen.
+const GRACE_MIN: Duration = Duration::from_secs(1);
+/// The grace period grows by this many times the time that the first half took.
+const SLOWNESS_FACTOR: u32 = 3;
+
+pub(crate) async fn run(context: JobContext, lessor: Arc<Lessor>, term: Term, term_ended: CancellationToken) {
+    term_ended
+        .run_until_cancelled(find_missing(&context, &lessor, term))
+        .await;
+}
+
+async fn find_missing(context: &JobContext, lessor: &Lessor, term: Term) {
+    let (started, last_id) = (Instant::now(), context.applied_state.image().last_id());
+    sleep(CHECK_INTERVAL).await;
+    let is_crash = |change: &LeaderChange| change.term == term && change.reason == ChangeReason::Crash;
+    if !context.last_leader_change.borrow().as_ref().is_some_and(is_crash) {
+        return;
+    }
+    let mut groups = run_blocking(|| groups(&context.applied_state.image(), last_id));
+    while !groups.is_empty() && started.elapsed() < RESUME_TIME_MAX {
+        let grace = context
+            .session_grace
+            .max(GRACE_MIN)
+            .saturating_add(started.elapsed() * SLOWNESS_FACTOR);
+        run_blocking(|| {
+            groups.retain(|group| !shorten(lessor, &context.applied_state.image(), group, grace))
+        });
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// The sessions up to `last_id` of each kind of worker and of each pool.
+fn groups(state: &CoordinatorState, last_id: u64) -> Vec<Vec<LeaseId>> {
+    let sessions = |state: &CoordinatorState, kind| -> Vec<_> {
+        let workers = state.workers().filter(|worker| worker.kind == kind);
+        workers
+            .filter_map(|worker| worker.session)
+            .filter(|id| id.0 <= last_id)
+            .collect()
+    };
+    let kinds = WorkerKind::ALL.iter().map(|kind| sessions(state, *kind));
+    kinds
+        .chain(state.pools().map(|pool| sessions(&pool, WorkerKind::DataNode)))
+        .collect()
+}
+
+/// Returns false, and changes nothing, while more than half of the group is missing.
+fn shorten(lessor: &Lessor, state: &CoordinatorState, group: &[LeaseId], grace: Duration) -> bool {
+    let is_missing = |id: &&LeaseId| lessor.awaits_resume(**id, None) || state.lease(**id).is_none();
+    let missing: Vec<_> = group.iter().filter(is_missing).collect();
+    if 2 * missing.len() > group.len() {
+        return false;
+    }
+    for session in missing.into_iter().filter_map(|id| state.any_session(*id)) {
+        if !session.is_strict(state.feature_level()) {
+            lessor.awaits_resume(session.id, Some(grace));
+        }
+    }
+    true
+}

@@ -1,0 +1,53 @@
+//! Plans each pool by itself, so that a pool's failures and limits affect no other work.
+
+use std::collections::BTreeMap;
+
+use quorate_coordinator::{CoordinatorCommand, CoordinatorState, PoolChange};
+use quorate_planner::{Limits, Plan, PlannerState, plan};
+use quorate_types::LogTime;
+
+/// The [`PlannerState`] of each pool.
+#[derive(Debug, Default)]
+pub(super) struct PoolPlanner {
+    states: BTreeMap<String, PlannerState>,
+    /// The position of the pool that goes first, so that a busy pool cannot starve those after it.
+    first: usize,
+}
+
+impl PoolPlanner {
+    pub(super) fn state(&mut self, pool: &str) -> &mut PlannerState {
+        self.states.entry(pool.to_owned()).or_default()
+    }
+
+    /// Adds the commands of the pools to `all`.
+    pub(super) fn extend(&mut self, all: &mut Plan, image: &CoordinatorState, now: LogTime, limits: &Limits) {
+        let pools: Vec<_> = image.pools().collect();
+        self.states
+            .retain(|name, _| pools.binary_search_by(|pool| pool.name().cmp(name)).is_ok());
+        let moves_max = all.moves + limits.moves_per_plan;
+        for (position, pool) in pools
+            .iter()
+            .enumerate()
+            .cycle()
+            .skip(self.first)
+            .take(pools.len())
+        {
+            if all.moves >= moves_max {
+                (self.first, all.must_run_again) = (position, true);
+                return;
+            }
+            let own = plan(pool, now, self.state(pool.name()), limits);
+            all.commands
+                .extend(own.commands.into_iter().map(|command| match command {
+                    CoordinatorCommand::Work(work) => {
+                        CoordinatorCommand::Pool(PoolChange::Work(work).in_pool(pool.name()))
+                    }
+                    // A command that ends a session finds its pool by itself.
+                    other => other,
+                }));
+            all.moves += own.moves;
+            all.must_run_again |= own.must_run_again;
+            all.next_run_at = all.next_run_at.into_iter().chain(own.next_run_at).min();
+        }
+    }
+}
