@@ -129,8 +129,23 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
         &["quorate-types", "quorate-tls", "quorate-replica", "quorate-etcd"],
     ),
     (
+        "quorate-process",
+        &[
+            "quorate-types",
+            "quorate-store",
+            "quorate-config",
+            "quorate-client",
+        ],
+    ),
+    ("scheduler", &["quorate", "quorate-client"]),
+    (
         "quorate",
         &[
+            "quorate-client",
+            "quorate-coordinator",
+            "quorate-local",
+            "quorate-process",
+            "quorate-state",
             "quorate-config",
             "quorate-types",
             "quorate-host",
@@ -176,6 +191,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
             "quorate-client",
             "quorate-config",
             "quorate-import",
+            "quorate-process",
             "quorate-kubernetes",
             "quorate-local",
             "quorate-bench",
@@ -196,14 +212,23 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
 const STABLE_CRATES: &[&str] = &["quorate", "quorate-client", "quorate-testkit"];
 /// Crates that the pure (deterministic, I/O-free) crates must not depend on, even indirectly.
 const BANNED_IN_PURE_CRATES: &[&str] = &["tokio", "tonic", "openraft", "sled", "rand", "tracing", "hyper"];
-const BANNED_IN_LIBRARY: &[&str] = &["clap", "crossterm"];
+const BANNED_IN_LIBRARY: &[&str] = &["crossterm"];
 /// External crates that only the listed workspace crates may depend on directly.
 const RESTRICTED_DEPS: &[(&str, &[&str])] = &[
     ("sled", &["quorate-store"]),
     ("raft-log", &[]),
     ("openraft", &["quorate-replica"]),
     ("bincode", &["quorate-format"]),
-    ("clap", &["quorate-cli", "quorate-bench-etcd"]),
+    (
+        "clap",
+        &[
+            "quorate",
+            "quorate-process",
+            "scheduler",
+            "quorate-cli",
+            "quorate-bench-etcd",
+        ],
+    ),
     ("rustls", &["quorate-tls"]),
     ("ring", &["quorate-etcd", "quorate-tls"]),
     ("tokio-rustls", &["quorate-tls"]),

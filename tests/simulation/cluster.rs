@@ -88,6 +88,7 @@ impl ReplicaHost {
         tokio::select! {
             () = self.observe(&coordinator) => {}
             () = load::large_values(self.name, coordinator.replica(), &self.oracle), if self.config.has_large_values => {}
+            () = Box::pin(load::leader_writes(self.name, &coordinator, &self.oracle)) => {}
             fault = coordinator.fault() => {
                 let what = format!("{} stopped by a fault: {}", self.name, format_error_chain(&*fault));
                 let exit_reason = match &*fault {

@@ -72,6 +72,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         ],
         Bug::ApplyTwice => &["diverged"],
         Bug::StaleLeaderExpires => &["before its TTL had passed", "although it was alive and reachable"],
+        Bug::TermNotChecked => &["wrote after its successor"],
         Bug::WatchGap => &["a watcher received"],
         Bug::SnapshotOmitsResults => &["diverged"],
         Bug::EpochNotChecked => &["a report under"],

@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     for warning in &member.warnings {
         tracing::warn!("{warning}");
     }
-    serve::run_replica(builder, None, &log)
+    serve::run_replica(builder, &log)
 }
 
 fn builder(member: &Member) -> Builder {

@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::handle::Handle;
 use crate::ids::Ids;
 use crate::indexes::Indexes;
+use crate::leader_channel::LeaderChannel;
 use crate::pool::Pool;
 use crate::query::Query;
 use crate::range_batcher::RangeBatcher;
@@ -68,6 +69,12 @@ impl Client {
     #[must_use]
     pub fn leader(&self) -> watch::Receiver<Option<Leader>> {
         self.handle.leader()
+    }
+
+    /// Returns a channel on which any client that tonic has generated follows the leader.
+    #[must_use]
+    pub fn leader_channel(&self) -> LeaderChannel {
+        LeaderChannel::new(self.handle.clone())
     }
 
     /// Returns the last known members of the cluster; empty until a replica has responded.

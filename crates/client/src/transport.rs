@@ -73,9 +73,12 @@ impl Service<http::Request<Body>> for Transport {
     }
 }
 
-/// Whether a replica, and not a proxy, responded with `UNAUTHENTICATED`.
+/// Whether a replica, and not a proxy or a user's handler, responded with `UNAUTHENTICATED`.
 fn needs_login(headers: &http::HeaderMap) -> bool {
-    headers.get("grpc-status").is_some_and(|code| code == "16") && headers.contains_key("quorate-outcome")
+    headers.get("grpc-status").is_some_and(|code| code == "16")
+        && headers
+            .get("quorate-outcome")
+            .is_some_and(|outcome| outcome != "executed")
 }
 
 fn authenticate(

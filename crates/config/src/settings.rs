@@ -95,6 +95,22 @@ impl Settings {
         Self::merge(overrides, file, &host_name())?.validated()
     }
 
+    /// Like [`Self::read`], but compacts with this periodic retention unless a compaction setting is given.
+    pub fn read_with_retention(
+        flags: RawSettings,
+        environment: &Environment,
+        path: Option<&Path>,
+        retention: &str,
+    ) -> Result<Self, String> {
+        let file = path.map(toml_file::read).transpose()?;
+        let mut overrides = flags.or(RawSettings::from_environment(environment));
+        let is_given = |flag| overrides.has(flag) || file.as_ref().is_some_and(|file| file.has(flag));
+        if !is_given("auto-compaction-retention") && !is_given("auto-compaction-mode") {
+            overrides.set("auto-compaction-retention", retention, "the default".to_owned());
+        }
+        Self::merge(overrides, file, &host_name())?.validated()
+    }
+
     /// Parses the text of a TOML file, for a host named `host`.
     pub fn from_toml(text: &str) -> Result<Self, String> {
         let file = toml_file::parse(text, "the file")?;

@@ -16,7 +16,7 @@ pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The deadline of a call that arrives now.
-pub(crate) fn for_call(metadata: &MetadataMap) -> Instant {
+pub fn for_call(metadata: &MetadataMap) -> Instant {
     Instant::now() + server_timeout(grpc_timeout(metadata))
 }
 

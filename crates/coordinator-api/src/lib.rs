@@ -19,4 +19,6 @@ mod session;
 mod status;
 
 pub use auth::{AuthError, Authorizer};
+pub use deadline::for_call as call_deadline;
 pub use service::start;
+pub use status::{redirect, unauthorized, unavailable};

@@ -41,7 +41,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
 
 /// The caller is not authorized. The detail has no `Reason`, because adding a variant for this case would
 /// break clients that match `Reason` exhaustively. The gRPC code gives the cause.
-pub(crate) fn unauthorized(error: AuthError) -> Status {
+pub fn unauthorized(error: AuthError) -> Status {
     let (code, message) = match error {
         AuthError::NoToken => (
             Code::Unauthenticated,
@@ -66,7 +66,8 @@ pub(crate) fn timestamp_error(error: TimestampError) -> Status {
     }
 }
 
-pub(crate) fn unavailable(error: Unavailable) -> Status {
+/// The replica got no result. The status says whether the request may have been executed.
+pub fn unavailable(error: Unavailable) -> Status {
     let message = error.to_string();
     match error {
         Unavailable::NotLeader { term, leader } => {
@@ -81,7 +82,7 @@ pub(crate) fn unavailable(error: Unavailable) -> Status {
 }
 
 /// A redirect to the leader. `None` if this replica leads or no leader is known.
-pub(crate) fn redirect(leadership: &Leadership) -> Option<Status> {
+pub fn redirect(leadership: &Leadership) -> Option<Status> {
     let hint = other_leader_hint(leadership)?;
     let message = format!(
         "this replica is not the leader; the leader is node {} at {}",

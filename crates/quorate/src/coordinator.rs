@@ -17,13 +17,14 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::error::StartError;
-use crate::startup::{RunningReplica, StartOptions, Storage};
+use crate::lifetime::Instance;
+use crate::startup::{StartOptions, Storage};
 
 /// A Quorate replica running in this process, with its client and HTTP servers.
 ///
-/// Stop it with [`Self::shutdown`]. Dropping it instead disconnects its clients immediately, but the replica
-/// keeps participating in the cluster until the runtime ends.
-pub struct Coordinator(RunningReplica);
+/// Stop it with [`Self::shutdown`]. Dropping it instead, as a panic does, stops the replica in the
+/// background, and its peers fail over as after a crash.
+pub struct Coordinator(pub(crate) Instance);
 
 impl fmt::Debug for Coordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -56,13 +57,13 @@ impl Coordinator {
     /// Waits until the replica is ready for clients: it is a voter in the cluster, has caught up, and knows
     /// the leader or is the leader. Fails if a fault stops the replica first.
     pub async fn ready(&self) -> Result<(), Arc<Fault>> {
-        self.0.replica.ready().await
+        self.0.context.store.replica.ready().await
     }
 
     /// Returns a stream of this replica's view of the leadership: the current value, then each change. A slow
     /// reader may skip intermediate values but always gets the latest. The stream ends with the replica.
     pub fn leadership(&self) -> impl Stream<Item = Leadership> + Send + Unpin + use<> {
-        watch_stream(self.0.replica.leadership())
+        watch_stream(self.0.context.store.replica.leadership())
     }
 
     /// Waits for a fault that stops this replica, such as a disk failure, corruption or a broken invariant.
@@ -71,7 +72,7 @@ impl Coordinator {
     /// The replica serves no requests after a fault. Exit the process, or at least call [`Self::shutdown`],
     /// so that its peers detect the failure immediately.
     pub async fn fault(&self) -> Arc<Fault> {
-        let mut faults = self.0.replica.fault();
+        let mut faults = self.0.context.store.replica.fault();
         let fault = faults.wait_for(Option::is_some).await.map(|fault| fault.clone());
         match fault {
             Ok(Some(fault)) => fault,
@@ -82,7 +83,7 @@ impl Coordinator {
     /// Returns the underlying replica, for reads, writes, status and metrics.
     #[must_use]
     pub fn replica(&self) -> &Replica {
-        &self.0.replica
+        &self.0.context.store.replica
     }
 
     /// Shuts down gracefully.
@@ -90,21 +91,15 @@ impl Coordinator {
     /// In order: reports not ready, transfers leadership while still serving and redirecting clients, drains
     /// requests in flight, closes the client port, and stops the replica. The liveness (crash detection)
     /// port closes last, because peers treat the closing of that port as the end of this process.
-    pub async fn shutdown(mut self) {
-        tracing::info!(name = %self.0.own_config.name, "replica stopping");
-        self.0.replica.prepare_stop().await;
-        self.0.server.drain().await;
-        self.0.server.close().await;
-        self.0.replica.stop().await;
-        self.0.tasks.shutdown().await;
-        tracing::info!(name = %self.0.own_config.name, "replica stopped");
+    pub async fn shutdown(self) {
+        self.0.shutdown().await;
     }
 }
 
 /// The settings of a [`Coordinator`]. Create it with [`Coordinator::builder`] or [`Self::from_config_file`].
 #[derive(Clone)]
 #[must_use = "a builder does nothing until `start` is called"]
-pub struct Builder(StartOptions);
+pub struct Builder(pub(crate) StartOptions);
 
 impl Builder {
     /// Sets this replica's name, which must be in [`Self::replicas`]. Required.
@@ -297,12 +292,24 @@ impl Builder {
         self
     }
 
-    /// Serves clients on a separate runtime, so that client load does not delay Raft. On a shared runtime,
-    /// thousands of clients connecting at once can delay heartbeats and cause an election, after which they
-    /// all reconnect.
+    /// If true, the replica runs on threads of its own, so a program that blocks its runtime causes no election.
+    /// If false, it runs on the runtime that calls [`Self::start`].
     ///
-    /// By default everything runs on the runtime that calls [`Self::start`]. The runtime must outlive the
-    /// coordinator.
+    /// The default is true, except with [`Self::network`], because a simulated network belongs to one runtime.
+    pub fn own_threads(mut self, enabled: bool) -> Self {
+        self.0.own_threads = Some(enabled);
+        self
+    }
+
+    /// If true, the replica's own threads pass openraft's verbose log to the `tracing` subscriber. The default is
+    /// false, which takes effect if the subscriber is installed before [`Self::start`].
+    pub fn log_raft(mut self, enabled: bool) -> Self {
+        self.0.logs_raft = enabled;
+        self
+    }
+
+    /// Serves clients on this runtime, which must outlive the coordinator. Without [`Self::own_threads`], this
+    /// keeps thousands of connecting clients from delaying heartbeats.
     pub fn clients_on(mut self, runtime: Handle) -> Self {
         self.0.server.runtime = Some(runtime);
         self
@@ -347,9 +354,10 @@ impl Builder {
         self
     }
 
-    /// Uses this network instead of TCP, for example in a simulation.
+    /// Uses this network instead of TCP, for example in a simulation. See also [`Self::own_threads`].
     pub fn network(mut self, network: Arc<dyn Network>) -> Self {
         self.0.network = network;
+        self.0.own_threads.get_or_insert(false);
         self
     }
 
@@ -373,7 +381,7 @@ impl Builder {
     /// already opened is closed again.
     pub fn start(self) -> BoxFuture<'static, Result<Coordinator, StartError>> {
         // Boxed, so that the servers are compiled here and not in each program that embeds a coordinator.
-        Box::pin(self.0.start().map_ok(Coordinator))
+        Box::pin(Instance::start(self.0).map_ok(Coordinator))
     }
 }
 

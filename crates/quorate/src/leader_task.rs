@@ -1,153 +1,118 @@
-//! Runs a task only on the leader.
-//!
-//! [`Coordinator::while_leader`] starts the task once this replica is the leader and has applied everything
-//! that earlier leaders acknowledged. It drops the task as soon as the replica learns that it lost
-//! leadership. At most one instance runs on this replica at a time.
-//!
-//! Instances on different replicas can overlap, because a paused process does not notice that it was
-//! replaced. Fence external writes with [`LeaderGuard::term`], or call [`LeaderGuard::confirm`] first where a
-//! late write is harmless.
+//! Runs the program's tasks on the leader, and gives leadership away when they cannot work here.
 
-use std::sync::Arc;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use quorate_replica::{Leadership, Replica, Unavailable};
-use quorate_types::Term;
-use tokio::sync::watch;
-use tokio::time::Instant;
+use futures_util::FutureExt;
+use quorate_types::format_error_chain;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::coordinator::Coordinator;
+use crate::leader_guard::{LeaderContext, LeaderGuard};
 
-/// A handle to one term of this replica's leadership, passed to the task of [`Coordinator::while_leader`].
-/// Cheap to clone.
-#[derive(Clone)]
-pub struct LeaderGuard {
-    term: Term,
-    replica: Replica,
-    leadership: watch::Receiver<Leadership>,
-}
+/// The error of a leader task. Any error or string converts to it with `?`.
+pub type TaskError = Box<dyn std::error::Error + Send + Sync>;
 
-/// This replica is no longer the leader of the guard's term, or cannot confirm that it is.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum NotLeading {
-    /// A new term has begun, or this replica has stepped down or stopped.
-    #[error("this replica is no longer the leader of term {0}")]
-    Lost(Term),
-    /// No majority confirmed the leadership in time.
-    #[error("no majority confirmed the leadership of term {term}: {cause:?}")]
-    Unconfirmed {
-        /// The guard's term.
-        term: Term,
-        /// Why the confirmation failed.
-        cause: Arc<Unavailable>,
-    },
-}
+const PAUSE_FIRST: Duration = Duration::from_millis(100);
+/// A task that has run for this long has recovered from its earlier failures.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const FAILURES_BEFORE_TRANSFER: u32 = 5;
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl LeaderGuard {
-    /// Returns the term, for use as a fencing token: every later leader has a higher one. An external system
-    /// that remembers the highest token it has seen and rejects lower ones is safe from a deposed leader.
-    #[must_use]
-    pub fn term(&self) -> Term {
-        self.term
-    }
-
-    /// Returns whether this replica still considers itself the leader of this term. This is a cheap local
-    /// check; another replica may already have taken over.
-    #[must_use]
-    pub fn is_valid(&self) -> bool {
-        is_leader_of(&self.leadership.borrow(), self.term)
-    }
-
-    /// Waits until the leadership is lost.
-    pub async fn lost(&self) {
-        let mut leadership = self.leadership.clone();
-        // An error means that the replica has stopped, which also ends its leadership.
-        let _ = leadership.wait_for(|state| !is_leader_of(state, self.term)).await;
-    }
-
-    /// Confirms with a majority that this replica was the leader of this term at some point after the call
-    /// began. Waits at most `timeout`. After an error, the task should stop.
-    pub async fn confirm(&self, timeout: Duration) -> Result<(), NotLeading> {
-        match self.replica.confirm_leadership(Instant::now() + timeout).await {
-            Ok(term) if term == self.term => Ok(()),
-            Ok(_) | Err(Unavailable::NotLeader { .. } | Unavailable::Stopped) => {
-                Err(NotLeading::Lost(self.term))
-            }
-            Err(cause) => Err(NotLeading::Unconfirmed {
-                term: self.term,
-                cause: Arc::new(cause),
-            }),
-        }
-    }
-}
-
-impl std::fmt::Debug for LeaderGuard {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LeaderGuard")
-            .field("term", &self.term)
-            .field("is_valid", &self.is_valid())
-            .finish_non_exhaustive()
-    }
-}
-
-impl Coordinator {
-    /// Runs `task` whenever this replica is the leader, once per term, and drops its future when leadership
-    /// is lost. If `task` finishes early, it is not restarted in the same term. Returns when the replica
-    /// stops; drop the returned future to stop sooner.
-    ///
-    /// A deposed leader may keep running `task` briefly while its successor starts. Fence external writes
-    /// with [`LeaderGuard::term`].
-    pub async fn while_leader<W, F>(&self, mut task: W)
-    where
-        W: FnMut(LeaderGuard) -> F,
-        F: Future<Output = ()>,
-    {
-        let mut leadership = self.replica().leadership();
-        loop {
-            let serving = leadership.wait_for(|state| state.serving);
-            let Ok(term) = serving.await.map(|state| state.term) else {
-                return;
-            };
-            let guard = LeaderGuard {
-                term,
-                replica: self.replica().clone(),
-                leadership: self.replica().leadership(),
-            };
-            tokio::select! {
-                () = task(guard.clone()) => guard.lost().await,
-                () = guard.lost() => {}
-            }
-            if leadership.has_changed().is_err() {
-                return;
-            }
-        }
-    }
-}
-
-fn is_leader_of(state: &Leadership, term: Term) -> bool {
-    state.serving && state.term == term
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_guard_is_valid_for_one_term_of_a_serving_leader() {
-        let state = |term, serving| Leadership {
-            term: Term(term),
-            leader: None,
-            is_me: serving,
-            serving,
+/// Runs `task` in each term of this replica, until the replica stops.
+pub(crate) async fn lead<F>(context: &LeaderContext, mut task: impl FnMut(LeaderGuard) -> F)
+where
+    F: Future<Output = Result<(), TaskError>>,
+{
+    // Counted across terms, so that a task that fails on every replica moves leadership ever more rarely.
+    let mut failures = 0;
+    while let Some(guard) = context.next_term().await {
+        let started = Instant::now();
+        let failure = tokio::select! {
+            biased;
+            () = guard.lost() => None,
+            result = run_once(&guard, &mut task) => result.err(),
         };
-        let cases = [
-            ("leader of the guard's term", state(3, true), true),
-            ("not serving", state(3, false), false),
-            ("leader of a later term", state(5, true), false),
-            ("a follower", state(4, false), false),
-        ];
-        for (name, leadership, want) in cases {
-            assert_eq!(is_leader_of(&leadership, Term(3)), want, "{name}");
+        if failure.is_none() {
+            guard.lost().await;
+        }
+        if started.elapsed() >= PAUSE_MAX {
+            failures = 0;
+        }
+        let Some(why) = failure.filter(|_| guard.is_valid()) else {
+            continue;
+        };
+        let pause = pause_after(failures);
+        failures += 1;
+        tracing::warn!(
+            why,
+            failures,
+            ?pause,
+            "a leader task failed; it starts again after a pause"
+        );
+        if timeout(pause, guard.lost()).await.is_err() && failures >= FAILURES_BEFORE_TRANSFER {
+            resign(&guard, "a leader task keeps failing").await;
         }
     }
+}
+
+async fn run_once<F>(guard: &LeaderGuard, task: &mut impl FnMut(LeaderGuard) -> F) -> Result<(), String>
+where
+    F: Future<Output = Result<(), TaskError>>,
+{
+    guard.wait_for_views().await.map_err(|error| error.to_string())?;
+    match AssertUnwindSafe(async { task(guard.clone()).await })
+        .catch_unwind()
+        .await
+    {
+        Ok(Ok(())) if guard.was_unconfirmed() => Err("it could not confirm its leadership".to_owned()),
+        Ok(result) => result.map_err(|error| format_error_chain(&*error)),
+        Err(_) => Err("it panicked".to_owned()),
+    }
+}
+
+fn pause_after(earlier_failures: u32) -> Duration {
+    PAUSE_FIRST
+        .saturating_mul(2_u32.saturating_pow(earlier_failures))
+        .min(PAUSE_MAX)
+}
+
+/// Gives leadership away while the program's runtime or a view is stuck. Raft has its own threads, so it would
+/// keep such a leader for ever.
+pub(crate) async fn resign_when_stalled(context: LeaderContext, program: Handle) {
+    while let Some(guard) = context.next_term().await {
+        let probe = guard.clone();
+        let probe = AbortOnDropHandle::new(program.spawn(async move { probe.wait_for_views().await }));
+        if timeout(STALL_TIMEOUT, probe).await.is_err() && guard.is_valid() {
+            resign(
+                &guard,
+                "the program's runtime is blocked, or a view is far behind",
+            )
+            .await;
+        }
+        sleep(STALL_CHECK_INTERVAL).await;
+    }
+}
+
+async fn resign(guard: &LeaderGuard, why: &str) {
+    let replica = &guard.store().replica;
+    // In turn, because two sick replicas could otherwise keep choosing each other.
+    let members = replica.committed_members().await.unwrap_or_default();
+    let me = replica.identity().map(|(_, node)| node);
+    let voters = members
+        .iter()
+        .filter(|(_, is_voter)| *is_voter)
+        .map(|(member, _)| member.node);
+    let mut others: Vec<_> = voters.filter(|node| Some(*node) != me).collect();
+    others.sort_by_key(|node| (Some(*node) < me, *node));
+    for node in others {
+        let transfer = replica.transfer_leadership(Some(node), Instant::now() + TRANSFER_TIMEOUT);
+        if Box::pin(transfer).await.is_ok() {
+            return tracing::warn!(why, "transferred leadership to another replica");
+        }
+    }
+    tracing::warn!(why, "no other replica could take over");
 }

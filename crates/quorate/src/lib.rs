@@ -1,12 +1,13 @@
 //! Runs a Quorate replica inside your own process: the server behind `quorate serve`, as a library.
 //!
-//! Configure a replica with [`Coordinator::builder`] and start it with [`Builder::start`]. It then serves the
-//! etcd API and Quorate's own gRPC API. [`Coordinator::while_leader`] runs your code on the leader only, and
-//! [`Coordinator::shutdown`] transfers leadership before it stops, so that clients can move to another
-//! replica. There is no global state: several coordinators can run in one process.
+//! A replica serves the etcd API and Quorate's own gRPC API. A program builds its own coordinator on it with:
 //!
-//! [`Builder::from_config_file`] reads the settings from `quorate.toml`. Your program handles flags, signals
-//! and the `tracing` subscriber. It should also wait for [`Coordinator::fault`] and exit when a fault occurs.
+//! - [`Table`] and [`KeyStore`], for its replicated metadata, and [`View`], for what it derives from that;
+//! - [`Builder::leader_task`] and [`Builder::leader_service`], for code that runs on the leader only;
+//! - [`Program`], for the flags, log and signals of `quorate serve`, and [`LocalCluster`], for its tests.
+//!
+//! Without [`Program`], start a replica as below. Your program then handles signals and the `tracing`
+//! subscriber, and exits after [`Coordinator::fault`]. Several coordinators can run in one process.
 //!
 //! ```no_run
 //! use quorate::{Coordinator, MemberConfig, MemberName};
@@ -33,16 +34,26 @@
 //! ```
 
 mod allocator;
+mod application;
 mod auth;
 mod config_file;
 mod coordinator;
 mod deprecated;
+mod embedding;
 mod error;
 mod etcd_directory;
 mod huge_pages;
+mod leader_guard;
+mod leader_pools;
 mod leader_task;
+mod lifetime;
 mod listen;
+mod program;
+mod quiet_log;
+mod service;
 mod startup;
+mod store;
+mod threads;
 mod tls;
 
 #[doc(hidden)]
@@ -51,7 +62,26 @@ pub use config_file::ConfigFileError;
 pub use coordinator::{Builder, Coordinator};
 pub use deprecated::*;
 pub use error::StartError;
-pub use leader_task::{LeaderGuard, NotLeading};
+pub use leader_guard::{LeaderGuard, NotLeading};
+pub use leader_task::TaskError;
+pub use program::Program;
+pub use program::local_cluster::LocalCluster;
+pub use program::serve::ServeArgs;
+pub use service::call::Call;
+pub use store::error::StoreError;
+pub use store::handle::KeyStore;
+pub use store::snapshot::Snapshot;
+pub use store::table::{Row, Table};
+pub use store::txn::Txn;
+pub use store::view::View;
+pub use store::watch::{RowChange, TableWatch};
+
+/// For the `quorate` binary only.
+#[doc(hidden)]
+pub mod unstable {
+    pub use crate::program::run::to_failure;
+    pub use crate::program::serve::{read_settings, run_replica, serve};
+}
 
 /// Inspects backup files and restores new clusters from them. [`Replica::backup`] takes a backup.
 pub mod backup {

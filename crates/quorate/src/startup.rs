@@ -16,10 +16,13 @@ use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::application::Application;
 use crate::auth::{self, EtcdAuthorizer};
 use crate::error::StartError;
 use crate::etcd_directory;
+use crate::leader_guard::LeaderContext;
 use crate::listen::{self, ListenAddresses, OpenPorts};
+use crate::store::handle::KeyStore;
 use crate::tls::TlsSettings;
 
 const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
@@ -48,10 +51,14 @@ pub(crate) struct StartOptions {
     pub(crate) tls: TlsSettings,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) own_threads: Option<bool>,
+    pub(crate) logs_raft: bool,
+    pub(crate) application: Application,
 }
 
 pub(crate) struct RunningReplica {
     pub(crate) replica: Replica,
+    pub(crate) context: LeaderContext,
     pub(crate) server: Server,
     pub(crate) own_config: MemberConfig,
     pub(crate) http_address: Option<String>,
@@ -88,6 +95,9 @@ impl Default for StartOptions {
             tls: TlsSettings::default(),
             network: Arc::new(Tcp),
             clock: Arc::new(SystemClock),
+            own_threads: None,
+            logs_raft: false,
+            application: Application::default(),
         }
     }
 }
@@ -98,7 +108,8 @@ impl StartOptions {
         Ok(self.tls.load(&own_member_config(&config)).map(drop)?)
     }
 
-    pub(crate) async fn start(self) -> Result<RunningReplica, StartError> {
+    /// The embedding program's tasks and handlers run on `program`.
+    pub(crate) async fn start(self, program: Handle) -> Result<RunningReplica, StartError> {
         let (config, storage) = self.validated_config()?;
         let own_config = own_member_config(&config);
         let tls = self.tls.load(&own_config)?;
@@ -156,8 +167,10 @@ impl StartOptions {
         replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.encrypts_peers()));
         // Hash passwords here, not on the runtime that serves clients, whose threads may have low priority.
         let hashing_runtime = Handle::current();
+        let mut context = None;
         let services = |lifecycle: &Lifecycle, routes| {
-            let mut services = quorate_coordinator_api::start(replica.clone(), authorizer, lifecycle, routes);
+            let mut services =
+                quorate_coordinator_api::start(replica.clone(), authorizer.clone(), lifecycle, routes);
             let etcd = quorate_etcd::routes(
                 replica.clone(),
                 scheme,
@@ -169,7 +182,13 @@ impl StartOptions {
             );
             let etcd = etcd.into_axum_router().reset_fallback();
             let routes = services.routes.into_axum_router().merge(etcd);
-            services.routes = tokens.with_certificate_users(routes.into());
+            let store = KeyStore {
+                replica: replica.clone(),
+                stopped: lifecycle.stopping.clone(),
+            };
+            let (started, routes) = self.application.start(store, authorizer, &program, routes.into());
+            context = Some(started);
+            services.routes = tokens.with_certificate_users(routes);
             services
         };
         let server = Server::start(replica.clone(), listeners, self.server, environment, services);
@@ -182,6 +201,7 @@ impl StartOptions {
         tls.spawn_reloaders(&mut tasks);
         Ok(RunningReplica {
             replica,
+            context: context.expect("the server has built its services"),
             server,
             own_config,
             http_address,

@@ -80,6 +80,7 @@ bugs! {
     VoteNotPersisted = "vote-not-persisted": "votes are not saved";
     ApplyTwice = "apply-twice": "after a restart, commands are executed twice";
     StaleLeaderExpires = "stale-leader-expires": "a leader keeps the lease timers of its earlier term";
+    TermNotChecked = "term-not-checked": "a leader's write is appended in any term of its replica";
     WatchGap = "watch-gap": "a resumed watch starts at the current revision";
     SnapshotOmitsResults = "snapshot-omits-results": "snapshots omit the cached results for retries";
     NoCrashQuorum = "no-crash-quorum": "one report of the leader's crash, not a majority, starts an election";

@@ -6,6 +6,7 @@ mod channel;
 mod collection_owner;
 mod etcd;
 mod large_values;
+mod leader_writes;
 mod operator;
 mod pools;
 mod proxy;
@@ -24,6 +25,7 @@ use super::phases::{self, now};
 
 pub(crate) use catalog::{CLIENTS, READERS, run as run_catalog_client};
 pub(crate) use large_values::large_values;
+pub(crate) use leader_writes::leader_writes;
 pub(crate) use proxy::run as run_proxy;
 
 pub(crate) const WORKER_HOSTS: usize = 2;

@@ -1,12 +1,13 @@
 //! Reads of the etcd store from an [`StateImage`], a read-only view of the state. A row is a key-value pair.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use quorate_kv::{
     KvAlarm, KvAuth, KvAuthError, KvCaller, KvCommand, KvCost, KvHash, KvLease, KvLeases, KvRange,
     KvRangeResult, KvReply, KvRequirement, KvTxn, KvTxnReply, PendingMember,
 };
-use quorate_state::{ChangeSet, Compacted, SharedKey};
+use quorate_state::{ChangeSet, Compacted, Row, SharedKey};
 use quorate_types::Revision;
 
 use super::StateImage;
@@ -18,6 +19,14 @@ impl StateImage {
     /// Reads a range. Rejects a revision that is compacted or in the future.
     pub fn kv_range(&self, range: &KvRange) -> Result<KvRangeResult, Rejection> {
         Ok(self.state.kv.range(range)?)
+    }
+
+    /// The current rows within `bounds`, in key order. Unlike [`Self::kv_range`], it does not count them.
+    pub fn kv_rows<'a>(
+        &'a self,
+        bounds: (Bound<&'a [u8]>, Bound<&'a [u8]>),
+    ) -> impl Iterator<Item = (&'a SharedKey, &'a Arc<Row>)> + use<'a> {
+        self.state.kv.rows().between(bounds)
     }
 
     /// Evaluates a transaction that [only reads](KvTxn::is_read_only). The caller checks permissions. It is

@@ -21,10 +21,10 @@ use super::membership::copy_check::DataDirCopyCheck;
 use super::membership::plan::ClusterView;
 use super::raft::instance::{Raft, committed_members, effective_membership};
 use super::raft::membership::is_majority;
-use super::raft::types::{LogId, TypeConfig, Vote, leader_term_of, position};
+use super::raft::types::{LeaderId, LogId, TypeConfig, Vote, leader_term_of, position};
 use super::raft::workarounds::disk_waits::DiskWaitTracker;
 use super::raft::workarounds::snapshot_install::SnapshotInstallLock;
-use super::raft::workarounds::submit::{SubmitOutcome, submit};
+use super::raft::workarounds::submit::{SubmitOutcome, submit, submit_as};
 use super::term::{LeaderTerm, LeaderTermChange};
 use super::transport::peers::Peers;
 use crate::base::fault::{Fault, Faults};
@@ -92,6 +92,17 @@ impl Consensus {
         let write_queue_has_capacity = self.store.room();
         write_queue_has_capacity.await;
         submit(&self.raft, entries).await
+    }
+
+    /// Like [`Self::submit`], but Raft rejects `entry` unless this replica leads in `term`.
+    pub(crate) async fn submit_in_term(&self, term: Term, entry: Bytes) -> SubmitOutcome {
+        quorate_types::planted_bug!(TermNotChecked => return self.submit(vec![entry]).await;);
+        self.store.room().await;
+        let leader = LeaderId {
+            term: term.0,
+            node_id: self.me,
+        };
+        submit_as(&self.raft, leader, entry).await
     }
 
     pub(crate) fn quorum_ack(&self) -> QuorumAck {
@@ -312,7 +323,7 @@ fn established_term(me: NodeId, vote: &Vote, committed: Option<LogId>) -> Option
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::raft::types::{LeaderId, vote};
+    use crate::consensus::raft::types::vote;
 
     #[test]
     fn a_leader_is_established_once_it_commits_its_own_entry() {

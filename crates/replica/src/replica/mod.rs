@@ -15,3 +15,4 @@ mod peer_server;
 pub(crate) mod reports;
 mod start;
 pub(crate) mod status;
+mod term_writes;

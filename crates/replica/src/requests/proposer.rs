@@ -40,8 +40,8 @@ pub(crate) struct Proposer {
     queue: batcher::BatchQueue<QueuedProposal>,
     /// The queue for proposals that need not wait for a new cluster's feature level.
     bypass_queue: batcher::BatchQueue<QueuedProposal>,
-    admission: AdmissionControl,
     memory: Arc<MemoryGauge>,
+    pub(crate) admission: AdmissionControl,
     /// True while this replica leads but cannot reach a majority.
     isolated: watch::Receiver<bool>,
     pub(crate) clock: ReplicaClock,

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason};
+use openraft::impls::ProgressResponder;
 use openraft::raft::WriteResult;
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
 use crate::consensus::raft::instance::Raft;
-use crate::consensus::raft::types::{CommandBytes, EntryResult, TypeConfig};
+use crate::consensus::raft::types::{CommandBytes, EntryResult, LeaderId, TypeConfig};
 
 const RESULTS_MAX: usize = 1_024;
 
@@ -36,6 +37,28 @@ pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> SubmitOutcome {
     let Ok(results) = raft.client_write_many(entries).await else {
         return SubmitOutcome::Stopped;
     };
+    outcome_of(raft, results).await
+}
+
+/// Like [`submit`], for one entry that only `leader` may append. openraft compares its vote in the step that
+/// appends, so no election can come between the two.
+pub(crate) async fn submit_as(raft: &Raft, leader: LeaderId, entry: Bytes) -> SubmitOutcome {
+    let (responder, result) = ProgressResponder::complete_only();
+    let write = raft.write(CommandBytes(entry)).with_leader(leader);
+    if write.responder(responder).await.is_err() {
+        return SubmitOutcome::Stopped;
+    }
+    let result = async {
+        let written = result.await.map_err(|_| Fatal::Stopped)?;
+        Ok(written.map(Into::into))
+    };
+    outcome_of(raft, result.into_stream().boxed()).await
+}
+
+async fn outcome_of(
+    raft: &Raft,
+    results: BoxStream<'static, Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>>,
+) -> SubmitOutcome {
     // openraft handles messages in order and rejects at once, so a rejection has arrived by the time the next
     // message is handled. If it stops meanwhile, the results report that.
     let (handled, was_handled) = oneshot::channel::<()>();

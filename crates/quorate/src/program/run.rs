@@ -1,29 +1,24 @@
 //! Starts the replica, and runs it until a signal or a fatal error, such as a disk failure.
 
-use quorate::{Builder, StartError};
+use quorate_process::exit::Failure;
+use quorate_process::notify;
+use quorate_process::signals::Signals;
 use quorate_types::format_error_chain;
-use tokio::runtime::Handle;
 
-use super::notify;
-use super::runtimes::Runtimes;
-use crate::exit::Failure;
-use crate::signals::Signals;
+use crate::coordinator::Builder;
+use crate::error::StartError;
 
-pub(crate) fn run(builder: Builder) -> Result<(), Failure> {
-    let Runtimes { consensus, clients } = Runtimes::start()?;
-    consensus.block_on(serve(builder, clients.handle()))
-}
-
-async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
+pub(super) async fn run(builder: Builder) -> Result<(), Failure> {
     // Handle signals before anything is opened, so that a signal during startup is not lost.
     let mut signals = Signals::interrupt_and_terminate()?;
     let coordinator = tokio::select! {
-        started = builder.clients_on(clients.clone()).start() => started.map_err(|error| to_failure(&error))?,
+        started = builder.start() => started.map_err(|error| to_failure(&error))?,
         name = signals.next() => {
             tracing::info!(signal = name, "stopped during startup");
             return Ok(());
         }
     };
+    let replica = coordinator.store().replica;
     let mut is_ready = false;
     loop {
         tokio::select! {
@@ -36,7 +31,7 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
                 return Err(Failure::Fault(format_error_chain(&*fault)));
             }
             // A learner reports readiness too: its systemd start must finish before it can be promoted.
-            ready = coordinator.replica().started(), if !is_ready => {
+            ready = replica.started(), if !is_ready => {
                 // An error here means a fault, which the `coordinator.fault()` branch reports.
                 if ready.is_ok() {
                     tracing::info!("ready: this replica is a member, has caught up, and knows the leader");
@@ -48,14 +43,15 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
     }
     // Leak the state: the process is about to exit, and the kernel frees its memory at once. Dropping each
     // record would occupy a core for 0.1 s, just when another replica takes over.
-    std::mem::forget(coordinator.replica().clone());
+    std::mem::forget(replica);
     tokio::select! {
         () = coordinator.shutdown() => Ok(()),
         name = signals.next() => Err(Failure::Failed(format!("shutdown interrupted by a second signal ({name})"))),
     }
 }
 
-pub(crate) fn to_failure(error: &StartError) -> Failure {
+/// The message and the exit code for a replica that did not start.
+pub fn to_failure(error: &StartError) -> Failure {
     let line = format_error_chain(error);
     match error {
         StartError::NoName

@@ -14,15 +14,16 @@ const SIGQUIT: (SignalKind, &str) = (SignalKind::quit(), "SIGQUIT");
 
 /// Installed signal handlers. These signals no longer terminate the process.
 #[derive(Debug)]
-pub(crate) struct Signals(Vec<(Signal, &'static str)>);
+pub struct Signals(Vec<(Signal, &'static str)>);
 
 impl Signals {
-    pub(crate) fn new() -> Result<Self, Failure> {
+    /// Handles SIGINT, SIGTERM, SIGHUP and SIGQUIT.
+    pub fn new() -> Result<Self, Failure> {
         Self::install(&[SIGINT, SIGTERM, SIGHUP, SIGQUIT])
     }
 
     /// For a replica, where SIGHUP and SIGQUIT keep their default action.
-    pub(crate) fn interrupt_and_terminate() -> Result<Self, Failure> {
+    pub fn interrupt_and_terminate() -> Result<Self, Failure> {
         Self::install(&[SIGINT, SIGTERM])
     }
 
@@ -35,7 +36,7 @@ impl Signals {
     }
 
     /// Waits for the next signal, and returns its name. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> &'static str {
+    pub async fn next(&mut self) -> &'static str {
         poll_fn(|context| {
             let mut handlers = self.0.iter_mut();
             let received =

@@ -8,7 +8,7 @@ use quorate_types::text::escape_control_chars;
 
 /// Why a command failed. The message also tells the user what to do next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// The operation failed or the cluster rejected it.
     #[error("{0}")]
     Failed(String),
@@ -28,7 +28,7 @@ pub(crate) enum Failure {
 
 impl Failure {
     /// The exit code; documented in `quorate --help`.
-    pub(crate) fn code(&self) -> u8 {
+    pub fn code(&self) -> u8 {
         match self {
             Self::Failed(_) => 1,
             Self::Usage(_) => 2,
@@ -39,7 +39,7 @@ impl Failure {
     }
 
     /// Prints the error, with control characters escaped.
-    pub(crate) fn print(&self) {
+    pub fn print(&self) {
         if *self != Self::StdoutClosed {
             let _ = writeln!(
                 std::io::stderr(),

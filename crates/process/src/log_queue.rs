@@ -25,19 +25,21 @@ enum Message {
     Drain(String, Sender<()>),
 }
 
+/// The sending end of the queue.
 #[derive(Clone)]
-pub(crate) struct NonBlockingLog {
+pub struct NonBlockingLog {
     queue: SyncSender<Message>,
     dropped: Arc<AtomicU64>,
 }
 
 impl NonBlockingLog {
-    pub(crate) fn if_started() -> Option<Self> {
+    /// The process's log, if it runs.
+    pub fn if_started() -> Option<Self> {
         STARTED.get().cloned()
     }
 
     /// Starts the process's log, unless it runs. `json` selects the format of the line that counts dropped lines.
-    pub(crate) fn start(json: bool) -> Result<Self, Failure> {
+    pub fn start(json: bool) -> Result<Self, Failure> {
         if let Some(log) = Self::if_started() {
             return Ok(log);
         }
@@ -70,13 +72,13 @@ impl NonBlockingLog {
     }
 
     /// Waits until the queued lines are written. Returns false if standard error stays blocked.
-    pub(crate) fn drain(&self) -> bool {
+    pub fn drain(&self) -> bool {
         self.drain_with(String::new())
     }
 
     /// Writes the queued lines and the error, if any, and exits. The error goes through the queue, because
     /// writing to standard error directly could block forever.
-    pub(crate) fn exit(&self, result: Result<u8, Failure>) -> ! {
+    pub fn exit(&self, result: Result<u8, Failure>) -> ! {
         let (code, line) = match result {
             Ok(code) => (code, String::new()),
             Err(Failure::StdoutClosed) => (0, String::new()),
@@ -107,7 +109,7 @@ impl NonBlockingLog {
 }
 
 /// Writes a line to standard error, through the queue if there is one. Unlike `eprintln!`, it never panics.
-pub(crate) fn write_line(line: &str) {
+pub fn write_line(line: &str) {
     let line = format!("{line}\n");
     let _ = match NonBlockingLog::if_started() {
         Some(mut log) => log.write_all(line.as_bytes()),

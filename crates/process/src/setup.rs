@@ -15,7 +15,7 @@ const OPEN_FILES_NEEDED: u64 = 17_664;
 const FATAL_ERROR_EXIT_CODE: i32 = 4;
 
 /// Arranges for this process to be killed when `parent` exits for any reason.
-pub(crate) fn stop_with_parent(parent: u32) -> Result<(), Failure> {
+pub fn stop_with_parent(parent: u32) -> Result<(), Failure> {
     watch_parent(parent)
         .map_err(|error| Failure::Failed(format!("cannot watch the parent process: {error}")))?;
     // The parent may have exited before the watch began. This process then has another parent.
@@ -47,7 +47,7 @@ fn watch_parent(parent: u32) -> io::Result<()> {
 }
 
 /// Raises the open file limit, as far as the hard limit allows. Warns if it is still too low.
-pub(crate) fn raise_open_files_limit() {
+pub fn raise_open_files_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     let wanted = OPEN_FILES_TARGET.min(limit.maximum.unwrap_or(u64::MAX));
     if limit.current.is_some_and(|current| current < wanted) {
@@ -64,15 +64,18 @@ pub(crate) fn raise_open_files_limit() {
     }
 }
 
-/// Exits the process when any task panics. A panic is a broken invariant, and peers take over faster from a
+/// Exits the process when a task panics. A panic is a broken invariant, and peers take over faster from a
 /// dead process than from one that hangs. The store's threads are exempt: the store catches their panics, and
-/// reports them as disk faults.
-pub(crate) fn exit_on_panic(log: NonBlockingLog) {
+/// reports them as disk faults. So is a thread on which `is_fatal` returns false.
+pub fn exit_on_panic(log: NonBlockingLog, is_fatal: fn() -> bool) {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if quorate::current_thread_catches_panics() {
+        if quorate_store::current_thread_catches_panics() {
             tracing::warn!(%panic, "the store caught a panic");
             return;
+        }
+        if !is_fatal() {
+            return tracing::error!(%panic, "the program panicked");
         }
         tracing::error!(%panic, "internal error; restart the replica and report this bug");
         // The default hook writes to standard error directly, so it would hang if the log is blocked.

@@ -4,7 +4,8 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-pub(super) fn send_ready_to_systemd() {
+/// Does nothing unless systemd has started this process.
+pub fn send_ready_to_systemd() {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty())
         && let Err(error) = send(&socket)
     {

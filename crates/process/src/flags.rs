@@ -5,11 +5,12 @@ use std::ffi::OsString;
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use quorate_config::{RawSettings, SETTINGS, Setting};
 
-pub(crate) const HELP_HEADING: &str = "Settings";
+/// The heading of the settings in `--help`.
+pub const HELP_HEADING: &str = "Settings";
 
 /// The settings that were given as flags.
 #[derive(Debug, Default)]
-pub(crate) struct SettingFlags(pub(crate) RawSettings);
+pub struct SettingFlags(pub RawSettings);
 
 fn flag(setting: &Setting) -> Arg {
     let default = setting.default.map(|default| format!(" [default: {default}]"));

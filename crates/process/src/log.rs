@@ -15,8 +15,8 @@ use crate::log_queue::NonBlockingLog;
 /// Fields that stay strings in JSON even if they consist of digits.
 const TEXT_FIELDS: [&str; 4] = ["message", "name", "path", "voters"];
 
-/// Like [`start`], through a queue, so that a blocked standard error cannot stop a replica's heartbeats.
-pub(crate) fn start_non_blocking(filter: &str, json: bool) -> Result<NonBlockingLog, Failure> {
+/// Starts logging through a queue, so that a blocked standard error cannot stop a replica's heartbeats.
+pub fn start_non_blocking(filter: &str, json: bool) -> Result<NonBlockingLog, Failure> {
     let log = NonBlockingLog::start(json)?;
     let writer = log.clone();
     start(filter, json, move || writer.clone())?;

@@ -1,0 +1,9 @@
+//! Flags, logging, signals and exit codes, shared by the `quorate` binary and by programs that embed a replica.
+
+pub mod exit;
+pub mod flags;
+pub mod log;
+pub mod log_queue;
+pub mod notify;
+pub mod setup;
+pub mod signals;

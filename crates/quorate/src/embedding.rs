@@ -1,0 +1,121 @@
+//! The methods with which a program builds its own coordinator on a replica.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::body::Body;
+use tonic::server::NamedService;
+use tower::Service;
+
+use crate::coordinator::{Builder, Coordinator};
+use crate::leader_guard::LeaderGuard;
+use crate::leader_task::{self, TaskError};
+use crate::service::handler::UserService;
+use crate::store::handle::KeyStore;
+use crate::store::view::View;
+
+/// The packages of the services that a replica serves itself.
+const RESERVED_PACKAGES: [&str; 6] = [
+    "quorate.",
+    "etcdserverpb.",
+    "v3lockpb.",
+    "v3electionpb.",
+    "grpc.health.",
+    "grpc.reflection.",
+];
+
+impl Coordinator {
+    /// Returns the handle to the program's tables.
+    #[must_use]
+    pub fn store(&self) -> KeyStore {
+        self.0.context.store.clone()
+    }
+
+    /// Runs `task` whenever this replica leads and its views have caught up, and drops the task's future when
+    /// leadership is lost. Returns when the replica stops; drop the returned future to stop sooner.
+    ///
+    /// A task that returns `Ok` is done for this term. One that fails, panics, or returns after a failed
+    /// [`LeaderGuard::confirm`] is started again after a pause, which doubles from 100 ms to 30 s. From the fifth
+    /// failure in a row on, the replica also transfers its leadership. It does the same if the task's runtime
+    /// is blocked for five seconds.
+    pub async fn lead<F>(&self, task: impl FnMut(LeaderGuard) -> F)
+    where
+        F: Future<Output = Result<(), TaskError>>,
+    {
+        let watchdog = leader_task::resign_when_stalled(self.0.context.clone(), Handle::current());
+        let _watchdog = AbortOnDropHandle::new(self.0.runtime.spawn(watchdog));
+        leader_task::lead(&self.0.context, task).await;
+    }
+
+    /// Like [`Self::lead`], for a task that returns no error.
+    pub async fn while_leader<W, F>(&self, mut task: W)
+    where
+        W: FnMut(LeaderGuard) -> F,
+        F: Future<Output = ()>,
+    {
+        self.lead(move |guard| task(guard).map(Ok)).await;
+    }
+}
+
+impl Builder {
+    /// Keeps `view` current on this replica. Leader tasks and calls start only when it has caught up.
+    ///
+    /// [`Self::start`] panics if another running replica has the same view.
+    pub fn view<S: Default + Send + Sync + 'static>(mut self, view: &View<S>) -> Self {
+        let view = view.clone();
+        self.0
+            .application
+            .views
+            .push(Arc::new(move |store| view.start(store)));
+        self
+    }
+
+    /// Runs `task` as [`Coordinator::lead`] does, on the runtime that calls [`Self::start`].
+    pub fn leader_task<F>(mut self, task: impl Fn(LeaderGuard) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), TaskError>> + Send + 'static,
+    {
+        self.0
+            .application
+            .tasks
+            .push(Arc::new(move |guard| task(guard).boxed()));
+        self
+    }
+
+    /// Serves a server that tonic has generated on the client port, with that port's TLS. While authentication
+    /// is on, a call needs the login of any user.
+    ///
+    /// Followers redirect to the leader. There the handlers run on the runtime that calls [`Self::start`], and
+    /// get their [`Call`](crate::Call) from the request. Handlers and streams are dropped when the term ends.
+    ///
+    /// # Panics
+    ///
+    /// If the service is in one of the protobuf packages that the replica serves itself.
+    pub fn leader_service<S>(mut self, service: S) -> Self
+    where
+        S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>
+            + NamedService
+            + Clone
+            + Send
+            + Sync
+            + 'static,
+        S::Future: Send + 'static,
+    {
+        let is_reserved = RESERVED_PACKAGES
+            .iter()
+            .any(|package| S::NAME.starts_with(package));
+        assert!(
+            !is_reserved,
+            "the package of {} is reserved; choose another",
+            S::NAME
+        );
+        self.0
+            .application
+            .services
+            .insert(S::NAME, UserService::new(service));
+        self
+    }
+}

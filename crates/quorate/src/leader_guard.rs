@@ -1,0 +1,232 @@
+//! [`LeaderGuard`], through which the program acts as the leader of one term.
+//!
+//! Two replicas can hold guards at once, because a paused process does not notice that it was replaced. Raft
+//! rejects the writes of the older one, and its token lets other systems do the same.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorate_machine::{Command, Outcome};
+use quorate_replica::{Leadership, Unavailable};
+use quorate_state::feature::FEATURE_LEVEL_FIRST;
+use quorate_types::Term;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::store::error::StoreError;
+use crate::store::handle::{KeyStore, TIMEOUT, revision_of};
+use crate::store::txn::Txn;
+
+const FORMATION_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// What the leader's tasks and services share on one replica.
+#[derive(Clone)]
+pub(crate) struct LeaderContext {
+    pub(crate) store: KeyStore,
+    /// The revision that each view has reached.
+    pub(crate) views: Arc<[watch::Receiver<u64>]>,
+}
+
+impl LeaderContext {
+    pub(crate) fn guard(&self, term: Term) -> LeaderGuard {
+        LeaderGuard {
+            term,
+            context: self.clone(),
+            was_unconfirmed: Arc::default(),
+        }
+    }
+
+    /// Waits until this replica leads, and has applied everything that earlier leaders committed. Returns
+    /// `None` once the replica has stopped.
+    pub(crate) async fn next_term(&self) -> Option<LeaderGuard> {
+        let mut leadership = self.store.replica.leadership();
+        let serving = self
+            .store
+            .stopped
+            .run_until_cancelled(leadership.wait_for(|state| state.serving));
+        let term = serving.await?.ok()?.term;
+        Some(self.guard(term))
+    }
+}
+
+/// A handle to one term of this replica's leadership, passed to leader tasks and services. Cheap to clone.
+#[derive(Clone)]
+pub struct LeaderGuard {
+    term: Term,
+    context: LeaderContext,
+    was_unconfirmed: Arc<AtomicBool>,
+}
+
+/// This replica is no longer the leader of the guard's term, or cannot confirm that it is.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum NotLeading {
+    /// A new term has begun, or this replica has stepped down or stopped.
+    #[error("this replica is no longer the leader of term {0}")]
+    Lost(Term),
+    /// No majority confirmed the leadership in time.
+    #[error("no majority confirmed the leadership of term {term}: {cause:?}")]
+    Unconfirmed {
+        /// The guard's term.
+        term: Term,
+        /// Why the confirmation failed.
+        cause: Arc<Unavailable>,
+    },
+}
+
+impl LeaderGuard {
+    /// Returns the term, for use as a fencing token: every later leader has a higher one. An external system
+    /// that remembers the highest token it has seen and rejects lower ones is safe from a deposed leader.
+    #[must_use]
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    /// Returns [`Self::term`] as a number.
+    #[must_use]
+    pub fn token(&self) -> u64 {
+        self.term.0
+    }
+
+    /// Returns the store, for reads and watches.
+    #[must_use]
+    pub fn store(&self) -> &KeyStore {
+        &self.context.store
+    }
+
+    /// Commits a transaction in this term or not at all, so no later leader is surprised by it. Returns the
+    /// store's revision. After a success or a conflict, it waits until the views are current.
+    pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
+        let frees_space = !txn.has_put();
+        self.commit(txn, frees_space).await
+    }
+
+    pub(crate) async fn commit(&self, txn: Txn, frees_space: bool) -> Result<u64, StoreError> {
+        if !frees_space {
+            self.store().check_quota()?;
+        }
+        let outcome = self.propose(&txn.build()?, frees_space).await?;
+        // The outcome stands even if the term ends meanwhile.
+        let _ = self.wait_for_views().await;
+        revision_of(outcome)
+    }
+
+    pub(crate) async fn propose(&self, command: &Command, frees_space: bool) -> Result<Outcome, StoreError> {
+        let deadline = Instant::now() + TIMEOUT;
+        // A new cluster accepts no write until its members have agreed on a feature level.
+        while self.store().read_local()?.0.feature_level() == FEATURE_LEVEL_FIRST
+            && self.is_valid()
+            && Instant::now() < deadline
+        {
+            sleep(FORMATION_POLL_INTERVAL).await;
+        }
+        self.store()
+            .read_local()?
+            .0
+            .supports(command)
+            .map_err(StoreError::rejected)?;
+        match self
+            .store()
+            .replica
+            .propose_in_term(command, self.term, frees_space, deadline)
+            .await
+        {
+            Ok(result) => Ok(result.outcome),
+            Err(Unavailable::NotLeader { .. } | Unavailable::Stopped) => Err(StoreError::NotLeader),
+            Err(why) => Err(StoreError::unavailable(why)),
+        }
+    }
+
+    /// Waits until the views have everything that this replica has applied. Fails if the term ends first.
+    pub(crate) async fn wait_for_views(&self) -> Result<(), StoreError> {
+        let revision = self.store().read_local()?.revision();
+        for view in self.context.views.iter() {
+            let mut view = view.clone();
+            tokio::select! {
+                biased;
+                Ok(_) = view.wait_for(|reached| *reached >= revision) => {}
+                () = self.lost() => return Err(StoreError::NotLeader),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the last call of [`Self::confirm`] failed.
+    pub(crate) fn was_unconfirmed(&self) -> bool {
+        self.was_unconfirmed.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this replica still considers itself the leader of this term. This is a cheap local
+    /// check; another replica may already have taken over.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        !self.store().stopped.is_cancelled()
+            && is_leader_of(&self.store().replica.leadership().borrow(), self.term)
+    }
+
+    /// Waits until the leadership is lost.
+    pub async fn lost(&self) {
+        let mut leadership = self.store().replica.leadership();
+        let lost = leadership.wait_for(|state| !is_leader_of(state, self.term));
+        self.store().stopped.run_until_cancelled(lost).await;
+    }
+
+    /// Confirms with a majority that this replica was the leader of this term at some point after the call
+    /// began. Waits at most `timeout`. After an error, the task should return. It is started again if
+    /// this replica still leads.
+    pub async fn confirm(&self, timeout: Duration) -> Result<(), NotLeading> {
+        let confirmed = self
+            .store()
+            .replica
+            .confirm_leadership(Instant::now() + timeout)
+            .await;
+        self.was_unconfirmed.store(confirmed.is_err(), Ordering::Relaxed);
+        match confirmed {
+            Ok(term) if term == self.term => Ok(()),
+            Ok(_) | Err(Unavailable::NotLeader { .. } | Unavailable::Stopped) => {
+                Err(NotLeading::Lost(self.term))
+            }
+            Err(cause) => Err(NotLeading::Unconfirmed {
+                term: self.term,
+                cause: Arc::new(cause),
+            }),
+        }
+    }
+}
+
+impl std::fmt::Debug for LeaderGuard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LeaderGuard")
+            .field("term", &self.term)
+            .field("is_valid", &self.is_valid())
+            .finish_non_exhaustive()
+    }
+}
+
+fn is_leader_of(state: &Leadership, term: Term) -> bool {
+    state.serving && state.term == term
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_guard_is_valid_for_one_term_of_a_serving_leader() {
+        let state = |term, serving| Leadership {
+            term: Term(term),
+            leader: None,
+            is_me: serving,
+            serving,
+        };
+        let cases = [
+            ("leader of the guard's term", state(3, true), true),
+            ("not serving", state(3, false), false),
+            ("leader of a later term", state(5, true), false),
+            ("a follower", state(4, false), false),
+        ];
+        for (name, leadership, want) in cases {
+            assert_eq!(is_leader_of(&leadership, Term(3)), want, "{name}");
+        }
+    }
+}

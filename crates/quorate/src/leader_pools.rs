@@ -1,0 +1,37 @@
+//! Lets the leader change the items of a pool, in process and only in its own term.
+
+use bytes::Bytes;
+use quorate_coordinator::PoolChange;
+use quorate_machine::Command;
+
+use crate::leader_guard::LeaderGuard;
+use crate::store::error::StoreError;
+
+impl LeaderGuard {
+    /// Creates or changes an item of a pool, as `quorate_client::Pool::put` does, but only in this term. The same
+    /// content changes nothing, so every new leader may put its items again.
+    pub async fn put_item(
+        &self,
+        pool: &str,
+        key: &str,
+        payload: &[u8],
+        weight: u64,
+    ) -> Result<(), StoreError> {
+        let (key, payload) = (key.to_owned(), Bytes::copy_from_slice(payload));
+        self.change_pool(pool, PoolChange::Put { key, payload, weight })
+            .await
+    }
+
+    /// Deletes an item of a pool, if it exists, and only in this term.
+    pub async fn delete_item(&self, pool: &str, key: &str) -> Result<(), StoreError> {
+        self.change_pool(pool, PoolChange::Delete(key.to_owned())).await
+    }
+
+    async fn change_pool(&self, pool: &str, change: PoolChange) -> Result<(), StoreError> {
+        let command = Command::from(change.in_pool(pool));
+        self.propose(&command, false)
+            .await?
+            .map(drop)
+            .map_err(StoreError::rejected)
+    }
+}

@@ -1,0 +1,66 @@
+//! The command line of a program that embeds a replica.
+
+pub(crate) mod local_cluster;
+pub(crate) mod run;
+pub(crate) mod serve;
+
+use std::io::Write as _;
+
+use clap::Parser;
+use quorate_process::exit::Failure;
+use quorate_process::signals::Signals;
+
+use crate::coordinator::Builder;
+use crate::leader_task::TaskError;
+use local_cluster::LocalCluster;
+use serve::ServeArgs;
+
+/// The commands of a program that embeds a replica.
+///
+/// Call [`Self::main`], or flatten this into your own clap subcommands and call [`Self::run`].
+#[derive(Debug, Parser)]
+#[command(about = None, long_about = None)]
+#[non_exhaustive]
+pub enum Program {
+    /// Run one replica
+    Serve(ServeArgs),
+    /// Run three replicas on this machine, with temporary data, until Ctrl-C
+    #[non_exhaustive]
+    Dev {
+        /// The client port of the first replica
+        #[arg(long, default_value_t = 2379, value_parser = clap::value_parser!(u16).range(1..))]
+        port: u16,
+    },
+}
+
+impl Program {
+    /// Parses the command line, and calls [`Self::run`].
+    pub fn main(configure: impl FnOnce(Builder) -> Builder) -> ! {
+        Self::parse().run(configure)
+    }
+
+    /// Runs the command, and exits. [`ServeArgs::run`] explains `configure`. Call this outside any runtime.
+    pub fn run(self, configure: impl FnOnce(Builder) -> Builder) -> ! {
+        match self {
+            Self::Serve(arguments) => arguments.run(configure),
+            Self::Dev { port } => match dev(port) {
+                Ok(()) => std::process::exit(0),
+                Err(error) => serve::exit(&Failure::Failed(quorate_types::format_error_chain(&*error))),
+            },
+        }
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn dev(port: u16) -> Result<(), TaskError> {
+    let (mut signals, program) = (Signals::new()?, std::env::current_exe()?);
+    let cluster = tokio::select! {
+        cluster = LocalCluster::start_at(&program, Some(port)) => cluster?,
+        _ = signals.next() => return Ok(()),
+    };
+    let mut out = std::io::stdout();
+    cluster.describe(&mut out)?;
+    writeln!(out, "export QUORATE_SEEDS={}", cluster.seeds().join(","))?;
+    signals.next().await;
+    Ok(())
+}

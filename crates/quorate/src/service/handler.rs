@@ -1,0 +1,155 @@
+//! Runs a handler, and its response stream, on the program's runtime. A handler that blocks or panics
+//! therefore delays neither Raft nor the replica's own APIs.
+
+use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use futures_util::{FutureExt, StreamExt, stream};
+use http::{HeaderMap, HeaderValue, Request, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::Status;
+use tonic::body::Body;
+use tower::ServiceExt;
+use tower::util::BoxCloneSyncService;
+
+use crate::leader_guard::LeaderGuard;
+use crate::store::error::StoreError;
+
+pub(crate) type UserService = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
+
+const OUTCOME: &str = "quorate-outcome";
+/// After a leadership transfer, a handler whose write was committed can still respond.
+const GRACE_AFTER_TERM: Duration = Duration::from_millis(100);
+/// A unary response is one message and the trailers.
+const UNARY_FRAMES: usize = 2;
+
+pub(super) async fn run(
+    program: &Handle,
+    service: UserService,
+    request: Request<Body>,
+    leader: LeaderGuard,
+) -> Result<Response<Body>, Status> {
+    let handler = AbortOnDropHandle::new(program.spawn(respond(service, request, leader.clone())));
+    let term_over = async {
+        leader.lost().await;
+        sleep(GRACE_AFTER_TERM).await;
+    };
+    tokio::select! {
+        biased;
+        handled = handler => match handled {
+            Ok(response) => Ok(response),
+            Err(error) if error.is_panic() => Err(panicked()),
+            Err(_) => Err(StoreError::NotLeader.into()),
+        },
+        () = term_over => Err(StoreError::NotLeader.into()),
+    }
+}
+
+async fn respond(service: UserService, request: Request<Body>, leader: LeaderGuard) -> Response<Body> {
+    let Ok(response) = service.oneshot(request).await;
+    let (mut head, mut body) = response.into_parts();
+    if head.headers.contains_key(Status::GRPC_STATUS) {
+        mark_executed(&mut head.headers);
+        return Response::from_parts(head, Body::empty());
+    }
+    let mut ready = Vec::new();
+    while ready.len() < UNARY_FRAMES
+        && let Some(Some(frame)) = tokio::task::coop::unconstrained(next_frame(&mut body)).now_or_never()
+    {
+        ready.push(frame);
+        if ready.last().is_some_and(Frame::is_trailers) {
+            return complete(head.headers, ready);
+        }
+    }
+    head.headers.insert("quorate-stream-term", leader.token().into());
+    let (sender, mut receiver) = mpsc::channel(1);
+    let forwarder = AbortOnDropHandle::new(tokio::spawn(forward(body, sender, leader)));
+    let later = stream::poll_fn(move |context| {
+        let _ends_with_the_stream = &forwarder;
+        receiver.poll_recv(context)
+    });
+    let frames = stream::iter(ready).chain(later).map(Ok::<_, Status>);
+    Response::from_parts(head, Body::new(StreamBody::new(frames)))
+}
+
+/// Passes on a response stream until it or the term ends.
+async fn forward(mut body: Body, frames: mpsc::Sender<Frame<Bytes>>, leader: LeaderGuard) {
+    loop {
+        let frame = tokio::select! {
+            biased;
+            () = leader.lost() => Some(trailers(&StoreError::NotLeader.into())),
+            frame = next_frame(&mut body) => frame,
+        };
+        let Some(frame) = frame else { return };
+        let is_last = frame.is_trailers();
+        if frames.send(frame).await.is_err() || is_last {
+            return;
+        }
+    }
+}
+
+async fn next_frame(body: &mut Body) -> Option<Frame<Bytes>> {
+    let frame = AssertUnwindSafe(body.frame()).catch_unwind().await;
+    let frame = frame.unwrap_or_else(|_| Some(Err(panicked())))?;
+    let mut frame = frame.unwrap_or_else(|status| trailers(&status));
+    if let Some(trailers) = frame.trailers_mut() {
+        mark_executed(trailers);
+    }
+    Some(frame)
+}
+
+/// A successful response with an encoded message.
+pub(super) fn replay(message: &[u8]) -> Response<Body> {
+    let mut framed = vec![0]; // Not compressed.
+    framed.put_u32(u32::try_from(message.len()).expect("a stored value is small"));
+    framed.put_slice(message);
+    let headers = HeaderMap::from_iter([(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE)]);
+    complete(
+        headers,
+        vec![Frame::data(framed.into()), trailers(&Status::ok(""))],
+    )
+}
+
+/// The header tells a client to wait for the whole response, and to resend the call if only a part arrives.
+fn complete(mut headers: HeaderMap, frames: Vec<Frame<Bytes>>) -> Response<Body> {
+    headers.insert("quorate-complete", HeaderValue::from_static("1"));
+    let mut response = Response::new(Body::new(StreamBody::new(
+        stream::iter(frames).map(Ok::<_, Status>),
+    )));
+    *response.headers_mut() = headers;
+    response
+}
+
+fn trailers(status: &Status) -> Frame<Bytes> {
+    let mut trailers = status.clone().into_http::<()>().into_parts().0.headers;
+    trailers.remove(http::header::CONTENT_TYPE);
+    Frame::trailers(trailers)
+}
+
+/// Also replaces `not-executed`, which a handler may have passed on from a call of its own.
+fn mark_executed(headers: &mut HeaderMap) {
+    if headers.get(OUTCOME).is_none_or(|outcome| outcome != "unknown") {
+        headers.insert(OUTCOME, HeaderValue::from_static("executed"));
+    }
+}
+
+/// An error that a client must not resend, unless the status says otherwise.
+pub(super) fn error_response(status: Status) -> Response<Body> {
+    let mut response = status.into_http();
+    response
+        .headers_mut()
+        .entry(OUTCOME)
+        .or_insert(HeaderValue::from_static("executed"));
+    response
+}
+
+fn panicked() -> Status {
+    Status::internal("the handler panicked")
+}

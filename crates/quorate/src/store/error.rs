@@ -1,0 +1,92 @@
+//! Why a read or a write of the program's tables failed.
+
+use quorate_kv::{KvAlarmKind, KvRejection};
+use quorate_machine::Rejection;
+use quorate_replica::Unavailable;
+use quorate_types::limits::COMMAND_BYTES_MAX;
+use tonic::Status;
+
+/// Why a read or a write failed. A write may have been applied only after [`Self::OutcomeUnknown`].
+///
+/// In the handler of a leader service, `?` converts it to the right gRPC status.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// A condition of the transaction does not hold.
+    #[error("a row has changed since it was read; read it again")]
+    Conflict,
+    /// The term in which the write had to commit is over.
+    #[error("this replica is no longer the leader")]
+    NotLeader,
+    /// The write got no result in time. It may have been applied, or may still be.
+    #[error("the write may or may not have been applied")]
+    OutcomeUnknown,
+    /// There is no leader, or the replica is overloaded or has stopped.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The quota or the memory is used up.
+    #[error("{0}")]
+    Full(String),
+    /// The request exceeds a limit, or is wrong in another way.
+    #[error("{0}")]
+    Invalid(String),
+    /// A stored row does not have its table's type.
+    #[error("the row {key} cannot be decoded: {why}")]
+    Undecodable {
+        /// The whole key, as `etcdctl` shows it.
+        key: String,
+        /// The decoder's message.
+        why: String,
+    },
+    /// The changes that a watch needs are no longer kept.
+    #[error("the changes were compacted; read the table again, and watch from there")]
+    Compacted,
+}
+
+impl StoreError {
+    pub(crate) fn unavailable(why: Unavailable) -> Self {
+        match why {
+            Unavailable::OutcomeUnknown => Self::OutcomeUnknown,
+            Unavailable::TooLarge { bytes } => Self::too_large(bytes),
+            why if why.is_out_of_memory() => Self::Full(why.to_string()),
+            why => Self::Unavailable(why.to_string()),
+        }
+    }
+
+    pub(crate) fn too_large(bytes: usize) -> Self {
+        Self::Invalid(format!(
+            "the write has {bytes} bytes; at most {COMMAND_BYTES_MAX} are allowed"
+        ))
+    }
+
+    pub(crate) fn rejected(why: Rejection) -> Self {
+        match why {
+            Rejection::Kv(KvRejection::Alarm {
+                kind: KvAlarmKind::NoSpace,
+            }) => Self::Full(why.to_string()),
+            Rejection::Kv(KvRejection::Alarm { .. }) | Rejection::FeatureLevel { .. } => {
+                Self::Unavailable(why.to_string())
+            }
+            _ => Self::Invalid(why.to_string()),
+        }
+    }
+}
+
+impl From<StoreError> for Status {
+    fn from(error: StoreError) -> Self {
+        let message = error.to_string();
+        match error {
+            // The handler may have done other things before this failure, so the call as a whole is undecided.
+            StoreError::NotLeader | StoreError::OutcomeUnknown | StoreError::Unavailable(_) => {
+                let unknown = quorate_coordinator_api::unavailable(Unavailable::OutcomeUnknown);
+                let details = unknown.details().to_vec().into();
+                Self::with_details_and_metadata(unknown.code(), message, details, unknown.metadata().clone())
+            }
+            StoreError::Conflict => Self::aborted(message),
+            StoreError::Full(_) => Self::resource_exhausted(message),
+            StoreError::Invalid(_) => Self::invalid_argument(message),
+            StoreError::Undecodable { .. } => Self::internal(message),
+            StoreError::Compacted => Self::out_of_range(message),
+        }
+    }
+}

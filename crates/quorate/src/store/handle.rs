@@ -1,0 +1,97 @@
+//! [`KeyStore`], the program's handle to its tables.
+
+use std::fmt;
+use std::time::Duration;
+
+use quorate_kv::KvReply;
+use quorate_machine::{Outcome, Reply};
+use quorate_replica::{Replica, Unavailable};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::error::StoreError;
+use super::snapshot::Snapshot;
+use super::table::{Row, Table};
+use super::txn::Txn;
+
+/// How long a read or a write waits for a leader and for its result.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Reads and writes tables from any replica, in process. Cheap to clone.
+///
+/// A call waits up to ten seconds, for example during an election. It needs no login.
+#[derive(Clone)]
+pub struct KeyStore {
+    pub(crate) replica: Replica,
+    /// Cancelled when the replica stops.
+    pub(crate) stopped: CancellationToken,
+}
+
+impl KeyStore {
+    /// Returns all tables, with every write that any replica acknowledged before this call.
+    pub async fn read(&self) -> Result<Snapshot, StoreError> {
+        let image = Box::pin(self.replica.read_anywhere(Instant::now() + TIMEOUT)).await;
+        image.map(Snapshot).map_err(StoreError::unavailable)
+    }
+
+    /// Returns all tables as this replica has them now. It asks no other replica, so they may be stale.
+    pub fn read_local(&self) -> Result<Snapshot, StoreError> {
+        self.replica
+            .stale_image()
+            .map(Snapshot)
+            .map_err(StoreError::unavailable)
+    }
+
+    /// Returns one row, as [`Self::read`] sees it.
+    pub async fn get<T>(&self, table: Table<T>, key: &str) -> Result<Option<Row<T>>, StoreError> {
+        self.read().await?.get(table, key)
+    }
+
+    /// Commits a transaction through whichever replica leads, at most once, and returns the store's revision.
+    ///
+    /// For a decision that only the leader may make, use [`LeaderGuard::txn`](crate::LeaderGuard::txn).
+    pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
+        if txn.has_put() {
+            self.check_quota()?;
+        }
+        let command = txn.build()?;
+        let proposed = Box::pin(self.replica.propose_anywhere(command, Instant::now() + TIMEOUT)).await;
+        revision_of(proposed.map_err(StoreError::unavailable)?.0)
+    }
+
+    pub(crate) fn check_quota(&self) -> Result<(), StoreError> {
+        let space = self.replica.kv_space();
+        if space.is_full() {
+            return Err(StoreError::Full(format!(
+                "the quota of {} bytes is used up; delete rows and compact, or raise quota_backend_bytes",
+                space.quota_bytes
+            )));
+        }
+        Ok(())
+    }
+
+    /// Waits for a local state that is newer than `revision`.
+    pub(crate) async fn read_after(&self, revision: u64) -> Result<Snapshot, StoreError> {
+        let advanced = async {
+            let mut revisions = self.replica.kv_revisions().await;
+            revisions.wait_for(|current| current.0 > revision).await.is_ok()
+        };
+        match self.stopped.run_until_cancelled(advanced).await {
+            Some(true) => self.read_local(),
+            _ => Err(StoreError::unavailable(Unavailable::Stopped)),
+        }
+    }
+}
+
+pub(crate) fn revision_of(outcome: Outcome) -> Result<u64, StoreError> {
+    match outcome.map_err(StoreError::rejected)? {
+        Reply::Kv(KvReply::Txn(reply)) if reply.result.succeeded => Ok(reply.revision.0),
+        _ => Err(StoreError::Conflict),
+    }
+}
+
+impl fmt::Debug for KeyStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyStore").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,132 @@
+//! Builds a transaction on tables.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_kv::{KV_ROOT, KvCaller, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRelation, KvTxn};
+use quorate_machine::Command;
+use quorate_types::limits::COMMAND_BYTES_MAX;
+
+use super::error::StoreError;
+use super::table::{Row, Table};
+
+const OPERATIONS_MAX: usize = 10_000;
+const KEY_BYTES_MAX: usize = 4_096;
+
+/// Writes to any tables, which are applied together if all conditions hold, and otherwise not at all.
+///
+/// It may have 10,000 conditions and writes, keys of 4 KiB, and 1.5 MiB in all. Of two writes to one row, the
+/// later one counts.
+#[derive(Debug, Clone, Default)]
+#[must_use = "a transaction does nothing until it is committed"]
+pub struct Txn {
+    /// The revision that each of these keys must have; 0 if it must be absent.
+    conditions: Vec<(String, u64)>,
+    writes: BTreeMap<String, Option<Vec<u8>>>,
+    error: Option<StoreError>,
+}
+
+impl Txn {
+    /// A transaction without conditions and writes.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Requires that `row` has been neither written nor deleted since it was read.
+    pub fn if_unchanged<T>(mut self, table: Table<T>, row: &Row<T>) -> Self {
+        self.conditions.push((table.stored_key(&row.key), row.revision));
+        self
+    }
+
+    /// Requires that there is no row with this key.
+    pub fn if_absent<T>(mut self, table: Table<T>, key: &str) -> Self {
+        self.conditions.push((table.stored_key(key), 0));
+        self
+    }
+
+    /// Creates or replaces a row.
+    pub fn put<T>(mut self, table: Table<T>, key: &str, value: &T) -> Self {
+        match table.encode(key, value) {
+            Ok(value) => drop(self.writes.insert(table.stored_key(key), Some(value))),
+            Err(error) => self.error = Some(error),
+        }
+        self
+    }
+
+    /// Deletes a row, if it exists.
+    pub fn delete<T>(mut self, table: Table<T>, key: &str) -> Self {
+        self.writes.insert(table.stored_key(key), None);
+        self
+    }
+
+    pub(crate) fn has_put(&self) -> bool {
+        self.writes.values().any(Option::is_some)
+    }
+
+    pub(crate) fn only_deletes(&self) -> bool {
+        !self.writes.is_empty() && !self.has_put()
+    }
+
+    pub(crate) fn build(self) -> Result<Command, StoreError> {
+        self.check()?;
+        let compares = self.conditions.into_iter().map(|(key, revision)| KvCompare {
+            key: key.into(),
+            range_end: Bytes::new(),
+            relation: KvRelation::Equal,
+            operand: KvOperand::Mod(revision.cast_signed()),
+        });
+        let writes = self.writes.into_iter().map(|(key, value)| match value {
+            Some(value) => KvOp::Put(KvPut {
+                key: key.into(),
+                value: value.into(),
+                ..KvPut::default()
+            }),
+            None => KvOp::Delete(KvDelete {
+                key: key.into(),
+                ..KvDelete::default()
+            }),
+        });
+        let txn = KvTxn {
+            compares: compares.collect(),
+            success: writes.collect(),
+            failure: Vec::new(),
+        };
+        // The program holds the replica's whole state anyway, so it writes as root, with a login that never expires.
+        let root = KvCaller {
+            user: KV_ROOT.to_owned(),
+            revision: u64::MAX,
+        };
+        Ok(Command::AsUser(root, Box::new(txn.into())))
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        if let Some(error) = &self.error {
+            return Err(error.clone());
+        }
+        let operations = self.conditions.len() + self.writes.len();
+        if operations > OPERATIONS_MAX {
+            return Err(StoreError::Invalid(format!(
+                "the transaction has {operations} conditions and writes; at most {OPERATIONS_MAX} are allowed"
+            )));
+        }
+        let mut bytes = self.writes.values().flatten().map(Vec::len).sum::<usize>();
+        for key in self
+            .conditions
+            .iter()
+            .map(|(key, _)| key)
+            .chain(self.writes.keys())
+        {
+            if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+                return Err(StoreError::Invalid(format!(
+                    "a key has {} bytes with its table's prefix; 1 to {KEY_BYTES_MAX} are allowed",
+                    key.len()
+                )));
+            }
+            bytes += key.len();
+        }
+        if bytes > COMMAND_BYTES_MAX {
+            return Err(StoreError::too_large(bytes));
+        }
+        Ok(())
+    }
+}

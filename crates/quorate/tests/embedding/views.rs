@@ -1,0 +1,150 @@
+//! Derived state with consumers that are slow, that panic, or that miss changes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use quorate::{StoreError, Table, Txn, View};
+use tokio::sync::mpsc;
+use tonic::Response;
+
+use crate::cluster::{Cluster, NUMBERS, put, soon, until};
+use crate::echo;
+
+#[derive(Default)]
+struct Consumer {
+    is_blocked: AtomicBool,
+    panics_once: AtomicBool,
+    changes: AtomicU64,
+}
+
+/// A view of the sum of all numbers.
+fn sum() -> (View<u64>, Arc<Consumer>) {
+    let consumer = Arc::new(Consumer::default());
+    let control = Arc::clone(&consumer);
+    let view = View::of(NUMBERS, move |sum: &mut u64, change| {
+        consumer.changes.fetch_add(1, SeqCst);
+        while consumer.is_blocked.load(SeqCst) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        *sum += change.new.map_or(0, |row| row.value);
+        assert!(!consumer.panics_once.swap(false, SeqCst), "as planned");
+        *sum -= change.old.map_or(0, |row| row.value);
+        std::thread::sleep(Duration::from_millis(2));
+    });
+    (view, control)
+}
+
+#[tokio::test]
+async fn tasks_and_calls_wait_for_a_slow_view_and_a_takeover_loads_nothing() {
+    let views = [sum(), sum(), sum()];
+    let (sender, mut sums) = mpsc::unbounded_channel();
+    let cluster = Cluster::start(3, |number, builder| {
+        let (view, sender) = (views[number].0.clone(), sender.clone());
+        let read = move || {
+            let view = view.clone();
+            async move { view.read(u64::to_string).await }
+        };
+        let read_in_task = read.clone();
+        builder
+            .view(&views[number].0)
+            .leader_service(echo::service(move |_, _| {
+                let sum = read();
+                async { Ok(Response::new(sum.await)) }
+            }))
+            .leader_task(move |_| {
+                let (sum, sender) = (read_in_task(), sender.clone());
+                async move { Ok(sender.send(sum.await)?) }
+            })
+    })
+    .await;
+    assert_eq!(soon(sums.recv()).await.unwrap(), "0");
+    let (first, leader) = (cluster.leader().await, cluster.guard().await);
+    let next = (first + 1) % 3;
+    views[next].1.is_blocked.store(true, SeqCst);
+    for count in 1..=30 {
+        leader.txn(put(&count.to_string(), 1)).await.unwrap();
+        assert_eq!(
+            views[first].0.read(|sum| *sum).await,
+            count,
+            "the leader reads its own write"
+        );
+    }
+    cluster.transfer_to(next).await;
+    let (response, ()) = tokio::join!(echo::call(cluster.channel(next), String::new()), async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        views[next].1.is_blocked.store(false, SeqCst);
+    });
+    assert_eq!(response.unwrap(), "30");
+    assert_eq!(soon(sums.recv()).await.unwrap(), "30");
+    assert_eq!(views[next].1.changes.load(SeqCst), 30);
+}
+
+#[tokio::test]
+async fn a_view_is_rebuilt_after_a_compaction_or_a_panic_and_skips_a_bad_row() {
+    let (view, consumer) = sum();
+    let cluster = Cluster::start(1, |_, builder| builder.view(&view)).await;
+    let (store, leader) = (cluster.at(0).store(), cluster.guard().await);
+    consumer.is_blocked.store(true, SeqCst);
+    let blocked_at = store.txn(put("deleted", 1_000)).await.unwrap();
+    until(async || (consumer.changes.load(SeqCst) == 1).then_some(())).await;
+    store.txn(Txn::new().delete(NUMBERS, "deleted")).await.unwrap();
+    // A replica keeps the last compacted changes for its watchers, up to a size.
+    while store.watch(NUMBERS, blocked_at).next().await != Err(StoreError::Compacted) {
+        let txn = put("a", 1).put(Table::raw("filler"), "", &vec![0; 1 << 20]);
+        cluster.compact(store.txn(txn).await.unwrap()).await;
+    }
+    consumer.is_blocked.store(false, SeqCst);
+    leader.txn(put("b", 2)).await.unwrap();
+    assert_eq!(view.read(|sum| *sum).await, 3);
+
+    consumer.panics_once.store(true, SeqCst);
+    leader.txn(put("b", 5)).await.unwrap();
+    assert_eq!(view.read(|sum| *sum).await, 6);
+
+    leader
+        .txn(Txn::new().put(Table::new("numbers"), "b", &true))
+        .await
+        .unwrap();
+    assert_eq!(view.read(|sum| *sum).await, 1);
+    leader.txn(put("b", 7)).await.unwrap();
+    assert_eq!(view.read(|sum| *sum).await, 8);
+}
+
+#[tokio::test]
+async fn the_view_of_a_replica_that_catches_up_from_a_snapshot_is_right() {
+    let views = [sum(), sum(), sum()];
+    let every = quorate::SnapshotEvery { entries: 10, keep: 0 };
+    let mut cluster = Cluster::start(3, |number, builder| {
+        builder.snapshot(every).view(&views[number].0)
+    })
+    .await;
+    let (follower, leader) = ((cluster.leader().await + 1) % 3, cluster.guard().await);
+    let reaches =
+        async |want| until(async || views[follower].0.read(|sum| (*sum == want).then_some(())).await).await;
+    leader.txn(put("deleted", 1_000)).await.unwrap();
+    reaches(1_000).await;
+    cluster.running[follower].take().unwrap().shutdown().await;
+    for value in 1..=50 {
+        let revision = leader
+            .txn(put("a", value).delete(NUMBERS, "deleted"))
+            .await
+            .unwrap();
+        cluster.compact(revision).await;
+    }
+    #[allow(deprecated)]
+    let replica = cluster.at(cluster.leader().await).replica();
+    until(async || {
+        futures_util::future::try_join_all((0..100).map(|_| leader.txn(Txn::new())))
+            .await
+            .unwrap();
+        replica.status().purged.filter(|index| index.0 > 100)
+    })
+    .await;
+    cluster.running[follower] = Some(cluster.builders[follower].clone().start().await.unwrap());
+    reaches(50).await;
+    assert!(
+        views[follower].1.changes.load(SeqCst) < 50,
+        "the replica skipped changes"
+    );
+}

@@ -1,0 +1,50 @@
+//! Tests the scheduler on three real replicas.
+
+use quorate::LocalCluster;
+
+use scheduler_client::SchedulerClient;
+
+tonic::include_proto!("scheduler");
+
+#[tokio::test]
+async fn each_job_is_accepted_and_claimed_once_while_leaders_die() {
+    let cluster = LocalCluster::start(env!("CARGO_BIN_EXE_scheduler"))
+        .await
+        .unwrap();
+    let client = cluster.client().with_deadline(std::time::Duration::from_secs(60));
+    let mut scheduler = SchedulerClient::new(client.leader_channel().with_request_ids());
+
+    let mut submissions = tokio::task::JoinSet::new();
+    for _ in 0..50 {
+        let mut scheduler = scheduler.clone();
+        submissions.spawn(async move {
+            scheduler
+                .submit(SubmitRequest::default())
+                .await
+                .unwrap()
+                .into_inner()
+                .id
+        });
+    }
+    let mut accepted = vec![submissions.join_next().await.unwrap().unwrap()];
+    cluster.kill_leader().await.unwrap();
+    accepted.extend(submissions.join_all().await);
+    cluster.restart_killed().await.unwrap();
+    cluster.kill_leader().await.unwrap();
+
+    let mut claimed = Vec::new();
+    for shard in 0..4 {
+        let request = ClaimRequest {
+            shard: shard.to_string(),
+            token: 1,
+        };
+        while let job = scheduler.claim(request.clone()).await.unwrap().into_inner()
+            && !job.id.is_empty()
+        {
+            claimed.push(job.id);
+        }
+    }
+    accepted.sort();
+    claimed.sort();
+    assert_eq!(claimed, accepted);
+}
