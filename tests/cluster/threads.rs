@@ -1,4 +1,4 @@
-//! Checks the scheduling priorities of a replica's threads (`crates/cli/src/serve/runtimes.rs`).
+//! Checks the scheduling priorities of a replica's threads (`crates/quorate/src/threads.rs`).
 
 use std::collections::BTreeMap;
 
