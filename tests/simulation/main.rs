@@ -35,6 +35,7 @@
 //! The seeds from 1,000,000 on run the short [`damage`] scenario instead. A real pause of a process is not
 //! simulated: a frozen replica's own clock keeps running.
 #![allow(missing_docs)]
+#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 mod clock;
 mod cluster;

@@ -81,6 +81,10 @@ impl Coordinator {
     }
 
     /// Returns the underlying replica, for reads, writes, status and metrics.
+    #[deprecated(
+        since = "0.4.0",
+        note = "exposes internal types; use the other methods of `Coordinator`, or `quorate-client`"
+    )]
     #[must_use]
     pub fn replica(&self) -> &Replica {
         &self.0.context.store.replica

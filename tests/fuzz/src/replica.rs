@@ -1,6 +1,7 @@
 //! Fuzz targets that send arbitrary messages to a complete in-memory replica.
 //!
 //! Each input gets a new replica and a paused clock that skips to the next timer, so runs are reproducible.
+#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;

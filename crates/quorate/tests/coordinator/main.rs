@@ -1,6 +1,7 @@
 //! Tests whole coordinators in one process, over real sockets, through the Rust client and through raw gRPC
 //! and HTTP.
 #![allow(clippy::unwrap_used, missing_docs)]
+#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 mod access;
 mod assignments;
