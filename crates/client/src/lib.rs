@@ -100,7 +100,7 @@ pub use stale::{Stale, StaleRoot};
 pub use timestamps::Timestamps;
 pub use topology::Leader;
 pub use watch::{OnCompaction, Watch, WatchItem};
-pub use worker::{Fence, HandlerError, Taken, Worker, WorkerBuilder, WorkerState};
+pub use worker::{Fence, HandlerError, Progress, Taken, Worker, WorkerBuilder, WorkerState};
 pub use workers::Workers;
 pub use write_request::DeduplicatedWrite;
 pub use writes::{PendingWrite, Writes};

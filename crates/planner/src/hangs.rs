@@ -1,13 +1,15 @@
-//! Takes pending assignments from a worker that has finished nothing for too long.
+//! Takes pending assignments from a worker that has not advanced for too long.
 //!
-//! The deadline counts from the worker's last outcome, so a long queue never causes a timeout. It grows with the
-//! size of the work, with the time that such work has taken, and with timeouts, so slow work does finish.
+//! The deadline counts from the worker's last outcome or progress report, so a long queue never causes a timeout. It
+//! grows with the size of the work, with the time that such work has taken, and with timeouts, so slow work finishes
+//! even without progress reports.
 
-use quorate_coordinator::{Assignment, CoordinatorCommand, Fault, WorkCommand, WorkKind};
+use quorate_coordinator::{Assignment, CoordinatorCommand, Fault, WorkCommand, WorkItemId, WorkKind};
 use quorate_types::LogTime;
 
 use crate::context::Context;
 use crate::moves::move_away;
+use crate::progress::waited_ms;
 use crate::state::PlannerState;
 use crate::workers::LiveWorker;
 
@@ -28,12 +30,17 @@ const STRETCH_MAX: u64 = 6;
 const STRAGGLER_FACTOR: u64 = 6;
 /// Deadlines are so many times longer while no other worker is doing any better.
 const OUTAGE_FACTOR: u64 = 10;
+/// An item that has timed out on this many workers is unlikely to be faster on another.
+const TRIED_WORKERS_MAX: usize = 4;
+const DOUBLINGS_MAX: u32 = 12;
 /// A check reads all assignments of a worker, so checks are this far apart, plus 1 ms for each.
 const CHECK_INTERVAL_MS: u64 = 1_000;
 const CHECKS_PER_RUN: usize = 8;
 
 pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CoordinatorCommand> {
     let now = context.now;
+    apply_reports(context, state);
+    state.slow_moves.retain(|work, slow| slow.observe(context.image, *work, now));
     // Workers cannot report without a leader, so each leader gives them the full time.
     let started_at = *state.started_at.get_or_insert(now);
     state.hang_check_at.retain(|_, at| *at > now);
@@ -73,18 +80,27 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
             .collect();
         commands.extend(fence(context, state, worker, &pending));
         pending.retain(|assignment| !is_exclusive_release(assignment));
+        let mut stuck: Vec<_> = pending.iter().take(CONCURRENT_ITEMS).map(|assignment| assignment.work).collect();
+        stuck.retain(|work| is_last_option(context, state, index, *work));
+        let worker = &context.pool.live[index];
         let since = timed_out_at(worker).map_or(started_at, |at| at.max(started_at));
-        if stalled_ms(worker, now).min(now.0.saturating_sub(since.0))
-            >= deadline_ms(context, worker, &pending)
+        let overdue = if stalled_ms(worker, now).min(now.0.saturating_sub(since.0))
+            >= deadline_ms(context, state, worker, &pending, &stuck)
         {
-            commands.extend(revoke(context, worker, &pending));
+            pending.clone()
         } else if may_have_stragglers(worker, now) {
-            commands.extend(revoke(
-                context,
-                worker,
-                &overdue_stragglers(context, state, worker, &pending),
-            ));
+            overdue_stragglers(context, state, worker, &pending, &stuck)
+        } else {
+            Vec::new()
+        };
+        for assignment in &overdue {
+            if let Some(from) = context.image.work_state(assignment.work).and_then(|item| item.previous) {
+                let deadline_ms = deadline_ms(context, state, worker, &[*assignment], &stuck);
+                let slow = state.slow_moves.entry(assignment.work).or_default();
+                slow.record_timeout(from, &worker.profile.name, deadline_ms);
+            }
         }
+        commands.extend(revoke(context, worker, &overdue));
         // A timeout leaves an item with a worker that hangs in a reload, because that worker still serves it.
         if timed_out_at(worker).is_some() && has_working_peer(context, worker) {
             let has_timed_out = |work| {
@@ -101,9 +117,32 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
     commands
 }
 
+fn apply_reports(context: &mut Context<'_>, state: &mut PlannerState) {
+    let (now, new_reports) = (context.now, std::mem::take(&mut state.new_reports));
+    state.reported.retain(|id, _| context.pool.index_of(*id).is_some());
+    for worker in &mut context.pool.live {
+        let waited_ms = worker.progress.map_or(0, |progress| waited_ms(progress, now));
+        // The worker may have reported progress to the previous leader.
+        if state.started_at.is_none() && waited_ms > 0 {
+            state.reported.entry(worker.id).or_default().excused_ms = waited_ms;
+        }
+        if let Some(items) = new_reports.get(&worker.id) {
+            let reported = state.reported.entry(worker.id).or_default();
+            if reported.record(context.image, (worker.id, worker.profile.epoch), items, now) {
+                reported.excused_ms = waited_ms;
+            }
+        }
+        if let Some(reported) = state.reported.get_mut(&worker.id) {
+            // The wait becomes shorter when an outcome restarts it.
+            reported.excused_ms = reported.excused_ms.min(waited_ms);
+            worker.excused_ms = reported.excused_ms;
+        }
+    }
+}
+
 fn stalled_ms(worker: &LiveWorker, now: LogTime) -> u64 {
     let progress = worker.progress.filter(|progress| progress.pending > 0);
-    progress.map_or(0, |progress| now.0.saturating_sub(progress.advanced_at.0))
+    progress.map_or(0, |progress| waited_ms(progress, now).saturating_sub(worker.excused_ms))
 }
 
 fn timed_out_at(worker: &LiveWorker) -> Option<LogTime> {
@@ -112,12 +151,35 @@ fn timed_out_at(worker: &LiveWorker) -> Option<LogTime> {
 }
 
 fn has_working_peer(context: &Context<'_>, worker: &LiveWorker) -> bool {
-    context.pool.live.iter().any(|peer| {
-        peer.kind == worker.kind
-            && peer.id != worker.id
-            && !peer.draining
-            && !peer.keeps_failing()
-            && stalled_ms(peer, context.now) < (stalled_ms(worker, context.now) / 2).max(TRIAL_MS / 2)
+    context.pool.live.iter().any(|peer| is_working_peer(peer, worker, context.now))
+}
+
+fn is_working_peer(peer: &LiveWorker, worker: &LiveWorker, now: LogTime) -> bool {
+    peer.kind == worker.kind
+        && peer.id != worker.id
+        && !peer.draining
+        && !peer.keeps_failing()
+        && stalled_ms(peer, now) < (stalled_ms(worker, now) / 2).max(TRIAL_MS / 2)
+}
+
+/// Whether an item has timed out on the worker at `index` before, and can neither stay where it was nor go to a
+/// better worker.
+fn is_last_option(context: &mut Context<'_>, state: &PlannerState, index: usize, work: WorkItemId) -> bool {
+    let Some(item) = context.image.work_state(work) else {
+        return false;
+    };
+    let hangs = item.failed_on.iter().filter(|failure| failure.fault == Fault::Hung);
+    let mut tried: Vec<_> = hangs.map(|failure| &failure.worker).collect();
+    tried.extend(state.slow_moves.get(&work).into_iter().flat_map(|slow| &slow.tried));
+    let is_slow_everywhere = tried.len() >= TRIED_WORKERS_MAX;
+    if !is_slow_everywhere && !tried.contains(&&context.pool.live[index].profile.name) {
+        return false;
+    }
+    let (split, live) = (context.replica_split_for(work), &context.pool.live);
+    !live.iter().enumerate().any(|(other, peer)| {
+        let is_source = other != index && item.previous.or(item.holder) == Some(peer.id);
+        let is_better = is_working_peer(peer, &live[index], context.now) && !tried.contains(&&peer.profile.name);
+        (is_source || (is_better && !is_slow_everywhere)) && context.why_ineligible(other, work, &split).is_none()
     })
 }
 
@@ -134,18 +196,19 @@ fn overdue_stragglers(
     state: &mut PlannerState,
     worker: &LiveWorker,
     pending: &[Assignment],
+    stuck: &[WorkItemId],
 ) -> Vec<Assignment> {
-    let known = state.stragglers.entry(worker.id).or_default();
+    let known = state.stragglers.remove(&worker.id).unwrap_or_default();
     let step = |assignment: &Assignment| (assignment.work, assignment.release, assignment.held_generation);
     let first_seen = |assignment: &Assignment| {
         let seen = known.iter().find(|(known, _)| step(known) == step(assignment));
         (*assignment, seen.map_or(context.now, |(_, at)| *at))
     };
     let (overdue, waiting): (Vec<_>, _) = pending.iter().map(first_seen).partition(|(assignment, at)| {
-        let waited_ms = context.now.0.saturating_sub(at.0) / STRAGGLER_FACTOR;
-        waited_ms >= TRIAL_MS && waited_ms >= deadline_ms(context, worker, &[*assignment])
+        let waited_ms = state.silent_ms(worker.id, assignment, *at, context.now) / STRAGGLER_FACTOR;
+        waited_ms >= TRIAL_MS && waited_ms >= deadline_ms(context, state, worker, &[*assignment], stuck)
     });
-    *known = waiting;
+    state.stragglers.insert(worker.id, waiting);
     overdue.into_iter().map(|(assignment, _)| assignment).collect()
 }
 
@@ -168,11 +231,11 @@ fn fence(
         .entry(worker.id)
         .or_insert((first.work, context.now));
     let assignment = context.image.assignment(worker.id, work)?;
-    let waited_ms = context.now.0.saturating_sub(since.0);
+    let waited_ms = state.silent_ms(worker.id, &assignment, since, context.now);
     let waited_ms = waited_ms
         .min(stalled_ms(worker, context.now))
         .max(waited_ms / STRAGGLER_FACTOR);
-    if waited_ms < deadline_ms(context, worker, &[assignment]) {
+    if waited_ms < deadline_ms(context, state, worker, &[assignment], &[]) {
         return None;
     }
     state.releases.remove(&worker.id);
@@ -202,13 +265,15 @@ fn revoke(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment]) ->
         .collect()
 }
 
-fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment]) -> u64 {
+/// `stuck` lists the items for which this worker [is the last option](is_last_option).
+fn deadline_ms(context: &Context<'_>, planner: &PlannerState, worker: &LiveWorker, pending: &[Assignment], stuck: &[WorkItemId]) -> u64 {
+    let reports_progress = planner.reported.get(&worker.id).is_some_and(|reported| reported.last_at.is_some());
     let outage_factor = if has_working_peer(context, worker) {
         1
     } else {
         OUTAGE_FACTOR
     };
-    let (mut longest_ms, mut size_ms) = (TRIAL_MS, 0u64);
+    let (mut longest_ms, mut size_ms, mut least_ms) = (TRIAL_MS, 0u64, 0);
     for assignment in pending.iter().take(CONCURRENT_ITEMS) {
         let Some(state) = context.image.work_state(assignment.work) else {
             continue;
@@ -218,7 +283,9 @@ fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment
         let hangs = worker
             .faults_in(kind)
             .filter(|faults| faults.fault == Fault::Hung);
+        // A worker that reports no progress may only have been slow.
         let timeouts = hangs
+            .filter(|_| !reports_progress)
             .map_or(0, |faults| faults.rounds)
             .min(if kind.is_exclusive() { 2 } else { 3 });
         // An item's earlier timeouts earn it more time only on a worker that might finish it.
@@ -226,8 +293,12 @@ fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment
             .progress
             .is_some_and(|progress| progress.succeeded_at(kind).is_some());
         let might_finish = outage_factor > 1 || (has_worked && !hangs.is_some_and(|faults| faults.sick));
-        let doublings = if might_finish {
-            (state.interruptions / 2).min(8)
+        let is_stuck = stuck.contains(&assignment.work);
+        let doublings = if is_stuck && state.next == Some(worker.id) {
+            // The item is served meanwhile, so waiting costs little.
+            state.failures
+        } else if is_stuck || might_finish {
+            state.interruptions / 2
         } else {
             0
         };
@@ -240,7 +311,7 @@ fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment
         let is_costly = assignment.held_epoch == worker.profile.epoch
             && (kind.is_task() || !context.pool.live.iter().any(has_succeeded_since));
         let factor = if is_costly { OUTAGE_FACTOR } else { outage_factor };
-        let factor = factor.max(1 << timeouts.max(doublings));
+        let factor = factor.max(1 << timeouts.max(doublings).min(DOUBLINGS_MAX));
         // A channel that must leave its node gets the ordinary time, or a slow node could never take over.
         let previous = state.previous.and_then(|id| context.pool.index_of(id));
         let is_trial = previous.is_some_and(|index| !context.pool.live[index].draining || outage_factor == 1)
@@ -256,12 +327,20 @@ fn deadline_ms(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment
             (WorkKind::IndexTask, false) => (BUILD_MS, state.weight, factor),
             (_, false) => (LOAD_MS, state.weight / LOADED_WEIGHT_PER_MS, factor),
         };
+        if !assignment.release && !is_served && let Some(slow) = planner.slow_moves.get(&assignment.work) {
+            least_ms = least_ms.max(match state.previous {
+                Some(_) => slow.next_deadline_ms(is_stuck),
+                // The channel is returning to the node that has just served it.
+                None => LOAD_MS * OUTAGE_FACTOR,
+            });
+        }
         size_ms = size_ms.saturating_add(own_size_ms);
         longest_ms = longest_ms.max(size_ms.saturating_add(base_ms).saturating_mul(factor));
     }
     usual_ms(context, worker)
         .saturating_mul(SLOWEST_FACTOR)
         .clamp(longest_ms, longest_ms.saturating_mul(STRETCH_MAX))
+.max(least_ms)
 }
 
 /// How long a success has recently taken on this worker or on its median peer, whichever is longer.

@@ -32,10 +32,12 @@ mod misplaced;
 mod moves;
 mod placement;
 mod profile;
+mod progress;
 mod replica_split;
 #[cfg(test)]
 mod segments_tests;
 mod selection;
+mod slow_moves;
 mod state;
 mod trial;
 mod workers;

@@ -1,7 +1,7 @@
 //! The state that the planner keeps from one run to the next.
 //!
 //! Losing it costs some work, but does not change the final placement. Its size is bounded by the number of
-//! workers and of moves in flight.
+//! workers, of assignments in progress, and of moves that are in flight or have timed out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +13,8 @@ use quorate_types::LogTime;
 
 use crate::backoff::BalanceBackoff;
 use crate::profile::WorkerProfile;
+use crate::progress::{NewReports, ReportedProgress};
+use crate::slow_moves::SlowMove;
 
 /// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
@@ -38,6 +40,11 @@ pub struct PlannerState {
     pub(crate) stragglers: BTreeMap<WorkerId, Vec<(Assignment, LogTime)>>,
     /// An exclusive item that each slow worker must release, and when that was first seen.
     pub(crate) releases: BTreeMap<WorkerId, (WorkItemId, LogTime)>,
+    pub(crate) new_reports: NewReports,
+    pub(crate) reported: BTreeMap<WorkerId, ReportedProgress>,
+    pub(crate) slow_moves: BTreeMap<WorkItemId, SlowMove>,
+    /// Since when a purge has been overdue without that time being recorded.
+    pub(crate) purge_waits_since: Option<LogTime>,
     pub(crate) trials_at: LogTime,
     pub(crate) search: BalanceSearch,
     pub(crate) segment_scan_at: LogTime,
@@ -71,6 +78,18 @@ pub(crate) struct SourceScan {
 }
 
 impl PlannerState {
+    /// Notes that a worker has advanced in taking, building or releasing an item. The next run restarts the
+    /// deadline, if the worker has such an assignment.
+    pub fn record_progress(&mut self, worker: WorkerId, work: WorkItemId) {
+        self.new_reports.entry(worker).or_default().insert(work);
+    }
+
+    /// The time since `start`, or since the assignment's last progress if that is shorter.
+    pub(crate) fn silent_ms(&self, worker: WorkerId, assignment: &Assignment, start: LogTime, now: LogTime) -> u64 {
+        let advanced_at = self.reported.get(&worker).and_then(|reported| reported.advanced_at(assignment));
+        now.0.saturating_sub(advanced_at.map_or(start, |at| at.max(start)).0)
+    }
+
     /// Drops the moves that have ended since the last run.
     pub(crate) fn update_moves(&mut self, image: &CoordinatorState, now: LogTime) {
         self.cooldowns.retain(|_, ends_at| *ends_at > now);

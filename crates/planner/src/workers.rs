@@ -23,6 +23,8 @@ pub(crate) struct LiveWorker {
     /// `None` below the feature level that tracks it. It includes the moves planned so far.
     pub(crate) progress: Option<WorkerProgress>,
     pub(crate) faults: Vec<WorkerFaults>,
+    /// The part of its wait for an outcome in which it has reported progress. Set by `hangs`.
+    pub(crate) excused_ms: u64,
     loads: BTreeMap<WorkKind, Load>,
 }
 
@@ -50,6 +52,7 @@ impl LiveWorker {
             profile,
             progress: worker.progress,
             faults: Vec::new(),
+excused_ms: 0,
             loads: worker.loads.iter().map(load).collect(),
         }
     }

@@ -18,6 +18,7 @@ from quorate.v1.query_pb2_grpc import QueryStub
 from quorate.v1.root_pb2_grpc import RootStub
 from quorate.v1.session_pb2_grpc import SessionsStub
 from quorate.v1.timestamp_pb2_grpc import TimestampsStub
+from quorate.v1.worker_health_pb2_grpc import WorkerHealthStub
 
 from .attempts import Headers
 from .channel import LeaderChannel
@@ -55,6 +56,7 @@ class Replica:
         self.root = RootStub(self.channel)
         self.sessions = SessionsStub(self.channel)
         self.timestamps = TimestampsStub(self.channel)
+        self.worker_health = WorkerHealthStub(self.channel)
 
 
 class Coordinator(LeaderChannel):

@@ -17,8 +17,9 @@ from quorate.v1.session_pb2 import (
     Worker,
 )
 from quorate.v1.session_pb2_grpc import SessionsStub
+from quorate.v1.worker_health_pb2 import ReportProgressRequest
 
-from .assignments import AssignmentTable, Handler
+from .assignments import REPORTS_PER_MESSAGE, AssignmentTable, Handler
 from .attempts import Headers
 from .coordinator import Coordinator
 from .errors import Rejected
@@ -44,12 +45,14 @@ class Session:
     async def run(self) -> None:
         """Returns after `drain`. If the session is fenced, stops all assignments and opens a new one (rule 8)."""
         while True:
+            progress = asyncio.create_task(self._report_progress())
             try:
                 await self._coordinator._on_leader(self._attach)
             except Rejected as error:
                 if error.reason not in ("SESSION_FENCED", "SESSION_NOT_FOUND"):
                     raise
             finally:
+                progress.cancel()
                 await self._table.stop_all()
             if self._draining:
                 return
@@ -124,6 +127,17 @@ class Session:
                     self._outbox.put_nowait(AttachRequest(seen=ViewSeen(view=response.assignments.view)))
                 if self._draining and self._table.drained:
                     self._outbox.put_nowait(AttachRequest(close=CloseSession()))
+
+    async def _report_progress(self) -> None:
+        while True:
+            await asyncio.sleep(1)
+            advanced = self._table.take_progress()
+            for start in range(0, len(advanced), REPORTS_PER_MESSAGE):
+                request = ReportProgressRequest(session_id=self._table.session_id, epoch=self._table.epoch)
+                request.advanced.extend(advanced[start : start + REPORTS_PER_MESSAGE])
+                # An older cluster lacks the call, and the stream reports a session that has ended.
+                with contextlib.suppress(Rejected):
+                    await self._coordinator.read(lambda q: q.worker_health.ReportProgress, request)
 
     async def _send_reports_and_keepalives(self) -> None:
         while True:

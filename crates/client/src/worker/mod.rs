@@ -1,6 +1,7 @@
 //! The worker runtime: turns the cluster's assignments into calls of the worker's handlers.
 
 mod handlers;
+pub(crate) mod progress;
 mod runner;
 mod state;
 mod strict;
@@ -21,6 +22,7 @@ use crate::session::Session;
 
 use handlers::Handlers;
 pub use handlers::{Fence, HandlerError, Taken};
+pub use progress::Progress;
 use runner::HandlerRunner;
 pub use state::WorkerState;
 use strict::{STRICT_CAPACITY, StrictDeadline};
@@ -36,6 +38,8 @@ const CONCURRENCY_DEFAULT: usize = 16;
 /// (the cluster has expired or replaced it), running handlers are dropped immediately. A fenced worker does
 /// not open a new session, because another process with the same name may have replaced it, and the two would
 /// keep fencing each other.
+///
+/// A handler that can take longer than a few seconds should report its [`Progress`].
 ///
 /// Dropping it without [`Worker::drain`] or [`Worker::close`] stops its handlers and looks like a crash to
 /// the cluster.
@@ -335,6 +339,7 @@ impl WorkerBuilder {
             },
             session: session.state(),
             state_sender,
+progress: Arc::default(),
             concurrency: self.concurrency,
             strict: is_strict.then(|| StrictDeadline {
                 confirmed_until: session.confirmed_until.clone(),
@@ -342,7 +347,7 @@ impl WorkerBuilder {
                 has_passed: false,
             }),
         };
-        self.client.handle.core().spawn(runner.run());
+        self.client.handle.core().spawn(runner.run(self.client.workers()));
         Ok(Worker {
             session,
             assignments,

@@ -4,20 +4,24 @@
 //! A handler's error or panic is reported as a failed assignment. All handlers stop when the session ends.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use prost::Message;
 use quorate_api::v1;
+use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::handlers::{Fence, Handlers, Taken};
+use super::progress::ProgressTracker;
 use super::state::WorkerState;
 use super::strict::{self, StrictDeadline};
 use crate::assignments::{
     Action, ActionResult, AssignmentTracker, Shard, SharedAssignments, WorkKey, work_key,
 };
 use crate::session::SessionState;
+use crate::workers::Workers;
 
 /// The largest index result that fits into a report message.
 const INDEX_RESULT_BYTES_MAX: usize = 512 * 1024;
@@ -29,6 +33,7 @@ pub(super) struct HandlerRunner {
     pub(super) fence: Fence,
     pub(super) session: watch::Receiver<SessionState>,
     pub(super) state_sender: watch::Sender<WorkerState>,
+    pub(super) progress: Arc<ProgressTracker<v1::Work>>,
     /// How many handlers of each kind, taking and releasing, may run at once.
     pub(super) concurrency: usize,
     pub(super) strict: Option<StrictDeadline>,
@@ -65,7 +70,8 @@ impl RunningHandlers {
 
 impl HandlerRunner {
     /// Runs until the session is over.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, service: Workers) {
+let mut reporting = Box::pin(report_progress(service, self.fence, Arc::clone(&self.progress)));
         let mut active = RunningHandlers::default();
         let (mut draining, mut changed) = (false, false);
         loop {
@@ -89,6 +95,7 @@ impl HandlerRunner {
                     Err(_) => break,
                 },
                 has_passed = strict::crossed(self.strict.as_mut()) => self.assignments.set_suspended(has_passed),
+                never = &mut reporting => match never {},
                 Some(ended) = active.running.join_next_with_id() => {
                     if let Some((key, result)) = active.on_exit(ended) {
                         self.assignments.on_result(key, result);
@@ -98,6 +105,7 @@ impl HandlerRunner {
                 is_draining = self.assignments.draining_changed(draining) => draining = is_draining,
             }
         }
+        drop(reporting);
         active.running.shutdown().await;
         // The session of a strict worker that was dropped expires, so its work must stop too.
         let is_abandoned =
@@ -118,26 +126,37 @@ impl HandlerRunner {
             Action::Take(assignment) => (assignment, true),
             Action::Release(assignment) => (assignment, false),
         };
-        let Some(key) = assignment.work.as_ref().map(work_key) else {
+        let Some(work) = assignment.work else {
             return;
         };
+        let key = work_key(&work);
         let handlers = Arc::clone(&self.handlers);
         let fence = self.fence;
         let uses_on_lead = handlers.on_lead.is_some() && key.0 == i32::from(v1::WorkKind::QueryChannel);
         let handle = if is_take && uses_on_lead {
             let shard = self.assignments.shard_handle(key, assignment);
-            active.running.spawn(run_on_lead(handlers, shard, fence))
+            active.running.spawn(self.progress.track(work, run_on_lead(handlers, shard, fence)))
         } else if is_take {
-            active.running.spawn(run_on_assign(handlers, assignment, fence))
+            active.running.spawn(self.progress.track(work, run_on_assign(handlers, assignment, fence)))
         } else {
-            active.running.spawn(async move {
+            active.running.spawn(self.progress.track(work, async move {
                 (handlers.on_revoke)(assignment).await;
                 ActionResult::Released
-            })
+            }))
         };
         active.keys.insert(handle.id(), key);
         if is_take {
             active.takes.insert(key, handle);
+        }
+    }
+}
+
+async fn report_progress(service: Workers, fence: Fence, progress: Arc<ProgressTracker<v1::Work>>) -> Infallible {
+    loop {
+        for advanced in progress.next_batch().await.chunks(REPORTS_PER_MESSAGE_MAX) {
+            let request = v1::ReportProgressRequest { session_id: fence.session_id, epoch: fence.epoch.0, advanced: advanced.to_vec() };
+            // The next report replaces a lost one, and releases without this method have no deadlines.
+            let _ = service.report_progress(request).await;
         }
     }
 }

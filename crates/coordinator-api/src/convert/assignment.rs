@@ -115,6 +115,10 @@ pub(crate) fn reports_from_proto(messages: Vec<v1::WorkReport>) -> Result<Vec<Wo
     convert_list("reports", messages, REPORTS_PER_MESSAGE_MAX, report)
 }
 
+pub(crate) fn advanced_from_proto(messages: Vec<v1::Work>) -> Result<Vec<WorkItemId>, Malformed> {
+    convert_list("advanced", messages, REPORTS_PER_MESSAGE_MAX, |work| work_from_proto(&work))
+}
+
 fn report(report: v1::WorkReport) -> Result<WorkReport, Malformed> {
     let work = report.work.ok_or_else(|| Malformed::missing("work"))?;
     let work = work_from_proto(&work).map_err(|malformed| malformed.nested_in("work"))?;

@@ -1,12 +1,14 @@
-//! The `WorkerHealth` service: lists sick workers, and lists and retries the work that is set aside.
+//! The `WorkerHealth` service: takes progress reports, lists sick workers, and lists and retries the work that is set aside.
 
 use quorate_api::v1;
-use quorate_coordinator::{CoordinatorReply, WorkCommand, WorkReply};
-use quorate_machine::{Command, Reply};
+use quorate_coordinator::{CoordinatorRejection, CoordinatorReply, LeaseId, WorkCommand, WorkReply};
+use quorate_machine::{Command, Rejection, Reply};
+use quorate_types::Epoch;
 use tonic::{Request, Response, Status};
 
 use super::handler::RpcResult;
 use crate::context::ServiceContext;
+use crate::convert::assignment::advanced_from_proto;
 use crate::convert::worker_health::selected_collection;
 use crate::convert::write::Proposal;
 use crate::{deadline, status};
@@ -27,6 +29,23 @@ impl v1::worker_health_server::WorkerHealth for WorkerHealth {
         request: Request<v1::ListSetAsideWorkRequest>,
     ) -> RpcResult<v1::ListSetAsideWorkResponse> {
         self.0.read(request).await
+    }
+
+    async fn report_progress(&self, request: Request<v1::ReportProgressRequest>) -> RpcResult<v1::ReportProgressResponse> {
+        let deadline = deadline::for_call(request.metadata());
+        let request = request.into_inner();
+        let (session, epoch) = (LeaseId(request.session_id), Epoch(request.epoch));
+        let mut items = advanced_from_proto(request.advanced).map_err(status::malformed)?;
+        let image = self.0.image(deadline).await?;
+        let Some(live) = image.session(session).filter(|live| live.epoch == epoch) else {
+            let fenced = CoordinatorRejection::SessionFenced { session, epoch };
+            return Err(status::rejected(Rejection::Coordinator(fenced)));
+        };
+        if let Some(worker) = live.work_as {
+            items.retain(|work| image.assignment(worker, *work).is_some());
+            self.0.replica().record_progress(worker, items).map_err(status::unavailable)?;
+        }
+        Ok(Response::new(v1::ReportProgressResponse {}))
     }
 
     async fn retry_work(&self, request: Request<v1::RetryWorkRequest>) -> RpcResult<v1::RetryWorkResponse> {

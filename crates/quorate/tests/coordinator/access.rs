@@ -151,7 +151,7 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
     (
         Access::Coordinator,
         "quorate.v1.WorkerHealth",
-        "ListSickWorkers ListSetAsideWork RetryWork",
+        "ListSickWorkers ListSetAsideWork RetryWork ReportProgress",
     ),
     (Access::Coordinator, "quorate.v1.Writes", "Write"),
 ];

@@ -27,6 +27,7 @@ use crate::services::leases::sessions::Sessions;
 use crate::services::members::forward::MemberChangeForwarder;
 use crate::services::members::manager::MemberManagerTask;
 use crate::services::members::publisher::MemberPublisher;
+use crate::services::progress::ProgressReports;
 use crate::services::roles::RoleElections;
 use crate::services::timestamps::{TimestampOracle, TimestampService};
 use crate::services::{LeaderServices, compaction};
@@ -161,6 +162,7 @@ pub(super) fn assemble(
     };
     tasks.spawn(roles.clone().run(leadership.clone(), stop()));
     let watches = WatchRegistry::new(applied_state.clone());
+    let progress = ProgressReports::default();
     let context = JobContext {
         me,
         proposer: proposer.clone(),
@@ -174,6 +176,7 @@ pub(super) fn assemble(
         session_grace: shared.config.session_grace,
         last_term_change: consensus.last_term_change.clone(),
         planning_metrics: shared.metrics.planning(),
+progress: progress.clone(),
     };
     let services = LeaderServices {
         context,
@@ -196,6 +199,7 @@ pub(super) fn assemble(
         leadership,
         applied_state,
         watches,
+progress,
         consensus,
         proposer,
         read_barrier: read_index,

@@ -17,6 +17,7 @@ use crate::services::leases::kv::KvLeaseService;
 use crate::services::leases::sessions::Sessions;
 use crate::services::members::forward::MemberChangeForwarder;
 use crate::services::members::manager::MemberManager;
+use crate::services::progress::ProgressReports;
 use crate::services::roles::RoleElections;
 use crate::services::timestamps::TimestampService;
 use crate::state::applied::AppliedState;
@@ -31,6 +32,7 @@ pub(crate) struct Components {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) applied_state: AppliedState,
     pub(crate) watches: WatchRegistry,
+    pub(crate) progress: ProgressReports,
     pub(crate) consensus: Consensus,
     pub(crate) proposer: Proposer,
     pub(crate) read_barrier: ReadBarrier,

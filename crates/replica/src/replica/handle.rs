@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_coordinator::{WorkItemId, WorkerId};
 use quorate_host::BoxFuture;
 use quorate_kv::KvReply;
 use quorate_machine::{Command, Outcome, Rejection, RequestId, StateImage};
@@ -177,6 +178,14 @@ impl Replica {
     pub fn planning_time(&self, image: &StateImage) -> Result<LogTime, Unavailable> {
         let now_ms = self.components()?.proposer.now_ms();
         Ok(LogTime(now_ms.max(image.log_time().0)))
+    }
+
+    /// Restarts the deadlines of a worker's assignments. The caller has checked that this replica leads, and
+    /// that the assignments exist.
+    #[doc(hidden)]
+    pub fn record_progress(&self, worker: WorkerId, items: impl IntoIterator<Item = WorkItemId>) -> Result<(), Unavailable> {
+        self.components()?.progress.add(worker, items);
+        Ok(())
     }
 
     /// Returns how many milliseconds this host's wall clock is ahead of log time; negative if it is behind.

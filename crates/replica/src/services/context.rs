@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 
+use super::progress::ProgressReports;
 use crate::base::leadership::LeaderChange;
 use crate::base::metrics::PlanningMetrics;
 use crate::consensus::liveness::peer_table::PeerTable;
@@ -31,4 +32,5 @@ pub(crate) struct JobContext {
     /// The newest leader term in the log, and the term of the entries just before it.
     pub(crate) last_term_change: watch::Receiver<Option<LeaderTermChange>>,
     pub(crate) planning_metrics: PlanningMetrics,
+    pub(crate) progress: ProgressReports,
 }

@@ -1,0 +1,55 @@
+//! The progress that workers report between outcomes. Only the leader knows it, and a new leader restarts all
+//! deadlines instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_coordinator::{Assignment, CoordinatorState, WorkItemId, WorkerId, WorkerProgress};
+use quorate_types::{Epoch, LogTime};
+
+/// The reports that have arrived since the last run.
+pub(crate) type NewReports = BTreeMap<WorkerId, BTreeSet<WorkItemId>>;
+
+/// What one worker has reported.
+#[derive(Debug, Default)]
+pub(crate) struct ReportedProgress {
+    /// The part of the current wait for an outcome that is no stall. It is a duration, because that wait pauses
+    /// while the worker is idle.
+    pub(crate) excused_ms: u64,
+    pub(crate) last_at: Option<LogTime>,
+    /// The last report on each pending item, and whether it was being released.
+    steps: BTreeMap<(WorkItemId, bool), LogTime>,
+}
+
+impl ReportedProgress {
+    /// Returns whether any of the items awaits an outcome.
+    pub(crate) fn record(
+        &mut self,
+        image: &CoordinatorState,
+        (worker, epoch): (WorkerId, Epoch),
+        items: &BTreeSet<WorkItemId>,
+        now: LogTime,
+    ) -> bool {
+        let step = |work: &WorkItemId| {
+            let assignment = image.assignment(worker, *work)?;
+            assignment.is_pending(epoch).then_some((*work, assignment.release))
+        };
+        self.steps.retain(|known, _| step(&known.0) == Some(*known));
+        for step in items.iter().filter_map(step) {
+            self.steps.insert(step, now);
+            self.last_at = Some(now);
+        }
+        self.last_at == Some(now)
+    }
+
+    /// An assignment without a report of its own may be queued, so it advances with the others.
+    pub(crate) fn advanced_at(&self, assignment: &Assignment) -> Option<LogTime> {
+        let own = self.steps.get(&(assignment.work, assignment.release));
+        own.copied().or(self.last_at)
+    }
+}
+
+/// How long a worker has been busy since its last outcome.
+pub(crate) fn waited_ms(progress: WorkerProgress, now: LogTime) -> u64 {
+    let until = if progress.pending > 0 { now } else { progress.busy_since };
+    until.0.saturating_sub(progress.advanced_at.0)
+}
