@@ -6,6 +6,7 @@
 
 use quorate_state::{Inconsistency, Keyspace, Metadata, Scope, TableTag, feature};
 
+use crate::data::purge_wait::PURGE_WAIT;
 use crate::catalog::alias::{self, Alias};
 use crate::catalog::channel::{self, ChannelUsage};
 use crate::catalog::collection::{self, Collection};
@@ -183,6 +184,7 @@ impl Audit {
             | TableTag::PartitionSize
             | TableTag::Checkpoint
             | TableTag::DroppedSegment => self.segments.visit_row(key, value)?,
+            TableTag::PurgeWait => PURGE_WAIT.decode(key, value).map(drop)?,
             TableTag::Index | TableTag::SegmentIndex | TableTag::DroppedIndex => {
                 self.last_id = self.last_id.max(index::audit::decode_row_id(key, value)?);
             }

@@ -105,6 +105,8 @@ impl CoordinatorCommand {
             Self::Work(
                 WorkCommand::CancelMoves { .. } | WorkCommand::TimeOut { .. } | WorkCommand::Retry { .. },
             ) => feature::WORKER_HEALTH,
+            Self::Work(WorkCommand::RetryBuilds { .. }) => feature::BUILD_RETRIES,
+            Self::Data(DataCommand::AwaitPurge { .. }) => feature::PURGE_WAIT,
             Self::Work(_)
             | Self::Data(_)
             | Self::Query(_)

@@ -21,7 +21,7 @@ pub struct Limits {
     pub moves_per_worker: usize,
     /// How many assignments of one worker the balancer examines before it tries the next worker.
     pub balance_scan_max: usize,
-    /// Whether dropped segments and indexes may be purged. False while their age may be due to a wrong clock.
+    /// Whether dropped segments and indexes may be purged by their age. False while that may be due to a wrong clock.
     pub may_purge: bool,
 }
 

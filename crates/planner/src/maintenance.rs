@@ -10,6 +10,8 @@ use crate::state::PlannerState;
 
 /// The interval between scans for segments to seal or purge. A scan visits all growing segments.
 const SEGMENT_SCAN_INTERVAL_MS: u64 = 1_000;
+/// How often a leader records that it has waited for a purge. A restart loses at most this much of the wait.
+const PURGE_WAIT_STEP_MS: u64 = 60_000;
 
 pub(crate) fn reclaim_from_lost_workers(context: &mut Context<'_>) -> Vec<CoordinatorCommand> {
     let commands = |&(worker, remaining): &(_, u64)| {
@@ -50,24 +52,41 @@ pub(crate) fn seal_and_purge(context: &mut Context<'_>, state: &mut PlannerState
         .segments_to_seal(now)
         .take(SEGMENTS_PER_COMMAND_MAX)
         .collect();
-    let must_purge = context.limits.may_purge && image.has_segments_to_purge(now);
-    let is_complete = segments.len() < SEGMENTS_PER_COMMAND_MAX && !must_purge;
+    let purge = purge(context, state);
+    let is_complete = segments.len() < SEGMENTS_PER_COMMAND_MAX && purge.is_none();
     if is_complete {
         state.segment_scan_at = LogTime(now.0.saturating_add(SEGMENT_SCAN_INTERVAL_MS));
         context.run_again_at(state.segment_scan_at);
     }
     let seal = (!segments.is_empty()).then_some(DataCommand::SealSegments { segments });
-    let purge = must_purge.then_some(DataCommand::PurgeSegments);
     seal.into_iter()
         .chain(purge)
         .map(CoordinatorCommand::Data)
         .collect()
 }
 
+fn purge(context: &Context<'_>, state: &mut PlannerState) -> Option<DataCommand> {
+    let since = state.purge_waits_since.take().unwrap_or(context.now);
+    if !context.image.has_segments_to_purge(context.now) {
+        return None;
+    }
+    if context.limits.may_purge {
+        return Some(DataCommand::PurgeSegments);
+    }
+    if context.image.is_purge_wait_over()? {
+        return Some(DataCommand::AwaitPurge { elapsed_ms: 0 });
+    }
+    if context.now.0.saturating_sub(since.0) < PURGE_WAIT_STEP_MS {
+        state.purge_waits_since = Some(since);
+        return None;
+    }
+    Some(DataCommand::AwaitPurge { elapsed_ms: PURGE_WAIT_STEP_MS })
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_coordinator::{DataCommand, SegmentState, WorkKind};
-    use quorate_types::limits::{DROPPED_SEGMENT_TTL_MS, SEGMENT_AGE_MS_MAX};
+    use quorate_types::limits::{DROPPED_SEGMENT_TTL_MS, SEGMENT_AGE_MS_MAX, SEGMENTS_PER_COMMAND_MAX};
 
     use crate::fixture::TestCluster;
 
@@ -104,6 +123,37 @@ mod tests {
             cluster.run_until_idle();
             assert_eq!(cluster.image().segment(collection, segment).is_none(), may_purge);
         }
+    }
+
+    #[test]
+    fn frequent_restarts_with_a_wrong_clock_purge_neither_early_nor_never() {
+        let mut cluster = TestCluster::new();
+        cluster.limits.may_purge = false;
+        let collection = cluster.create_collection("a", 1);
+        let mut dropped = Vec::new();
+        for minute in 0..900 {
+            if minute % 20 == 0 {
+                cluster.state = crate::PlannerState::default();
+                cluster.now_ms += 10 * DROPPED_SEGMENT_TTL_MS;
+                let count = if minute == 0 { SEGMENTS_PER_COMMAND_MAX + 1 } else { 1 };
+                for _ in 0..count {
+                    let segments = vec![cluster.growing_segment(collection)];
+                    dropped.push((segments[0], minute));
+                    cluster.apply(&DataCommand::DropSegments { collection, segments }.into());
+                }
+            }
+            cluster.now_ms += 60_000;
+            while let Some(command) = cluster.dry_run().commands.pop() {
+                cluster.apply(&command.into());
+            }
+            let image = cluster.image();
+            dropped.retain(|(segment, at)| {
+                let (is_kept, age) = (image.segment(collection, *segment).is_some(), minute - at);
+                assert!(if is_kept { age < 420 } else { age >= 180 }, "after {age} minutes");
+                is_kept
+            });
+        }
+        cluster.image().audit().expect("the state is consistent");
     }
 
     #[test]

@@ -50,5 +50,11 @@ pub const WORKER_HEALTH: u32 = 11;
 /// Adds pools, strict workers and the fencing tokens of assignments.
 pub const POOLS: u32 = 12;
 
+/// Failed index builds that are not set aside can be retried.
+pub const BUILD_RETRIES: u32 = 12;
+
+/// The wait before a purge continues across restarts.
+pub const PURGE_WAIT: u32 = 12;
+
 /// The highest level that this binary supports.
 pub const FEATURE_LEVEL_MAX: u32 = 12;

@@ -41,6 +41,7 @@ pub enum TableTag {
     PendingMember = 37,
     Role = 38,
     RoleCounters = 39,
+    PurgeWait = 45,
     Pool = 50,
     Scoped = 51,
     PoolItem = 52,
@@ -50,7 +51,7 @@ pub enum TableTag {
 }
 
 impl TableTag {
-    const ALL: [Self; 43] = [
+    const ALL: [Self; 44] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -86,6 +87,7 @@ impl TableTag {
         Self::PendingMember,
         Self::Role,
         Self::RoleCounters,
+        Self::PurgeWait,
         Self::WorkerFaults,
         Self::SetAsideWork,
         Self::Pool,

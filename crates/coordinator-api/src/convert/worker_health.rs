@@ -35,7 +35,7 @@ pub(crate) fn selected_collection(image: &StateImage, id: u64) -> Result<Option<
 }
 
 fn set_aside_in(image: &StateImage, collection: Option<CollectionId>) -> impl Iterator<Item = SetAsideWork> {
-    let all = image.set_aside_work();
+    let all = image.set_aside_work().chain(image.failed_builds());
     all.filter(move |item| collection.is_none_or(|id| item.work.collection() == id))
 }
 

@@ -4,6 +4,8 @@ use quorate_api::v1;
 use quorate_coordinator::{CoordinatorRejection, CoordinatorReply, LeaseId, WorkCommand, WorkReply};
 use quorate_machine::{Command, Rejection, Reply};
 use quorate_types::Epoch;
+use quorate_types::limits::RECLAIMED_PER_COMMAND_MAX;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::handler::RpcResult;
@@ -53,10 +55,25 @@ impl v1::worker_health_server::WorkerHealth for WorkerHealth {
         let image = self.0.image(deadline).await?;
         let collection =
             selected_collection(&image, request.get_ref().collection_id).map_err(status::rejected)?;
-        let (command, request_id) = (Command::from(WorkCommand::Retry { collection }), None);
+        let retry = Command::from(WorkCommand::Retry { collection });
         // A replica of an older release would stop at this command.
-        image.supports(&command).map_err(status::rejected)?;
+        image.supports(&retry).map_err(status::rejected)?;
+        let mut builds: Vec<_> = image.failed_builds().map(|build| build.work).collect();
+        builds.retain(|work| collection.is_none_or(|id| work.collection() == id));
         drop(image);
+        let mut retried = self.retry(retry, deadline).await?;
+        for batch in builds.chunks(RECLAIMED_PER_COMMAND_MAX) {
+            let items = batch.to_vec();
+            retried += self.retry(WorkCommand::RetryBuilds { items }.into(), deadline).await?;
+        }
+        Ok(Response::new(v1::RetryWorkResponse { retried }))
+    }
+}
+
+impl WorkerHealth {
+    /// Proposes `command` until nothing is left, and returns the number of items that it has retried.
+    async fn retry(&self, command: Command, deadline: Instant) -> Result<u64, Status> {
+        let request_id = None;
         let (proposal, mut retried) = (Proposal { command, request_id }, 0);
         loop {
             let reply = self.0.propose(&proposal, deadline).await?;
@@ -65,7 +82,7 @@ impl v1::worker_health_server::WorkerHealth for WorkerHealth {
             };
             retried += u64::from(done);
             if !more {
-                return Ok(Response::new(v1::RetryWorkResponse { retried }));
+                return Ok(retried);
             }
         }
     }

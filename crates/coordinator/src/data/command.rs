@@ -44,6 +44,9 @@ pub enum DataCommand {
     },
     /// Purges a batch of dropped segments whose retention time has passed.
     PurgeSegments,
+    /// Records time that has passed, for a leader that cannot rely on log time. Once that adds up to the retention
+    /// time, purges a batch of what was dropped before.
+    AwaitPurge { elapsed_ms: u64 },
 }
 
 /// A request for space in a segment.

@@ -14,6 +14,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod command;
 pub(crate) mod event;
 pub(crate) mod flush;
+pub(crate) mod purge_wait;
 pub(crate) mod read;
 pub(crate) mod segment;
 pub(crate) mod segment_tables;

@@ -24,6 +24,7 @@ stored_enum! {
         CompleteCompaction(compaction) <=> Compact(compaction);
         DropSegments { collection, segments } <=> Drop(v1::SegmentIds { collection_id: collection, ids: segments });
         PurgeSegments <=> Forget;
+        AwaitPurge { elapsed_ms } <=> AwaitPurge(v1::AwaitPurge { elapsed_ms });
     }
     to_stored {
         Self::SealSegments { segments } => {

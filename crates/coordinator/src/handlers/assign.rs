@@ -8,6 +8,7 @@ use quorate_types::limits::{MANUAL_MOVE_PIN_MS, RECLAIMED_PER_COMMAND_MAX};
 use quorate_types::{Epoch, LogTime};
 
 use super::{blame, report};
+use crate::index::progress::has_failed;
 use crate::object_id::{CollectionId, WorkerId};
 use crate::txn::Txn;
 use crate::work;
@@ -87,6 +88,17 @@ pub(crate) fn retry(txn: &mut Txn<'_>, collection: Option<CollectionId>) -> Work
     }
     let done = batch.len() as u32;
     WorkReply::Retried { done, more }
+}
+
+pub(crate) fn retry_builds(txn: &mut Txn<'_>, items: &[WorkItemId]) -> WorkReply {
+    let mut done = 0;
+    for work in items {
+        if WORK_ITEMS.get(txn, *work).is_some_and(|task| has_failed(&task)) {
+            work::update::retry(txn, *work);
+            done += 1;
+        }
+    }
+    WorkReply::Retried { done, more: false }
 }
 
 fn serves_another_replica(txn: &Txn<'_>, to: WorkerId, work: WorkItemId) -> bool {

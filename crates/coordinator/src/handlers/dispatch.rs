@@ -82,7 +82,8 @@ fn execute_data(txn: &mut Txn<'_>, command: &DataCommand) -> Result<DataReply, R
         DataCommand::DropSegments { collection, segments } => {
             drop_segments::drop_segments(txn, *collection, segments)
         }
-        DataCommand::PurgeSegments => Ok(drop_segments::purge(txn)),
+        DataCommand::PurgeSegments => Ok(drop_segments::purge(txn, txn.log_time)),
+DataCommand::AwaitPurge { elapsed_ms } => Ok(drop_segments::await_purge(txn, *elapsed_ms)),
     }
 }
 
@@ -123,6 +124,7 @@ fn execute_work(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkReply, R
                 .ok_or(Rejection::WorkerNotFound { id: *worker })
         }
         WorkCommand::CancelMoves { moves } => Ok(super::assign::cancel_moves(txn, moves)),
+        WorkCommand::RetryBuilds { items } => Ok(super::assign::retry_builds(txn, items)),
         WorkCommand::TimeOut {
             worker,
             advanced_at,

@@ -5,12 +5,14 @@
 //! segments of a dropped collection or partition are dropped by a background job.
 
 use quorate_state::check_count;
+use quorate_types::LogTime;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use super::segment_event;
 use crate::catalog::collection::check_exists;
 use crate::data::command::DataReply;
 use crate::data::event::SegmentEvent;
+use crate::data::purge_wait::{PURGE_WAIT, PurgeWait};
 use crate::data::segment::{self, Segment};
 use crate::data::segment_tables::purge_cutoff;
 use crate::data::{self, flush};
@@ -92,8 +94,24 @@ pub(crate) fn drop_next(
     last
 }
 
-pub(crate) fn purge(txn: &mut Txn<'_>) -> DataReply {
-    let expired: Vec<_> = purge_cutoff(txn.log_time).map_or_else(Vec::new, |cutoff| {
+pub(crate) fn await_purge(txn: &mut Txn<'_>, elapsed_ms: u64) -> DataReply {
+    let first = PurgeWait { since: txn.log_time, elapsed_ms: 0 };
+    let mut wait = PURGE_WAIT.get(txn, ()).map_or(first, |wait| PurgeWait { elapsed_ms: wait.elapsed_ms.saturating_add(elapsed_ms), ..wait });
+    let mut reply = DataReply::Purged { count: 0 };
+    if wait.is_over() {
+        let now = LogTime(wait.since.0.saturating_add(wait.elapsed_ms)).min(txn.log_time);
+        reply = purge(txn, now);
+        if !data::read::any_to_purge(txn, now) && index::dropped::expired(txn, now).next().is_none() {
+            wait = first;
+        }
+    }
+    PURGE_WAIT.put(txn, (), &wait);
+    reply
+}
+
+/// Purges a batch of what is due at `now`.
+pub(crate) fn purge(txn: &mut Txn<'_>, now: LogTime) -> DataReply {
+    let expired: Vec<_> = purge_cutoff(now).map_or_else(Vec::new, |cutoff| {
         data::segment_tables::dropped_by(txn, cutoff)
             .take(SEGMENTS_PER_COMMAND_MAX)
             .collect()
@@ -103,7 +121,7 @@ pub(crate) fn purge(txn: &mut Txn<'_>) -> DataReply {
         segment_event::publish(txn, SegmentEvent::Purged(&segment));
         data::segment_tables::purge(txn, &segment);
     }
-    index::dropped::purge(txn);
+    index::dropped::purge(txn, now);
     DataReply::Purged {
         count: expired.len() as u32,
     }

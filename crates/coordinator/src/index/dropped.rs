@@ -79,8 +79,8 @@ pub(crate) fn expired<R: Rows>(rows: &R, now: LogTime) -> impl Iterator<Item = (
         .take_while(move |(dropped_at_ms, _)| Some(LogTime(*dropped_at_ms)) <= purge_cutoff(now))
 }
 
-pub(crate) fn purge(txn: &mut Txn<'_>) {
-    let keys: Vec<_> = expired(txn, txn.log_time)
+pub(crate) fn purge(txn: &mut Txn<'_>, now: LogTime) {
+    let keys: Vec<_> = expired(txn, now)
         .take(SEGMENTS_PER_COMMAND_MAX)
         .collect();
     for key in keys {

@@ -131,7 +131,7 @@ fn segment_state(
 
 /// Whether clients should stop waiting for a build. Builds that all fail look like an outage, and are never set
 /// aside, so time also counts.
-fn has_failed(task: &work::state::WorkState) -> bool {
+pub(crate) fn has_failed(task: &work::state::WorkState) -> bool {
     const FAILING_MS_MAX: u64 = 600_000;
     let period = task.failing_since.zip(task.failed_on.last());
     let failing_ms = period.map_or(0, |(since, last)| last.last_at.0.saturating_sub(since.0));

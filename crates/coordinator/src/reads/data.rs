@@ -3,6 +3,7 @@
 use quorate_state::{Page, PageRequest};
 use quorate_types::LogTime;
 
+use crate::data::purge_wait::{PURGE_WAIT, PurgeWait};
 use crate::data;
 use crate::data::read::{Channel, SegmentFilter};
 use crate::data::segment::{self, Segment};
@@ -83,6 +84,12 @@ impl CoordinatorState {
         now: LogTime,
     ) -> impl Iterator<Item = (CollectionId, SegmentId)> + use<'_> {
         data::read::due_for_sealing(&self.metadata.rows, now)
+    }
+
+    /// Whether [`DataCommand::AwaitPurge`](crate::DataCommand) has more to purge at once; `None` below its feature level.
+    pub fn is_purge_wait_over(&self) -> Option<bool> {
+        (self.feature_level() >= quorate_state::feature::PURGE_WAIT)
+            .then(|| PURGE_WAIT.get(&self.metadata.rows, ()).is_some_and(PurgeWait::is_over))
     }
 
     /// Whether a dropped segment or index is due for [`DataCommand::PurgeSegments`](crate::DataCommand) at `now`.

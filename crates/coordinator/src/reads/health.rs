@@ -1,7 +1,9 @@
 //! Reads of sick workers, and of work that is set aside.
 
+use quorate_state::feature;
 use quorate_types::LogTime;
 
+use crate::index::progress::has_failed;
 use crate::object_id::WorkerId;
 use crate::state::CoordinatorState;
 use crate::work::failure::Fault;
@@ -61,6 +63,15 @@ impl CoordinatorState {
             retry_at: faults.retry_at(),
             why: faults.why,
         })
+    }
+
+    /// The index builds that are not set aside, but have failed for so long that they are reported as failed. Reads
+    /// all unfinished builds. Empty below the feature level that can retry them.
+    pub fn failed_builds(&self) -> impl Iterator<Item = SetAsideWork> + use<'_> {
+        work::row::of_kind(&self.metadata.rows, WorkKind::IndexTask)
+            .take_while(|_| self.feature_level() >= feature::BUILD_RETRIES)
+            .filter(|(_, task)| has_failed(task) && !task.is_set_aside() && !task.retired)
+            .map(|(work, task)| SetAsideWork { work, failures: task.failures, why: task.failure })
     }
 
     /// The work that is set aside, ordered by work item.

@@ -42,6 +42,8 @@ pub enum WorkCommand {
     Step(Job),
     /// Cancels moves of query work that are still in flight. The reply is [`WorkReply::Assigned`].
     CancelMoves { moves: Vec<WorkMove> },
+    /// Retries those of these index builds that count as failed. The reply is [`WorkReply::Retried`].
+    RetryBuilds { items: Vec<WorkItemId> },
     /// Takes pending assignments from a worker that hangs. The reply is [`WorkReply::Reclaimed`].
     TimeOut {
         worker: WorkerId,
@@ -126,6 +128,7 @@ stored_enum! {
         Drain { worker, draining } <=> Drain(v1::DrainWorker { worker_id: worker, draining });
         Step(job) <=> Step(job);
         CancelMoves { moves } <=> CancelMoves(v1::AssignWork { moves });
+        RetryBuilds { items } <=> RetryBuilds(v1::RetryBuilds { items });
         TimeOut { worker, advanced_at, items }
             <=> TimeOut(v1::TimeOutWork { worker_id: worker, advanced_at_ms: advanced_at, items });
         Retry { collection } <=> Retry(v1::RetryWork { collection_id: collection });

@@ -13,7 +13,7 @@ use quorate_coordinator::{
 use quorate_machine::{Command, Machine, Reply};
 use quorate_state::PageRequest;
 use quorate_types::Index;
-use quorate_types::limits::DROPPED_SEGMENT_TTL_MS;
+use quorate_types::limits::{DROPPED_SEGMENT_TTL_MS, INDEX_FAILURES_MAX};
 
 use crate::properties::generate::{LogStep, encode_log};
 
@@ -124,12 +124,21 @@ impl Script {
             .unassigned_work(WorkKind::IndexTask)
             .next()
             .unwrap();
+        for _ in 0..INDEX_FAILURES_MAX {
+            self.now_ms += 100_000;
+            self.attempt(&builder, task, WorkStatus::Failed { why: "no".into() });
+        }
+        assert_eq!(self.machine.image().failed_builds().count(), 1);
+        self.apply(WorkCommand::RetryBuilds { items: vec![task] });
         let files = vec!["f".into()];
         self.attempt(&builder, task, WorkStatus::Built(BuiltIndex { files, bytes: 1 }));
         self.apply(DataCommand::DropSegments { collection, segments });
         let dropped = self.machine.image().list_dropped_indexes(&PageRequest::default());
         assert_eq!(dropped.unwrap().items.len(), 1);
-        self.now_ms += DROPPED_SEGMENT_TTL_MS;
+        for elapsed_ms in [1, DROPPED_SEGMENT_TTL_MS - 1, 1] {
+            self.now_ms += elapsed_ms;
+            self.apply(DataCommand::AwaitPurge { elapsed_ms });
+        }
         self.apply(DataCommand::PurgeSegments);
     }
 
