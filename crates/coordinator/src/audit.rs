@@ -6,12 +6,12 @@
 
 use quorate_state::{Inconsistency, Keyspace, Metadata, Scope, TableTag, feature};
 
-use crate::data::purge_wait::PURGE_WAIT;
 use crate::catalog::alias::{self, Alias};
 use crate::catalog::channel::{self, ChannelUsage};
 use crate::catalog::collection::{self, Collection};
 use crate::catalog::{database, partition};
 use crate::data::audit::DataAudit;
+use crate::data::purge_wait::PURGE_WAIT;
 use crate::object_id::{CollectionId, DatabaseId, LeaseId, WorkerId};
 use crate::query::audit::QueryAudit;
 use crate::txn::ObjectCounts;

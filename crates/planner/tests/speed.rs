@@ -210,6 +210,8 @@ fn planning_cost_on_a_large_state() {
     for collection in &collection_ids {
         cluster.add_segments(*collection, writer, segments);
     }
+    // Otherwise the data node would hang, and lose its channels without the balancer.
+    confirm_assignments(&mut cluster, writer.0, writer.1);
     println!("{:?}", cluster.machine.image().counts());
     for node in 1..400 {
         cluster.add_worker(WorkerKind::DataNode, node);
@@ -226,7 +228,10 @@ fn planning_cost_on_a_large_state() {
         };
         cluster.apply(&Command::from(QueryCommand::Load(load)));
     }
-    println!("all loaded: {:.0?}", cluster.run_until_idle());
+    let loaded = cluster.run_until_idle();
+    println!("all loaded: {loaded:.0?}");
+    let placed = (collections * (segments + 1)) as usize;
+    assert_eq!(loaded.moves, placed + cluster.limits.moves_in_flight);
     for (session, epoch) in &nodes {
         confirm_assignments(&mut cluster, *session, *epoch);
     }

@@ -83,7 +83,7 @@ fn execute_data(txn: &mut Txn<'_>, command: &DataCommand) -> Result<DataReply, R
             drop_segments::drop_segments(txn, *collection, segments)
         }
         DataCommand::PurgeSegments => Ok(drop_segments::purge(txn, txn.log_time)),
-DataCommand::AwaitPurge { elapsed_ms } => Ok(drop_segments::await_purge(txn, *elapsed_ms)),
+        DataCommand::AwaitPurge { elapsed_ms } => Ok(drop_segments::await_purge(txn, *elapsed_ms)),
     }
 }
 

@@ -95,8 +95,14 @@ pub(crate) fn drop_next(
 }
 
 pub(crate) fn await_purge(txn: &mut Txn<'_>, elapsed_ms: u64) -> DataReply {
-    let first = PurgeWait { since: txn.log_time, elapsed_ms: 0 };
-    let mut wait = PURGE_WAIT.get(txn, ()).map_or(first, |wait| PurgeWait { elapsed_ms: wait.elapsed_ms.saturating_add(elapsed_ms), ..wait });
+    let first = PurgeWait {
+        since: txn.log_time,
+        elapsed_ms: 0,
+    };
+    let mut wait = PURGE_WAIT.get(txn, ()).map_or(first, |wait| PurgeWait {
+        elapsed_ms: wait.elapsed_ms.saturating_add(elapsed_ms),
+        ..wait
+    });
     let mut reply = DataReply::Purged { count: 0 };
     if wait.is_over() {
         let now = LogTime(wait.since.0.saturating_add(wait.elapsed_ms)).min(txn.log_time);

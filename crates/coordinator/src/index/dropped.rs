@@ -80,9 +80,7 @@ pub(crate) fn expired<R: Rows>(rows: &R, now: LogTime) -> impl Iterator<Item = (
 }
 
 pub(crate) fn purge(txn: &mut Txn<'_>, now: LogTime) {
-    let keys: Vec<_> = expired(txn, now)
-        .take(SEGMENTS_PER_COMMAND_MAX)
-        .collect();
+    let keys: Vec<_> = expired(txn, now).take(SEGMENTS_PER_COMMAND_MAX).collect();
     for key in keys {
         DROPPED.delete(txn, key);
     }

@@ -3,8 +3,8 @@
 use quorate_state::{Page, PageRequest};
 use quorate_types::LogTime;
 
-use crate::data::purge_wait::{PURGE_WAIT, PurgeWait};
 use crate::data;
+use crate::data::purge_wait::{PURGE_WAIT, PurgeWait};
 use crate::data::read::{Channel, SegmentFilter};
 use crate::data::segment::{self, Segment};
 use crate::data::segment_tables::DataSize;
@@ -88,8 +88,11 @@ impl CoordinatorState {
 
     /// Whether [`DataCommand::AwaitPurge`](crate::DataCommand) has more to purge at once; `None` below its feature level.
     pub fn is_purge_wait_over(&self) -> Option<bool> {
-        (self.feature_level() >= quorate_state::feature::PURGE_WAIT)
-            .then(|| PURGE_WAIT.get(&self.metadata.rows, ()).is_some_and(PurgeWait::is_over))
+        (self.feature_level() >= quorate_state::feature::PURGE_WAIT).then(|| {
+            PURGE_WAIT
+                .get(&self.metadata.rows, ())
+                .is_some_and(PurgeWait::is_over)
+        })
     }
 
     /// Whether a dropped segment or index is due for [`DataCommand::PurgeSegments`](crate::DataCommand) at `now`.

@@ -71,7 +71,11 @@ impl CoordinatorState {
         work::row::of_kind(&self.metadata.rows, WorkKind::IndexTask)
             .take_while(|_| self.feature_level() >= feature::BUILD_RETRIES)
             .filter(|(_, task)| has_failed(task) && !task.is_set_aside() && !task.retired)
-            .map(|(work, task)| SetAsideWork { work, failures: task.failures, why: task.failure })
+            .map(|(work, task)| SetAsideWork {
+                work,
+                failures: task.failures,
+                why: task.failure,
+            })
     }
 
     /// The work that is set aside, ordered by work item.

@@ -86,7 +86,7 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
     // Remove a holder that no longer exists. This happens when an item moves from worker A to B: B has no
     // assignment until A releases the item, so B is deleted at once if its session ends. A's release then
     // makes the deleted B the holder.
-    while let Some(gone) = after.holder.filter(|holder| worker::get(txn, *holder).is_none()) {
+    while let Some(gone) = after.holder.filter(|holder| !worker::exists(txn, *holder)) {
         after.previous = None;
         after.unassign(gone, txn.log_time);
     }

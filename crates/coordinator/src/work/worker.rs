@@ -203,6 +203,10 @@ pub(crate) fn get(rows: &impl Rows, id: WorkerId) -> Option<WorkerState> {
     WORKERS.get(rows, id)
 }
 
+pub(crate) fn exists(rows: &impl Rows, id: WorkerId) -> bool {
+    WORKERS.has(rows, id)
+}
+
 pub(crate) fn session(rows: &impl Rows, id: WorkerId) -> Option<Session> {
     session::get(rows, get(rows, id)?.session?)
 }
