@@ -40,7 +40,9 @@ const CHECKS_PER_RUN: usize = 8;
 pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CoordinatorCommand> {
     let now = context.now;
     apply_reports(context, state);
-    state.slow_moves.retain(|work, slow| slow.observe(context.image, *work, now));
+    state
+        .slow_moves
+        .retain(|work, slow| slow.observe(context.image, *work, now));
     // Workers cannot report without a leader, so each leader gives them the full time.
     let started_at = *state.started_at.get_or_insert(now);
     state.hang_check_at.retain(|_, at| *at > now);
@@ -80,7 +82,11 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
             .collect();
         commands.extend(fence(context, state, worker, &pending));
         pending.retain(|assignment| !is_exclusive_release(assignment));
-        let mut stuck: Vec<_> = pending.iter().take(CONCURRENT_ITEMS).map(|assignment| assignment.work).collect();
+        let mut stuck: Vec<_> = pending
+            .iter()
+            .take(CONCURRENT_ITEMS)
+            .map(|assignment| assignment.work)
+            .collect();
         stuck.retain(|work| is_last_option(context, state, index, *work));
         let worker = &context.pool.live[index];
         let since = timed_out_at(worker).map_or(started_at, |at| at.max(started_at));
@@ -94,7 +100,11 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
             Vec::new()
         };
         for assignment in &overdue {
-            if let Some(from) = context.image.work_state(assignment.work).and_then(|item| item.previous) {
+            if let Some(from) = context
+                .image
+                .work_state(assignment.work)
+                .and_then(|item| item.previous)
+            {
                 let deadline_ms = deadline_ms(context, state, worker, &[*assignment], &stuck);
                 let slow = state.slow_moves.entry(assignment.work).or_default();
                 slow.record_timeout(from, &worker.profile.name, deadline_ms);
@@ -119,7 +129,9 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
 
 fn apply_reports(context: &mut Context<'_>, state: &mut PlannerState) {
     let (now, new_reports) = (context.now, std::mem::take(&mut state.new_reports));
-    state.reported.retain(|id, _| context.pool.index_of(*id).is_some());
+    state
+        .reported
+        .retain(|id, _| context.pool.index_of(*id).is_some());
     for worker in &mut context.pool.live {
         let waited_ms = worker.progress.map_or(0, |progress| waited_ms(progress, now));
         // The worker may have reported progress to the previous leader.
@@ -142,7 +154,9 @@ fn apply_reports(context: &mut Context<'_>, state: &mut PlannerState) {
 
 fn stalled_ms(worker: &LiveWorker, now: LogTime) -> u64 {
     let progress = worker.progress.filter(|progress| progress.pending > 0);
-    progress.map_or(0, |progress| waited_ms(progress, now).saturating_sub(worker.excused_ms))
+    progress.map_or(0, |progress| {
+        waited_ms(progress, now).saturating_sub(worker.excused_ms)
+    })
 }
 
 fn timed_out_at(worker: &LiveWorker) -> Option<LogTime> {
@@ -151,7 +165,11 @@ fn timed_out_at(worker: &LiveWorker) -> Option<LogTime> {
 }
 
 fn has_working_peer(context: &Context<'_>, worker: &LiveWorker) -> bool {
-    context.pool.live.iter().any(|peer| is_working_peer(peer, worker, context.now))
+    context
+        .pool
+        .live
+        .iter()
+        .any(|peer| is_working_peer(peer, worker, context.now))
 }
 
 fn is_working_peer(peer: &LiveWorker, worker: &LiveWorker, now: LogTime) -> bool {
@@ -168,9 +186,18 @@ fn is_last_option(context: &mut Context<'_>, state: &PlannerState, index: usize,
     let Some(item) = context.image.work_state(work) else {
         return false;
     };
-    let hangs = item.failed_on.iter().filter(|failure| failure.fault == Fault::Hung);
+    let hangs = item
+        .failed_on
+        .iter()
+        .filter(|failure| failure.fault == Fault::Hung);
     let mut tried: Vec<_> = hangs.map(|failure| &failure.worker).collect();
-    tried.extend(state.slow_moves.get(&work).into_iter().flat_map(|slow| &slow.tried));
+    tried.extend(
+        state
+            .slow_moves
+            .get(&work)
+            .into_iter()
+            .flat_map(|slow| &slow.tried),
+    );
     let is_slow_everywhere = tried.len() >= TRIED_WORKERS_MAX;
     if !is_slow_everywhere && !tried.contains(&&context.pool.live[index].profile.name) {
         return false;
@@ -178,8 +205,10 @@ fn is_last_option(context: &mut Context<'_>, state: &PlannerState, index: usize,
     let (split, live) = (context.replica_split_for(work), &context.pool.live);
     !live.iter().enumerate().any(|(other, peer)| {
         let is_source = other != index && item.previous.or(item.holder) == Some(peer.id);
-        let is_better = is_working_peer(peer, &live[index], context.now) && !tried.contains(&&peer.profile.name);
-        (is_source || (is_better && !is_slow_everywhere)) && context.why_ineligible(other, work, &split).is_none()
+        let is_better =
+            is_working_peer(peer, &live[index], context.now) && !tried.contains(&&peer.profile.name);
+        (is_source || (is_better && !is_slow_everywhere))
+            && context.why_ineligible(other, work, &split).is_none()
     })
 }
 
@@ -266,8 +295,17 @@ fn revoke(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment]) ->
 }
 
 /// `stuck` lists the items for which this worker [is the last option](is_last_option).
-fn deadline_ms(context: &Context<'_>, planner: &PlannerState, worker: &LiveWorker, pending: &[Assignment], stuck: &[WorkItemId]) -> u64 {
-    let reports_progress = planner.reported.get(&worker.id).is_some_and(|reported| reported.last_at.is_some());
+fn deadline_ms(
+    context: &Context<'_>,
+    planner: &PlannerState,
+    worker: &LiveWorker,
+    pending: &[Assignment],
+    stuck: &[WorkItemId],
+) -> u64 {
+    let reports_progress = planner
+        .reported
+        .get(&worker.id)
+        .is_some_and(|reported| reported.last_at.is_some());
     let outage_factor = if has_working_peer(context, worker) {
         1
     } else {
@@ -302,6 +340,18 @@ fn deadline_ms(context: &Context<'_>, planner: &PlannerState, worker: &LiveWorke
         } else {
             0
         };
+        // Those counts include crashes and errors, but only time spent in hangs shows that the item needs more.
+        let item_hangs = || {
+            state
+                .failed_on
+                .iter()
+                .filter(|failure| failure.fault == Fault::Hung)
+        };
+        let first_at = item_hangs().map(|failure| failure.first_at.0).min().unwrap_or(0);
+        let hung_ms = item_hangs()
+            .next_back()
+            .map_or(0, |last| last.last_at.0.saturating_sub(first_at));
+        let doublings = doublings.min((hung_ms / LOAD_MS).checked_ilog2().map_or(0, |log| log + 1));
         // A timeout costs most for a build that has begun, and for an item that no other worker may be able to load.
         let advanced_at = worker.progress.map(|progress| progress.advanced_at);
         let has_succeeded_since = |peer: &LiveWorker| {
@@ -322,12 +372,17 @@ fn deadline_ms(context: &Context<'_>, planner: &PlannerState, worker: &LiveWorke
             (_, false) if is_trial => (TRIAL_MS, 0, 1 << timeouts.min(1)),
             (_, false) if previous.is_some() && !is_served => (LOAD_MS, 0, 1 << timeouts),
             (WorkKind::DataChannel, true) => (RELEASE_MS, 0, outage_factor),
+            // A node that has never begun a build has nothing to finish first.
+            (WorkKind::IndexTask, true) if state.revoked && !has_worked && !is_costly => (RELEASE_MS, 0, 1),
             (WorkKind::IndexTask, true) => (RELEASE_MS, state.weight, outage_factor),
             (_, true) => (LOAD_MS, 0, 1),
             (WorkKind::IndexTask, false) => (BUILD_MS, state.weight, factor),
             (_, false) => (LOAD_MS, state.weight / LOADED_WEIGHT_PER_MS, factor),
         };
-        if !assignment.release && !is_served && let Some(slow) = planner.slow_moves.get(&assignment.work) {
+        if !assignment.release
+            && !is_served
+            && let Some(slow) = planner.slow_moves.get(&assignment.work)
+        {
             least_ms = least_ms.max(match state.previous {
                 Some(_) => slow.next_deadline_ms(is_stuck),
                 // The channel is returning to the node that has just served it.
@@ -340,7 +395,7 @@ fn deadline_ms(context: &Context<'_>, planner: &PlannerState, worker: &LiveWorke
     usual_ms(context, worker)
         .saturating_mul(SLOWEST_FACTOR)
         .clamp(longest_ms, longest_ms.saturating_mul(STRETCH_MAX))
-.max(least_ms)
+        .max(least_ms)
 }
 
 /// How long a success has recently taken on this worker or on its median peer, whichever is longer.

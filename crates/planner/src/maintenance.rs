@@ -80,7 +80,9 @@ fn purge(context: &Context<'_>, state: &mut PlannerState) -> Option<DataCommand>
         state.purge_waits_since = Some(since);
         return None;
     }
-    Some(DataCommand::AwaitPurge { elapsed_ms: PURGE_WAIT_STEP_MS })
+    Some(DataCommand::AwaitPurge {
+        elapsed_ms: PURGE_WAIT_STEP_MS,
+    })
 }
 
 #[cfg(test)]
@@ -135,7 +137,11 @@ mod tests {
             if minute % 20 == 0 {
                 cluster.state = crate::PlannerState::default();
                 cluster.now_ms += 10 * DROPPED_SEGMENT_TTL_MS;
-                let count = if minute == 0 { SEGMENTS_PER_COMMAND_MAX + 1 } else { 1 };
+                let count = if minute == 0 {
+                    SEGMENTS_PER_COMMAND_MAX + 1
+                } else {
+                    1
+                };
                 for _ in 0..count {
                     let segments = vec![cluster.growing_segment(collection)];
                     dropped.push((segments[0], minute));
@@ -149,7 +155,10 @@ mod tests {
             let image = cluster.image();
             dropped.retain(|(segment, at)| {
                 let (is_kept, age) = (image.segment(collection, *segment).is_some(), minute - at);
-                assert!(if is_kept { age < 420 } else { age >= 180 }, "after {age} minutes");
+                assert!(
+                    if is_kept { age < 420 } else { age >= 180 },
+                    "after {age} minutes"
+                );
                 is_kept
             });
         }

@@ -31,7 +31,9 @@ impl ReportedProgress {
     ) -> bool {
         let step = |work: &WorkItemId| {
             let assignment = image.assignment(worker, *work)?;
-            assignment.is_pending(epoch).then_some((*work, assignment.release))
+            assignment
+                .is_pending(epoch)
+                .then_some((*work, assignment.release))
         };
         self.steps.retain(|known, _| step(&known.0) == Some(*known));
         for step in items.iter().filter_map(step) {
@@ -50,6 +52,10 @@ impl ReportedProgress {
 
 /// How long a worker has been busy since its last outcome.
 pub(crate) fn waited_ms(progress: WorkerProgress, now: LogTime) -> u64 {
-    let until = if progress.pending > 0 { now } else { progress.busy_since };
+    let until = if progress.pending > 0 {
+        now
+    } else {
+        progress.busy_since
+    };
     until.0.saturating_sub(progress.advanced_at.0)
 }

@@ -12,6 +12,8 @@ use crate::context::{Context, ReplicaMembership, ReplicaSplit};
 
 /// After this many failures, an item also tries the workers that it would otherwise avoid.
 const FAILURES_BEFORE_LAST_RESORT: u32 = 3;
+/// After this many hangs or crashes of one worker, a task waits for another instead of testing it again.
+const TRIALS_PER_TASK_MAX: u32 = 8;
 /// Below feature level 11, an item does not record where it has failed, and rotates among this many workers.
 const RETRY_WORKERS_MAX: usize = 4;
 
@@ -63,7 +65,12 @@ impl Context<'_> {
                     .faults_in(kind)
                     .is_some_and(|faults| match &state.failed_on[..] {
                         [] => true,
-                        [only] => only.worker == faults.name && faults.is_widespread() && !has_other_option(),
+                        [only] => {
+                            only.worker == faults.name
+                                && state.interruptions < TRIALS_PER_TASK_MAX
+                                && faults.is_widespread()
+                                && !has_other_option()
+                        }
                         _ => false,
                     })
                     && live[*index].admits_move(kind, now)

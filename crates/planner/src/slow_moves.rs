@@ -42,7 +42,9 @@ impl SlowMove {
     /// The deadline grows only if the channel has nowhere else to go, or was slow on its working node too.
     pub(crate) fn next_deadline_ms(&self, is_last_option: bool) -> u64 {
         let needed_ms = self.return_ms.unwrap_or(0).saturating_mul(3);
-        let least_ms = self.last_deadline_ms.saturating_mul(if is_last_option { 2 } else { 0 });
+        let least_ms = self
+            .last_deadline_ms
+            .saturating_mul(if is_last_option { 2 } else { 0 });
         // The return may have been slow because of an outage.
         needed_ms.clamp(least_ms, self.last_deadline_ms.saturating_mul(4))
     }

@@ -85,9 +85,19 @@ impl PlannerState {
     }
 
     /// The time since `start`, or since the assignment's last progress if that is shorter.
-    pub(crate) fn silent_ms(&self, worker: WorkerId, assignment: &Assignment, start: LogTime, now: LogTime) -> u64 {
-        let advanced_at = self.reported.get(&worker).and_then(|reported| reported.advanced_at(assignment));
-        now.0.saturating_sub(advanced_at.map_or(start, |at| at.max(start)).0)
+    pub(crate) fn silent_ms(
+        &self,
+        worker: WorkerId,
+        assignment: &Assignment,
+        start: LogTime,
+        now: LogTime,
+    ) -> u64 {
+        let advanced_at = self
+            .reported
+            .get(&worker)
+            .and_then(|reported| reported.advanced_at(assignment));
+        now.0
+            .saturating_sub(advanced_at.map_or(start, |at| at.max(start)).0)
     }
 
     /// Drops the moves that have ended since the last run.

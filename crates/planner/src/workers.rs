@@ -52,7 +52,7 @@ impl LiveWorker {
             profile,
             progress: worker.progress,
             faults: Vec::new(),
-excused_ms: 0,
+            excused_ms: 0,
             loads: worker.loads.iter().map(load).collect(),
         }
     }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_client::{Client, HandlerError, Worker, v1};
+use quorate_client::{Client, HandlerError, Progress, Worker, v1};
+use tokio::time::timeout;
 
 use crate::test_cluster::{TIMEOUT, TestCluster};
 
@@ -117,4 +118,41 @@ async fn work_that_fails_everywhere_is_listed_and_retried() {
     })
     .await;
     assert!(set_aside().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_take_outlasts_its_deadline_only_while_it_reports_progress() {
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    let good = data_node(&client, "good", 0, &Arc::default()).await;
+    cluster.create_collection("books", &["--shards", "3"]);
+    wait_for("all shards", || good.held().len() == 3).await;
+    let (events, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let mut workers = Vec::new();
+    // The slow node begins first, so it would also time out first.
+    for (name, steps) in [("slow", u32::MAX), ("hung", 20)] {
+        let (takes, revokes) = (events.clone(), events.clone());
+        let builder = Worker::builder(&client, v1::WorkerKind::DataNode, name, "127.0.0.1:1")
+            .ttl(TIMEOUT)
+            .on_assign(move |_, _| {
+                takes.send((name, "takes")).unwrap();
+                async move {
+                    for _ in 0..steps {
+                        Progress::current().advance();
+                        tokio::time::sleep(Duration::from_millis(100)).await;
+                    }
+                    std::future::pending::<Result<(), HandlerError>>().await
+                }
+            })
+            .on_revoke(move |_| {
+                revokes.send((name, "releases")).unwrap();
+                async {}
+            });
+        workers.push(builder.start().await.unwrap());
+        assert_eq!(timeout(TIMEOUT, received.recv()).await, Ok(Some((name, "takes"))));
+    }
+    assert_eq!(
+        timeout(4 * TIMEOUT, received.recv()).await,
+        Ok(Some(("hung", "releases")))
+    );
 }

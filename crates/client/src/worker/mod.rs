@@ -339,7 +339,7 @@ impl WorkerBuilder {
             },
             session: session.state(),
             state_sender,
-progress: Arc::default(),
+            progress: Arc::default(),
             concurrency: self.concurrency,
             strict: is_strict.then(|| StrictDeadline {
                 confirmed_until: session.confirmed_until.clone(),

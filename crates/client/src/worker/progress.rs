@@ -32,7 +32,9 @@ impl Progress {
     /// starts: anywhere else, this returns a handle that has no effect.
     #[must_use]
     pub fn current() -> Self {
-        CURRENT.try_with(Self::clone).unwrap_or_else(|_| Self(Arc::default()))
+        CURRENT
+            .try_with(Self::clone)
+            .unwrap_or_else(|_| Self(Arc::default()))
     }
 
     /// Call this after each piece of work, and never from a timer, which would hide a hang. It only sets a flag,
@@ -57,7 +59,12 @@ impl<K: Clone> ProgressTracker<K> {
     /// Gives `handler` its [`Progress::current`].
     pub(crate) fn track<F: Future>(&self, key: K, handler: F) -> impl Future<Output = F::Output> + use<K, F> {
         let (progress, running) = (Progress(Arc::default()), Arc::new(()));
-        self.lock().push(Tracked { key, progress: progress.clone(), running: Arc::downgrade(&running), is_new: true });
+        self.lock().push(Tracked {
+            key,
+            progress: progress.clone(),
+            running: Arc::downgrade(&running),
+            is_new: true,
+        });
         CURRENT.scope(progress, async move {
             let _running = running;
             handler.await
@@ -71,7 +78,10 @@ impl<K: Clone> ProgressTracker<K> {
             tokio::time::sleep(INTERVAL).await;
             let mut handlers = self.lock();
             handlers.retain(|handler| handler.running.strong_count() > 0);
-            if handlers.iter().any(|handler| handler.progress.0.load(Ordering::Relaxed)) {
+            if handlers
+                .iter()
+                .any(|handler| handler.progress.0.load(Ordering::Relaxed))
+            {
                 let advanced = |handler: &mut Tracked<K>| {
                     let is_new = std::mem::take(&mut handler.is_new);
                     (handler.progress.0.swap(false, Ordering::Relaxed) || is_new).then(|| handler.key.clone())

@@ -71,7 +71,7 @@ impl RunningHandlers {
 impl HandlerRunner {
     /// Runs until the session is over.
     pub(super) async fn run(mut self, service: Workers) {
-let mut reporting = Box::pin(report_progress(service, self.fence, Arc::clone(&self.progress)));
+        let mut reporting = Box::pin(report_progress(service, self.fence, Arc::clone(&self.progress)));
         let mut active = RunningHandlers::default();
         let (mut draining, mut changed) = (false, false);
         loop {
@@ -135,9 +135,14 @@ let mut reporting = Box::pin(report_progress(service, self.fence, Arc::clone(&se
         let uses_on_lead = handlers.on_lead.is_some() && key.0 == i32::from(v1::WorkKind::QueryChannel);
         let handle = if is_take && uses_on_lead {
             let shard = self.assignments.shard_handle(key, assignment);
-            active.running.spawn(self.progress.track(work, run_on_lead(handlers, shard, fence)))
+            active
+                .running
+                .spawn(self.progress.track(work, run_on_lead(handlers, shard, fence)))
         } else if is_take {
-            active.running.spawn(self.progress.track(work, run_on_assign(handlers, assignment, fence)))
+            active.running.spawn(
+                self.progress
+                    .track(work, run_on_assign(handlers, assignment, fence)),
+            )
         } else {
             active.running.spawn(self.progress.track(work, async move {
                 (handlers.on_revoke)(assignment).await;
@@ -151,10 +156,18 @@ let mut reporting = Box::pin(report_progress(service, self.fence, Arc::clone(&se
     }
 }
 
-async fn report_progress(service: Workers, fence: Fence, progress: Arc<ProgressTracker<v1::Work>>) -> Infallible {
+async fn report_progress(
+    service: Workers,
+    fence: Fence,
+    progress: Arc<ProgressTracker<v1::Work>>,
+) -> Infallible {
     loop {
         for advanced in progress.next_batch().await.chunks(REPORTS_PER_MESSAGE_MAX) {
-            let request = v1::ReportProgressRequest { session_id: fence.session_id, epoch: fence.epoch.0, advanced: advanced.to_vec() };
+            let request = v1::ReportProgressRequest {
+                session_id: fence.session_id,
+                epoch: fence.epoch.0,
+                advanced: advanced.to_vec(),
+            };
             // The next report replaces a lost one, and releases without this method have no deadlines.
             let _ = service.report_progress(request).await;
         }

@@ -116,7 +116,9 @@ pub(crate) fn reports_from_proto(messages: Vec<v1::WorkReport>) -> Result<Vec<Wo
 }
 
 pub(crate) fn advanced_from_proto(messages: Vec<v1::Work>) -> Result<Vec<WorkItemId>, Malformed> {
-    convert_list("advanced", messages, REPORTS_PER_MESSAGE_MAX, |work| work_from_proto(&work))
+    convert_list("advanced", messages, REPORTS_PER_MESSAGE_MAX, |work| {
+        work_from_proto(&work)
+    })
 }
 
 fn report(report: v1::WorkReport) -> Result<WorkReport, Malformed> {

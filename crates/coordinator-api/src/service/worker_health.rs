@@ -33,7 +33,10 @@ impl v1::worker_health_server::WorkerHealth for WorkerHealth {
         self.0.read(request).await
     }
 
-    async fn report_progress(&self, request: Request<v1::ReportProgressRequest>) -> RpcResult<v1::ReportProgressResponse> {
+    async fn report_progress(
+        &self,
+        request: Request<v1::ReportProgressRequest>,
+    ) -> RpcResult<v1::ReportProgressResponse> {
         let deadline = deadline::for_call(request.metadata());
         let request = request.into_inner();
         let (session, epoch) = (LeaseId(request.session_id), Epoch(request.epoch));
@@ -45,7 +48,10 @@ impl v1::worker_health_server::WorkerHealth for WorkerHealth {
         };
         if let Some(worker) = live.work_as {
             items.retain(|work| image.assignment(worker, *work).is_some());
-            self.0.replica().record_progress(worker, items).map_err(status::unavailable)?;
+            self.0
+                .replica()
+                .record_progress(worker, items)
+                .map_err(status::unavailable)?;
         }
         Ok(Response::new(v1::ReportProgressResponse {}))
     }
@@ -64,7 +70,9 @@ impl v1::worker_health_server::WorkerHealth for WorkerHealth {
         let mut retried = self.retry(retry, deadline).await?;
         for batch in builds.chunks(RECLAIMED_PER_COMMAND_MAX) {
             let items = batch.to_vec();
-            retried += self.retry(WorkCommand::RetryBuilds { items }.into(), deadline).await?;
+            retried += self
+                .retry(WorkCommand::RetryBuilds { items }.into(), deadline)
+                .await?;
         }
         Ok(Response::new(v1::RetryWorkResponse { retried }))
     }

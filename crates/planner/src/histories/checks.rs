@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_coordinator::{QueryReplica, WorkItemId, WorkKind};
+use quorate_coordinator::{CollectionId, QueryReplica, WorkItemId, WorkKind};
 
 use super::world::World;
 use crate::{PlannerState, explain};
@@ -126,11 +126,47 @@ pub(super) fn settle(world: &mut World) {
 struct Flaws {
     unserved: usize,
     in_wrong_group: usize,
+    /// The groups that serve a replica for which there are too few nodes.
+    short_groups: BTreeSet<String>,
     /// The pairs of a zone and a collection in which the zone serves several replicas, although there are enough.
     shared_zones: usize,
     shared_data_nodes: usize,
     /// The number of items on the fullest worker of each kind and group. All segments weigh the same.
     fullest: BTreeMap<(WorkKind, String), usize>,
+    /// The nodes of each query replica, by group, collection and replica.
+    nodes: BTreeMap<(String, CollectionId, u64), BTreeSet<String>>,
+    /// The number of items of each kind in each replica.
+    items: BTreeMap<(WorkKind, u64), usize>,
+}
+
+impl Flaws {
+    /// The load that some node must have, however the items are placed within their replicas.
+    ///
+    /// The nodes are divided for each collection alone, so in any placement, fresh or not, small replicas of
+    /// different collections may share their nodes. A replica that is smaller than all of its collection in the
+    /// `fresh` placement is no such excuse.
+    fn forced_load(&self, fresh: &Self, (kind, group): &(WorkKind, String)) -> usize {
+        let mut replicas: Vec<_> = self.nodes.iter().collect();
+        replicas.retain(|(key, nodes)| {
+            key.0 == *group
+                && fresh.nodes.iter().any(|(other, theirs)| {
+                    (&other.0, other.1) == (group, key.1) && theirs.len() <= nodes.len()
+                })
+        });
+        let load = |chosen: usize| {
+            let chosen = replicas
+                .iter()
+                .enumerate()
+                .filter(|(index, _)| chosen >> index & 1 == 1);
+            let items: usize = chosen
+                .clone()
+                .filter_map(|(_, (key, _))| self.items.get(&(*kind, key.2)))
+                .sum();
+            let nodes: BTreeSet<_> = chosen.flat_map(|(_, (_, nodes))| *nodes).collect();
+            items.div_ceil(nodes.len())
+        };
+        (1..1 << replicas.len()).map(load).max().unwrap_or(0)
+    }
 }
 
 fn flaws(world: &World) -> Flaws {
@@ -156,6 +192,12 @@ fn flaws(world: &World) -> Flaws {
         if work.kind() == WorkKind::DataChannel {
             flaws.shared_data_nodes += usize::from(!data_nodes.insert((collection, name)));
         } else if could_be_held(world, work) {
+            flaws
+                .nodes
+                .entry((group.clone(), collection, replica))
+                .or_default()
+                .insert(name.to_owned());
+            *flaws.items.entry((work.kind(), replica)).or_default() += 1;
             let mut replicas = image.load(collection).expect("it is loaded").replicas;
             replicas.retain(|replica| replica.resource_group == group);
             flaws.in_wrong_group += usize::from(!replicas.iter().any(|known| known.id.0 == replica));
@@ -176,6 +218,8 @@ fn flaws(world: &World) -> Flaws {
                     .or_default()
                     .insert(replica);
             }
+        } else {
+            flaws.short_groups.insert(group);
         }
     }
     flaws.shared_zones = replicas_in_zone
@@ -186,7 +230,13 @@ fn flaws(world: &World) -> Flaws {
 }
 
 /// Takes all work from the workers, places it again, and compares the two placements.
-pub(super) fn assert_as_good_as_fresh(world: &mut World) {
+pub(super) fn assert_as_good_as_fresh(world: &mut World, has_enough_nodes: bool) {
+    let is_served = |(work, _): &(WorkItemId, _)| work.kind().is_exclusive() || world.is_served(*work);
+    assert!(
+        !has_enough_nodes || world.items().iter().all(is_served),
+        "{}",
+        world.describe()
+    );
     let (old, before) = (flaws(world), world.describe());
     for name in world.names() {
         world.kill(&name, 1_000);
@@ -197,35 +247,36 @@ pub(super) fn assert_as_good_as_fresh(world: &mut World) {
     let details = format!("{old:?}\n{fresh:?}\n{before}\n{}", world.describe());
     assert!(old.unserved <= fresh.unserved, "less is served: {details}");
     assert_eq!(old.in_wrong_group, 0, "{details}");
-    if old.unserved < fresh.unserved {
-        // A replica whose group has too few nodes is still served where it was, which is extra load.
-        return;
-    }
+    assert!(!has_enough_nodes || old.short_groups.is_empty(), "{details}");
+    // A replica whose group has too few nodes is still served where it was. A fresh placement does not serve it,
+    // and so has less load there.
+    let serves_more = old.unserved < fresh.unserved;
     assert!(
-        old.shared_zones <= fresh.shared_zones,
+        serves_more || old.shared_zones <= fresh.shared_zones,
         "zones are mixed: {details}"
     );
     assert!(
         old.shared_data_nodes <= fresh.shared_data_nodes,
         "channels are crowded: {details}"
     );
-    // The nodes are divided for each collection alone, so in either placement a node may be in two small replicas.
-    let divided = world
-        .cluster
-        .image()
+    let image = world.cluster.image();
+    let divided = image
         .loads_after(0.into())
         .filter(|load| load.replicas.len() > 1)
         .count();
     for (key, most) in &fresh.fullest {
-        let allowed = most
-            + 1
-            + if divided > 1 && key.0 != WorkKind::DataChannel {
-                most / 2
-            } else {
-                most / 10
-            };
+        if serves_more && !key.0.is_exclusive() && old.short_groups.contains(&key.1) {
+            continue;
+        }
+        let most = if divided > 1 {
+            old.forced_load(&fresh, key).max(*most)
+        } else {
+            *most
+        };
         assert!(
-            old.fullest.get(key).is_none_or(|old| *old <= allowed),
+            old.fullest
+                .get(key)
+                .is_none_or(|old| *old <= most + 1 + most / 10),
             "the load is uneven: {details}"
         );
     }

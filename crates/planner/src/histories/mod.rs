@@ -3,12 +3,13 @@
 //! `QUORATE_HISTORIES=0..1000` selects the seeds. The default is the first hundred.
 
 mod checks;
+mod deadlines;
 mod scenarios;
 mod world;
 
 use std::ops::Range;
 
-use quorate_coordinator::{Fault, QueryCommand, TransferNode, WorkCommand, WorkItemId};
+use quorate_coordinator::{Fault, QueryCommand, TransferNode, WorkCommand, WorkItemId, WorkKind};
 
 use crate::PlannerState;
 use crate::fixture::TestCluster;
@@ -25,6 +26,8 @@ struct History {
     zones: usize,
     /// Whether each worker is either healthy or broken for life, so that every verdict can be checked.
     has_fixed_faults: bool,
+    /// Whether every replica gets a node in the end, so that the comparison with a fresh placement skips nothing.
+    ends_with_enough_nodes: bool,
 }
 
 impl History {
@@ -46,6 +49,7 @@ impl History {
             random: seed,
             zones: 1 + seed as usize % ZONES.len(),
             has_fixed_faults: seed.is_multiple_of(2),
+            ends_with_enough_nodes: seed % 4 < 2,
         };
         let name = "other".to_owned();
         history
@@ -69,17 +73,22 @@ impl History {
         history
     }
 
-    fn join(&mut self, kind: char, fault: Option<Fault>) {
+    fn join(&mut self, kind: char, fault: Option<Fault>) -> String {
+        let reports_progress = self.pick(&[false, true]);
+        // Longer than the deadline of any load. The first workers must be quick, to set the history up.
+        let may_be_slow = reports_progress && fault.is_none() && !self.world.collections.is_empty();
         let node = Node {
+            reports_progress,
             zone: self.pick(&ZONES[..self.zones]),
             fault,
             hangs_in_release: self.pick(&[false, true]),
-            item_ms: self.pick(&[0, 0, 0, 500, 7_000]),
+            item_ms: self.pick(&[0, 0, if may_be_slow { 45_000 } else { 0 }, 500, 7_000]),
             restart_ms: self.pick(&[0, 3_000]),
             ..Node::default()
         };
-        self.world
-            .join(&format!("{kind}{}", self.world.cluster.worker_ids.len()), node);
+        let name = format!("{kind}{}", self.world.cluster.worker_ids.len());
+        self.world.join(&name, node);
+        name
     }
 
     fn load(&mut self, collection: &str) {
@@ -107,8 +116,8 @@ impl History {
         let (fault, kind) = (self.pick(Fault::ALL), self.pick(&['d', 'i', 'q', 'q']));
         let is_live = self.world.worker(&name).is_some();
         match self.below(if self.has_fixed_faults { 14 } else { 20 }) {
-            0..=2 => self.join(kind, None),
-            3 | 4 => self.join(kind, Some(fault)),
+            0..=2 => drop(self.join(kind, None)),
+            3 | 4 => drop(self.join(kind, Some(fault))),
             5 if self.world.nodes.len() > 3 => {
                 self.world.kill(&name, 0);
                 self.world.nodes.remove(&name);
@@ -181,8 +190,29 @@ impl History {
                 world.restart(&name);
             }
         }
-        checks::settle(world);
-        checks::assert_as_good_as_fresh(world);
+        if self.ends_with_enough_nodes {
+            self.add_missing_query_nodes();
+        }
+        checks::settle(&mut self.world);
+        checks::assert_as_good_as_fresh(&mut self.world, self.ends_with_enough_nodes);
+    }
+
+    fn add_missing_query_nodes(&mut self) {
+        for load in self.world.cluster.image().loads_after(0.into()) {
+            let groups = || load.replicas.iter().map(|replica| &replica.resource_group);
+            for group in groups() {
+                let image = self.world.cluster.image();
+                let nodes = image.workers().filter(|worker| {
+                    worker.accepts(WorkKind::QuerySegment)
+                        && image.resource_group_of(worker.id).as_ref() == Some(group)
+                });
+                if nodes.count() < groups().filter(|other| *other == group).count() {
+                    let (node, resource_group) = (self.join('q', None), group.clone());
+                    let transfer = QueryCommand::TransferNode(TransferNode { node, resource_group });
+                    self.world.cluster.apply(&transfer.into());
+                }
+            }
+        }
     }
 }
 
@@ -206,6 +236,13 @@ fn random_histories_end_well() {
     });
     let failed: Vec<_> = failures(seeds).map(|(seed, _)| seed).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+#[test]
+fn histories_in_which_a_sound_build_once_waited_behind_a_hanging_one_end_well() {
+    for seed in [66, 203] {
+        History::new(seed).run();
+    }
 }
 
 quorate_types::if_bugs_are_planted! {

@@ -29,25 +29,25 @@ fn world_at(level: u32, workers: &str) -> (World, Vec<SegmentId>) {
     (world, segments)
 }
 
-fn unloaded(workers: &str) -> (World, Vec<SegmentId>) {
+pub(super) fn unloaded(workers: &str) -> (World, Vec<SegmentId>) {
     world_at(feature::FEATURE_LEVEL_MAX, workers)
 }
 
-fn loaded(workers: &str, replicas: u32) -> World {
+pub(super) fn loaded(workers: &str, replicas: u32) -> World {
     let (mut world, _) = unloaded(workers);
     world.cluster.load("a", replicas, &[]);
     settle(&mut world);
     world
 }
 
-fn broken(fault: Fault) -> Node {
+pub(super) fn broken(fault: Fault) -> Node {
     Node {
         fault: Some(fault),
         ..Node::default()
     }
 }
 
-fn has_counts(kind: WorkKind, want: &str) -> impl Fn(&World) -> Result<(), String> {
+pub(super) fn has_counts(kind: WorkKind, want: &str) -> impl Fn(&World) -> Result<(), String> {
     move |world| {
         let counts = world.cluster.assignments_per_worker(kind);
         if counts == want {
@@ -379,4 +379,18 @@ fn a_worker_gets_time_to_release_what_it_has_long_been_building() {
         .apply(&DataCommand::DropSegments { collection, segments }.into());
     world.within(10, all_is_held);
     assert_eq!(world.worker("i1").and_then(|worker| worker.session), session);
+}
+
+/// This is why the comparison with a fresh placement allows for the load that a division forces.
+#[test]
+fn small_replicas_of_two_collections_can_share_a_node_in_a_fresh_placement() {
+    let (mut world, _) = unloaded("d1 q1 q2 q3");
+    let collection = world.cluster.create_collection("b", 2);
+    for _ in 0..12 {
+        world.run(3, |_| ());
+        world.cluster.flush(collection, 5_000);
+    }
+    world.cluster.load("a", 2, &[]);
+    world.cluster.load("b", 2, &[]);
+    world.within(60, has_counts(WorkKind::QuerySegment, "q1:12 q2:24 q3:12"));
 }

@@ -23,10 +23,14 @@ pub(super) struct Node {
     pub(super) hangs_in_release: bool,
     /// How long each item takes.
     pub(super) item_ms: u64,
+    pub(super) release_ms: u64,
+    /// Whether it reports each item that it begins or advances.
+    pub(super) reports_progress: bool,
     /// How long a restart takes. The session expires unless this is 0.
     pub(super) restart_ms: u64,
     pub(super) down_until: u64,
     pub(super) started: BTreeMap<WorkItemId, u64>,
+    pub(super) releasing: BTreeMap<WorkItemId, u64>,
 }
 
 pub(super) struct World {
@@ -177,15 +181,24 @@ impl World {
             "{worker:?}"
         );
         let started = std::mem::take(&mut self.node(name).started);
+        let releasing = std::mem::take(&mut self.node(name).releasing);
         let node = self.nodes[name].clone();
         let (releases, mut loads): (Vec<_>, Vec<_>) =
             pending.into_iter().partition(|assignment| assignment.release);
         let mut reports = Vec::new();
         if !(node.hangs_in_release && node.fault == Some(Fault::Hung)) {
-            reports.extend(releases.iter().map(|released| WorkReport {
-                work: released.work,
-                status: WorkStatus::Released,
-            }));
+            for Assignment { work, .. } in releases {
+                let since = releasing.get(&work).copied().unwrap_or(now);
+                if now >= since + node.release_ms {
+                    let status = WorkStatus::Released;
+                    reports.push(WorkReport { work, status });
+                    continue;
+                }
+                self.node(name).releasing.insert(work, since);
+                if node.reports_progress {
+                    self.cluster.state.record_progress(worker.id, work);
+                }
+            }
         }
         loads.sort_by_key(|assignment| !started.contains_key(&assignment.work));
         for Assignment { work, generation, .. } in loads.into_iter().take(CONCURRENCY) {
@@ -193,6 +206,9 @@ impl World {
             let fault = node.fault.or(self.outage).or(self.defect(work));
             if now <= since + node.item_ms || fault == Some(Fault::Hung) {
                 self.node(name).started.insert(work, since);
+                if node.reports_progress && (since == now || fault != Some(Fault::Hung)) {
+                    self.cluster.state.record_progress(worker.id, work);
+                }
                 continue;
             }
             let status = match fault {

@@ -176,7 +176,7 @@ pub(super) fn assemble(
         session_grace: shared.config.session_grace,
         last_term_change: consensus.last_term_change.clone(),
         planning_metrics: shared.metrics.planning(),
-progress: progress.clone(),
+        progress: progress.clone(),
     };
     let services = LeaderServices {
         context,
@@ -199,7 +199,7 @@ progress: progress.clone(),
         leadership,
         applied_state,
         watches,
-progress,
+        progress,
         consensus,
         proposer,
         read_barrier: read_index,

@@ -183,7 +183,11 @@ impl Replica {
     /// Restarts the deadlines of a worker's assignments. The caller has checked that this replica leads, and
     /// that the assignments exist.
     #[doc(hidden)]
-    pub fn record_progress(&self, worker: WorkerId, items: impl IntoIterator<Item = WorkItemId>) -> Result<(), Unavailable> {
+    pub fn record_progress(
+        &self,
+        worker: WorkerId,
+        items: impl IntoIterator<Item = WorkItemId>,
+    ) -> Result<(), Unavailable> {
         self.components()?.progress.add(worker, items);
         Ok(())
     }

@@ -21,7 +21,12 @@ fn commands_and_their_result() {
         (Command::CancelMoves(AssignWork::default()), "3a00"),
         (Command::TimeOut(time_out), "4206080110021a00"),
         (Command::Retry(RetryWork { collection_id: 1 }), "4a020801"),
-(Command::RetryBuilds(RetryBuilds { items: vec![Work::default()] }), "52020a00"),
+        (
+            Command::RetryBuilds(RetryBuilds {
+                items: vec![Work::default()],
+            }),
+            "52020a00",
+        ),
     ] {
         assert_bytes(
             &WorkCommand {
@@ -38,7 +43,13 @@ fn commands_and_their_result() {
 fn the_wait_for_a_purge() {
     let command = Some(data_command::Command::AwaitPurge(AwaitPurge { elapsed_ms: 1 }));
     assert_bytes(&DataCommand { command }, "52020801");
-    assert_bytes(&PurgeWaitRow { since_ms: 1, elapsed_ms: 2 }, "08011002");
+    assert_bytes(
+        &PurgeWaitRow {
+            since_ms: 1,
+            elapsed_ms: 2,
+        },
+        "08011002",
+    );
 }
 
 #[test]

@@ -52,6 +52,10 @@ fn health() -> Vec<Case> {
     cases! {
         "an unknown collection" ListSetAsideWorkRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", "999999";
+        "an unknown session" ReportProgressRequest { session_id: UNKNOWN, epoch: 1 }
+            => Aborted, "SESSION_FENCED", "session 999999 with epoch 1 has ended";
+        "too many assignments" ReportProgressRequest { advanced: many(v1::Work::default()) }
+            => InvalidArgument, "advanced", "has 10000 entries; at most 512 are allowed";
         "an unknown collection" RetryWorkRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", "999999";
     }
