@@ -42,7 +42,7 @@ class DataNode(DataNodeServicer):
         return InsertResponse()
 
     async def write_shard(self, job: Job) -> NoReturn:
-        segments = await Segments.open(self._coordinator, self._storage, job.work.collection_id)
+        segments = await Segments.open(self._coordinator, self._storage, job.work.collection_id, job.progress)
         key = job.work.collection_id, job.work.shard
         writer = self._writers[key] = ShardWriter(self._coordinator, self._storage, segments, job)
         try:

@@ -1,5 +1,6 @@
 """Builds and searches the index of one segment, with faiss."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import faiss
@@ -14,9 +15,10 @@ from .rows import Rows, Vectors, decode_vectors
 METRICS = {"L2": faiss.METRIC_L2, "IP": faiss.METRIC_INNER_PRODUCT, "COSINE": faiss.METRIC_INNER_PRODUCT}
 # faiss needs this many training vectors for each list of an IVF index.
 ROWS_PER_LIST = 39
+ROWS_PER_STEP = 4096
 
 
-def build(info: IndexInfo, vectors: Vectors) -> bytes:
+def build(info: IndexInfo, vectors: Vectors, progress: Callable[[], None]) -> bytes:
     match info.index_type:
         case "IVF_FLAT" | "AUTOINDEX" if info.metric_type in METRICS:
             lists = min(int(info.params.get("nlist", "128")), max(1, len(vectors) // ROWS_PER_LIST))
@@ -30,7 +32,9 @@ def build(info: IndexInfo, vectors: Vectors) -> bytes:
         index.hnsw.efConstruction = int(info.params.get("efConstruction", "100"))
     vectors = prepared(vectors, info.metric_type)
     index.train(vectors)
-    index.add(vectors)
+    for start in range(0, len(vectors), ROWS_PER_STEP):
+        index.add(vectors[start : start + ROWS_PER_STEP])
+        progress()
     return faiss.serialize_index(index).tobytes()
 
 

@@ -48,7 +48,7 @@ class QueryNode(QueryNodeServicer):
     async def lead_shard(self, job: Job) -> NoReturn:
         key = job.work.replica_id, job.work.shard
         leader = ShardLeader(self._storage, job)
-        await leader.load(await Segments.open(self._coordinator, self._storage, job.work.collection_id))
+        await leader.load(await Segments.open(self._coordinator, self._storage, job.work.collection_id, job.progress))
         self._shards[key] = leader
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -60,7 +60,7 @@ class QueryNode(QueryNodeServicer):
 
     async def serve_segment(self, job: Job) -> NoReturn:
         key = job.work.replica_id, job.work.segment_id
-        segments = await Segments.open(self._coordinator, self._storage, job.work.collection_id)
+        segments = await Segments.open(self._coordinator, self._storage, job.work.collection_id, job.progress)
         (segment,) = await segments.describe([job.work.segment_id])
         rows = await segments.read(segment)
         try:

@@ -1,7 +1,7 @@
 """Reads and writes segments: Parquet files in storage, and their records in Quorate."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import numpy as np
 import pyarrow as pa
@@ -25,17 +25,27 @@ def to_arrow(values: Ids | Vectors) -> pa.Array:
 
 
 class Segments:
-    """The segments of one collection."""
+    """The segments of one collection. Calls `progress` when it is opened, and for each file read or written."""
 
-    def __init__(self, coordinator: Coordinator, storage: Storage, collection_id: int, fields: Fields) -> None:
+    def __init__(
+        self,
+        coordinator: Coordinator,
+        storage: Storage,
+        collection_id: int,
+        fields: Fields,
+        progress: Callable[[], None],
+    ) -> None:
         self._coordinator, self._storage = coordinator, storage
-        self._collection_id, self._fields = collection_id, fields
+        self._collection_id, self._fields, self._progress = collection_id, fields, progress
 
     @staticmethod
-    async def open(coordinator: Coordinator, storage: Storage, collection_id: int) -> "Segments":
+    async def open(
+        coordinator: Coordinator, storage: Storage, collection_id: int, progress: Callable[[], None] = lambda: None
+    ) -> "Segments":
         request = DescribeCollectionRequest(collection_id=collection_id)
         collection = (await coordinator.read(lambda q: q.root.DescribeCollection, request)).collection
-        return Segments(coordinator, storage, collection_id, Fields.of(collection.schema))
+        progress()
+        return Segments(coordinator, storage, collection_id, Fields.of(collection.schema), progress)
 
     async def describe(self, ids: Sequence[int]) -> list[data.Segment]:
         segments: list[data.Segment] = []
@@ -91,6 +101,7 @@ class Segments:
 
     def _read_file(self, path: str) -> pa.Array:
         file = pq.ParquetFile(pa.BufferReader(self._storage.get(path)), page_checksum_verification=True)
+        self._progress()
         return file.read(use_threads=False).column(0).combine_chunks()
 
     def _write_file(self, path: str, table: pa.Table) -> int:
@@ -98,4 +109,5 @@ class Segments:
         pq.write_table(table, buffer, compression="none", use_dictionary=False, write_page_checksum=True)
         content = buffer.getvalue().to_pybytes()
         self._storage.create(path, content)
+        self._progress()
         return len(content)

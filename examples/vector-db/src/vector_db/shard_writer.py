@@ -89,13 +89,18 @@ class ShardWriter:
         saved_until = {segment.id: segment.checkpoint for segment in info.open}
         self._channel.position = info.channel.checkpoint.timestamp
         await self._channel.check_storage()
+        self._job.progress()
         while True:
             for segment_id, rows in self._channel.read_to_end():
                 if self._channel.position > saved_until.get(segment_id, 0):
                     self._buffer(segment_id, rows)
+                self._job.progress()
+                # Lets the session send that report.
+                await asyncio.sleep(0)
             # The empty entry fences the previous writer. Checking with Quorate between the read and the append keeps a
             # writer that was replaced meanwhile from fencing its successor.
             await self._report()
+            self._job.progress()
             try:
                 return await self._channel.append(Entry())
             except FileExistsError:

@@ -8,12 +8,14 @@ from pathlib import Path
 
 import grpc
 from quorate.v1 import session_pb2
+from quorate.v1.root_pb2 import ListDatabasesRequest
 
 from quorate_worker import Coordinator, Session
 
 from .peers import MESSAGE_OPTIONS
 from .storage import Storage
 
+log = logging.getLogger(__name__)
 # The module and the worker kind. Only one module is imported, because each needs other large libraries.
 KINDS = {
     "proxy": ("proxy", session_pb2.WORKER_KIND_PROXY),
@@ -29,8 +31,11 @@ async def run(kind: str, name: str, seeds: list[str], storage: Path, listen: str
     setup = importlib.import_module(f"{__package__}.{module}").setup
     # Proxies on one host share a port, and the kernel spreads the connections over those that are running.
     server = grpc.aio.server(options=[*MESSAGE_OPTIONS, ("grpc.so_reuseport", int(kind == "proxy"))])
-    address = f"{listen.rpartition(':')[0]}:{server.add_insecure_port(listen)}"
     async with Coordinator(seeds) as coordinator:
+        # A proxy that cannot reach Quorate must not take connections from the others.
+        log.info("waiting for Quorate at %s", ",".join(seeds))
+        await coordinator.read(lambda q: q.root.ListDatabases, ListDatabasesRequest())
+        address = f"{listen.rpartition(':')[0]}:{server.add_insecure_port(listen)}"
         handlers = setup(coordinator, Storage(storage), server)
         session = Session(coordinator, session_pb2.Worker(kind=worker_kind, name=name, address=address), handlers, ttl)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, session.drain)
