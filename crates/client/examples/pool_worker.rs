@@ -64,7 +64,7 @@ async fn run() -> Result<(), HandlerError> {
     let mut worker = builder.start(move |item| handle(item, is_broken)).await?;
     tokio::select! {
         error = worker.failed() => return Err(error.into()),
-        _ = terminate.recv() => _ = worker.drain(Duration::from_secs(30)).await?,
+        _ = terminate.recv() => worker.drain(Duration::from_secs(30)).await.map(drop)?,
         _ = interrupt.recv() => worker.close().await?,
     }
     Ok(())

@@ -9,7 +9,7 @@ use crate::handle::Handle;
 use crate::pages::all_pages;
 
 /// A named set of work items, each of which the cluster gives to one [worker](crate::Worker::pool). Every call is
-/// safe to repeat, and is retried until its deadline.
+/// safe to repeat, and is retried until its deadline. A put or delete is applied at most once.
 #[derive(Debug, Clone)]
 pub struct Pool {
     handle: Handle,
@@ -29,21 +29,36 @@ impl Pool {
         payload: impl Into<Vec<u8>>,
         weight: u64,
     ) -> Result<(), Error> {
-        let request = v1::PutPoolItemRequest {
+        let (key, payload): (String, Vec<u8>) = (key.into(), payload.into());
+        let request = |request| v1::PutPoolItemRequest {
             pool: self.name.clone(),
-            key: key.into(),
-            payload: payload.into(),
+            key: key.clone(),
+            payload: payload.clone(),
+            request,
             weight,
         };
-        self.change("/quorate.v1.Pools/PutPoolItem", request).await
+        let ids = &self.handle.core().request_ids;
+        ids.write_to(
+            "/quorate.v1.Pools/PutPoolItem",
+            self.handle.call_timeout(),
+            request,
+        )
+        .await
     }
 
     /// Deletes an item, if it exists. It does not wait for the owner to stop.
     pub async fn delete(&self, key: impl Into<String>) -> Result<(), Error> {
-        let (pool, key) = (self.name.clone(), key.into());
-        self.change(
+        let key: String = key.into();
+        let request = |request| v1::DeletePoolItemRequest {
+            pool: self.name.clone(),
+            key: key.clone(),
+            request,
+        };
+        let ids = &self.handle.core().request_ids;
+        ids.write_to(
             "/quorate.v1.Pools/DeletePoolItem",
-            v1::DeletePoolItemRequest { pool, key },
+            self.handle.call_timeout(),
+            request,
         )
         .await
     }

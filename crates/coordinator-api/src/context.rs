@@ -122,6 +122,18 @@ impl ServiceContext {
         self.leadership.borrow().clone()
     }
 
+    /// For a call of the leader that needs a login even without `require_login`, which checks every call itself.
+    pub(crate) async fn require_user(&self, metadata: &MetadataMap) -> Result<(), Status> {
+        if self.authorizer.is_login_required() {
+            return Ok(());
+        }
+        self.check_leader()?;
+        let checked = self
+            .authorizer
+            .require_login(metadata, deadline::for_call(metadata));
+        checked.await.map_err(status::unauthorized)
+    }
+
     /// Fails unless authentication is off or the caller has the root role.
     pub(crate) async fn require_root(&self, metadata: &MetadataMap, deadline: Instant) -> Result<(), Status> {
         let checked = self.authorizer.require_root(metadata, deadline).await;

@@ -51,7 +51,7 @@ pub enum TableTag {
 }
 
 impl TableTag {
-    const ALL: [Self; 44] = [
+    pub(crate) const ALL: [Self; 44] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,

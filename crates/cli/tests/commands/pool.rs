@@ -145,7 +145,10 @@ async fn strict_data_node(client: &Client, ttl: Duration, events: &UnboundedSend
             let (client, taken) = (own.clone(), taken.clone());
             async move { Ok::<(), HandlerError>(taken.send(fence.token(&client, &work).await?)?) }
         })
-        .on_revoke(move |_| std::future::ready(revoked.send(None).unwrap_or(())));
+        .on_revoke(move |_| {
+            _ = revoked.send(None);
+            async {}
+        });
     worker.start().await.unwrap()
 }
 
@@ -167,8 +170,43 @@ async fn a_strict_data_node_pauses_without_a_leader_and_its_successor_waits_for_
     assert_eq!(next(&mut events).await, Some(token));
 
     let new = strict_data_node(&client, ttl, &sender).await;
+    assert_eq!(next(&mut events).await, None);
     assert!(next(&mut events).await > Some(token));
     assert!(Instant::now() >= old.session().confirmed_until());
     new.close().await.unwrap();
     assert_eq!(events.try_recv(), Ok(None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resent_put_does_not_bring_back_a_deleted_item() {
+    let cluster = TestCluster::start(1).await;
+    let pool = cluster.local.client().unwrap().pool("p");
+    let address = format!("http://{}", cluster.local.seeds()[0]);
+    let channel = tonic::transport::Endpoint::from_shared(address)
+        .unwrap()
+        .connect_lazy();
+    let id = v1::RequestId {
+        client_id: vec![7; 16],
+        sequence: 1,
+        floor: 1,
+    };
+    let register = v1::RegisterRequest {
+        client_id: id.client_id.clone(),
+    };
+    v1::clients_client::ClientsClient::new(channel.clone())
+        .register(register)
+        .await
+        .unwrap();
+    let put = v1::PutPoolItemRequest {
+        pool: "p".into(),
+        key: "k".into(),
+        request: Some(id),
+        ..Default::default()
+    };
+    let mut pools = v1::pools_client::PoolsClient::new(channel);
+    for want in [1, 0] {
+        pools.put_pool_item(put.clone()).await.unwrap();
+        assert_eq!(pool.list().await.unwrap().len(), want);
+        pool.delete("k").await.unwrap();
+    }
 }

@@ -118,7 +118,7 @@ impl SharedAssignments {
     /// Releases all assignments, takes no others, and waits for the handlers.
     pub(crate) async fn release_all(&self) {
         self.change(AssignmentTracker::suspend_for_good);
-        self.wait_for(|tracker| tracker.serves_nothing().then_some(()))
+        self.wait_for(|tracker| tracker.unreleased().next().is_none().then_some(()))
             .await;
     }
 

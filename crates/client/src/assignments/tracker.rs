@@ -164,10 +164,12 @@ impl AssignmentTracker {
         self.set_suspended(true);
     }
 
-    pub(crate) fn serves_nothing(&self) -> bool {
+    /// The assignments that are being taken, held or released.
+    pub(crate) fn unreleased(&self) -> impl Iterator<Item = &v1::Assignment> {
         self.entries
             .values()
-            .all(|entry| matches!(entry.stage, LocalState::Absent | LocalState::Ended))
+            .filter(|entry| !matches!(entry.stage, LocalState::Absent | LocalState::Ended))
+            .map(|entry| &entry.assignment)
     }
 
     pub(crate) fn on_assignments(&mut self, update: v1::Assignments) {

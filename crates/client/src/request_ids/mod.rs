@@ -199,6 +199,19 @@ impl RequestIds {
         Ok(downcast(response.into_inner()))
     }
 
+    /// Like [`Self::write`], for a method that the `Writes` stream does not have and whose response is empty.
+    pub(crate) async fn write_to<M: Message>(
+        &self,
+        path: &'static str,
+        call_timeout: Duration,
+        request: impl Fn(Option<v1::RequestId>) -> M + Sync,
+    ) -> Result<(), Error> {
+        check_size(&request(None))?;
+        let options = CallOptions::new(path, Target::Leader, SideEffect::Deduplicated, call_timeout);
+        let encode = |id| request(Some(id)).encode_to_vec().into();
+        self.write_encoded(options, &encode, decode::<()>).await.map(drop)
+    }
+
     fn write_encoded<'a>(
         &'a self,
         options: CallOptions,

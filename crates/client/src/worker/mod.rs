@@ -243,6 +243,7 @@ impl WorkerBuilder {
     /// Keeps the owners of a data channel or index task from overlapping. After two thirds of the TTL without a renewal,
     /// the worker calls `on_revoke` for all assignments at once, and each call must return within the last third. It
     /// takes them again if the session has survived. The work of a lost worker waits for the whole TTL.
+    /// If the worker is fenced or dropped, it also calls `on_revoke` for each assignment that is not yet released.
     #[must_use]
     pub fn strict(self) -> Self {
         self.capacity(STRICT_CAPACITY, 1)

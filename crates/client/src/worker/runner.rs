@@ -17,9 +17,7 @@ use super::handlers::{Fence, Handlers, Taken};
 use super::progress::ProgressTracker;
 use super::state::WorkerState;
 use super::strict::{self, StrictDeadline};
-use crate::assignments::{
-    Action, ActionResult, AssignmentTracker, Shard, SharedAssignments, WorkKey, work_key,
-};
+use crate::assignments::{Action, ActionResult, Shard, SharedAssignments, WorkKey, work_key};
 use crate::session::SessionState;
 use crate::workers::Workers;
 
@@ -107,12 +105,19 @@ impl HandlerRunner {
         }
         drop(reporting);
         active.running.shutdown().await;
-        // The session of a strict worker that was dropped expires, so its work must stop too.
-        let is_abandoned =
-            self.strict.is_some() && !self.assignments.inspect(AssignmentTracker::serves_nothing);
-        if is_abandoned || *self.state_sender.borrow() == WorkerState::Fenced {
+        // However its session has ended, a strict worker's work moves after the TTL.
+        if self.strict.is_some() {
+            let left: Vec<_> = self
+                .assignments
+                .inspect(|tracker| tracker.unreleased().cloned().collect());
+            for assignment in left {
+                self.begin(&mut active, Action::Release(assignment));
+            }
+        }
+        if *self.state_sender.borrow() == WorkerState::Fenced {
             (self.handlers.on_fenced)().await;
         }
+        while active.running.join_next().await.is_some() {}
     }
 
     fn begin(&self, active: &mut RunningHandlers, action: Action) {

@@ -29,7 +29,7 @@ pub(crate) trait Write: Sized + Send + 'static {
 
 /// Validates a request id, which must be absent or complete. The state machine checks `floor`, the lowest
 /// sequence number for which the client still awaits a response.
-pub(super) fn request_id(request: Option<v1::RequestId>) -> Result<Option<RequestId>, Malformed> {
+pub(crate) fn request_id(request: Option<v1::RequestId>) -> Result<Option<RequestId>, Malformed> {
     let Some(request) = request else {
         return Ok(None);
     };

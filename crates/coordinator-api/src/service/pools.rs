@@ -14,6 +14,7 @@ use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
 use crate::convert::pool::proposal;
 use crate::convert::selector::WorkerLookupError;
+use crate::convert::write::request_id;
 use crate::session::pool_stream::PoolStream;
 use crate::session::registry::StreamRegistry;
 use crate::{deadline, status};
@@ -24,8 +25,15 @@ pub(super) struct Pools {
 }
 
 impl Pools {
-    async fn change(&self, pool: String, change: PoolChange, deadline: Instant) -> Result<Reply, Status> {
-        let proposal = proposal(pool, change).map_err(status::malformed)?;
+    async fn change(
+        &self,
+        pool: String,
+        change: PoolChange,
+        id: Option<v1::RequestId>,
+        deadline: Instant,
+    ) -> Result<Reply, Status> {
+        let mut proposal = proposal(pool, change).map_err(status::malformed)?;
+        proposal.request_id = request_id(id).map_err(status::malformed)?;
         self.context
             .require_feature_level(feature::POOLS, deadline)
             .await?;
@@ -41,6 +49,7 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<Streaming<v1::JoinPoolRequest>>,
     ) -> RpcResult<Self::JoinPoolStream> {
+        self.context.require_user(request.metadata()).await?;
         let stream = PoolStream {
             connection: request.extensions().get::<Connection>().cloned(),
             requests: request.into_inner(),
@@ -54,11 +63,17 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::PutPoolItemRequest>,
     ) -> RpcResult<v1::PutPoolItemResponse> {
+        self.context.require_user(request.metadata()).await?;
         let deadline = deadline::for_call(request.metadata());
         let item = request.into_inner();
         let (key, payload, weight) = (item.key, item.payload.into(), item.weight);
-        self.change(item.pool, PoolChange::Put { key, payload, weight }, deadline)
-            .await?;
+        self.change(
+            item.pool,
+            PoolChange::Put { key, payload, weight },
+            item.request,
+            deadline,
+        )
+        .await?;
         Ok(Response::new(v1::PutPoolItemResponse {}))
     }
 
@@ -66,13 +81,16 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::DeletePoolItemRequest>,
     ) -> RpcResult<v1::DeletePoolItemResponse> {
+        self.context.require_user(request.metadata()).await?;
         let deadline = deadline::for_call(request.metadata());
-        let v1::DeletePoolItemRequest { pool, key } = request.into_inner();
-        self.change(pool, PoolChange::Delete(key), deadline).await?;
+        let v1::DeletePoolItemRequest { pool, key, request } = request.into_inner();
+        self.change(pool, PoolChange::Delete(key), request, deadline)
+            .await?;
         Ok(Response::new(v1::DeletePoolItemResponse {}))
     }
 
     async fn list_pools(&self, request: Request<v1::ListPoolsRequest>) -> RpcResult<v1::ListPoolsResponse> {
+        self.context.require_user(request.metadata()).await?;
         self.context.read(request).await
     }
 
@@ -80,6 +98,7 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::ListPoolItemsRequest>,
     ) -> RpcResult<v1::ListPoolItemsResponse> {
+        self.context.require_user(request.metadata()).await?;
         self.context.read(request).await
     }
 
@@ -87,6 +106,7 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::ListPoolWorkersRequest>,
     ) -> RpcResult<v1::ListPoolWorkersResponse> {
+        self.context.require_user(request.metadata()).await?;
         self.context.read(request).await
     }
 
@@ -94,6 +114,7 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::DrainPoolWorkerRequest>,
     ) -> RpcResult<v1::DrainPoolWorkerResponse> {
+        self.context.require_user(request.metadata()).await?;
         let deadline = deadline::for_call(request.metadata());
         let v1::DrainPoolWorkerRequest { pool, name, draining } = request.into_inner();
         let view = self.context.image(deadline).await?.pool(&pool);
@@ -105,6 +126,7 @@ impl v1::pools_server::Pools for Pools {
         self.change(
             pool,
             PoolChange::Work(WorkCommand::Drain { worker, draining }),
+            None,
             deadline,
         )
         .await?;
@@ -115,12 +137,13 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::RetryPoolItemsRequest>,
     ) -> RpcResult<v1::RetryPoolItemsResponse> {
+        self.context.require_user(request.metadata()).await?;
         let deadline = deadline::for_call(request.metadata());
         let mut retried = 0;
         loop {
             let retry = PoolChange::Work(WorkCommand::Retry { collection: None });
             let reply = self
-                .change(request.get_ref().pool.clone(), retry, deadline)
+                .change(request.get_ref().pool.clone(), retry, None, deadline)
                 .await?;
             let Reply::Coordinator(CoordinatorReply::Work(WorkReply::Retried { done, more })) = reply else {
                 return Err(Status::internal("a retry had the result of another command"));

@@ -203,7 +203,10 @@ impl PoolStream {
             }
             RequestKind::Report(report) => {
                 pool::check_report(&report).map_err(malformed)?;
-                joined.orders.on_report(&self.pool(id)?, report);
+                if let Some(work) = joined.orders.on_report(&self.pool(id)?, report) {
+                    // This fails only while the replica stops, which ends the stream.
+                    let _ = self.context.replica().record_progress(worker, [work]);
+                }
                 Ok(None)
             }
             RequestKind::Drain(_) => {

@@ -8,4 +8,5 @@ pub(crate) mod audit;
 pub(crate) mod command;
 pub(crate) mod row;
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests;

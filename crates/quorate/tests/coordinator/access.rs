@@ -26,6 +26,8 @@ enum Access {
     Anyone,
     /// A user, as etcd's permissions allow.
     Etcd,
+    /// Any user.
+    User,
     /// A user with the root role.
     Root,
     /// Anyone, unless `require_login` is set.
@@ -96,7 +98,7 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
     ),
     (Access::Coordinator, "quorate.v1.Fencing", "GetTokens"),
     (
-        Access::Coordinator,
+        Access::User,
         "quorate.v1.Pools",
         "PutPoolItem DeletePoolItem ListPoolItems ListPools ListPoolWorkers DrainPoolWorker \
          RetryPoolItems JoinPool",

@@ -48,7 +48,11 @@ async fn plan_forever(context: &JobContext) {
         let now = LogTime(context.proposer.now_ms().max(image.log_time().0));
         limits.may_purge = context.proposer.clock.has_measured(DROPPED_SEGMENT_TTL_MS);
         for (worker, work) in context.progress.take() {
-            state.record_progress(worker, work);
+            if image.worker(worker).is_some() {
+                state.record_progress(worker, work);
+            } else {
+                pools.record_progress(worker, work);
+            }
         }
         let started = Instant::now();
         let (plan, took) = run_blocking(|| {

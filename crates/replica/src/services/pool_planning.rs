@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_coordinator::{CoordinatorCommand, CoordinatorState, PoolChange};
+use quorate_coordinator::{CoordinatorCommand, CoordinatorState, PoolChange, WorkItemId, WorkerId};
 use quorate_planner::{Limits, Plan, PlannerState, plan};
 use quorate_types::LogTime;
 
@@ -12,10 +12,16 @@ pub(super) struct PoolPlanner {
     states: BTreeMap<String, PlannerState>,
     /// The position of the pool that goes first, so that a busy pool cannot starve those after it.
     first: usize,
+    /// The items that have advanced since the last plan.
+    advanced: BTreeMap<WorkerId, Vec<WorkItemId>>,
 }
 
 impl PoolPlanner {
-    pub(super) fn state(&mut self, pool: &str) -> &mut PlannerState {
+    pub(super) fn record_progress(&mut self, worker: WorkerId, work: WorkItemId) {
+        self.advanced.entry(worker).or_default().push(work);
+    }
+
+    fn state(&mut self, pool: &str) -> &mut PlannerState {
         self.states.entry(pool.to_owned()).or_default()
     }
 
@@ -24,6 +30,14 @@ impl PoolPlanner {
         let pools: Vec<_> = image.pools().collect();
         self.states
             .retain(|name, _| pools.binary_search_by(|pool| pool.name().cmp(name)).is_ok());
+        for (worker, items) in std::mem::take(&mut self.advanced) {
+            if let Some(pool) = pools.iter().find(|pool| pool.worker(worker).is_some()) {
+                let state = self.state(pool.name());
+                items
+                    .into_iter()
+                    .for_each(|work| state.record_progress(worker, work));
+            }
+        }
         let moves_max = all.moves + limits.moves_per_plan;
         for (position, pool) in pools
             .iter()
