@@ -10,7 +10,7 @@ import (
 
 const requestIDHeader = "quorate-request-id"
 
-// isBuiltIn reports whether Quorate itself serves the method. Those ignore the header, and would apply a call twice.
+// isBuiltIn reports whether Quorate itself serves the method. Those store no response under a slot.
 func isBuiltIn(method string) bool {
 	packages := []string{"/quorate.v1.", "/etcdserverpb.", "/v3lockpb.", "/v3electionpb."}
 	return slices.ContainsFunc(packages, func(prefix string) bool { return strings.HasPrefix(method, prefix) })

@@ -9,6 +9,8 @@ from .channel import LeaderChannel
 from .config import Login, Tls
 from .coordinator import CHANNEL_OPTIONS, Coordinator
 from .errors import Rejected
+from .pool import PoolWorker
+from .runs import Item
 from .session import Session
 from .view import View
 
@@ -16,9 +18,11 @@ __all__ = [
     "CHANNEL_OPTIONS",
     "Coordinator",
     "Handler",
+    "Item",
     "Job",
     "LeaderChannel",
     "Login",
+    "PoolWorker",
     "Rejected",
     "Session",
     "Tls",

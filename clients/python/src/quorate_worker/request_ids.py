@@ -9,7 +9,7 @@ from grpc.aio import AioRpcError
 from .errors import outcome_of
 
 HEADER = "quorate-request-id"
-# Quorate's own services ignore the header, and would apply a resent call twice.
+# Quorate's own services store no response under a slot, and could apply a resent call twice.
 BUILT_IN = ("/quorate.v1.", "/etcdserverpb.", "/v3lockpb.", "/v3electionpb.")
 
 

@@ -1,0 +1,232 @@
+package quorate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"time"
+
+	"quorate/clients/go/internal/wire"
+)
+
+const (
+	// A handler that does not call Loading has this long to fail before its item counts as ready.
+	readyAfter    = time.Second
+	errorBytesMax = 255
+)
+
+// Handler works on one item until its context ends. The item is released only when the handler has returned. After an
+// error or a panic, the leader assigns the item again. A handler that returns nil early keeps its item.
+type Handler func(ctx context.Context, item Item) error
+
+// Item is a pool's item that this worker owns.
+type Item struct {
+	Key     string
+	Payload []byte
+	Weight  uint64
+	// Token is higher than that of every earlier owner of the key. Pass it to whatever the handler writes to.
+	Token uint64
+
+	run *run
+}
+
+// Loading reports that the handler advances but is not ready. Call it within the first second, then after each step, and
+// finally call Ready.
+func (i Item) Loading() {
+	i.run.whileStarting(func() {
+		if time.Since(i.run.loadingAt) >= time.Second {
+			i.run.loadingAt = time.Now()
+			i.run.set(wire.RunReport_STATE_LOADING)
+		}
+	})
+}
+
+// Ready reports that the item is in service. Without a call of Loading, that happens after a second.
+func (i Item) Ready() {
+	i.run.whileStarting(func() { i.run.set(wire.RunReport_STATE_READY) })
+}
+
+type runID struct {
+	key   string
+	token uint64
+}
+
+// A run is the work on one item under one token. The table's lock guards it.
+type run struct {
+	runID
+	table     *runTable
+	ctx       context.Context
+	cancel    context.CancelFunc
+	state     wire.RunReport_State
+	failure   string
+	loadingAt time.Time
+	queued    bool
+}
+
+func (r *run) whileStarting(change func()) {
+	// A user's test may make an Item of its own.
+	if r == nil {
+		return
+	}
+	r.table.mu.Lock()
+	defer r.table.mu.Unlock()
+	if r.state < wire.RunReport_STATE_READY && r.ctx.Err() == nil {
+		change()
+	}
+}
+
+func (r *run) set(state wire.RunReport_State) {
+	r.state = state
+	if !r.queued {
+		r.queued = true
+		r.table.unreported = append(r.table.unreported, r)
+	}
+	notify(r.table.changed)
+}
+
+// runTable holds the runs of one session, and outlives its streams. The rules are those of pool.proto.
+type runTable struct {
+	ctx      context.Context
+	cancel   context.CancelFunc
+	handler  Handler
+	log      *slog.Logger
+	changed  chan struct{}
+	handlers sync.WaitGroup
+
+	mu         sync.Mutex
+	runs       map[runID]*run
+	unreported []*run
+	// Only a strict worker has these.
+	deadline time.Time
+	expiry   *time.Timer
+}
+
+func newRunTable(ctx context.Context, handler Handler, log *slog.Logger) *runTable {
+	t := &runTable{handler: handler, log: log, changed: make(chan struct{}, 1), runs: map[runID]*run{}}
+	t.ctx, t.cancel = context.WithCancel(ctx)
+	return t
+}
+
+// obey follows rule 2.
+func (t *runTable) obey(order *wire.RunOrder) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	id := runID{order.Key, order.Token}
+	r, start := t.runs[id], order.Action == wire.RunOrder_ACTION_RUN
+	switch {
+	case r != nil && order.Action == wire.RunOrder_ACTION_FORGET:
+		r.cancel()
+		delete(t.runs, id)
+	case r != nil && order.Action == wire.RunOrder_ACTION_STOP:
+		r.cancel()
+	case r == nil && (start || order.Action == wire.RunOrder_ACTION_STOP):
+		r = &run{runID: id, table: t, state: wire.RunReport_STATE_STARTED}
+		r.ctx, r.cancel = context.WithCancel(t.ctx)
+		t.runs[id] = r
+		if start && t.ctx.Err() == nil && !t.expired() {
+			t.handlers.Go(func() { t.execute(Item{order.Key, order.Payload, order.Weight, order.Token, r}) })
+		} else {
+			r.set(wire.RunReport_STATE_STOPPED)
+		}
+	}
+}
+
+func (t *runTable) execute(item Item) {
+	r := item.run
+	ready := time.AfterFunc(readyAfter, func() {
+		r.whileStarting(func() {
+			if r.loadingAt.IsZero() {
+				r.set(wire.RunReport_STATE_READY)
+			}
+		})
+	})
+	err := errors.New("the handler exited its goroutine")
+	defer func() {
+		ready.Stop()
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("panic: %v", cause)
+			t.log.Error("a handler panicked", "key", r.key, "panic", cause, "stack", string(debug.Stack()))
+		}
+		state, failure := wire.RunReport_STATE_STOPPED, ""
+		if r.ctx.Err() == nil {
+			state, failure = wire.RunReport_STATE_FAILED, err.Error()
+			r.cancel()
+			t.log.Warn("an item failed", "key", r.key, "error", err)
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		// A report that cannot be encoded would break every stream of the session.
+		r.failure = strings.ToValidUTF8(failure[:min(len(failure), errorBytesMax)], "?")
+		r.set(state)
+	}()
+	if err = t.handler(r.ctx, item); err == nil {
+		item.Ready()
+		<-r.ctx.Done()
+	}
+}
+
+// nextReport returns nil if every change has been reported.
+func (t *runTable) nextReport() *wire.RunReport {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for len(t.unreported) > 0 {
+		r := t.unreported[0]
+		t.unreported, r.queued = t.unreported[1:], false
+		if t.runs[r.runID] != r {
+			continue
+		}
+		report := &wire.RunReport{State: r.state, Key: r.key, Token: r.token, Error: r.failure}
+		// Progress is reported once, so that a new stream does not hide a hung run.
+		if r.state == wire.RunReport_STATE_LOADING {
+			r.state = wire.RunReport_STATE_STARTED
+		}
+		notify(t.changed)
+		return report
+	}
+	return nil
+}
+
+func (t *runTable) reportAll() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, r := range t.runs {
+		r.set(r.state)
+	}
+}
+
+// extend sets the deadline of rule 6.
+func (t *runTable) extend(deadline time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.expiry != nil {
+		t.expiry.Stop()
+	}
+	t.deadline, t.expiry = deadline, time.AfterFunc(time.Until(deadline), t.expire)
+}
+
+func (t *runTable) expired() bool {
+	return !t.deadline.IsZero() && !time.Now().Before(t.deadline)
+}
+
+func (t *runTable) expire() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.expired() && t.ctx.Err() == nil {
+		for _, r := range t.runs {
+			r.cancel()
+		}
+		t.log.Warn("the session was not renewed in time; stopping all items")
+	}
+}
+
+// stopAll starts no more runs, and waits until every handler has returned.
+func (t *runTable) stopAll() {
+	t.mu.Lock()
+	t.cancel()
+	t.mu.Unlock()
+	t.handlers.Wait()
+}

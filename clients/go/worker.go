@@ -1,0 +1,84 @@
+package quorate
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+)
+
+// If the leader does not confirm a close within this time, the session is left to expire.
+const closeTimeout = 3 * time.Second
+
+// Worker describes a worker of a pool.
+type Worker struct {
+	Pool string
+	// Name is unique in the pool: a worker fences its predecessor of the same name.
+	Name string
+	// Strict cancels all handlers after two thirds of the TTL without a renewal, and keeps their items from moving for the
+	// whole TTL. If handlers return within the last third, two workers never run one item at once.
+	Strict bool
+	// TTL is how long the session lasts without a renewal: 1 s to 24 h, and 10 s by default.
+	TTL time.Duration
+	// Capacity is this worker's share of the weight, relative to other workers. The default is 1.
+	Capacity uint64
+	// Address is the HOST:PORT of the worker's own service, if any. It is listed with its items.
+	Address string
+	// DrainTimeout is how long Run hands items over gradually once its context has ended. Zero stops them all at once.
+	DrainTimeout time.Duration
+	// Logger defaults to slog.Default().
+	Logger *slog.Logger
+}
+
+// Run calls the handler in a goroutine for each item that the worker is given. It survives failovers, and opens a new
+// session if it is fenced. When the context ends, it leaves the pool and returns nil. It returns an error only if no retry
+// can help. In both cases, every handler has returned.
+func (w Worker) Run(ctx context.Context, conn *Conn, handler Handler) error {
+	w.TTL = cmp.Or(w.TTL, 10*time.Second)
+	if w.TTL < time.Second || w.TTL > 24*time.Hour {
+		return fmt.Errorf("the TTL must be between 1s and 24h, not %v", w.TTL)
+	}
+	w.Logger = cmp.Or(w.Logger, slog.Default()).With("pool", w.Pool, "worker", w.Name)
+	for ctx.Err() == nil {
+		if err := w.runSession(ctx, conn, handler); err != nil || ctx.Err() != nil {
+			return err
+		}
+		w.Logger.Warn("the session expired, or another worker has this name; opening a new one")
+		sleep(ctx, time.Second, nil)
+	}
+	return nil
+}
+
+func (w Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (err error) {
+	// The session must be renewed while the handlers stop.
+	alive, end := context.WithCancel(context.WithoutCancel(ctx))
+	s := &session{
+		Worker:  w,
+		conn:    conn,
+		runs:    newRunTable(alive, handler, w.Logger),
+		drain:   ctx.Done(),
+		drained: make(chan struct{}, 1),
+		close:   make(chan struct{}),
+	}
+	ended := make(chan struct{})
+	go func() {
+		err = s.keep(alive)
+		end()
+		close(ended)
+	}()
+	select {
+	case <-ended:
+	case <-ctx.Done():
+		if s.opened.Load() != nil {
+			sleep(alive, w.DrainTimeout, s.drained)
+			s.runs.stopAll()
+			close(s.close)
+			sleep(alive, closeTimeout, nil)
+		}
+	}
+	end()
+	<-ended
+	s.runs.stopAll()
+	return err
+}

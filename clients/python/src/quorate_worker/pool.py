@@ -1,0 +1,90 @@
+"""A worker of a pool."""
+
+import asyncio
+import logging
+from typing import Any
+
+from quorate.v1.pool_pb2 import OpenPoolSession
+
+from .channel import LeaderChannel
+from .pool_session import PoolSession
+from .runs import ItemHandler
+
+log = logging.getLogger(__name__)
+# If the leader does not confirm a close within this time, the session is left to expire.
+CLOSE_SECONDS = 3
+
+
+class PoolWorker:
+    """`name` is unique in the pool: a worker fences its predecessor of the same name.
+
+    A `strict` worker cancels all handlers after two thirds of `ttl` seconds without a renewal, and its items do not
+    move for the whole TTL. If handlers end within the last third, two workers never run one item at once.
+
+    `capacity` is this worker's share of the weight, relative to other workers. `address` is listed with its items.
+    """
+
+    def __init__(
+        self,
+        channel: LeaderChannel,
+        pool: str,
+        name: str,
+        *,
+        strict: bool = False,
+        ttl: float = 10,
+        capacity: int = 1,
+        address: str = "",
+    ) -> None:
+        if not 1 <= ttl <= 86_400:
+            raise ValueError(f"the TTL must be between 1 and 86400 seconds, not {ttl}")
+        self._channel = channel
+        self._opening = OpenPoolSession(
+            pool=pool, name=name, ttl_ms=round(ttl * 1000), strict=strict, capacity=capacity, address=address
+        )
+        self._drain_within: asyncio.Future[float] = asyncio.Future()
+
+    async def run(self, handler: ItemHandler) -> None:
+        """Runs the handler in a task for each item, and cancels the task when the item is taken away.
+
+        The item is released only when its task has ended. After an exception, the leader assigns the item again. A
+        handler that returns keeps its item.
+
+        The worker survives failovers, and opens a new session if it is fenced. It leaves the pool after `drain`, or at
+        once if this call is cancelled. It raises `Rejected` if no retry can help.
+        """
+        while not self._drain_within.done():
+            await self._run_session(PoolSession(self._opening, handler))
+            if not self._drain_within.done():
+                log.warning("the session expired, or another worker has this name; opening a new one")
+                await asyncio.wait([self._drain_within], timeout=1)
+
+    def drain(self, within: float = 30) -> None:
+        """Hands the items over gradually, for at most `within` seconds, and then makes `run` return."""
+        if not self._drain_within.done():
+            self._drain_within.set_result(within)
+
+    async def _run_session(self, session: PoolSession) -> None:
+        # In a task of its own, because the session must be renewed while the handlers stop.
+        attached = asyncio.create_task(self._channel._on_leader(session.attach))
+        try:
+            try:
+                await first_of(attached, self._drain_within)
+            finally:
+                session.drain()
+            if session.is_open and not attached.done():
+                await first_of(attached, session.drained, seconds=self._drain_within.result())
+            if attached.done():
+                attached.result()
+        finally:
+            try:
+                await session.runs.stop_all()
+                if session.is_open:
+                    session.close()
+                    await first_of(attached, seconds=CLOSE_SECONDS)
+            finally:
+                attached.cancel()
+                await asyncio.gather(attached, return_exceptions=True)
+
+
+async def first_of(*futures: asyncio.Future[Any], seconds: float | None = None) -> None:
+    await asyncio.wait(futures, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
