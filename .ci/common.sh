@@ -45,6 +45,26 @@ install_vector_db() {
     "$target/vector-db/bin/pip" install --quiet --disable-pip-version-check ./examples/vector-db
 }
 
+# Builds the Python and Go workers of tests/workers and examples/scheduler, into $target/workers.
+install_workers() {
+    local at=$target/workers
+    python_packages workers grpcio==1.86.1 protobuf==7.37.1 grpcio-tools==1.86.0 mypy-protobuf==5.1.0 \
+        hatchling==1.33.0 mypy==2.5.0 pytest==9.2.0 types-grpcio==1.85.0.20261028 types-protobuf==7.37.0.20261223
+    PATH=$at/bin:$PATH pip install --quiet --disable-pip-version-check --no-build-isolation ./clients/python
+    mkdir -p "$at/stubs"
+    PATH=$at/bin:$PATH python -m grpc_tools.protoc -Iexamples/scheduler --{python,grpc_python,mypy,mypy_grpc}_out="$at/stubs" scheduler.proto
+    need_go
+    go -C clients/go build -o "$at/go-worker" ./internal/testworker
+    go -C examples/scheduler/go build -o "$at/scheduler-go-worker" .
+}
+
+# worker_scenarios PYTEST_ARGUMENT...: runs tests/workers with the programs that `cargo test` and install_workers have built.
+worker_scenarios() {
+    PYTHONPATH=$target/workers/stubs "$target/workers/bin/pytest" -q tests/workers "$@" \
+        --quorate="$target/debug/quorate" --rust-worker="$target/debug/examples/pool_worker" --go-worker="$target/workers/go-worker" \
+        --scheduler="$target/debug/scheduler" --scheduler-go-worker="$target/workers/scheduler-go-worker"
+}
+
 # conda_package NAME=VERSION: puts the programs of this conda-forge package on the PATH.
 conda_package() {
     local at=$target/conda-${1/=/-}

@@ -1,0 +1,62 @@
+// The Go worker of tests/workers, whose README describes its arguments and output.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	quorate "quorate/clients/go"
+)
+
+func main() {
+	conn, err := quorate.NewConnFromEnv(quorate.Config{})
+	check(err)
+	ttl, err := time.ParseDuration(os.Args[3] + "ms")
+	check(err)
+	worker := quorate.Worker{Pool: os.Args[1], Name: os.Args[2], TTL: ttl, Strict: os.Args[4] == "strict"}
+	if os.Getenv("LEAVES_AT_ONCE") == "" {
+		worker.DrainTimeout = 30 * time.Second
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	defer stop()
+	check(worker.Run(ctx, conn, handle))
+}
+
+func handle(ctx context.Context, item quorate.Item) error {
+	fmt.Printf("start %s %d %s\n", item.Key, item.Token, item.Payload)
+	defer fmt.Printf("stop %s %d\n", item.Key, item.Token)
+	switch payload := string(item.Payload); {
+	case payload == "fail" || slices.Contains(os.Args[5:], "broken"):
+		return errors.New("cannot run " + item.Key)
+	case payload == "panic":
+		panic("cannot run " + item.Key)
+	case payload == "garbled":
+		return errors.New("cannot run " + item.Key + "\xff")
+	case payload == "return":
+		return nil
+	case payload == "load":
+		for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+			item.Loading()
+		}
+	case payload == "linger":
+		defer time.Sleep(500 * time.Millisecond)
+		item.Ready()
+	case payload != "silent":
+		item.Ready()
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}

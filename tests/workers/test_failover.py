@@ -1,0 +1,57 @@
+"""Faults of the replicas."""
+
+import signal
+import time
+
+import pytest
+from replicas import Cluster, wait_for
+
+
+@pytest.fixture
+def cluster(built, tmp_path):
+    with Cluster(built("quorate"), tmp_path) as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("fault", ["SIGKILL", *(pytest.param(s, marks=pytest.mark.slow) for s in ("SIGSTOP", "SIGTERM"))])
+def test_a_failover_interrupts_no_run(pool, cluster, fault):
+    pool.put("ab")
+    leader = cluster.leader()
+    # With this TTL, no missed keepalive tells the worker about a frozen leader.
+    pool.start("one", ttl=600, QUORATE_SEEDS=cluster.addresses[leader])
+    before = pool.settle(one=2)
+    cluster.processes[leader].send_signal(signal.Signals[fault])
+    pool.put("c")
+    assert before < pool.settle(one=3)
+
+
+@pytest.mark.slow
+def test_sessions_are_renewed_across_repeated_failovers(pool, cluster):
+    pool.put("ab")
+    pool.start("one", ttl=15)
+    pool.start("two", ttl=15, mode="lax")
+    before = pool.settle(one=1, two=1)
+    for _ in range(4):
+        cluster.wait_until_whole()
+        leader = cluster.leader()
+        cluster.kill(leader)
+        cluster.start(leader)
+        time.sleep(4)
+        assert pool.settle(one=1, two=1) == before
+
+
+@pytest.mark.slow
+def test_only_strict_workers_stop_while_the_cluster_is_down(pool, cluster):
+    pool.put("ab")
+    pool.start("one", ttl=6)
+    pool.start("two", ttl=6, mode="lax")
+    lax = {run for run in pool.settle(one=1, two=1) if run[0] == "two"}
+    for name in cluster.addresses:
+        cluster.kill(name)
+    wait_for(lambda: pool.running() == lax)
+    time.sleep(2)
+    assert pool.running() == lax
+    for name in cluster.addresses:
+        cluster.start(name)
+    pool.settle(one=1, two=1)
+    assert not any(worker.sick or worker.error for worker in pool.members().values())

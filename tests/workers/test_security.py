@@ -1,0 +1,68 @@
+"""A cluster that requires client certificates and logins."""
+
+import os
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+from quorate_worker import Login, Tls
+from replicas import ENVIRONMENT, HOST, WAIT_SECONDS, Cluster, wait_for
+
+pytestmark = pytest.mark.slow
+TOKEN_TTL = 3
+
+
+def new_certificate(directory, name):
+    cert, key = str(directory / f"{name}.crt"), str(directory / f"{name}.key")
+    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc"]
+    for extension in (f"subjectAltName=IP:{HOST}", "basicConstraints=critical,CA:FALSE"):
+        command += ["-addext", extension]
+    subprocess.run([*command, "-subj", f"/CN={name}", "-out", cert, "-keyout", key], check=True)
+    return cert, key
+
+
+@pytest.fixture(scope="module")
+def cluster(built, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("cluster")
+    (ca, ca_key), (cert, key) = new_certificate(directory, "replica"), new_certificate(directory, "client")
+    flags = ["--tls-cert", ca, "--tls-key", ca_key, "--tls-ca", ca, "--tls-client-ca", cert]
+    flags += ["--require-login=true", f"--auth-token-ttl={TOKEN_TTL}"]
+    client = {"tls": Tls(ca, cert, key), "login": Login("root", "secret")}
+    with Cluster(built("quorate"), directory, flags=flags, **client) as cluster:
+        cluster.tls = {"QUORATE_TLS_CA": ca, "QUORATE_TLS_CERT": cert, "QUORATE_TLS_KEY": key}
+        etcdctl = [Path(os.environ.get("QUORATE_ETCD_BIN", ""), "etcdctl"), "--cacert", ca, "--cert", cert, "--key", key]
+        etcdctl += [f"--endpoints=https://{cluster.addresses[cluster.leader()]}", f"--command-timeout={WAIT_SECONDS}s"]
+        for command in ("user add root:secret", "user grant-role root root", "user add worker:word", "auth enable"):
+            subprocess.run([*etcdctl, *command.split()], check=True, env=ENVIRONMENT)
+        yield cluster
+
+
+def test_a_worker_logs_in_again_at_the_next_leader(pool, cluster, tmp_path):
+    (tmp_path / "password").write_text("word\n")
+    pool.put("a")
+    pool.start("one", ttl=600, QUORATE_USER="worker", QUORATE_PASSWORD_FILE=tmp_path / "password", **cluster.tls)
+    before = pool.settle(one=1)
+    time.sleep(TOKEN_TTL + 1)
+    leader = cluster.leader()
+    cluster.kill(leader)
+    cluster.start(leader)
+    pool.put("b")
+    assert before < pool.settle(one=2)
+
+
+@pytest.mark.parametrize(
+    ("login", "message"), [({"QUORATE_USER": "worker:wrong"}, "wrong user name or password"), ({}, "needs a login")]
+)
+def test_a_rejected_login_is_final(pool, cluster, login, message):
+    worker = pool.start("one", stderr=subprocess.PIPE, **login, **cluster.tls)
+    assert message in worker.communicate(timeout=WAIT_SECONDS)[1]
+    assert worker.returncode == 1
+
+
+def test_a_worker_explains_that_it_does_not_trust_the_replicas(pool, cluster, tmp_path):
+    tls = {**cluster.tls, "QUORATE_TLS_CA": cluster.tls["QUORATE_TLS_CERT"]}
+    with (tmp_path / "errors").open("w") as errors:
+        pool.start("one", stderr=errors, QUORATE_USER="worker:word", **tls)
+    wait_for(lambda: "certificate" in (tmp_path / "errors").read_text().lower())
+    assert not pool.members()

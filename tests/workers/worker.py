@@ -1,0 +1,42 @@
+"""The Python worker. README.md describes its arguments and output."""
+
+import asyncio
+import contextlib
+import signal
+import sys
+
+from quorate_worker import LeaderChannel, PoolWorker
+
+
+async def handle(item):
+    payload = item.payload.decode()
+    print("start", item.key, item.token, payload, flush=True)
+    try:
+        if payload in ("fail", "panic") or "broken" in sys.argv[5:]:
+            raise RuntimeError(f"cannot run {item.key}")
+        if payload == "garbled":
+            raise RuntimeError(f"cannot run {item.key}\udcff")
+        if payload == "return":
+            return
+        while payload == "load":
+            item.loading()
+            await asyncio.sleep(0.1)
+        if payload != "silent":
+            item.ready()
+        await asyncio.Future()
+    finally:
+        if payload == "linger":
+            await asyncio.sleep(0.5)
+        print("stop", item.key, item.token, flush=True)
+
+
+async def main(pool, name, ttl_ms, mode):
+    async with LeaderChannel.from_env() as channel:
+        worker = PoolWorker(channel, pool, name, strict=mode == "strict", ttl=int(ttl_ms) / 1000)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, worker.drain)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, asyncio.current_task().cancel)
+        with contextlib.suppress(asyncio.CancelledError):
+            await worker.run(handle)
+
+
+asyncio.run(main(*sys.argv[1:5]))
