@@ -27,6 +27,10 @@ pub(crate) struct Login {
     rejection: tokio::sync::Mutex<Option<(Instant, Status)>>,
 }
 
+// Keeps `Client` usable in `catch_unwind`. Tokio's mutex guards one value that is replaced as a whole, so a
+// panic cannot leave it half changed.
+impl std::panic::RefUnwindSafe for Login {}
+
 impl Login {
     pub(crate) fn new(credentials: Credentials) -> Self {
         Self {

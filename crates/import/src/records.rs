@@ -79,7 +79,7 @@ pub(crate) fn user(key: &[u8], record: &[u8]) -> Result<(String, KvUser), Import
         no_password,
         password,
         roles: stored.roles,
-        tokens_valid_from_revision: 0,
+        ..KvUser::default()
     };
     Ok((stored.name, user))
 }

@@ -29,6 +29,9 @@ pub struct PendingMember {
     pub node: NodeId,
     /// The replica that it is reserved for.
     pub expected: NewMember,
+    /// A copy of `expected` under its former name.
+    #[deprecated(since = "0.3.0", note = "use `expected`")]
+    pub new: NewMember,
 }
 
 impl NewMember {
@@ -44,6 +47,13 @@ stored_struct! {
 }
 
 impl PendingMember {
+    /// The reservation of `node` for `expected`.
+    #[allow(deprecated)]
+    pub fn new(node: NodeId, expected: NewMember) -> Self {
+        let new = expected.clone();
+        Self { node, expected, new }
+    }
+
     /// Whether `member` is this pending member after it has started. A matching name and address suffice,
     /// because without authentication the replica may have joined under another id just before this record
     /// was added.
@@ -60,10 +70,7 @@ impl Value<u64> for PendingMember {
 
     fn decode(node: u64, bytes: &[u8]) -> Option<Self> {
         let row: v1::PendingMemberRow = prost::Message::decode(bytes).ok()?;
-        Some(Self {
-            node: NodeId(node),
-            expected: NewMember::from_stored(row).ok()?,
-        })
+        Some(Self::new(NodeId(node), NewMember::from_stored(row).ok()?))
     }
 }
 

@@ -1,9 +1,10 @@
-//! Deprecated aliases for renamed methods of [`StateImage`], the public read-only view of the state.
+//! Deprecated aliases for renamed methods of the types that a `quorate` replica takes or returns.
 
 use quorate_coordinator::{
     CollectionId, Job, QueryReplicaId, Segment, ShardSegment, UnassignedWork, WorkItemId, WorkKind,
     WorkState, WorkerId, WorkerUpdate,
 };
+use quorate_kv::{KvCommand, KvRequirement};
 use quorate_state::Change;
 use quorate_types::{ClientId, Index, LogTime};
 
@@ -52,4 +53,18 @@ renamed! {
         -> impl Iterator<Item = ShardSegment>, "use `unflushed_shard_segments`";
     replica_at => replica_served_by(worker: WorkerId, collection: CollectionId)
         -> Option<QueryReplicaId>, "use `replica_served_by`";
+}
+
+impl Command {
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `as_kv` and `requirement`")]
+    pub fn need(&self) -> Option<KvRequirement<'_>> {
+        self.as_kv()?.requirement()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `as_kv` and `grows_store`")]
+    pub fn grows_kv(&self) -> bool {
+        self.as_kv().is_some_and(KvCommand::grows_store)
+    }
 }

@@ -37,6 +37,6 @@ stored_messages! {
     /// Expires a candidate, unless it has sent a heartbeat after `sequence`.
     ExpireRoleCandidate { role: String, candidate: Bytes, sequence: u64 }
     /// A role's status after a command. `token` is 0 if it is vacant. `holds` is whether the sender holds it.
-    #[derive(Copy)]
+    #[derive(Copy, Hash)]
     RoleStatus { token: u64, holds: bool, stop_requested: bool, revoked: bool }
 }

@@ -30,6 +30,7 @@ pub struct ElectedRole {
 
 stored_messages! {
     /// A candidate for a role.
+    #[derive(Hash)]
     RoleCandidate {
         /// 16 random bytes.
         id: Bytes,
@@ -44,6 +45,7 @@ stored_messages! {
         sequence: u64,
     }
     /// The grant of a role. Heartbeats do not renew a `revoked` grant.
+    #[derive(Hash)]
     RoleHolder { candidate: Bytes, token: u64, since_ms: u64, stop_requested: bool, revoked: bool }
 }
 

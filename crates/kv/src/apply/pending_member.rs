@@ -22,8 +22,7 @@ pub(crate) fn add(txn: &mut Txn<'_>, new: &NewMember) -> Result<KvReply, KvRejec
     check_count("unstarted members", pending.len() + 1, PENDING_MEMBERS_MAX)?;
     txn.counters.last_id = txn.counters.last_id.max(INITIAL_MEMBER_ID_MAX);
     let node = NodeId(txn.next_id());
-    let expected = new.clone();
-    PENDING_MEMBERS.put(txn, node.0, &PendingMember { node, expected });
+    PENDING_MEMBERS.put(txn, node.0, &PendingMember::new(node, new.clone()));
     Ok(changed(node, false))
 }
 

@@ -1,8 +1,11 @@
-//! Checks that code written against release 0.2.0, with `quorate` as its only dependency, still compiles.
-//! None of these functions is called.
+//! Checks that code written against earlier releases, with only our public crates, still compiles.
+//! None of these functions is called. tests/api compares the whole API.
 
 #![allow(deprecated)]
 #![allow(dead_code, reason = "the functions only have to compile")]
+
+use std::hash::Hash;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use quorate::{LogTime, Replica, ResourceChange, Revision, Store};
 
@@ -77,4 +80,38 @@ async fn changes(replica: &Replica) {
     let change_set = watcher.next().await.unwrap();
     let change = &change_set.changes[0];
     let _ = (change.kind(), change.resource_before(), change.resource_after());
+}
+
+fn names_of_0_2_and_0_3(replica: &Replica) {
+    let image = replica.read_stale().unwrap().image;
+    let auth = image.kv_auth();
+    let _: bool = auth.secret() == auth.signing_key();
+    let user = auth.current_user(any()).unwrap();
+    let _: [u64; 2] = [user.since, user.tokens_valid_from_revision];
+    let pending = &image.pending_members()[0];
+    let _: bool = pending.new == pending.expected;
+    let state = image.segment(any(), any()).unwrap().state;
+    let _: [bool; 2] = [state.is_open(), state.is_unflushed()];
+    let kind = image.free_works(any()).next().unwrap().1.kind();
+    let _: [bool; 3] = [kind.ends(), kind.is_task(), kind.worker() == kind.worker_kind()];
+}
+
+fn roles(replica: &Replica) {
+    fn message(_: &(impl prost::Message + Hash)) {}
+    let role = replica.read_stale().unwrap().image.role("").unwrap();
+    let candidate = &role.candidates[0];
+    let _: [u64; 2] = [candidate.eligible_since_ms(), candidate.preempt_after_ms()];
+    message(candidate);
+    message(role.holder.as_ref().unwrap());
+}
+
+async fn keys_of_0_2_and_0_3(replica: &Replica) {
+    let change_set = replica.watch(Revision(1)).unwrap().next().await.unwrap();
+    let key = &change_set.changes.as_slice()[0].key;
+    let _: [bytes::Bytes; 2] = [key.slice(1..), key.to_bytes()];
+    let _: &dyn AsRef<[u8]> = key;
+}
+
+fn client_of_0_1(client: quorate_client::Client) -> impl UnwindSafe + RefUnwindSafe {
+    client
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Borrow;
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,6 +23,17 @@ impl SharedKey {
         } else {
             Bytes::from_owner(Arc::clone(&self.0))
         }
+    }
+
+    /// A part of the key, like [`Bytes::slice`]. Programs of 0.2.0 got keys as [`Bytes`].
+    pub fn slice(&self, range: impl RangeBounds<usize>) -> Bytes {
+        self.to_bytes().slice(range)
+    }
+}
+
+impl AsRef<[u8]> for SharedKey {
+    fn as_ref(&self) -> &[u8] {
+        self
     }
 }
 

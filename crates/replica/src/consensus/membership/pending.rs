@@ -115,10 +115,7 @@ mod tests {
             peer_address: peer_address.to_owned(),
             promote,
         };
-        PendingMember {
-            node: NodeId(node),
-            expected: new,
-        }
+        PendingMember::new(NodeId(node), new)
     }
 
     /// The voter `a`, and the learner `b`, which is node 6 and has caught up.
