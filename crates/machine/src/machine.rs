@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_coordinator::CoordinatorState;
-use quorate_state::ChangeSet;
-use quorate_state::feature::FEATURE_LEVEL_MAX;
-use quorate_types::{Index, LogTime, Revision};
+use quorate_state::feature::{FEATURE_LEVEL_MAX, RESTORED_EPOCHS};
+use quorate_state::{ChangeSet, fencing};
+use quorate_types::{Index, LogTime, Revision, Term};
 
 use crate::clients::Admission;
 use crate::command::Command;
@@ -123,6 +123,24 @@ impl Machine {
         let metadata = &mut self.state.coordinator.metadata;
         metadata.log_time = metadata.log_time.max(LogTime(entry.stamp_ms));
         Ok(self.execute_once(&entry))
+    }
+
+    /// Like [`Machine::apply_decoded`], for an entry of `term`. In a restored cluster, the entry's epochs follow
+    /// that term; see [`fencing`].
+    pub fn apply_in_term(&mut self, term: Term, entry: DecodedEntry) -> Result<ApplyResult, ApplyError> {
+        let before = self.state.metadata().counters;
+        let is_needed = |floor: &u64| before.feature_level >= RESTORED_EPOCHS && *floor > before.last_epoch;
+        let Some(floor) = fencing::epoch_floor(term).filter(is_needed) else {
+            return self.apply_decoded(entry);
+        };
+        self.state.coordinator.metadata.counters.last_epoch = floor;
+        let applied = self.apply_decoded(entry);
+        // Until an entry takes an epoch, the content digest stays comparable with the backup's.
+        let last_epoch = &mut self.state.coordinator.metadata.counters.last_epoch;
+        if *last_epoch == floor {
+            *last_epoch = before.last_epoch;
+        }
+        applied
     }
 
     /// Advances the log position past an entry without a command, such as a membership change or a blank

@@ -16,8 +16,9 @@ pub(crate) mod fork;
 use std::path::{Path, PathBuf};
 
 use quorate_format::raft::{Membership, RaftMetadata};
-use quorate_host::entropy;
+use quorate_host::{Clock, SystemClock, entropy};
 use quorate_machine::Command;
+use quorate_state::fencing::restored_term;
 use quorate_store::{
     Entry, EntryKind, Identity, LogState, MembershipRecord, OfflineDirectory, OpenError, SalvageReport,
     Snapshot, Store, StoreError, Vote,
@@ -262,11 +263,11 @@ fn sole_member(
     })
 }
 
-/// The vote and first entry of a leader in a later term than the survivor has seen.
+/// The vote and first entry of a leader in a later term than the old cluster has reached.
 fn new_leader_vote_and_entry(vote: Option<Vote>, last: Position, member: &Member) -> (Vote, Entry) {
     let seen = vote.map_or(Term(0), |vote| vote.term).max(last.term);
     let vote = Vote {
-        term: Term(seen.0 + 1),
+        term: restored_term(seen, SystemClock.unix_ms()),
         node: member.node,
         committed: true,
     };
@@ -340,12 +341,14 @@ mod tests {
     #[test]
     fn the_recovery_term_is_later_than_the_last_vote_and_entry() {
         let vote = |term| Vote {
-            term: Term(term),
+            term: Term(BASE + term),
             node: NodeId(1),
             committed: false,
         };
+        // Ahead of the wall clock.
+        const BASE: u64 = 7_000_000_000_000;
         let last = Position {
-            term: Term(5),
+            term: Term(BASE + 5),
             leader: NodeId(3),
             index: Index(40),
         };
@@ -355,7 +358,7 @@ mod tests {
             ("a newer vote", Some(vote(8)), 9),
         ] {
             let (vote, entry) = new_leader_vote_and_entry(seen, last, &known("x"));
-            assert_eq!((vote.term, vote.node), (Term(want), NodeId(2)), "{case}");
+            assert_eq!((vote.term, vote.node), (Term(BASE + want), NodeId(2)), "{case}");
             assert!(Some(vote) > seen && entry.position > last, "{case}");
             assert_eq!(
                 (entry.position.term, entry.position.index),
@@ -418,6 +421,7 @@ mod tests {
         assert_eq!(recovery.log().committed, Some(at(0)));
         assert_eq!(recovery.members().len(), 1);
         let incarnation = recovery.identity().incarnation;
+        let began_ms = SystemClock.unix_ms();
         let recovered = recovery.run(None).await.unwrap();
         assert_ne!(recovered.cluster, ClusterId(1));
         assert_eq!(recovered.member.peer_address, "old:1");
@@ -434,10 +438,8 @@ mod tests {
         );
         let entries = store.read(0, 9, 1 << 20).await.unwrap();
         assert_eq!(entries.len(), 4);
-        assert_eq!(
-            (entries[3].kind, entries[3].position.term),
-            (EntryKind::Membership, Term(5))
-        );
+        assert_eq!(entries[3].kind, EntryKind::Membership);
+        assert!(entries[3].position.term.0 >= began_ms);
         let membership = Membership::decode(&entries[3].payload).unwrap();
         assert_eq!(membership.members, [recovered.member]);
         store.close().await;

@@ -56,5 +56,8 @@ pub const BUILD_RETRIES: u32 = 12;
 /// The wait before a purge continues across restarts.
 pub const PURGE_WAIT: u32 = 12;
 
+/// Raises epochs after a restore, a recovery or a fork.
+pub const RESTORED_EPOCHS: u32 = 12;
+
 /// The highest level that this binary supports.
 pub const FEATURE_LEVEL_MAX: u32 = 12;

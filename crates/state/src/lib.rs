@@ -8,6 +8,7 @@
 mod coded_enum;
 mod digest;
 pub mod feature;
+pub mod fencing;
 mod inconsistency;
 mod keyspace;
 mod page;

@@ -1,8 +1,8 @@
 //! Creates a new cluster from a backup, one replica's data directory at a time.
 //!
 //! The directory is created atomically. It looks as if its replica had received a snapshot and restarted: the
-//! log starts after the backup's last entry, and the members are the replicas in `listed`. Index and term
-//! continue from the backup's, because the state digest covers the index.
+//! log starts after the backup's last entry, and the members are the replicas in `listed`. The index
+//! continues from the backup's, because the state digest covers it. The term jumps to the [`restored_term`].
 //!
 //! A restore does not contact the other replicas, so it cannot know whether this directory was restored
 //! before. A directory that was lost after its cluster ran must not be restored again with the same list and
@@ -11,7 +11,9 @@
 use std::path::Path;
 
 use quorate_format::raft::{Membership, RaftMetadata};
+use quorate_host::{Clock, SystemClock};
 use quorate_machine::StateImage;
+use quorate_state::fencing::restored_term;
 use quorate_store::{
     DiskStore, Identity, NewDirectory, RECORDS_PER_WRITE, SnapshotMeta, Store, StoreError, Vote,
 };
@@ -110,7 +112,7 @@ async fn write_store(
     writer.finish(None).await?;
     // Store an uncommitted vote for the last entry's leader: it sets the term, but establishes no leader.
     let vote = Vote {
-        term: last.term,
+        term: restored_term(last.term, SystemClock.unix_ms()),
         node: last.leader,
         committed: false,
     };

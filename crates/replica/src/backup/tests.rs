@@ -318,7 +318,7 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
         );
         let state = store.log_state();
         assert_eq!((state.last, state.purged), (Some(at(9)), Some(at(9))));
-        assert!(state.vote.is_some_and(|vote| vote.term == Term(3)));
+        assert!(state.vote.is_some_and(|vote| vote.term > Term(1_000_000_000_000)));
         let mut reader = store.open_snapshot().await.unwrap().unwrap();
         let meta = to_raft_meta(&reader.snapshot().meta).unwrap();
         let members = meta.last_membership.membership().clone();

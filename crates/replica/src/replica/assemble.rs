@@ -19,6 +19,7 @@ use crate::requests::read_index::barrier::ReadBarrier;
 use crate::requests::read_index::contact::ContactMonitorTask;
 use crate::requests::read_index::two_node::TwoNodeReadIndex;
 use crate::services::context::JobContext;
+use crate::services::feature_level::RestoredEpochs;
 use crate::services::ids::IdAllocator;
 use crate::services::leases::forward::LeaseForwarder;
 use crate::services::leases::kv::KvLeaseService;
@@ -144,6 +145,11 @@ pub(super) fn assemble(
         applied_state: applied_state.clone(),
         lessor: Arc::clone(&lessor),
         grace: shared.config.session_grace,
+        restored_epochs: RestoredEpochs {
+            store: Arc::clone(&shared.store),
+            peer_table: Arc::clone(&shared.peer_table),
+            members: members.clone(),
+        },
     };
     let timestamps = TimestampService {
         barrier: read_index.clone(),

@@ -1,17 +1,25 @@
 //! Raises the cluster's feature level (which commands may be used) once every member supports a higher level.
 //!
 //! A member that has not reported its highest supported level blocks the raise. In a new cluster it does so
-//! for only two seconds, because all proposals wait until the first level is set.
+//! for only two seconds, because all proposals wait until the first level is set. The same holds in a cluster
+//! that was restored from older data, whose sessions wait for [`RestoredEpochs`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_machine::Command;
-use quorate_state::feature::{FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
+use quorate_state::feature::{FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, RESTORED_EPOCHS};
+use quorate_state::fencing::epoch_floor;
+use quorate_store::Store;
 use quorate_types::Member;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::context::JobContext;
+use crate::base::unavailable::Unavailable;
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::state::applied::AppliedState;
 
 /// The interval between checks. They are cheap, and a new cluster should get its features soon.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -31,7 +39,9 @@ pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
         if current == FEATURE_LEVEL_MAX {
             return;
         }
-        let is_new = current == FEATURE_LEVEL_FIRST;
+        let term_change = *context.last_term_change.borrow();
+        let is_restored = term_change.is_some_and(|change| epoch_floor(change.next.term).is_some());
+        let is_new = current == FEATURE_LEVEL_FIRST || (is_restored && current < RESTORED_EPOCHS);
         tokio::select! {
             _ = ticks.tick() => {}
             Ok(()) = peer_changes.changed(), if is_new => {}
@@ -55,5 +65,37 @@ pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
             Ok(_) => tracing::info!(level, "raised the cluster's feature level"),
             Err(error) => tracing::debug!(%error, level, "could not raise the feature level"),
         }
+    }
+}
+
+/// Delays new sessions in a cluster that was restored from older data, until its level lets their epochs jump.
+#[derive(Clone)]
+pub(crate) struct RestoredEpochs {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) members: watch::Receiver<Vec<Member>>,
+}
+
+impl RestoredEpochs {
+    pub(crate) async fn wait(&self, state: &AppliedState, deadline: Instant) -> Result<(), Unavailable> {
+        while self.is_pending(state) {
+            if Instant::now() >= deadline {
+                return Err(Unavailable::TimedOut);
+            }
+            sleep(INTERVAL / 10).await;
+        }
+        Ok(())
+    }
+
+    /// A member of an older release keeps the level from rising, so there is nothing to wait for.
+    fn is_pending(&self, state: &AppliedState) -> bool {
+        let is_older = |member: &Member| {
+            let level = self.peer_table.peer(member.node).feature_level_max;
+            level.is_some_and(|level| level < RESTORED_EPOCHS)
+        };
+        let vote = self.store.log_state().vote;
+        vote.is_some_and(|vote| epoch_floor(vote.term).is_some())
+            && state.image().feature_level() < RESTORED_EPOCHS
+            && !self.members.borrow().iter().any(is_older)
     }
 }

@@ -123,12 +123,13 @@ impl StateMachine {
                 } else {
                     decode()
                 };
+                let term = types::position(&entry.log_id).term;
                 let applied = decoded.and_then(|entry| {
                     if entry.is_bulk() {
                         self.applied_state
-                            .change_blocking(|machine| machine.apply_decoded(entry))
+                            .change_blocking(|machine| machine.apply_in_term(term, entry))
                     } else {
-                        self.applied_state.machine().apply_decoded(entry)
+                        self.applied_state.machine().apply_in_term(term, entry)
                     }
                 });
                 let applied = applied.map_err(|cause| self.fail(fault(cause)))?;
