@@ -14,7 +14,7 @@ use crate::recover;
 
 const AFTER_HELP: &str = "\
 Use this on copied data directories, as in a restore drill. Stop the copies, run this on each with the same
---from and --replicas, and start them with that --replicas value. They get a new cluster id, and never contact the original.
+--from and --replicas, and start them with that --replicas value. They get a new cluster id, and contact only those addresses.
 
 The new cluster gets the data of one copy. To lose the fewest writes, run this without --yes on each, and
 choose the copy whose log ends at the highest term and, among those, at the highest index.
@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
     /// The name of this replica
     #[arg(long, value_name = "NAME")]
     name: String,
-    /// All replicas of the new cluster, as for `serve`; none may use an address of the original cluster
+    /// All replicas of the new cluster, as for `serve`; none may keep its address of the original cluster
     #[arg(long, value_name = "LIST")]
     replicas: String,
     /// The copied data directory of this replica
@@ -95,7 +95,7 @@ impl ForkResult {
             None => format!("{name} is empty, and joins the new cluster of {from} when both run"),
         };
         if let Some(kept) = &self.kept {
-            line += &format!("; the copied data is kept in {kept}: remove it once the cluster works");
+            line += &format!("; the copied data is kept in {kept}");
         }
         escape_control_chars(&line) + "\n"
     }

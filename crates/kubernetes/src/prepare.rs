@@ -231,10 +231,7 @@ fn archive_data_dir(data_dir: &Path, volume: &Path, key: &str) -> Result<(), Err
         .and_then(|()| sync(&replaced))
         .and_then(|()| sync(volume))
         .map_err(io_error("move", data_dir))?;
-    log_line(&format!(
-        "the old data is kept in {}; remove it once the cluster works",
-        target.display()
-    ));
+    log_line(&format!("the old data is kept in {}", target.display()));
     Ok(())
 }
 

@@ -215,6 +215,13 @@ impl Recovery {
 
 /// The latest members that a directory has applied, from its membership history or its snapshot, if any.
 pub(crate) fn applied_members(history: &[MembershipRecord], snapshot: Option<&Snapshot>) -> Vec<Member> {
+    applied_membership(history, snapshot).map_or_else(Vec::new, |membership| membership.members)
+}
+
+pub(crate) fn applied_membership(
+    history: &[MembershipRecord],
+    snapshot: Option<&Snapshot>,
+) -> Option<Membership> {
     let recorded = history
         .last()
         .map(|record| (Some(record.position.index), &record.membership));
@@ -229,10 +236,7 @@ pub(crate) fn applied_members(history: &[MembershipRecord], snapshot: Option<&Sn
         .into_iter()
         .chain(recorded)
         .max_by_key(|(index, _)| *index);
-    let membership = latest.and_then(|(_, membership)| Membership::decode(membership).ok());
-    membership
-        .map(|membership| membership.members)
-        .unwrap_or_default()
+    latest.and_then(|(_, membership)| Membership::decode(membership).ok())
 }
 
 /// The only member, with the addresses in `listed`, or else its old ones.

@@ -35,6 +35,7 @@ impl Consensus {
         requests: Streaming<wire::AppendRequest>,
     ) -> BoxStream<'static, Result<wire::AppendResponse, Status>> {
         let connection = self.peer_table.track_connection(caller.boot);
+        let requests = self.while_logs_agree(caller.from, requests);
         let requests = decode_appends(requests, Arc::clone(&self.observations), caller.boot, connection);
         let (raft, store) = (self.raft.clone(), Arc::clone(&self.store));
         let (install_lock, applied_state) = (self.install_lock.clone(), self.applied_state.clone());
@@ -197,7 +198,7 @@ struct Append {
 /// Converts the requests of an append stream for openraft. A malformed one ends the stream, and the sender
 /// opens another.
 fn decode_appends(
-    requests: Streaming<wire::AppendRequest>,
+    requests: BoxStream<'static, Result<wire::AppendRequest, Status>>,
     observations: Arc<LeaderObservations>,
     boot: BootId,
     connection: OpenConnection,
@@ -206,7 +207,7 @@ fn decode_appends(
     stream::unfold(
         (requests, observations, connection),
         move |(mut requests, observations, connection)| async move {
-            let request = match requests.message().await {
+            let request = match requests.try_next().await {
                 Ok(Some(request)) => request,
                 Ok(None) => return None,
                 Err(status) => {

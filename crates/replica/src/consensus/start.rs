@@ -88,6 +88,8 @@ impl ConsensusSetup<'_> {
             caller,
             Arc::clone(self.network),
             stored_indexes,
+            Arc::clone(&self.peer_table.moves),
+            self.copy_check.logs.start_mark.subscribe(),
             applied_term.clone(),
         );
         // Only a replica that has voted before may have promised not to vote during a leader's lease.

@@ -14,7 +14,7 @@ use quorate_store::Store;
 use quorate_types::limits::CLUSTER_SIZES;
 use quorate_types::{ClusterId, Member, MemberName};
 
-use super::{RecoverError, Recovery};
+use super::{RecoverError, Recovery, applied_membership};
 use crate::base::config::{ConfigError, MemberConfig};
 
 /// The result of a fork on one data directory.
@@ -37,7 +37,7 @@ pub enum ForkError {
     /// The source is not in the list of replicas, or was not a member of the copied cluster.
     #[error("the source {0} must be both in the list of replicas and a member of the copied cluster")]
     UnknownSource(MemberName),
-    /// A listed address belongs to the old cluster, so the new cluster would contact it.
+    /// A member is listed at the address that it has in the old cluster.
     #[error(
         "{address} is the address of {member} in this directory's cluster, so the directory is an original or has been \
          forked already; a fork needs other addresses for all replicas"
@@ -59,6 +59,13 @@ impl Recovery {
     /// calling thread. Fails with [`ForkError`] if the arguments do not fit the directory, or the directory
     /// cannot be written.
     pub async fn fork(self, listed: &[MemberConfig], source: &MemberName) -> Result<Forked, ForkError> {
+        // A cluster with an even number of voters may keep it.
+        let contents = self.directory.contents();
+        let membership = applied_membership(&contents.memberships, contents.snapshot.as_ref());
+        let voters = membership.and_then(|membership| Some(membership.configs.last()?.len()));
+        if !CLUSTER_SIZES.contains(&listed.len()) && voters != Some(listed.len()) {
+            return Err(ConfigError::GroupSize(listed.len()).into());
+        }
         let own = check_arguments(&self.identity.name, listed, source, &self.members)?;
         if own.name != *source {
             return Ok(self.move_data_away().await?);
@@ -100,14 +107,14 @@ fn check_arguments<'a>(
     source: &MemberName,
     members: &[Member],
 ) -> Result<&'a MemberConfig, ForkError> {
-    if !CLUSTER_SIZES.contains(&listed.len()) {
-        return Err(ConfigError::GroupSize(listed.len()).into());
-    }
     for (index, entry) in listed.iter().enumerate() {
         if listed[..index].iter().any(|earlier| earlier.name == entry.name) {
             return Err(ConfigError::NameTwice(entry.name.clone()).into());
         }
-        let has_address = |member: &&Member| member.peer_address.eq_ignore_ascii_case(&entry.peer_address);
+        // Another member's address is allowed, because hosts can swap theirs.
+        let has_address = |member: &&Member| {
+            member.name == entry.name && member.peer_address.eq_ignore_ascii_case(&entry.peer_address)
+        };
         if let Some(member) = members.iter().find(has_address) {
             return Err(ForkError::AddressInUse {
                 address: entry.peer_address.clone(),

@@ -8,6 +8,7 @@ use quorate_types::BootId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::addresses::monitor::AddressMonitor;
 use super::components::Components;
 use super::inner::ReplicaInner;
 use crate::consensus::Consensus;
@@ -95,6 +96,14 @@ pub(super) fn assemble(
         requests: CallStream::default(),
     };
     tasks.spawn(contact.run(stop()));
+    let addresses = AddressMonitor {
+        locator: Arc::clone(&shared.locator),
+        consensus: consensus.clone(),
+        store: Arc::clone(&shared.store),
+        members: members.clone(),
+        leader_lost: shared.contact.lost(),
+    };
+    tasks.spawn(addresses.run(stop()));
 
     let manager_setup = MemberManagerTask {
         consensus: consensus.clone(),

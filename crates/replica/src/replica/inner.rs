@@ -7,6 +7,7 @@ use quorate_types::Member;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
+use super::addresses::locator::Locator;
 use super::bootstrap::Bootstrap;
 use super::peer_server::report::ConsoleReporter;
 use crate::base::config::ReplicaConfig;
@@ -17,6 +18,7 @@ use crate::base::metrics::Metrics;
 use crate::base::profile::Timing;
 use crate::base::tasks::TaskGroup;
 use crate::consensus::liveness::peer_table::PeerTable;
+use crate::consensus::membership::log_comparison::LogComparison;
 use crate::requests::read_index::contact::ContactMonitor;
 use crate::state::memory::gauge::MemoryGauge;
 
@@ -26,6 +28,8 @@ pub(crate) struct ReplicaInner {
     pub(crate) bootstrap: Arc<Bootstrap>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) locator: Arc<Locator>,
+    pub(crate) logs: Arc<LogComparison>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) memory: Arc<MemoryGauge>,
     pub(crate) faults: Faults,

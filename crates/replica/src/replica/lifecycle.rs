@@ -13,12 +13,14 @@ use quorate_types::BootId;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
+use super::addresses::locator::Locator;
 use super::bootstrap::Bootstrap;
 use super::handle::Replica;
 use super::inner::ReplicaInner;
 use super::peer_server::port;
 use super::peer_server::report::ConsoleReporter;
 use super::peer_server::service::PeerService;
+use super::peer_server::startup_checks::StartupChecks;
 use super::start::StartupTask;
 use crate::base::config::{Listeners, NetworkAndClock, ReplicaConfig};
 use crate::base::fault::{Fault, Faults};
@@ -28,6 +30,7 @@ use crate::consensus::failover::transfer::TransferError;
 use crate::consensus::liveness::latency::max_round_trip;
 use crate::consensus::liveness::listener;
 use crate::consensus::liveness::peer_table::PeerTable;
+use crate::consensus::membership::log_comparison::LogComparison;
 use crate::requests::read_index::contact::ContactMonitor;
 
 /// How long a stopping leader tries to transfer leadership before it stops anyway.
@@ -67,6 +70,14 @@ impl Replica {
             timing,
             bootstrap: Arc::clone(&bootstrap),
             peer_table: PeerTable::new(),
+            locator: Arc::new(Locator {
+                own: bootstrap.own_config().clone(),
+                listed: config.listed.clone(),
+                network: Arc::clone(&host.network),
+                moved_from: watch::Sender::default(),
+                restart_warning: watch::Sender::default(),
+            }),
+            logs: LogComparison::new(Arc::clone(&store)),
             metrics: Arc::new(Metrics::new()),
             memory: Arc::default(),
             faults: Faults::new(),
@@ -101,6 +112,13 @@ impl Replica {
             bootstrap,
             store: Arc::clone(&inner.store),
             reporter: inner.reporter.clone(),
+            checks: StartupChecks {
+                store: Arc::clone(&inner.store),
+                logs: Arc::clone(&inner.logs),
+                locator: Arc::clone(&inner.locator),
+                moves: Arc::clone(&inner.peer_table.moves),
+                contact: inner.contact.clone(),
+            },
         };
         inner
             .background_tasks

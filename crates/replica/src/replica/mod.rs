@@ -1,5 +1,6 @@
 //! The top layer: [`handle::Replica`], its startup and status, and the server for its peers.
 
+mod addresses;
 mod assemble;
 mod auth;
 mod backups;

@@ -111,11 +111,12 @@ impl StartupTask {
             started: self.inner.started,
             store: Arc::clone(store),
             peer_table: Arc::clone(&self.inner.peer_table),
+            logs: Arc::clone(&self.inner.logs),
         };
         let gate = CopyGate {
             bootstrap: &self.inner.bootstrap,
             check: &check,
-            network: &self.host.network,
+            locator: &self.inner.locator,
             timing: self.inner.timing,
         };
         if let Some(why) = gate.block_if_copy().await? {

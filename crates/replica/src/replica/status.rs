@@ -169,6 +169,10 @@ impl Replica {
         status.warnings.extend(self.memory_warnings());
         add_warnings(&mut status);
         status.warnings.extend(inner.damage.borrow().warnings());
+        status
+            .warnings
+            .extend(inner.locator.restart_warning.borrow().clone());
+        status.warnings.extend(inner.logs.warnings(&status.members));
         if status.uptime >= LEARNER_WARNING_AFTER && self.awaits_promotion() {
             status.warnings.push(format!(
                 "this replica has caught up but is still a learner, so it adds no fault tolerance; run `quorate member \

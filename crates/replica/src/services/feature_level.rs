@@ -1,8 +1,8 @@
 //! Raises the cluster's feature level (which commands may be used) once every member supports a higher level.
 //!
 //! A member that has not reported its highest supported level blocks the raise. In a new cluster it does so
-//! for only two seconds, because all proposals wait until the first level is set. The same holds in a cluster
-//! that was restored from older data, whose sessions wait for [`RestoredEpochs`].
+//! for only two seconds, because all proposals wait until the first level is set. The same holds for the first
+//! leader of a cluster that was restored from older data, whose sessions wait for [`RestoredEpochs`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,10 @@ pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
             return;
         }
         let term_change = *context.last_term_change.borrow();
-        let is_restored = term_change.is_some_and(|change| epoch_floor(change.next.term).is_some());
+        // After its first leader, a restored cluster may have run an older release, and a silent member still may.
+        let is_restored = term_change.is_some_and(|change| {
+            epoch_floor(change.previous.term).is_none() && epoch_floor(change.next.term).is_some()
+        });
         let is_new = current == FEATURE_LEVEL_FIRST || (is_restored && current < RESTORED_EPOCHS);
         tokio::select! {
             _ = ticks.tick() => {}

@@ -10,26 +10,26 @@ use crate::harness::poll_until;
 use crate::paused::run;
 use crate::pods::{Pods, SERVICE, pod_host};
 
-const ALL: [usize; 3] = [0, 1, 2];
+pub(crate) const ALL: [usize; 3] = [0, 1, 2];
 /// A copy of pod `n` runs in the slot (an address and a volume) numbered `COPY_SLOT + n`.
-const COPY_SLOT: usize = 10;
+pub(crate) const COPY_SLOT: usize = 10;
 /// Longer than any timeout or interval of the checks that detect copies. The clock is paused.
-const CHECK_TIME: Duration = Duration::from_secs(5);
+pub(crate) const CHECK_TIME: Duration = Duration::from_secs(5);
 
-async fn three_pod_cluster() -> Pods {
+pub(crate) async fn three_pod_cluster() -> Pods {
     let mut pods = Pods::default();
     pods.bootstrap(3).await;
     pods
 }
 
-fn leader(pods: &Pods) -> usize {
+pub(crate) fn leader(pods: &Pods) -> usize {
     let leads = |ordinal: &usize| pods.replica(*ordinal).leadership().borrow().is_me;
     ALL.into_iter().find(leads).unwrap()
 }
 
 /// Asserts that the process runs no Raft, and returns the reason that it gives.
 #[track_caller]
-fn why_not_ready(pods: &Pods, slot: usize) -> String {
+pub(crate) fn why_not_ready(pods: &Pods, slot: usize) -> String {
     assert_eq!(pods.replica(slot).identity(), None);
     match pods.replica(slot).readiness() {
         Readiness::NotReady { why } => why,
@@ -37,13 +37,13 @@ fn why_not_ready(pods: &Pods, slot: usize) -> String {
     }
 }
 
-async fn fault(pods: &Pods, slot: usize) -> String {
+pub(crate) async fn fault(pods: &Pods, slot: usize) -> String {
     let fault = poll_until("a fault", || pods.replica(slot).fault().borrow().clone()).await;
     fault.to_string()
 }
 
 /// Blocks or unblocks new connections between `slot` and each of `others`.
-fn set_blocked(pods: &Pods, slot: usize, others: &[usize], is_blocked: bool) {
+pub(crate) fn set_blocked(pods: &Pods, slot: usize, others: &[usize], is_blocked: bool) {
     for other in others {
         let (own, other) = (pods.ips[&slot], pods.ips[other]);
         for pair in [(own, other), (other, own)] {
@@ -91,12 +91,7 @@ fn copies_in_another_namespace_stay_out_while_the_originals_restart() {
         }
         for ordinal in ALL {
             let why = why_not_ready(&pods, COPY_SLOT + ordinal);
-            for part in [
-                "not at its address",
-                &pod_host(ordinal),
-                "member update",
-                "quorate fork",
-            ] {
+            for part in ["not at its address", &pod_host(ordinal), "quorate fork"] {
                 assert!(why.contains(part), "{why}");
             }
         }

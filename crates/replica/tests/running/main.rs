@@ -20,12 +20,15 @@ mod log_size;
 mod log_time;
 mod members;
 mod memory;
+mod moved_hosts;
 mod paused; // Helper: clusters on a paused clock.
 mod planning;
 mod pods; // Helper: a simulated Kubernetes StatefulSet.
 mod proposal_order;
 mod reads;
 mod relocation;
+mod restored_epochs;
+mod reverted_disks;
 mod slow_disks;
 mod stale_dns;
 mod test_network; // Helper: an in-memory network whose traffic a test can block.

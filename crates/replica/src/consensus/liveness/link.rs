@@ -144,7 +144,7 @@ impl LivenessLink {
     fn refresh_addresses(&mut self) {
         let members = self.members.borrow();
         if let Some(now) = members.iter().find(|member| member.node == self.peer.node) {
-            self.peer.clone_from(now);
+            self.peer = self.peer_table.moves.moved(now).unwrap_or_else(|| now.clone());
         }
     }
 

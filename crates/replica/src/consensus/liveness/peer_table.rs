@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::evidence::{CrashEvidence, LinkEvent, ProcessChange};
+use crate::consensus::transport::moves::Moves;
 use crate::consensus::transport::peer_ips::PeerIps;
 use crate::consensus::transport::stored_indexes::StoredIndexes;
 
@@ -26,6 +27,7 @@ pub(crate) const PROBE_TTL: Duration = Duration::from_secs(1);
 pub(crate) struct PeerTable {
     /// The IP addresses at which the peers were last seen.
     pub(crate) peer_ips: Arc<PeerIps>,
+    pub(crate) moves: Arc<Moves>,
     /// The last committed index that each peer is known to have synced to disk.
     pub(crate) stored_indexes: Arc<StoredIndexes>,
     state: Mutex<State>,
@@ -61,6 +63,7 @@ impl PeerTable {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             peer_ips: Arc::default(),
+            moves: Arc::default(),
             stored_indexes: Arc::default(),
             state: Mutex::default(),
             version: watch::Sender::new(0),

@@ -1,13 +1,14 @@
-//! Detects a copied data directory: another process has this replica's identity, or the log was rolled back.
+//! Detects a copied data directory: another process has this replica's identity, or the log was rolled back
+//! or [differs](super::log_comparison) from the cluster's.
 //!
-//! Either would break Raft, because the replica could vote twice in a term, or vote after losing entries that
+//! Each would break Raft, because the replica could vote twice in a term, or vote after losing entries that
 //! it has acknowledged. Only its peers can detect this. A replica asks them before it starts Raft, and then
 //! once a second, in case they were unreachable at startup.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use openraft::async_runtime::WatchReceiver;
 use quorate_store::Store;
 use quorate_types::{Index, Member};
@@ -15,10 +16,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::log_comparison::LogComparison;
 use crate::base::fault::{Fault, Faults};
 use crate::consensus::liveness::ProcessIdentity;
 use crate::consensus::liveness::peer_table::{PROBE_TTL, PeerTable};
-use crate::consensus::raft::instance::Raft;
+use crate::consensus::raft::instance::{Raft, effective_membership};
 use crate::consensus::transport::identify::MemberRecord;
 use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
@@ -44,6 +46,12 @@ pub(crate) enum CopyError {
          new, independent cluster, run `quorate fork`"
     )]
     RolledBack { log_end: Index, stored_index: Index },
+    #[error(
+        "this replica's committed log differs from that of a majority, so it takes no part in the cluster. The \
+         others were probably reverted to older disks, and this directory has writes that they have lost. \
+         At startup the replica moves them aside and rejoins; if it cannot, start it on an empty directory"
+    )]
+    Diverged,
 }
 
 impl From<CopyError> for Fault {
@@ -67,6 +75,7 @@ pub(crate) struct DataDirCopyCheck {
     pub(crate) started: Instant,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) logs: Arc<LogComparison>,
 }
 
 impl DataDirCopyCheck {
@@ -132,8 +141,45 @@ pub(crate) struct CopyCheckTask {
 
 impl CopyCheckTask {
     pub(crate) async fn run(self, stop: CancellationToken) {
-        stop.run_until_cancelled(join(self.check_regularly(), self.record_on_link_changes()))
-            .await;
+        let checks = join3(
+            self.check_regularly(),
+            self.record_on_link_changes(),
+            self.confirm_start_mark(),
+        );
+        stop.run_until_cancelled(checks).await;
+    }
+
+    /// Compares logs until every peer has confirmed the start mark, or a later snapshot has replaced it.
+    async fn confirm_start_mark(&self) {
+        let logs = &self.check.logs;
+        let Some(mark) = *logs.start_mark.borrow() else {
+            return;
+        };
+        loop {
+            sleep(INTERVAL).await;
+            let mut members = self.members.borrow().clone();
+            members.retain(|member| {
+                member.node != self.check.me.node && logs.unconfirmed_mark(member.node).is_some()
+            });
+            let purged = self.check.store.log_state().purged;
+            if members.is_empty() || purged.map(|at| at.index.0) > mark.position.map(|at| at.index) {
+                logs.start_mark.send_replace(None);
+                return;
+            }
+            let comparisons = members.iter().map(|member| async move {
+                let peer = self.peers.get(member).ok()?;
+                let mut client = peer.priority_client();
+                let response = timeout(INTERVAL, client.compare_log(peer.request(mark)))
+                    .await
+                    .ok()?;
+                logs.evaluate(member.node, response).await;
+                Some(())
+            });
+            join_all(comparisons).await;
+            if logs.differs_from_majority(&effective_membership(&self.raft).voter_ids().collect()) {
+                return self.faults.raise(CopyError::Diverged.into());
+            }
+        }
     }
 
     async fn check_regularly(&self) {

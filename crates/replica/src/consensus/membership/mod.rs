@@ -16,6 +16,7 @@
 
 pub(crate) mod attributes;
 pub(crate) mod copy_check;
+pub(crate) mod log_comparison;
 pub(crate) mod member_messages;
 pub(crate) mod pending;
 pub(crate) mod plan;

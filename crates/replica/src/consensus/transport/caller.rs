@@ -2,9 +2,12 @@
 
 use std::str::FromStr;
 
+use prost::Message;
 use quorate_types::{BootId, ClusterId, Incarnation, Index, NodeId};
-use tonic::Status;
 use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Request, Status};
+
+use super::wire;
 
 const CLUSTER: &str = "quorate-cluster";
 const FROM: &str = "quorate-from";
@@ -12,6 +15,7 @@ const TO: &str = "quorate-to";
 const BOOT: &str = "quorate-boot";
 const INCARNATION: &str = "quorate-incarnation";
 const STORED: &str = "quorate-stored";
+const START_MARK: &str = "quorate-start-mark-bin";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Caller {
@@ -39,6 +43,13 @@ impl Caller {
         put(INCARNATION, self.incarnation.to_string());
     }
 
+    /// A request from this caller to the node `to`.
+    pub(crate) fn request<T>(self, to: NodeId, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        Self { to, ..self }.write(request.metadata_mut());
+        request
+    }
+
     pub(crate) fn read(metadata: &MetadataMap) -> Result<Self, Status> {
         Ok(Self {
             cluster: field(metadata, CLUSTER)?,
@@ -59,6 +70,15 @@ pub(crate) fn write_stored_index(index: Index, metadata: &mut MetadataMap) {
 /// Reads the receiver's stored index. Versions before 0.3.0 send none, which counts as 0.
 pub(crate) fn read_stored_index(metadata: &MetadataMap) -> Index {
     Index(optional_field(metadata, STORED).unwrap_or(0))
+}
+
+/// Adds the last committed entry that the caller had when it started.
+pub(crate) fn write_start_mark(mark: wire::LogMark, metadata: &mut MetadataMap) {
+    metadata.insert_bin(START_MARK, MetadataValue::from_bytes(&mark.encode_to_vec()));
+}
+
+pub(crate) fn read_start_mark(metadata: &MetadataMap) -> Option<wire::LogMark> {
+    wire::LogMark::decode(metadata.get_bin(START_MARK)?.to_bytes().ok()?).ok()
 }
 
 fn optional_field<T: FromStr>(metadata: &MetadataMap, name: &'static str) -> Option<T> {

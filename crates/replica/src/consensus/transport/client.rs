@@ -355,7 +355,14 @@ mod tests {
             liveness_address: address(),
             client_address: address(),
         };
-        let peers = Peers::new(me, Arc::new(Tcp), Arc::default(), applied);
+        let peers = Peers::new(
+            me,
+            Arc::new(Tcp),
+            Arc::default(),
+            Arc::default(),
+            watch::channel(None).1,
+            applied,
+        );
         let peer = peers.get(&member).expect("an address");
         let candidate = types::vote(Term(7), NodeId(1), false);
         let last = Some(LogId::new(OLD, 90));

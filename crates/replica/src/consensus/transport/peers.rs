@@ -21,7 +21,8 @@ use tonic::Request;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
-use super::caller::{Caller, write_stored_index};
+use super::caller::{Caller, write_start_mark, write_stored_index};
+use super::moves::Moves;
 use super::stored_indexes::StoredIndexes;
 use super::wire;
 use super::wire::peer_client::PeerClient as WireClient;
@@ -33,9 +34,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct Peers {
     /// This replica's identity. `to` is set for each peer.
-    me: Caller,
+    pub(crate) me: Caller,
     network: Arc<dyn Network>,
     stored_indexes: Arc<StoredIndexes>,
+    moves: Arc<Moves>,
+    start_mark: watch::Receiver<Option<wire::LogMark>>,
     /// The newest leader term whose first entry this replica has applied.
     applied_term: watch::Receiver<Option<LeaderTerm>>,
     connected: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
@@ -50,6 +53,7 @@ pub(crate) struct Peer {
     pub(super) member: Member,
     metadata: MetadataMap,
     stored_indexes: Arc<StoredIndexes>,
+    start_mark: watch::Receiver<Option<wire::LogMark>>,
     priority: WireClient<Channel>,
     bulk: WireClient<Channel>,
     forwarding: WireClient<Channel>,
@@ -70,12 +74,16 @@ impl Peers {
         me: Caller,
         network: Arc<dyn Network>,
         stored_indexes: Arc<StoredIndexes>,
+        moves: Arc<Moves>,
+        start_mark: watch::Receiver<Option<wire::LogMark>>,
         applied_term: watch::Receiver<Option<LeaderTerm>>,
     ) -> Arc<Self> {
         Arc::new(Self {
             me,
             network,
             stored_indexes,
+            moves,
+            start_mark,
             applied_term,
             connected: Mutex::default(),
             damage_suspected: Arc::default(),
@@ -85,6 +93,8 @@ impl Peers {
 
     /// The connections to `member`. They are replaced when its address has changed.
     pub(crate) fn get(&self, member: &Member) -> Result<Arc<Peer>, tonic::transport::Error> {
+        let moved = self.moves.moved(member);
+        let member = moved.as_ref().unwrap_or(member);
         let mut connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = connected.get(&member.node)
             && peer.member.peer_address == member.peer_address
@@ -148,6 +158,7 @@ impl Peer {
             member: member.clone(),
             metadata,
             stored_indexes: Arc::clone(&peers.stored_indexes),
+            start_mark: peers.start_mark.clone(),
             priority: dial()?,
             bulk: dial()?,
             forwarding: dial()?,
@@ -196,6 +207,9 @@ impl Peer {
         // Send the last committed index that the peer is known to have synced, so it can detect lost data.
         let stored_index = self.stored_indexes.get(self.member.node);
         write_stored_index(stored_index, request.metadata_mut());
+        if let Some(mark) = *self.start_mark.borrow() {
+            write_start_mark(mark, request.metadata_mut());
+        }
         request
     }
 

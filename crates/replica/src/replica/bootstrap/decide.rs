@@ -244,7 +244,7 @@ pub(super) fn names(listed: &[MemberConfig]) -> Vec<String> {
     listed.iter().map(|listed| listed.name.to_string()).collect()
 }
 
-pub(super) fn member(node: NodeId, listed: &MemberConfig, incarnation: Incarnation) -> Member {
+pub(crate) fn member(node: NodeId, listed: &MemberConfig, incarnation: Incarnation) -> Member {
     Member {
         node,
         name: listed.name.clone(),

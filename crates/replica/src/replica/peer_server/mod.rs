@@ -5,4 +5,5 @@ mod log_report;
 pub(crate) mod port;
 pub(crate) mod report;
 pub(crate) mod service;
+pub(crate) mod startup_checks;
 pub(crate) mod streams;

@@ -1,4 +1,4 @@
-//! The gRPC service for peers. Only `identify` and `report_log` are served before Raft has started.
+//! The gRPC service for peers. Only `identify`, `report_log` and the [`StartupChecks`] are served before Raft runs.
 //!
 //! A call is accepted only if its cluster, node ids and data directory match what this replica knows.
 
@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::log_report::log_report;
 use super::report::ConsoleReporter;
+use super::startup_checks::StartupChecks;
 use super::{forwarded, streams};
 use crate::consensus::Consensus;
 use crate::consensus::membership::{JoinError, JoiningReplica, MemberError, member_messages};
@@ -32,6 +33,7 @@ pub(crate) struct PeerService {
     pub(crate) bootstrap: Arc<Bootstrap>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) reporter: ConsoleReporter,
+    pub(crate) checks: StartupChecks,
 }
 
 #[derive(Clone, Copy)]
@@ -213,6 +215,26 @@ impl Peer for PeerService {
             .ok_or_else(|| Status::unavailable("this replica cannot report its log now"))
     }
 
+    async fn compare_log(
+        &self,
+        request: Request<wire::LogMark>,
+    ) -> Result<Response<wire::CompareLogResponse>, Status> {
+        self.checks.compare_log(request).await.map(Response::new)
+    }
+
+    async fn locate(
+        &self,
+        request: Request<wire::LocateRequest>,
+    ) -> Result<Response<wire::LocateResponse>, Status> {
+        self.checks.locate(&self.bootstrap, &request).map(Response::new)
+    }
+
+    async fn call_back(&self, request: Request<wire::Blank>) -> Result<Response<wire::Blank>, Status> {
+        let (consensus, caller) = self.admit(&request)?;
+        let member = consensus.member(caller.from);
+        self.checks.call_back(caller, member).await.map(Response::new)
+    }
+
     async fn append(
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
@@ -306,6 +328,7 @@ impl Peer for PeerService {
         request: Request<Streaming<wire::ProposeRequest>>,
     ) -> Result<Response<Self::ProposeStream>, Status> {
         let (components, from) = self.admit_member(&request)?;
+        self.checks.require_start_mark(request.metadata()).await?;
         let proposals = request.into_inner().map({
             let components = Arc::clone(&components);
             move |message| {
@@ -330,6 +353,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<wire::ReadIndexRequest>>,
     ) -> Result<Response<Self::ReadIndexStream>, Status> {
+        self.checks.require_start_mark(request.metadata()).await?;
         self.serve_stream(request, streams::read_index)
     }
 
@@ -345,6 +369,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<wire::AskLeasesRequest>>,
     ) -> Result<Response<Self::AskLeasesStream>, Status> {
+        self.checks.require_start_mark(request.metadata()).await?;
         self.serve_stream(request, streams::serve_leases)
     }
 

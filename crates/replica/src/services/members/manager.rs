@@ -304,6 +304,15 @@ impl MemberManagerTask {
     async fn continue_pending_changes(&self) -> Result<(), MemberError> {
         self.finish_joint_change().await?;
         let view = self.view()?;
+        // All moves are written at once, because members may have swapped their addresses.
+        let moves = &self.consensus.peer_table.moves;
+        let moved = view.members.values().filter_map(|member| moves.moved(member));
+        let moved: BTreeMap<_, _> = moved.map(|member| (member.node, member)).collect();
+        if !moved.is_empty() {
+            let members = names(&view, &moved.keys().copied().collect());
+            tracing::info!(%members, "recording the new addresses of members that have moved");
+            return self.commit(MembershipEdit::SetNodes(moved)).await;
+        }
         if let Some(replacement) = plan::voter_replacement(&view) {
             return self.change(&replacement).await;
         }

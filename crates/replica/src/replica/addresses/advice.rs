@@ -1,0 +1,80 @@
+//! Tells the operator of a replica that is not at its address which command will work. No I/O.
+
+use quorate_types::Member;
+
+use super::locator::Located;
+
+pub(crate) const IF_COPIED: &str = "If the data directories are copies, turn them into a new, independent cluster \
+    with `quorate fork`, or with the Helm chart's values recover.id and recover.from";
+
+/// The command that gives `own` the peer address `configured`. It needs a leader, which `endpoint` can reach.
+pub(crate) fn update_command(own: &Member, configured: &str, endpoint: &str, members: &[Member]) -> String {
+    let update = |member: &Member, address: &str| {
+        let id = member.node.0;
+        format!("etcdctl --endpoints {endpoint} member update {id:x} --peer-urls http://{address}")
+    };
+    // With etcd's flags, a replica that advertises no URL and listens on all interfaces is named localhost.
+    let address = match configured.strip_prefix("localhost:") {
+        Some(port) => format!("HOST:{port}"),
+        None => configured.to_owned(),
+    };
+    // An address is rejected while another member has it, so that one first gets a placeholder.
+    match members
+        .iter()
+        .find(|other| other.node != own.node && other.peer_address == address)
+    {
+        Some(other) => {
+            let placeholder = format!("moved-{}.invalid:2380", other.node);
+            format!("{} && {}", update(other, &placeholder), update(own, &address))
+        }
+        None => update(own, &address),
+    }
+}
+
+/// `reached` are the peers that responded at their addresses in the membership. `moved_voters` has all voters,
+/// if each waits at a new address.
+pub(crate) fn for_waiting_replica(
+    own: &Member,
+    configured: &str,
+    reached: &[(&Member, Located)],
+    moved_voters: Option<&[Located]>,
+) -> String {
+    if let Some((via, found)) = reached.iter().find(|(_, found)| !found.members.is_empty()) {
+        let command = update_command(own, configured, &via.client_address, &found.members);
+        return format!("If it has moved, run `{command}`. {IF_COPIED}");
+    }
+    moved_voters.and_then(|voters| fork_advice(own, voters)).unwrap_or_else(|| {
+        format!(
+            "It finds no leader, which a member update needs. Start every replica with the current addresses of all \
+             members in `--replicas` or `--initial-cluster`. {IF_COPIED}"
+        )
+    })
+}
+
+fn fork_advice(own: &Member, voters: &[Located]) -> Option<String> {
+    let intro = "Every voter has a new address, as copies would, so they must become a new cluster";
+    if voters.iter().all(|voter| voter.configured.node != own.node) {
+        return Some(format!(
+            "{intro}. Follow their logs, and then add this learner again, on an empty directory"
+        ));
+    }
+    // The latest log has every committed write. All replicas choose the same one.
+    let source = voters
+        .iter()
+        .max_by_key(|voter| (voter.last, voter.configured.node))?;
+    let entries: Option<Vec<_>> = voters.iter().map(|voter| list_entry(&voter.configured)).collect();
+    Some(format!(
+        "{intro}. Stop them all, run `quorate fork --from {} --name {} --replicas {} --data-dir DIR --yes` here and \
+         the like on the others, and start them again. With the Helm chart, set recover.id and recover.from instead",
+        source.configured.name,
+        own.name,
+        entries?.join(",")
+    ))
+}
+
+fn list_entry(member: &Member) -> Option<String> {
+    let (host, peers) = member.peer_address.rsplit_once(':')?;
+    let (_, clients) = member.client_address.rsplit_once(':')?;
+    let (_, liveness) = member.liveness_address.rsplit_once(':')?;
+    Some(format!("{}={host}:{clients}/{peers}/{liveness}", member.name))
+}
