@@ -15,7 +15,8 @@ use crate::topology::Leader;
 /// The delay before a transfer request that got no response is sent to the same leader again.
 const TRANSFER_RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// The `Cluster` service. For topology updates, use [`Client::leader`] and [`Client::members`].
+/// The `Cluster` service. For topology updates, use [`Client::leader`](crate::Client::leader) and
+/// [`Client::members`](crate::Client::members).
 #[derive(Debug, Clone)]
 pub struct Cluster {
     handle: Handle,
@@ -28,7 +29,7 @@ impl Cluster {
 
     /// Returns the status that the replica `node` reports for itself. Fails with [`Error::Unavailable`] if the
     /// replica does not respond before the deadline; the message gives the cause. Use a short deadline
-    /// ([`Client::with_deadline`]) if the replica may be down.
+    /// ([`Client::with_deadline`](crate::Client::with_deadline)) if the replica may be down.
     pub async fn status(&self, node: NodeId) -> Result<v1::StatusResponse, Error> {
         let options = CallOptions::new(
             "/quorate.v1.Cluster/Status",
