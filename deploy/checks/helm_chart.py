@@ -44,6 +44,7 @@ FEATURES = {
 REJECTED = {
     "replicas=4": "replicas",
     "replica=5": "replica",
+    "command=scheduler": "command",
     "storage.size=20": "size",
     "resources.limits.memory=2": "memory",
     "backup.keep=0": "keep",
@@ -165,6 +166,14 @@ def rollback_hooks() -> Iterator[str]:
             yield f"with {values}, a rollback runs a hook without --rollback"
 
 
+def own_command() -> Iterator[str]:
+    values = FEATURES["restore, TLS and auth"]
+    expected = render(values)
+    stateful_set(expected)["template"]["spec"]["containers"][0]["command"] = ["scheduler"]
+    if render([*values, "--set=command={scheduler}"]) != expected:
+        yield "the value `command` must change the replicas' container, and nothing else"
+
+
 CHECKS = {
     "the chart passes helm lint": lint,
     f"the chart rejects {len(REJECTED)} bad values": bad_values,
@@ -175,6 +184,7 @@ CHECKS = {
     "a nested setting overrides the flat one": nested_settings,
     "the fixed user can be removed": assigned_user,
     "a rollback starts no restore": rollback_hooks,
+    "only the replicas run a user's command": own_command,
 }
 
 

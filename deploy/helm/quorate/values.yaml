@@ -10,6 +10,10 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# A program of the image that embeds Quorate, such as [scheduler]. The replicas run it with `serve` and that command's flags.
+# All other containers run the image's entry point, which must stay `quorate`.
+command: []
+
 # Settings of the replicas, by their keys in docs/reference/configuration.md.
 settings:
   # lan if all nodes are in one zone, region if they are in several regions.
