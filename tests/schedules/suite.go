@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"strings"
@@ -99,10 +98,7 @@ func isolate(ctx context.Context, seed uint64, config run.Config, result *record
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 	encoded, _ := json.Marshal(config)
-	// The shell is PID 1 and reaps orphans, because a zombie would count as a member of its process group.
-	command := exec.CommandContext(ctx, "unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child",
-		"sh", "-c", `"$@"; exit`, "sh", self, "run", string(encoded))
-	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	command := hosts.Isolated(ctx, self, "run", string(encoded))
 	var messages strings.Builder
 	command.Stderr = &messages
 	output, err := command.Output()

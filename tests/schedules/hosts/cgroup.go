@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -51,6 +52,16 @@ func (c Cgroup) Add(pid int) error { return c.write("cgroup.procs", pid) }
 func (c Cgroup) Freeze() error     { return c.write("cgroup.freeze", 1) }
 func (c Cgroup) Thaw() error       { return c.write("cgroup.freeze", 0) }
 func (c Cgroup) Frozen() bool      { return c.hasState("frozen 1") }
+
+// CPU returns the processor time that the cgroup has used.
+func (c Cgroup) CPU() (time.Duration, error) {
+	var microseconds time.Duration
+	stat, err := os.ReadFile(c.path("cpu.stat"))
+	if err == nil {
+		_, err = fmt.Sscanf(string(stat), "usage_usec %d", &microseconds)
+	}
+	return microseconds * time.Microsecond, err
+}
 
 func (c Cgroup) hasState(state string) bool {
 	events, err := os.ReadFile(c.path("cgroup.events"))

@@ -2,7 +2,9 @@
 package hosts
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"runtime"
@@ -25,6 +27,16 @@ type Host struct {
 	Inner Cgroup
 	// Disk is nil if the host's syncs cannot be delayed.
 	Disk *Disk
+}
+
+// Isolated returns a command that runs in new namespaces, which have no link to any other network.
+func Isolated(ctx context.Context, arguments ...string) *exec.Cmd {
+	// The shell is PID 1 and reaps orphans, because a zombie would count as a member of its process group.
+	command := exec.CommandContext(ctx, "unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child",
+		"sh", "-c", `"$@"; exit`, "sh")
+	command.Args = append(command.Args, arguments...)
+	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return command
 }
 
 // Prepare makes the caller's network and mount namespaces ready for hosts. They must be new ones.
@@ -105,6 +117,15 @@ func (h *Host) Find(executable string) (int, error) {
 		}
 	}
 	return 0, os.ErrProcessDone
+}
+
+// Dial connects from this host to an IP address and port.
+func (h *Host) Dial(ctx context.Context, address string) (conn net.Conn, err error) {
+	err = h.inside(func() error {
+		conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
+		return err
+	})
+	return conn, err
 }
 
 // inside runs the function on a thread in the host's network namespace. The thread stays locked, so Go discards it.

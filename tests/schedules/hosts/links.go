@@ -26,6 +26,7 @@ const (
 var (
 	DropAll         = Rules{statements: []string{count + "drop"}}
 	DropEstablished = Rules{statements: []string{dial + "ct mark set 1", "ct mark 1 accept", count + "drop"}}
+	ResetAll        = Rules{statements: []string{"meta l4proto tcp " + count + "reject with tcp reset"}}
 	RejectDials     = Rules{statements: []string{dial + count + "reject with tcp reset"}, inbound: true}
 )
 
