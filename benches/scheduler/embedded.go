@@ -1,0 +1,35 @@
+package main
+
+import (
+	"google.golang.org/grpc"
+
+	quorate "quorate/clients/go"
+	"quorate/tests/scheduler/testbed"
+)
+
+// embedded is three replicas of examples/scheduler.
+type embedded []*testbed.Node
+
+func startEmbedded(bed *testbed.Testbed, s setup) (system, error) {
+	replicas, err := bed.Add("replica", 3)
+	if err != nil {
+		return nil, err
+	}
+	if err := testbed.StartReplicas(replicas, s.Binary, s.data(), storeFlags...); err != nil {
+		return nil, err
+	}
+	return embedded(replicas), fill(replicas, s.Jobs, func(id string) string { return testbed.JobsPrefix + id })
+}
+
+func (e embedded) active() (*testbed.Node, error) {
+	if err := testbed.Each(e, testbed.CheckReady); err != nil {
+		return nil, err
+	}
+	return testbed.Leader(e)
+}
+
+func (e embedded) connect(dialer grpc.DialOption) (connection, error) {
+	return quorate.NewConn(quorate.Config{Seeds: testbed.Endpoints(e), RequestIDs: true, DialOptions: []grpc.DialOption{dialer}})
+}
+
+func (e embedded) resume(n *testbed.Node) error { return n.Thaw() }
