@@ -1,0 +1,77 @@
+"""examples/scheduler as a StatefulSet: its leader is killed, and the next leader's pod is deleted, while jobs arrive."""
+
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import leader
+from namespace import Namespace
+from release import BACKUPS, Release
+
+
+def fail_leaders(namespace, accepted):
+    def wait_for_jobs():
+        count = len(accepted)
+        namespace.wait("more jobs are accepted", lambda: len(accepted) > count + 5)
+
+    wait_for_jobs()
+    name = leader(namespace)
+    restarts = namespace.pods[name].restarts
+    namespace.kill(name)
+    namespace.wait(f"{name} has restarted", lambda: namespace.pods[name].restarts > restarts)
+    namespace.wait_ready(3)
+    wait_for_jobs()
+
+    name = leader(namespace)
+    old = namespace.pods[name]
+    namespace.kubectl("delete", "pod", name)
+    namespace.wait_ready(3, replaced=[old])
+    wait_for_jobs()
+
+
+def scenario(namespace, binary):
+    release = Release(namespace)
+    release.install("image.repository=scheduler,image.tag=0.1.0,command={scheduler}", *BACKUPS)
+    namespace.wait_for_dns()
+    # These run `quorate` from the same image.
+    release.test()
+    release.back_up("backup")
+
+    scheduler = ["env", f"QUORATE_SEEDS={','.join(namespace.pod_addresses())}", binary]
+    output = namespace.directory / "worker.txt"
+    with output.open("wb") as file:
+        namespace.start(*scheduler, "worker", "worker-1", stdout=file)
+    accepted, done = [], threading.Event()
+
+    def submit():
+        while not done.wait(0.2):
+            payload = f"job-{len(accepted)}"
+            namespace.run(*scheduler, "submit", payload)
+            accepted.append(payload)
+
+    def ran():
+        return [line.split()[-1] for line in output.read_text().splitlines() if " runs " in line]
+
+    with ThreadPoolExecutor() as background:
+        submitting = background.submit(submit)
+        try:
+            fail_leaders(namespace, accepted)
+        finally:
+            done.set()
+            submitting.result()
+    namespace.wait("every job has run", lambda: set(accepted) <= set(ran()))
+    assert sorted(ran()) == sorted(accepted), "a job ran twice"
+    print(f"passed: {len(accepted)} jobs ran once each, and no call failed")
+
+
+def main(binary, directory):
+    namespace = Namespace("scheduler", Path(directory))
+    try:
+        scenario(namespace, binary)
+    finally:
+        namespace.save_diagnostics()
+        namespace.close()
+
+
+main(*sys.argv[1:])
