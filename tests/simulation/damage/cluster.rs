@@ -170,6 +170,7 @@ impl Cluster {
     pub(super) fn crash(&mut self, host: usize) {
         self.trace(&format!("r{host} crashes"));
         self.net_faults.set_running(self.sim.lookup(NAMES[host]), false);
+        self.observed.borrow_mut().healthy.remove(&host);
         self.disks[host].crash_torn();
         self.sim.crash(NAMES[host]);
     }
@@ -185,6 +186,9 @@ impl Cluster {
         while self.sim.elapsed() < end {
             clock::set(self.sim.since_epoch());
             self.sim.step().map_err(|error| error.to_string())?;
+            if self.oracle.has_violations() {
+                return Err("the run ends at its first violation".to_owned());
+            }
         }
         Ok(())
     }

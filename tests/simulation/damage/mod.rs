@@ -181,9 +181,11 @@ impl Scenario {
             self.damage(*host, MemoryDamage::Log);
             self.cluster.start(*host);
         }
-        self.cluster.run_for(2_000)?;
-        if self.times_set_aside() != set_aside {
-            return Err("a replica set its files aside without a healthy majority".to_owned());
+        for _ in 0..1_000 {
+            self.cluster.run_for(2)?;
+            if self.times_set_aside() != set_aside {
+                return Err("a replica set its files aside without a healthy majority".to_owned());
+            }
         }
         self.cluster.crash(damaged[0]);
         self.cluster.disks[damaged[0]].copy_from(&intact);

@@ -65,6 +65,14 @@ impl Consensus {
     }
 
     async fn rewrite(&self, scrub: &dyn Scrub, findings: &Findings) -> io::Result<()> {
+        // A full disk would stop the log.
+        if let Some(repair) = self.store.repair()
+            && repair.missing_space().await > 0
+        {
+            return Err(io::Error::other(
+                "the disk has no space for a second copy of the data",
+            ));
+        }
         if findings.log.is_some() {
             scrub.begin_chunk().await;
             let last = self.store.log_state().last;

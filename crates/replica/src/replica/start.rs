@@ -62,6 +62,7 @@ impl StartupTask {
             };
             let members = applied_members(&metadata.memberships, store.snapshot().as_ref());
             repair.repair(&outdated, identity, &members).await?;
+            self.inner.logs.reset();
         }
         Ok(())
     }

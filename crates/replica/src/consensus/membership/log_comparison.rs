@@ -64,6 +64,11 @@ impl LogComparison {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Drops all findings, after a repair has replaced the log.
+    pub(crate) fn reset(&self) {
+        *self.state() = State::default();
+    }
+
     pub(crate) fn differs_from(&self, peer: NodeId) -> bool {
         let found = self.state().differing.get(&peer).copied();
         found.is_some_and(|found| found.elapsed() < FINDING_TTL)
@@ -107,7 +112,7 @@ impl LogComparison {
         })
     }
 
-    /// The position and hash of an entry. The store itself reports a failed read.
+    /// The position and hash of an entry. The background check reports a damaged one.
     async fn entry_at(&self, index: Index) -> Option<(Position, u64)> {
         let entry = self
             .store

@@ -80,7 +80,8 @@ impl StartupRepair<'_> {
             if let Some(node) = admitted {
                 tracing::warn!(
                     node = node.0,
-                    "{what}; the others have committed without this replica, so it sets its files aside and rejoins"
+                    cause = what,
+                    "the others have committed without this replica, so it sets its files aside and rejoins"
                 );
                 self.bootstrap.incarnation.send_replace(new.incarnation);
                 self.store
