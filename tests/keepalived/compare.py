@@ -197,7 +197,7 @@ def main():
     assert os.getpid() == 1, __doc__
     names, failed = sys.argv[2:] or list(CASES), 0
     shell(f"ip link set lo up; ip link add back up address 02:00:00:00:00:01 type bridge; ip address add {SEED}/24 dev back")
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory, ThreadPoolExecutor(12) as pool:
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory, ThreadPoolExecutor(8) as pool:
         root = Path(directory)
         flags = ["--name", "n", "--replicas", f"n={SEED}", "--http", "off", "--data-dir", root / "data"]
         subprocess.Popen([QUORATE, "serve", *flags], stderr=subprocess.DEVNULL)

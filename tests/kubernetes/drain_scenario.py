@@ -5,9 +5,10 @@ import socket
 import time
 from pathlib import Path
 
-from clients import Access, Etcdctl
 from release import Release
 from workload import SESSION_TTL_S, Workload
+
+from clients import Access, Etcdctl
 
 PODS = [f"quorate-{n}" for n in range(3)]
 

@@ -3,10 +3,11 @@
 import json
 import socket
 
-from clients import Access, CallFailed, GrpcClient
 from cluster import cluster_id, fails, members, voters
 from release import BACKUPS, Release
 from workload import PREFIX, Workload
+
+from clients import Access, CallFailed, GrpcClient
 
 VOLUME = "/var/lib/quorate"
 

@@ -5,7 +5,6 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
-from clients import Access, CallFailed
 from cluster import (
     MIN_READY_S,
     best_survivor,
@@ -18,6 +17,8 @@ from cluster import (
 )
 from release import BACKUPS, CHART, Release
 from workload import MARKER, Workload
+
+from clients import Access, CallFailed
 
 # How long the reconciler gets to evict a pod that it must not evict.
 WATCH_S = 15

@@ -7,8 +7,9 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
-from clients import rpc, services
 from release import Release
+
+from clients import rpc, services
 
 MIB = 1 << 20
 # Each round uses another size class of the allocator, and leaves one key in 32 behind.

@@ -4,11 +4,12 @@ import json
 import subprocess
 import time
 
-from clients import ETCD_BIN, Access, CallFailed, Etcdctl
 from cluster import MIN_READY_S, cluster_id, fails
 from namespace import FINALIZER
 from release import BACKUPS, Release
 from workload import Workload
+
+from clients import ETCD_BIN, Access, CallFailed, Etcdctl
 
 RESTORE_PROVIDED = ("restore.file=provided.snap", "restore.existingClaim=provided")
 # Longer than the kubelet takes for its first retries of an init container.

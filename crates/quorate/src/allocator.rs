@@ -6,8 +6,9 @@
 )]
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
 use std::ffi::c_long;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 use std::thread;
 use std::time::Duration;
@@ -32,6 +33,7 @@ const _: () = assert!(
 );
 
 static IS_IN_USE: AtomicBool = AtomicBool::new(false);
+static RELEASES: AtomicU64 = AtomicU64::new(0);
 
 /// Makes the allocator of `quorate serve` the program's global allocator: mimalloc, with huge pages.
 ///
@@ -111,6 +113,15 @@ fn collect(force: bool) {
     unsafe { libmimalloc_sys::mi_collect(force) };
 }
 
+/// Gives up this thread's empty pages once after each release, for the next one. No other thread can do that.
+pub(crate) fn collect_after_release() {
+    thread_local!(static SEEN: Cell<u64> = const { Cell::new(0) });
+    let releases = RELEASES.load(Ordering::Relaxed);
+    if SEEN.replace(releases) != releases {
+        collect(false);
+    }
+}
+
 /// The memory of this process. The first call starts the thread that maintains our allocator's heap.
 pub(crate) fn process_memory() -> Arc<dyn ProcessMemory> {
     static STARTED: Once = Once::new();
@@ -152,6 +163,7 @@ impl ProcessMemory for ThisProcess {
             set_purge_size(SLICE_BYTES);
             collect(true);
             set_purge_size(HUGE_PAGE_BYTES);
+            RELEASES.fetch_add(1, Ordering::Relaxed);
             huge_pages::demote_sparse_regions();
         } else {
             #[cfg(all(target_os = "linux", target_env = "gnu"))]

@@ -51,6 +51,7 @@ impl Threads {
             std::mem::forget(log.as_ref().map(tracing::dispatcher::set_default));
             prepare();
         });
+        builder.on_thread_park(crate::allocator::collect_after_release);
         Self(Some(builder.build().expect("a runtime can be started")))
     }
 

@@ -46,6 +46,7 @@ pub(crate) struct TestCluster {
     pub(crate) skipped_ms: Arc<AtomicU64>,
     pub(crate) dial_delay: Duration,
     pub(crate) kv_quota_bytes: u64,
+    pub(crate) profile: Profile,
     /// The part of a snapshot that the next replica to start has already received.
     pub(crate) partial_snapshot: Option<(SnapshotId, Vec<u8>)>,
     /// The replica that fails liveness checks, and the listener that occupies its liveness address.
@@ -155,6 +156,7 @@ impl TestCluster {
             clock_ahead_ms: Arc::default(),
             skipped_ms: Arc::default(),
             kv_quota_bytes: u64::MAX,
+            profile: Profile::Lan,
             dial_delay: Duration::ZERO,
             partial_snapshot: None,
             silenced: None,
@@ -190,7 +192,7 @@ impl TestCluster {
         let config = ReplicaConfig {
             joins: index >= self.founders,
             kv_quota_bytes: self.kv_quota_bytes,
-            profile: Profile::Lan,
+            profile: self.profile,
             snapshot: self.snapshot,
             session_grace: Duration::from_millis(200),
             orphan_grace: self.orphan_grace,

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use quorate_coordinator::{AllocId, CreateDatabase, DropDatabase};
 use quorate_kv::{KvCommand, KvOp, KvPut, KvRange, KvTxn};
 use quorate_machine::{Command, RequestId};
-use quorate_replica::{ProcessMemory, Replica};
+use quorate_replica::{ProcessMemory, Profile, Replica};
 use quorate_types::ClientId;
 
 use crate::harness::{TIMEOUT, TestCluster, in_30s};
@@ -46,6 +46,8 @@ impl ProcessMemory for Process {
 async fn start(limit: u64, quota: u64) -> (TestCluster, [(Replica, Arc<Process>); 3]) {
     let mut cluster = TestCluster::new(3);
     cluster.kv_quota_bytes = quota;
+    // The longest timeouts, so that the leader stays.
+    cluster.profile = Profile::Region;
     for index in 0..3 {
         cluster.start(index).await;
     }

@@ -20,6 +20,8 @@ const READ_LIMIT_EVERY: Duration = Duration::from_secs(2);
 const STEP_PAUSE: Duration = Duration::from_millis(1);
 /// How long a defragmentation that ran short of memory waits before it starts again.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// Seconds after a defragmentation at which memory is released again: a snapshot or a backup may hold the old rows.
+const RELEASE_AGAIN_AFTER_S: [u64; 3] = [120, 15, 2];
 /// From this percentage of the limit on, free memory matters more than speed.
 const PRESSURE_PERCENT: u64 = 70;
 /// Smaller deletions are not worth a defragmentation.
@@ -45,6 +47,8 @@ struct Monitor {
     freed_bytes: u64,
     limit_read_at: Instant,
     released_at: Instant,
+    /// The next one is last.
+    planned_releases: Vec<Instant>,
     /// The lowest resident memory since the last release.
     resident_min: u64,
     retry_at: Instant,
@@ -80,6 +84,7 @@ pub(crate) fn start(
         freed_bytes: 0,
         limit_read_at: now,
         released_at: now,
+        planned_releases: Vec::new(),
         resident_min: 0,
         retry_at: now,
     };
@@ -132,7 +137,8 @@ impl Monitor {
         // Memory that is merely not released must neither raise the alarm nor keep it raised.
         let decides_alarm = self.usage.is_near_limit(self.is_near_limit)
             && (!self.is_near_limit || self.released_at.elapsed() >= 10 * MEASURE_EVERY);
-        if decides_alarm || self.is_under_pressure() && has_grown {
+        let is_planned = self.planned_releases.pop_if(|at| *at <= Instant::now()).is_some();
+        if decides_alarm || is_planned || self.is_under_pressure() && has_grown {
             self.release();
         }
         self.is_near_limit = self.usage.is_near_limit(self.is_near_limit);
@@ -170,6 +176,9 @@ impl Monitor {
             self.measure(state);
         }
         self.freed_bytes -= freed_bytes;
+        self.planned_releases = RELEASE_AGAIN_AFTER_S
+            .map(|seconds| Instant::now() + Duration::from_secs(seconds))
+            .into();
         self.release();
         self.measure(state);
         tracing::info!(
