@@ -85,13 +85,14 @@ func (c *call) retry(a *attempt, err error, trailer metadata.MD, sent bool) erro
 	c.followRedirect(trailer)
 	broken := outcome == "" && (code == codes.Unavailable || code == codes.Canceled)
 	switch {
+	// This comes first, because it has the reason UNSPECIFIED.
+	case outcome == "not-executed" && code == codes.Unauthenticated && c.conn.config.User != "":
+		c.needsLogin, c.staleToken = true, a.token
 	case value(trailer, "quorate-reason") != "":
 		return c.rejected(err)
 	case outcome == "not-executed":
 		redirected := code == codes.FailedPrecondition && value(trailer, "quorate-leader-id") != ""
-		if code == codes.Unauthenticated && c.conn.config.User != "" {
-			c.needsLogin, c.staleToken = true, a.token
-		} else if !redirected && code != codes.Unavailable && code != codes.ResourceExhausted {
+		if !redirected && code != codes.Unavailable && code != codes.ResourceExhausted {
 			return c.rejected(err)
 		}
 	case broken && !sent:

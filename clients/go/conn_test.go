@@ -98,7 +98,7 @@ func TestAnExpiredTokenIsReplaced(t *testing.T) {
 	f := newFake(t, Config{User: "u", Password: "p"})
 	for _, token := range []string{"first", "second"} {
 		result := f.invoke(own)
-		f.at(1).fail(codes.Unauthenticated, "not-executed")
+		f.at(1).fail(codes.Unauthenticated, "not-executed", "quorate-reason", "UNSPECIFIED")
 		f.at(1).respond(&wire.AuthenticateResponse{Token: token})
 		resent := f.at(1)
 		equal(t, resent.header("token"), token)

@@ -172,7 +172,7 @@ async def test_an_unknown_outcome_is_reported_after_a_rejection_or_the_time_limi
 async def test_an_expired_token_is_replaced(fake, channel):
     for token in ("first", "second"):
         call = channel.unary_unary(OWN)(b"")
-        (await fake.at(1)).fail(Code.UNAUTHENTICATED, outcome="not-executed")
+        (await fake.at(1)).fail(Code.UNAUTHENTICATED, outcome="not-executed", reason="UNSPECIFIED")
         await (await fake.at(1)).respond(AuthenticateResponse(token=token).SerializeToString())
         resent = await fake.at(1)
         await resent.respond(b"done")

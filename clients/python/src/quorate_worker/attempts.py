@@ -9,7 +9,7 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError
 from quorate.v1.error_pb2 import LeaderHint
 
-from .errors import Rejected, outcome_of, rpc_error, trailer
+from .errors import Rejected, outcome_of, reason_of, rpc_error, trailer
 from .login import Token
 from .topology import Route, Topology, wait_at_most
 
@@ -72,7 +72,7 @@ class Attempts:
                 async with route.guard():
                     return await attempt(route, headers)
             except AioRpcError as error:
-                reason = trailer(error, "reason")
+                reason = reason_of(error)
                 if not self._is_temporary(error) and (reason or error.code() in FINAL_CODES):
                     raise Rejected(reason or error.code().name, error.details() or "") from None
                 await self._back_off(route, error)
@@ -113,7 +113,7 @@ class Attempts:
 
     def _is_temporary(self, error: AioRpcError) -> bool:
         code = error.code()
-        return not trailer(error, "reason") and (
+        return not reason_of(error) and (
             code in (StatusCode.UNAVAILABLE, StatusCode.RESOURCE_EXHAUSTED)
             or (code == StatusCode.FAILED_PRECONDITION and bool(trailer(error, "leader-id")))
             or (code == StatusCode.UNAUTHENTICATED and self._token is not None)

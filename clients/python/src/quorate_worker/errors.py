@@ -16,6 +16,12 @@ def trailer(error: AioRpcError, name: str) -> str:
     return str(next((value for key, value in error.trailing_metadata() or () if key == f"quorate-{name}"), ""))
 
 
+def reason_of(error: AioRpcError) -> str:
+    """Empty without a reason. A call that needs a login has UNSPECIFIED."""
+    reason = trailer(error, "reason")
+    return "" if reason == "UNSPECIFIED" else reason
+
+
 def rpc_error(code: StatusCode, outcome: str, details: str) -> AioRpcError:
     return AioRpcError(code, Metadata(), Metadata(("quorate-outcome", outcome)), details)
 

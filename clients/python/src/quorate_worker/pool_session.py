@@ -11,7 +11,7 @@ from quorate.v1.pool_pb2_grpc import PoolsStub
 from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed
 
 from .attempts import FINAL_CODES, Headers
-from .errors import trailer
+from .errors import reason_of
 from .runs import ItemHandler, RunTable
 from .topology import Route
 
@@ -106,7 +106,7 @@ class PoolSession:
                         case "closed" if response.closed.why in (SessionClosed.WHY_CLOSED, SessionClosed.WHY_FENCED):
                             return
         except grpc.aio.AioRpcError as error:
-            if error.code() in FINAL_CODES or not trailer(error, "reason"):
+            if error.code() in FINAL_CODES or not reason_of(error):
                 raise
             # A limit or the feature level can change.
             if error.details() != self._last_rejection:
