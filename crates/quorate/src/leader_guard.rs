@@ -98,13 +98,13 @@ impl LeaderGuard {
     /// store's revision. After a success or a conflict, it waits until the views are current.
     pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
         let frees_space = !txn.has_put();
+        if !frees_space {
+            self.store().check_quota(&txn)?;
+        }
         self.commit(txn, frees_space).await
     }
 
     pub(crate) async fn commit(&self, txn: Txn, frees_space: bool) -> Result<u64, StoreError> {
-        if !frees_space {
-            self.store().check_quota()?;
-        }
         let outcome = self.propose(&txn.build()?, frees_space).await?;
         // The outcome stands even if the term ends meanwhile.
         let _ = self.wait_for_views().await;

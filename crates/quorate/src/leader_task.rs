@@ -21,6 +21,7 @@ const FAILURES_BEFORE_TRANSFER: u32 = 5;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// Runs `task` in each term of this replica, until the replica stops.
 pub(crate) async fn lead<F>(context: &LeaderContext, mut task: impl FnMut(LeaderGuard) -> F)
@@ -83,15 +84,22 @@ fn pause_after(earlier_failures: u32) -> Duration {
 /// Gives leadership away while the program's runtime or a view is stuck. Raft has its own threads, so it would
 /// keep such a leader for ever.
 pub(crate) async fn resign_when_stalled(context: LeaderContext, program: Handle) {
+    // It doubles, because a cause that all replicas share would otherwise end every term after a few seconds.
+    let mut limit = STALL_TIMEOUT;
     while let Some(guard) = context.next_term().await {
         let probe = guard.clone();
         let probe = AbortOnDropHandle::new(program.spawn(async move { probe.wait_for_views().await }));
-        if timeout(STALL_TIMEOUT, probe).await.is_err() && guard.is_valid() {
-            resign(
-                &guard,
-                "the program's runtime is blocked, or a view is far behind",
-            )
-            .await;
+        match timeout(limit, probe).await {
+            Ok(Ok(Ok(()))) => limit = STALL_TIMEOUT,
+            Err(_) if guard.is_valid() => {
+                resign(
+                    &guard,
+                    "the program's runtime is blocked, or a view is far behind",
+                )
+                .await;
+                limit = (limit * 2).min(STALL_TIMEOUT_MAX);
+            }
+            _ => {}
         }
         sleep(STALL_CHECK_INTERVAL).await;
     }

@@ -32,7 +32,7 @@ const RESEND_WINDOW: Duration = Duration::from_secs(60);
 /// A channel to whichever replica leads, with the client's TLS and login. Pass it to a generated client:
 /// `SchedulerClient::new(client.leader_channel())`. Cheap to clone.
 ///
-/// - A call that never reached the service's handler is always resent.
+/// - A call that never reached the service's handler is resent, if it has at most 8 MiB.
 /// - A call that may have reached it fails with `UNAVAILABLE`, unless you use [`Self::with_request_ids`].
 /// - An error that the handler returned is final.
 /// - A response stream fails with `UNAVAILABLE` when the leader changes. Open it again.

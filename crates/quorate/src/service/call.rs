@@ -61,6 +61,9 @@ impl Call {
         }
         // A call that frees space must work in a full store, although its response takes some.
         let frees_space = txn.only_deletes();
+        if !frees_space {
+            self.leader.store().check_quota(&txn)?;
+        }
         let txn = match &state.slot {
             Some(slot) => slot.with_response(txn, response),
             None => txn,

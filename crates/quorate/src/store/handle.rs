@@ -52,16 +52,19 @@ impl KeyStore {
     /// For a decision that only the leader may make, use [`LeaderGuard::txn`](crate::LeaderGuard::txn).
     pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
         if txn.has_put() {
-            self.check_quota()?;
+            self.check_quota(&txn)?;
         }
         let command = txn.build()?;
         let proposed = Box::pin(self.replica.propose_anywhere(command, Instant::now() + TIMEOUT)).await;
         revision_of(proposed.map_err(StoreError::unavailable)?.0)
     }
 
-    pub(crate) fn check_quota(&self) -> Result<(), StoreError> {
+    /// Updates get a tenth more, because a program must often update a row before it can delete it.
+    pub(crate) fn check_quota(&self, txn: &Txn) -> Result<(), StoreError> {
         let space = self.replica.kv_space();
-        if space.is_full() {
+        if space.is_full()
+            && (txn.may_create() || space.taken_bytes - space.quota_bytes >= space.quota_bytes / 10)
+        {
             return Err(StoreError::Full(format!(
                 "the quota of {} bytes is used up; delete rows and compact, or raise quota_backend_bytes",
                 space.quota_bytes

@@ -1,6 +1,6 @@
 //! Builds a transaction on tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_kv::{KV_ROOT, KvCaller, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRelation, KvTxn};
@@ -61,6 +61,15 @@ impl Txn {
 
     pub(crate) fn has_put(&self) -> bool {
         self.writes.values().any(Option::is_some)
+    }
+
+    /// Whether a put lacks the condition that its row exists.
+    pub(crate) fn may_create(&self) -> bool {
+        let existing = self.conditions.iter().filter(|(_, revision)| *revision > 0);
+        let existing: BTreeSet<_> = existing.map(|(key, _)| key).collect();
+        self.writes
+            .iter()
+            .any(|(key, value)| value.is_some() && !existing.contains(key))
     }
 
     pub(crate) fn only_deletes(&self) -> bool {

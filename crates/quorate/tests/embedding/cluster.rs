@@ -79,9 +79,14 @@ impl Cluster {
 
     pub(crate) async fn guard(&self) -> LeaderGuard {
         let (sender, mut guards) = mpsc::unbounded_channel();
-        let leader = self.at(self.leader().await);
+        let report = |guard| async { sender.send(guard).unwrap() };
+        let tasks = self
+            .running
+            .iter()
+            .flatten()
+            .map(|replica| replica.while_leader(report));
         tokio::select! {
-            () = leader.while_leader(|guard| async { sender.send(guard).unwrap() }) => unreachable!(),
+            _ = futures_util::future::join_all(tasks) => unreachable!(),
             guard = soon(guards.recv()) => guard.unwrap(),
         }
     }

@@ -93,6 +93,13 @@ async fn limits_give_errors_and_a_full_store_still_deletes() {
     ));
     assert!(matches!(store.txn(put("b", 1)).await, Err(StoreError::Full(_))));
     assert!(matches!(leader.txn(put("b", 1)).await, Err(StoreError::Full(_))));
+    for is_within_headroom in [true, false] {
+        let row = store.get(BYTES, "/tables/numbers/a").await.unwrap().unwrap();
+        let update = Txn::new()
+            .if_unchanged(BYTES, &row)
+            .put(BYTES, &row.key, &row.value);
+        assert_eq!(leader.txn(update).await.is_ok(), is_within_headroom);
+    }
     leader.txn(Txn::new().delete(NUMBERS, "a")).await.unwrap();
 }
 

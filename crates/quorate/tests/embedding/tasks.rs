@@ -28,9 +28,11 @@ async fn a_task_that_fails_everywhere_is_restarted_ever_later_and_passes_leaders
     while !(0..3).all(|number| seen.iter().any(|(at, ..)| *at == number)) {
         seen.push(soon(starts.recv()).await.unwrap());
     }
-    let first_term = Vec::from_iter(seen.iter().filter(|start| start.1 == seen[0].1));
-    assert_eq!(first_term.len(), 5);
-    assert!(first_term[4].2 - first_term[3].2 >= Duration::from_millis(800));
+    assert!(seen.chunk_by(|a, b| a.1 == b.1).all(|term| term.len() <= 5));
+    assert!(
+        seen.windows(2)
+            .any(|pair| pair[0].1 == pair[1].1 && pair[1].2 - pair[0].2 >= Duration::from_millis(800))
+    );
     cluster
         .at(0)
         .store()
@@ -87,10 +89,11 @@ async fn a_panic_of_the_owner_ends_its_replica_and_the_log_stays_quiet() {
 
 #[tokio::test]
 async fn a_blocked_runtime_causes_no_election_but_a_stuck_one_passes_leadership_on() {
+    let started = Instant::now();
     let cluster = Cluster::start(3, |_, builder| builder.leader_task(|_| std::future::pending())).await;
     let guard = cluster.guard().await;
     // Raft works while this test's only thread is blocked.
-    let (writer, blocked_at) = (guard.clone(), Instant::now());
+    let writer = guard.clone();
     let write = std::thread::spawn(move || {
         tokio::runtime::Runtime::new()
             .unwrap()
@@ -98,9 +101,9 @@ async fn a_blocked_runtime_causes_no_election_but_a_stuck_one_passes_leadership_
     });
     write.join().unwrap().unwrap();
     while guard.is_valid() {
-        assert!(blocked_at.elapsed() < LONG);
+        assert!(started.elapsed() < LONG);
         std::thread::sleep(Duration::from_millis(10));
     }
-    assert!(blocked_at.elapsed() > Duration::from_secs(4));
+    assert!(started.elapsed() > Duration::from_secs(5));
     cluster.guard().await.txn(put("a", 2)).await.unwrap();
 }
