@@ -135,20 +135,18 @@ fn apply_reports(context: &mut Context<'_>, state: &mut PlannerState) {
     for worker in &mut context.pool.live {
         let waited_ms = worker.progress.map_or(0, |progress| waited_ms(progress, now));
         // The worker may have reported progress to the previous leader.
-        if state.started_at.is_none() && waited_ms > 0 {
-            state.reported.entry(worker.id).or_default().excused_ms = waited_ms;
+        let is_inherited = state.started_at.is_none() && waited_ms > 0;
+        let items = new_reports.get(&worker.id);
+        if !is_inherited && items.is_none() && !state.reported.contains_key(&worker.id) {
+            continue;
         }
-        if let Some(items) = new_reports.get(&worker.id) {
-            let reported = state.reported.entry(worker.id).or_default();
-            if reported.record(context.image, (worker.id, worker.profile.epoch), items, now) {
-                reported.excused_ms = waited_ms;
-            }
+        let reported = state.reported.entry(worker.id).or_default();
+        reported.observe(waited_ms);
+        let session = (worker.id, worker.profile.epoch);
+        if items.is_some_and(|items| reported.record(context.image, session, items, now)) || is_inherited {
+            reported.excused_ms = waited_ms;
         }
-        if let Some(reported) = state.reported.get_mut(&worker.id) {
-            // The wait becomes shorter when an outcome restarts it.
-            reported.excused_ms = reported.excused_ms.min(waited_ms);
-            worker.excused_ms = reported.excused_ms;
-        }
+        worker.excused_ms = reported.excused_ms;
     }
 }
 

@@ -18,10 +18,21 @@ pub(crate) struct ReportedProgress {
     pub(crate) last_at: Option<LogTime>,
     /// The last report on each pending item, and whether it was being released.
     steps: BTreeMap<(WorkItemId, bool), LogTime>,
+    waited_ms: u64,
+    /// Whether the last report that counted was the first on each of its items.
+    has_only_begun: bool,
 }
 
 impl ReportedProgress {
-    /// Returns whether any of the items awaits an outcome.
+    /// Follows the worker's wait for an outcome, which becomes shorter when one arrives.
+    pub(crate) fn observe(&mut self, waited_ms: u64) {
+        if waited_ms < std::mem::replace(&mut self.waited_ms, waited_ms) {
+            (self.excused_ms, self.has_only_begun) = (self.excused_ms.min(waited_ms), false);
+        }
+    }
+
+    /// Returns whether the worker has advanced. A hung worker can still begin one item after another, so that
+    /// counts only once.
     pub(crate) fn record(
         &mut self,
         image: &CoordinatorState,
@@ -36,11 +47,19 @@ impl ReportedProgress {
                 .then_some((*work, assignment.release))
         };
         self.steps.retain(|known, _| step(&known.0) == Some(*known));
+        let (mut has_begun, mut has_continued) = (false, false);
         for step in items.iter().filter_map(step) {
-            self.steps.insert(step, now);
+            match self.steps.insert(step, now) {
+                Some(_) => has_continued = true,
+                None => has_begun = true,
+            }
             self.last_at = Some(now);
         }
-        self.last_at == Some(now)
+        let has_advanced = has_continued || (has_begun && !self.has_only_begun);
+        if has_advanced {
+            self.has_only_begun = !has_continued;
+        }
+        has_advanced
     }
 
     /// An assignment without a report of its own may be queued, so it advances with the others.

@@ -341,29 +341,35 @@ fn a_timeout_is_ignored_if_the_worker_has_advanced_meanwhile() {
 
 #[test]
 fn a_hang_is_found_although_its_work_keeps_being_dropped() {
-    let (mut world, mut segments) = unloaded("d1 i1 q1");
-    world.join("i2", broken(Fault::Hung));
-    world.join("q2", Node::default());
-    world.cluster.create_index();
-    world.cluster.load("a", 1, &[]);
-    world.run(5, |_| ());
-    world.node("q2").fault = Some(Fault::Hung);
-    let collection = world.collections[0];
-    for _ in 0..12 {
+    for reports_progress in [false, true] {
+        let (mut world, mut segments) = unloaded("d1 i1 q1");
+        world.join("i2", broken(Fault::Hung));
+        world.join("q2", Node::default());
         world
+            .nodes
+            .values_mut()
+            .for_each(|node| node.reports_progress = reports_progress);
+        world.cluster.create_index();
+        world.cluster.load("a", 1, &[]);
+        world.run(5, |_| ());
+        world.node("q2").fault = Some(Fault::Hung);
+        let collection = world.collections[0];
+        for _ in 0..12 {
+            world
+                .cluster
+                .apply(&DataCommand::DropSegments { collection, segments }.into());
+            world.run(2, |_| ());
+            segments = (0..2).map(|_| world.cluster.flush(collection, 5_000)).collect();
+            world.run(8, |_| ());
+        }
+        let hung: Vec<_> = world
             .cluster
-            .apply(&DataCommand::DropSegments { collection, segments }.into());
-        world.run(2, |_| ());
-        segments = (0..2).map(|_| world.cluster.flush(collection, 5_000)).collect();
-        world.run(8, |_| ());
+            .image()
+            .worker_faults(world.cluster.now())
+            .map(|(_, faults)| faults.name)
+            .collect();
+        assert_eq!(hung, ["q2", "i2"]);
     }
-    let hung: Vec<_> = world
-        .cluster
-        .image()
-        .worker_faults(world.cluster.now())
-        .map(|(_, faults)| faults.name)
-        .collect();
-    assert_eq!(hung, ["q2", "i2"]);
 }
 
 #[test]
