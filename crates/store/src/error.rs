@@ -319,12 +319,19 @@ impl OpenError {
     #[doc(hidden)]
     #[must_use]
     pub fn damage_advice(&self) -> &'static str {
-        match self {
-            Self::LogDamaged { .. } | Self::SnapshotLost { .. } => {
+        let may_salvage = match self {
+            Self::LogDamaged { .. } | Self::SnapshotLost { .. } => true,
+            Self::Io { path, .. } => {
+                path.ends_with("snapshots") || path.extension().is_some_and(|extension| extension == "wal")
+            }
+            _ => false,
+        };
+        match may_salvage {
+            true => {
                 "nothing was changed. To see what can be kept, run `quorate recover --force-new-cluster --salvage` \
                  with this replica's --name and --data-dir"
             }
-            _ => {
+            false => {
                 "nothing was changed. If no other replica has the data, restore a backup into another directory"
             }
         }

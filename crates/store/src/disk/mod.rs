@@ -1,5 +1,6 @@
 //! The store on disk: the log, snapshot files, and metadata in sled and in a text file.
 
+mod bad_blocks;
 mod chunks;
 mod directory;
 mod files;

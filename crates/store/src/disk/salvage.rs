@@ -1,16 +1,18 @@
 //! Reads what is left of a damaged directory: the newest intact snapshot, and the entries that follow it
 //! without a gap. Entries after a gap cannot be applied, because their results depend on the lost ones.
 
+use std::io::Read;
+use std::iter;
 use std::path::{Path, PathBuf};
-use std::{fs, iter};
 
 use quorate_types::{Index, Position, format_error_chain};
 
+use super::bad_blocks::ZeroBadBlocks;
 use super::chunks::{list_chunks, write_log};
 use super::directory::DirectoryPaths;
 use super::record::Record;
 use super::remains::intact_records;
-use super::snapshot_dir::{position_of, scan};
+use super::snapshot_dir::{position_of, scan_with};
 use crate::error::OpenError;
 use crate::snapshot::Snapshot;
 use crate::store::{Entry, LogState};
@@ -38,7 +40,7 @@ pub(super) struct Salvage {
 
 impl Salvage {
     pub(super) fn read(directory: &DirectoryPaths, error: &OpenError) -> Result<Self, OpenError> {
-        let snapshots = scan(&directory.snapshots)
+        let snapshots = scan_with(&directory.snapshots, ZeroBadBlocks::open)
             .map_err(|error| OpenError::io("reading", &directory.snapshots, error))?;
         let purged = snapshots
             .newest
@@ -62,8 +64,10 @@ impl Salvage {
         }
         let mut end = 0;
         for chunk in list_chunks(&directory.log)? {
-            let bytes =
-                fs::read(&chunk.path).map_err(|error| OpenError::io("reading", &chunk.path, error))?;
+            let mut bytes = Vec::new();
+            ZeroBadBlocks::open(&chunk.path)
+                .and_then(|mut file| file.read_to_end(&mut bytes))
+                .map_err(|error| OpenError::io("reading", &chunk.path, error))?;
             for (record, range) in intact_records(&bytes, 0) {
                 salvage.is_after_gap |= chunk.start + range.start as u64 != end;
                 end = chunk.start + range.end as u64;

@@ -1,7 +1,7 @@
 //! The `snapshots/` directory: the names of its files, and their verification and cleanup on opening.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use quorate_types::{Index, NodeId, Position, Term};
@@ -34,12 +34,19 @@ pub(super) struct SnapshotScan {
 
 /// Reads and verifies every snapshot in the directory.
 pub(super) fn scan(directory: &Path) -> io::Result<SnapshotScan> {
+    scan_with(directory, |path| File::open(path))
+}
+
+pub(super) fn scan_with<R: Read>(
+    directory: &Path,
+    open: impl Fn(&Path) -> io::Result<R>,
+) -> io::Result<SnapshotScan> {
     let mut scan = SnapshotScan::default();
     for file in fs::read_dir(directory)? {
         let path = file?.path();
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("tmp") => scan.stale.push(path),
-            Some("snap") => match verify(BufReader::with_capacity(READ_BUFFER_BYTES, File::open(&path)?)) {
+            Some("snap") => match verify(BufReader::with_capacity(READ_BUFFER_BYTES, open(&path)?)) {
                 Ok(snapshot) => scan.add(snapshot, path),
                 Err(ReadError::Invalid(error)) => scan.damaged.push((path, error)),
                 Err(ReadError::Io(error)) => return Err(error),
