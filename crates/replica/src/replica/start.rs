@@ -47,6 +47,9 @@ impl StartupTask {
             bootstrap: &self.inner.bootstrap,
             store,
             network: &self.host.network,
+            locator: &self.inner.locator,
+            moves: &self.inner.peer_table.moves,
+            started: self.inner.started,
             status: &self.inner.damage,
         });
         if let Some(repair) = &repair

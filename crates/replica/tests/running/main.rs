@@ -27,6 +27,7 @@ mod pods; // Helper: a simulated Kubernetes StatefulSet.
 mod proposal_order;
 mod reads;
 mod relocation;
+mod repairs;
 mod restored_epochs;
 mod reverted_disks;
 mod slow_disks;

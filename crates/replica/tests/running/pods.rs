@@ -11,7 +11,7 @@ use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, SystemClock};
 use quorate_replica::{
     Listeners, MemberChange, MemberConfig, NetworkAndClock, Profile, Readiness, Replica, ReplicaConfig,
 };
-use quorate_store::MemoryDisk;
+use quorate_store::{MemoryDisk, MemoryLatency, RepairableStore, Store};
 use quorate_types::MemberName;
 use tokio::io::duplex;
 use tokio::sync::mpsc;
@@ -43,9 +43,11 @@ pub(crate) struct Pods {
     net: Arc<Mutex<PodNetwork>>,
     /// If true, the replicas have a static member list instead of `peers_dns`.
     pub(crate) has_static_members: bool,
+    /// If true, replicas start on stores that they can repair.
+    pub(crate) repairs: bool,
     pub(crate) ips: BTreeMap<usize, IpAddr>,
     allocated: u8,
-    disks: BTreeMap<usize, MemoryDisk>,
+    pub(crate) disks: BTreeMap<usize, MemoryDisk>,
     replicas: BTreeMap<usize, Replica>,
 }
 
@@ -129,7 +131,15 @@ impl Pods {
             liveness: network.listen(&format!("{ip}:2382")).await.unwrap(),
             peer: network.listen(&format!("{ip}:2380")).await.unwrap(),
         };
-        let store = store(self.disks.entry(slot).or_default());
+        let disk = self.disks.entry(slot).or_default();
+        let store: Arc<dyn Store> = match self.repairs {
+            true => Arc::new(
+                RepairableStore::simulated(disk, MemoryLatency::default())
+                    .await
+                    .unwrap(),
+            ),
+            false => store(disk),
+        };
         let clock = Arc::new(SystemClock);
         let environment = NetworkAndClock { network, clock };
         let replica = Replica::start(config.checked().unwrap(), store, listeners, environment).await;

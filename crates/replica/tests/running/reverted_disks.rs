@@ -12,7 +12,7 @@ use crate::harness::in_30s;
 use crate::paused::run;
 use crate::pods::Pods;
 
-const NEWEST: usize = 2;
+pub(crate) const NEWEST: usize = 2;
 const DIFFERS: &str = "committed log differs";
 
 async fn write(pods: &Pods, prefix: &str, count: usize) {
@@ -33,7 +33,7 @@ async fn next_term(pods: &Pods) {
 }
 
 /// Leaves [`NEWEST`] stopped, with `elections` and ten writes that the others have replaced with `new_writes`.
-async fn diverge(elections: usize, new_writes: usize) -> Pods {
+pub(crate) async fn diverge(elections: usize, new_writes: usize) -> Pods {
     let mut pods = three_pod_cluster().await;
     write(&pods, "early", 2).await;
     for ordinal in [0, 1] {

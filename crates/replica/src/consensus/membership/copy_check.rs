@@ -29,7 +29,7 @@ use crate::consensus::transport::wire;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Peers consider a process live for [`PROBE_TTL`] after its last response. So after this uptime, another
 /// live process cannot be this replica's previous run. The margin allows for clock drift.
-const PREVIOUS_RUN_GONE_AFTER: Duration = PROBE_TTL.saturating_mul(2);
+pub(crate) const PREVIOUS_RUN_GONE_AFTER: Duration = PROBE_TTL.saturating_mul(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CopyError {

@@ -3,15 +3,16 @@
 //! argument is in `docs/safety.md`.
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use quorate_host::{Network, entropy};
 use quorate_store::{Damage, Identity, OpenError, Repair};
 use quorate_types::{Incarnation, Member, MemberName, NodeId, Term, format_error_chain};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::decide::member;
 use super::join::{JoinRequest, NotJoined};
@@ -21,8 +22,13 @@ use super::{Bootstrap, UNASSIGNED_NODE_ID};
 use crate::base::config::ReplicaConfig;
 use crate::base::damage::DamageStatus;
 use crate::base::fault::Fault;
+use crate::consensus::membership::copy_check::{CopyError, PREVIOUS_RUN_GONE_AFTER};
+use crate::consensus::transport::caller::Caller;
 use crate::consensus::transport::identify::identify_peer;
+use crate::consensus::transport::moves::Moves;
 use crate::consensus::transport::{peers, wire};
+use crate::replica::addresses::advice;
+use crate::replica::addresses::locator::{Locator, Responder};
 
 /// A replica does not rejoin while it keeps this many earlier sets of files, so a bad disk cannot loop.
 const KEPT_MAX: usize = 3;
@@ -41,10 +47,31 @@ pub fn may_repair(config: &ReplicaConfig, damage: &Damage) -> bool {
     has_peers || config.listed.len() > 1 || torn_report(damage).is_some()
 }
 
+/// What the peers have reported in one round.
+#[derive(Default)]
+struct PeerView {
+    /// The contacts that run Raft in the cluster.
+    running: Vec<(MemberName, String)>,
+    /// The latest membership that any of them has.
+    members: Vec<Member>,
+    /// The node id of the new incarnation in a committed membership.
+    admitted: Option<NodeId>,
+    /// A peer has a live link to a member that this replica would replace. A waiting replica has no links.
+    has_other_process: bool,
+}
+
+/// `identity` has the directory's node id and the configured name.
+fn is_own(member: &Member, identity: &Identity) -> bool {
+    member.node == identity.node || member.name == identity.name
+}
+
 pub(crate) struct StartupRepair<'a> {
     pub(crate) bootstrap: &'a Bootstrap,
     pub(crate) store: &'a dyn Repair,
     pub(crate) network: &'a Arc<dyn Network>,
+    pub(crate) locator: &'a Locator,
+    pub(crate) moves: &'a Moves,
+    pub(crate) started: Instant,
     pub(crate) status: &'a watch::Sender<DamageStatus>,
 }
 
@@ -59,12 +86,17 @@ impl StartupRepair<'_> {
     }
 
     /// Returns once the directory of `old` is usable. `what` is wrong with it, and it knows of `members`.
+    /// Never returns in a clone of a running member.
     pub(crate) async fn repair(&self, what: &str, old: &Identity, members: &[Member]) -> Result<(), Fault> {
         self.status.send_modify(|status| status.is_waiting = true);
-        let stored = members
+        let others: Vec<_> = members
             .iter()
-            .filter(|member| member.name != old.name && member.node != old.node);
-        let stored = stored.map(|member| (member.name.clone(), member.peer_address.clone()));
+            .filter(|member| !is_own(member, old))
+            .cloned()
+            .collect();
+        let stored = others
+            .iter()
+            .map(|member| (member.name.clone(), member.peer_address.clone()));
         let listed = self
             .bootstrap
             .listed_peers()
@@ -75,9 +107,28 @@ impl StartupRepair<'_> {
             name: self.bootstrap.name.clone(),
             ..old.clone()
         };
+        let me = Caller {
+            cluster: old.cluster,
+            from: old.node,
+            to: old.node,
+            boot: self.bootstrap.boot,
+            incarnation: old.incarnation,
+        };
         loop {
-            let (running, admitted) = self.ask_for_membership(&new, &contacts).await;
-            if let Some(node) = admitted {
+            let uptime = self.started.elapsed();
+            // An intact peer behind NAT starts, and reports its log, only after a member has called it.
+            let calls = join_all(others.iter().map(|peer| self.locator.at_member_address(me, peer)));
+            let (view, _) = join(self.ask_for_membership(&new, &contacts), calls).await;
+            if view.has_other_process {
+                if uptime >= PREVIOUS_RUN_GONE_AFTER {
+                    // A clone that kept asking would replace the original when that restarts.
+                    self.report_waiting(what, &CopyError::Duplicate.to_string());
+                    return pending().await;
+                }
+                sleep(ROUND_PAUSE).await;
+                continue;
+            }
+            if let Some(node) = view.admitted {
                 tracing::warn!(
                     node = node.0,
                     cause = what,
@@ -94,11 +145,8 @@ impl StartupRepair<'_> {
                 self.store.drop_torn_write(term).await.map_err(failed)?;
                 break;
             }
-            if let Err(why) = self.ask_to_join(&new, &running).await {
-                let why = format!("{what}. This replica waits and has changed nothing: {why}");
-                if self.bootstrap.wait_reason.send_replace(why.clone()) != why {
-                    tracing::warn!("{why}");
-                }
+            if let Err(why) = self.ask_to_join(me, &new, &view).await {
+                self.report_waiting(what, &why);
             }
             sleep(ROUND_PAUSE).await;
         }
@@ -109,32 +157,43 @@ impl StartupRepair<'_> {
         Ok(())
     }
 
-    /// Returns the contacts that run Raft in the cluster, and the node id of `new` in a committed membership.
-    async fn ask_for_membership(
-        &self,
-        new: &Identity,
-        contacts: &Contacts,
-    ) -> (Vec<(MemberName, String)>, Option<NodeId>) {
-        quorate_types::planted_bug!(RepairWithoutMajority => return (Vec::new(), Some(new.node)););
+    fn report_waiting(&self, what: &str, why: &str) {
+        let why = format!("{what}. This replica waits and has changed nothing: {why}");
+        if self.bootstrap.wait_reason.send_replace(why.clone()) != why {
+            tracing::warn!("{why}");
+        }
+    }
+
+    async fn ask_for_membership(&self, new: &Identity, contacts: &Contacts) -> PeerView {
+        let (mut view, mut latest_index) = (PeerView::default(), 0);
+        quorate_types::planted_bug!(RepairWithoutMajority => return PeerView { admitted: Some(new.node), ..view };);
         let requests = contacts
             .iter()
             .map(|(name, address)| identify_peer(name, address, self.network));
         let responses = join_all(requests).await;
-        let (mut running, mut admitted) = (Vec::new(), None);
         for (contact, response) in contacts.iter().zip(responses) {
             if let Ok(peer) = response
                 && peer.cluster == Some(new.cluster)
                 && !peer.members.is_empty()
             {
-                running.push(contact.clone());
+                view.running.push(contact.clone());
                 let own = peer
                     .members
                     .iter()
                     .find(|member| member.incarnation == new.incarnation);
-                admitted = admitted.or(own.filter(|_| peer.members_committed).map(|own| own.node));
+                let admitted = own.filter(|_| peer.members_committed).map(|own| own.node);
+                view.admitted = view.admitted.or(admitted);
+                for own in peer.members.iter().filter(|member| is_own(member, new)) {
+                    let mut records = peer.records.iter();
+                    view.has_other_process |=
+                        records.any(|record| record.node == own.node && record.live_boot.is_some());
+                }
+                if peer.members_index >= latest_index {
+                    (view.members, latest_index) = (peer.members, peer.members_index);
+                }
             }
         }
-        (running, admitted)
+        view
     }
 
     async fn ask_about_torn_write(&self, old: &Identity, contacts: &Contacts) -> Option<Term> {
@@ -153,8 +212,51 @@ impl StartupRepair<'_> {
         Some(response.ok()?.ok()?.into_inner())
     }
 
+    /// Keeps the member's addresses if they lead here, as a restart does. The configured ones may be private.
+    async fn applicant(&self, me: Caller, new: &Identity, members: &[Member]) -> Member {
+        for own in members.iter().filter(|member| member.name == new.name) {
+            let call = *self.bootstrap.early_call.borrow();
+            // A member that has accepted a move calls the new address.
+            let was_called = call.is_some_and(|call| call.to == own.node) && !self.moves.contains(own.node);
+            if was_called || self.locator.responder(me, &own.peer_address).await == Responder::ThisProcess {
+                return Member {
+                    node: UNASSIGNED_NODE_ID,
+                    incarnation: new.incarnation,
+                    ..own.clone()
+                };
+            }
+        }
+        member(UNASSIGNED_NODE_ID, &self.locator.own, new.incarnation)
+    }
+
+    fn not_added_advice(&self, new: &Identity, view: &PeerView) -> String {
+        let (name, configured) = (&new.name, &self.locator.own.peer_address);
+        match view.members.iter().find(|member| is_own(member, new)) {
+            Some(own) if own.name != *name => {
+                format!(
+                    "it cannot be renamed before the repair; start it with the name {}",
+                    own.name
+                )
+            }
+            Some(own) => {
+                let runs = |member: &&Member| view.running.iter().any(|(name, _)| *name == member.name);
+                let via = view.members.iter().find(runs).unwrap_or(own);
+                format!(
+                    "it has not been reached at {}, its address in the membership. If it has moved, run `{}`",
+                    own.peer_address,
+                    advice::update_command(own, configured, &via.client_address, &view.members)
+                )
+            }
+            None if self.bootstrap.etcd_membership => format!(
+                "it is no longer a member; to make it one, run `etcdctl member add {name} --peer-urls http://{configured}`"
+            ),
+            None => "it is no longer a member; to make it one, start it on another, empty data directory"
+                .to_owned(),
+        }
+    }
+
     /// Fails with the reason to wait.
-    async fn ask_to_join(&self, new: &Identity, running: &Contacts) -> Result<(), String> {
+    async fn ask_to_join(&self, me: Caller, new: &Identity, view: &PeerView) -> Result<(), String> {
         let kept = self.store.kept().await;
         let kept_count = kept.len();
         self.status.send_modify(|status| status.kept = kept);
@@ -168,22 +270,18 @@ impl StartupRepair<'_> {
         }
         let request = JoinRequest {
             cluster: new.cluster,
-            applicant: member(UNASSIGNED_NODE_ID, self.bootstrap.own_config(), new.incarnation),
+            applicant: self.applicant(me, new, &view.members).await,
             // The leader then rejects a removed member, and a copy at another address.
             must_be_added: true,
             network: self.network,
         };
-        match request.send(running).await {
+        match request.send(&view.running).await {
             Ok(_) => Ok(()),
             Err(NotJoined::Waiting(why)) if why.is_empty() || why.ends_with(QUORUM_LOSS_ADVICE) => {
                 Err(NO_MAJORITY.to_owned())
             }
             Err(NotJoined::Waiting(why)) => Err(why),
-            Err(NotJoined::NotAdded) => Err(
-                "the cluster has no member with its name and peer address; to make it one, start it on \
-                another, empty data directory"
-                    .to_owned(),
-            ),
+            Err(NotJoined::NotAdded) => Err(self.not_added_advice(new, view)),
         }
     }
 }
