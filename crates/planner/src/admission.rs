@@ -12,6 +12,8 @@ const OUTAGE_PENDING_MAX: u64 = 64;
 const OUTAGE_ENDS_AFTER_MS: u64 = 5_000;
 /// Moves wait this long for a new worker's first item, instead of going to fuller workers and moving again.
 const FIRST_TRIAL_WAIT_MS: u64 = 5_000;
+/// A move that must happen waits this long for an unproven worker's other item.
+const BLOCKED_AFTER_MS: u64 = 20_000;
 
 /// The kinds of work that at least half of the workers have just failed.
 pub(crate) fn outages(pool: &WorkerPool, now: LogTime) -> Vec<WorkKind> {
@@ -54,6 +56,17 @@ impl LiveWorker {
     /// Whether the worker may get an item that another worker holds. Until it is proven, it gets one at a time.
     pub(crate) fn admits_move(&self, kind: WorkKind, now: LogTime) -> bool {
         self.is_proven(kind) || (self.pending() == 0 && self.is_retry_due(kind, now))
+    }
+
+    /// Whether the worker may get an item that must leave another worker, although it is not idle. Work that hangs
+    /// everywhere could keep it busy and unproven for ever. The moved item is served meanwhile.
+    pub(crate) fn admits_move_beside_hang(&self, kind: WorkKind, now: LogTime) -> bool {
+        !kind.is_exclusive()
+            && !self.is_target
+            && self.is_retry_due(kind, now)
+            && self.progress.is_some_and(|progress| {
+                progress.pending == 1 && now.0.saturating_sub(progress.busy_since.0) >= BLOCKED_AFTER_MS
+            })
     }
 
     pub(crate) fn is_retry_due(&self, kind: WorkKind, now: LogTime) -> bool {

@@ -20,6 +20,7 @@ mod backoff;
 mod balance;
 mod context;
 mod drain;
+mod early_retry;
 mod explain;
 #[cfg(test)]
 mod fixture;

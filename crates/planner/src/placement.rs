@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use quorate_coordinator::{CollectionId, WorkKind, WorkState};
 
 use crate::context::Context;
+use crate::early_retry::early_retry;
 use crate::state::PlannerState;
 
 pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
@@ -25,7 +26,13 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         last = Some(item);
         // An item that has failed backs off.
         if item.free_at > context.now {
-            context.run_again_at(item.free_at);
+            match early_retry(context, item.work, item.free_at) {
+                Some(retry) if retry.at <= context.now => {
+                    context.assign(item.work, None, retry.to, retry.weight)
+                }
+                Some(retry) => context.run_again_at(retry.at),
+                None => context.run_again_at(item.free_at),
+            }
             continue;
         }
         let (collection, replica, _) = item.work.parts();

@@ -140,15 +140,16 @@ impl Context<'_> {
         let mut best = None;
         for index in self.pool.by_load(kind) {
             let worker = &live[index];
+            let is_blocked = !worker.admits_move(kind, now) && !worker.is_worth_waiting_for(now);
             let is_candidate = index != from
-                && (worker.admits_move(kind, now) || worker.is_worth_waiting_for(now))
+                && (!is_blocked || worker.admits_move_beside_hang(kind, now))
                 && !worker.has_just_failed(state, now)
                 && self.why_ineligible(index, work, &split).is_none();
             let failed_at = state
                 .failure_on(&worker.profile.name)
                 .map(|failure| failure.last_at);
             let cost = (
-                worker.is_last_resort(kind),
+                is_blocked || worker.is_last_resort(kind),
                 failed_at,
                 channel_workers.contains(&index),
             );
@@ -159,8 +160,9 @@ impl Context<'_> {
                 }
             }
         }
-        best.map(|(_, index)| index)
-            .filter(|index| live[*index].admits_move(kind, now))
+        best.map(|(_, index)| index).filter(|index| {
+            live[*index].admits_move(kind, now) || live[*index].admits_move_beside_hang(kind, now)
+        })
     }
 
     /// How the workers are divided among the query replicas of the assignment's collection.

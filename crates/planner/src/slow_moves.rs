@@ -8,6 +8,9 @@ use std::collections::BTreeSet;
 use quorate_coordinator::{CoordinatorState, WorkItemId, WorkerId};
 use quorate_types::LogTime;
 
+/// Timeouts alone raise a deadline no further than this.
+const DOUBLED_MS_MAX: u64 = 1_200_000;
+
 /// The attempts to move one channel that have timed out under this leader.
 #[derive(Debug, Default)]
 pub(crate) struct SlowMove {
@@ -44,7 +47,8 @@ impl SlowMove {
         let needed_ms = self.return_ms.unwrap_or(0).saturating_mul(3);
         let least_ms = self
             .last_deadline_ms
-            .saturating_mul(if is_last_option { 2 } else { 0 });
+            .saturating_mul(if is_last_option { 2 } else { 0 })
+            .min(DOUBLED_MS_MAX);
         // The return may have been slow because of an outage.
         needed_ms.clamp(least_ms, self.last_deadline_ms.saturating_mul(4))
     }

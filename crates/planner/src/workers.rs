@@ -25,6 +25,8 @@ pub(crate) struct LiveWorker {
     pub(crate) faults: Vec<WorkerFaults>,
     /// The part of its wait for an outcome in which it has reported progress. Set by `hangs`.
     pub(crate) excused_ms: u64,
+    /// Whether a move to this worker was in flight when the run began.
+    pub(crate) is_target: bool,
     loads: BTreeMap<WorkKind, Load>,
 }
 
@@ -53,6 +55,7 @@ impl LiveWorker {
             progress: worker.progress,
             faults: Vec::new(),
             excused_ms: 0,
+            is_target: false,
             loads: worker.loads.iter().map(load).collect(),
         }
     }
@@ -167,11 +170,13 @@ impl WorkerPool {
         if let Some(from) = self.index_of(moving.from) {
             self.remove_load(from, kind, moving.weight);
         }
+        let Some(to) = self.index_of(moving.to) else {
+            return;
+        };
+        self.live[to].is_target = true;
         // An exclusive assignment (one that two workers must never serve at once) reaches the target only
         // after the source has released it, so the stored load of the target does not include it yet.
-        if kind.is_exclusive()
-            && let Some(to) = self.index_of(moving.to)
-        {
+        if kind.is_exclusive() {
             self.add_load(to, kind, moving.weight);
         }
     }

@@ -80,6 +80,11 @@ impl WorkState {
         self.attempts >= ATTEMPTS_MAX && !self.retired
     }
 
+    /// Whether the item is set aside, and has not failed again since.
+    pub fn is_newly_set_aside(&self) -> bool {
+        self.is_set_aside() && self.attempts == ATTEMPTS_MAX
+    }
+
     /// Whether the item may be what hangs or crashes its workers. Only a worker with nothing else to do can tell.
     pub fn needs_idle_worker(&self) -> bool {
         self.interruptions >= 2

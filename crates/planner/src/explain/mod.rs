@@ -15,6 +15,7 @@ use quorate_types::{Epoch, LogTime};
 
 use crate::balance::{better_worker, is_unbalanced};
 use crate::context::Context;
+use crate::early_retry::early_retry;
 use crate::limits::Limits;
 use crate::misplaced::{Misplacement, misplacement};
 use crate::selection::Ineligible;
@@ -184,7 +185,8 @@ fn explain_unassigned(
         }
     };
     if work_state.free_at > context.now {
-        let left_ms = work_state.free_at.0 - context.now.0;
+        let at = early_retry(context, work, work_state.free_at).map_or(work_state.free_at, |retry| retry.at);
+        let left_ms = at.0.saturating_sub(context.now.0);
         let sentence = format!("{no_holder}; it will be retried in {}.", seconds(left_ms));
         return (AssignmentState::AwaitingRetry, vec![sentence]);
     }

@@ -143,6 +143,38 @@ fn a_drain_ends_although_its_targets_are_slow_and_report_no_progress() {
 }
 
 #[test]
+fn a_drain_ends_although_hanging_segments_keep_its_only_target_busy() {
+    let mut world = loaded("d1 q1", 1);
+    world.cluster.drain("q1");
+    for _ in 0..2 {
+        let segment = world.cluster.flush(world.collections[0], 5_000);
+        world.bad_segments.insert(segment, Fault::Hung);
+    }
+    world.run(5, |_| ());
+    world.join("q2", Node::default());
+    world.within(700, |world| {
+        assert_no_false_verdict(world);
+        all_is_held(world)
+    });
+}
+
+#[test]
+fn a_drain_onto_a_hung_node_stalls_a_channel_for_at_most_twenty_minutes_at_a_time() {
+    let mut world = loaded("d1", 1);
+    world.cluster.drain("d1");
+    world.join("d2", broken(Fault::Hung));
+    let mut served_at = [world.elapsed_ms; 2];
+    world.run(20_000, |world| {
+        for ((work, _), at) in world.items().into_iter().zip(&mut served_at) {
+            if world.is_served(work) {
+                *at = world.elapsed_ms;
+            }
+            assert!(world.elapsed_ms - *at < 1_220_000);
+        }
+    });
+}
+
+#[test]
 fn the_only_node_of_a_replica_finishes_although_it_is_slow_and_reports_no_progress() {
     let (mut world, segments) = unloaded("d1 q1");
     let collection = world.collections[0];

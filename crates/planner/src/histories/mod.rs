@@ -4,6 +4,7 @@
 
 mod checks;
 mod deadlines;
+mod retries;
 mod scenarios;
 mod world;
 
@@ -118,10 +119,7 @@ impl History {
         match self.below(if self.has_fixed_faults { 14 } else { 20 }) {
             0..=2 => drop(self.join(kind, None)),
             3 | 4 => drop(self.join(kind, Some(fault))),
-            5 if self.world.nodes.len() > 3 => {
-                self.world.kill(&name, 0);
-                self.world.nodes.remove(&name);
-            }
+            5 if self.world.nodes.len() > 3 => self.world.remove(&name),
             6 if is_live => self.world.cluster.drain(&name),
             7 => {
                 let collection = self.pick(&COLLECTIONS);
@@ -239,8 +237,8 @@ fn random_histories_end_well() {
 }
 
 #[test]
-fn histories_in_which_a_sound_build_once_waited_behind_a_hanging_one_end_well() {
-    for seed in [66, 203] {
+fn histories_that_once_failed_end_well() {
+    for seed in [66, 203, 713, 826, 934] {
         History::new(seed).run();
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct World {
     pub(super) nodes: BTreeMap<String, Node>,
     pub(super) collections: Vec<CollectionId>,
     pub(super) bad_segments: BTreeMap<SegmentId, Fault>,
+    /// The items that ran alone on a node when it was removed. No planner can tell that from a crash that they caused.
+    pub(super) interrupted_alone: Vec<WorkItemId>,
     pub(super) outage: Option<Fault>,
     pub(super) elapsed_ms: u64,
     pub(super) wall_ms: u64,
@@ -55,6 +57,7 @@ impl World {
             nodes: BTreeMap::new(),
             collections: Vec::new(),
             bad_segments: BTreeMap::new(),
+            interrupted_alone: Vec::new(),
             outage: None,
             elapsed_ms: 0,
             wall_ms,
@@ -95,6 +98,15 @@ impl World {
         self.cluster
             .apply(&CoordinatorCommand::ExpireLeases { ids }.into());
         self.node(name).down_until = self.elapsed_ms + down_ms;
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        let started = &self.nodes[name].started;
+        if started.len() == 1 {
+            self.interrupted_alone.extend(started.keys());
+        }
+        self.kill(name, 0);
+        self.nodes.remove(name);
     }
 
     pub(super) fn worker(&self, name: &str) -> Option<WorkerState> {
