@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use quorate_types::{Index, NodeId};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use tonic::{Status, Streaming};
 
 use super::handle::Consensus;
@@ -17,7 +17,7 @@ use super::transport::identify::MemberRecord;
 use super::transport::peers::dial;
 use super::transport::wire;
 
-/// After this time a follower takes entries without a comparison, as it must in a one-way partition.
+/// After this time a replica takes entries and votes without a comparison, as it must in a one-way partition.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Consensus {
@@ -43,6 +43,29 @@ impl Consensus {
         checked
             .try_take_while(move |request| std::future::ready(Ok(logs.allows_append(leader, request))))
             .boxed()
+    }
+
+    /// Rejects a candidate whose committed log differs. Raft would elect it if its log is longer, and the voters
+    /// would keep their own entries wherever both logs have the same term.
+    pub(crate) async fn reject_diverged(
+        &self,
+        candidate: NodeId,
+        start_mark: wire::LogMark,
+    ) -> Result<(), Status> {
+        let logs = &self.copy_check.logs;
+        if !logs.has(candidate, start_mark).await
+            && let Some(own) = logs.latest_mark().await
+        {
+            // Counted from the first request, because a candidate waits less long for each.
+            let deadline = logs.candidate_since(candidate, start_mark) + COMPARISON_TIMEOUT;
+            let _ = timeout_at(deadline, self.clone().compare_log(candidate, own).boxed()).await;
+        }
+        if logs.differs_from(candidate) {
+            return Err(Status::permission_denied(
+                "the two replicas' committed logs differ",
+            ));
+        }
+        Ok(())
     }
 
     /// Uses a new connection, because a dial from before the peer became reachable may still hang.

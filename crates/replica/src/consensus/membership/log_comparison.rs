@@ -49,6 +49,8 @@ struct State {
     /// The peers that have confirmed this replica's start mark, or whose release cannot.
     confirmed_by: BTreeSet<NodeId>,
     differing: BTreeMap<NodeId, Instant>,
+    /// When each candidate first asked for a vote with this start mark, or first since it was found to differ.
+    candidates: BTreeMap<NodeId, (LogMark, Instant)>,
 }
 
 impl LogComparison {
@@ -92,7 +94,16 @@ impl LogComparison {
         differing.map(warning).collect()
     }
 
+    pub(crate) fn candidate_since(&self, peer: NodeId, mark: LogMark) -> Instant {
+        let mut state = self.state();
+        let known = state.candidates.get(&peer).filter(|(known, _)| *known == mark);
+        let since = known.map_or_else(Instant::now, |(_, since)| *since);
+        state.candidates.insert(peer, (mark, since));
+        since
+    }
+
     fn record_difference(&self, peer: NodeId) {
+        self.state().candidates.remove(&peer);
         if self.state().differing.insert(peer, Instant::now()).is_none() {
             tracing::warn!(
                 node = peer.0,

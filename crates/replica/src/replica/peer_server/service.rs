@@ -18,7 +18,7 @@ use super::startup_checks::StartupChecks;
 use super::{forwarded, streams};
 use crate::consensus::Consensus;
 use crate::consensus::membership::{JoinError, JoiningReplica, MemberError, member_messages};
-use crate::consensus::transport::caller::{Caller, read_stored_index};
+use crate::consensus::transport::caller::{Caller, read_start_mark, read_stored_index};
 use crate::consensus::transport::wire::peer_server::Peer;
 use crate::consensus::transport::{convert, snapshot, wire};
 use crate::replica::bootstrap::Bootstrap;
@@ -67,6 +67,9 @@ impl PeerService {
         let (consensus, caller) = self.admit(request)?;
         // A candidate that has lost entries that it once acknowledged must not get a vote.
         consensus.reject_rolled_back(caller.from, request.get_ref())?;
+        if let Some(mark) = read_start_mark(request.metadata()) {
+            consensus.reject_diverged(caller.from, mark).await?;
+        }
         Ok(consensus)
     }
 
