@@ -135,7 +135,9 @@ fn simulation() -> bool {
 
 /// Runs each episode of the damage scenario at least once. Returns whether all passed.
 fn damage() -> bool {
-    run_all(damage::FIRST_SEED..damage::FIRST_SEED + 5)
+    // In this seed, intact files come back while their replica asks to rejoin.
+    let abandoned = damage::FIRST_SEED + 110;
+    run_all(damage::FIRST_SEED..damage::FIRST_SEED + 5) && run_all(abandoned..abandoned + 1)
 }
 
 fn seeds() -> Option<Range<u64>> {

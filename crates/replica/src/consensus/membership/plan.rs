@@ -209,6 +209,24 @@ pub(crate) fn voter_replacement(view: &ClusterView) -> Option<MemberChange> {
     None
 }
 
+/// The change that removes a learner that was to replace a voter, if that voter is back at the same address. This
+/// happens when an operator puts intact files back while their replica asks to rejoin.
+pub(crate) fn abandoned_replacement(view: &ClusterView) -> Option<MemberChange> {
+    let abandoned = view.members.values().find(|learner| {
+        !view.voters.contains(&learner.node)
+            && !view.is_reachable(learner.node)
+            && voter_named(view, &learner.name, learner.incarnation).is_some_and(|old| {
+                view.is_reachable(old) && view.members[&old].peer_address == learner.peer_address
+            })
+    })?;
+    Some(MemberChange {
+        promote: BTreeSet::new(),
+        remove: BTreeSet::from([abandoned.node]),
+        force: true,
+        relocate: None,
+    })
+}
+
 fn voter_named(view: &ClusterView, name: &MemberName, except: Incarnation) -> Option<NodeId> {
     let mut voters = view.voters.iter().filter_map(|node| view.members.get(node));
     voters

@@ -316,6 +316,9 @@ impl MemberManagerTask {
         if let Some(replacement) = plan::voter_replacement(&view) {
             return self.change(&replacement).await;
         }
+        if let Some(removal) = plan::abandoned_replacement(&view) {
+            return self.change(&removal).await;
+        }
         let pending = self.applied_state.image().pending_members();
         match pending::next_step(&view, &pending) {
             Some(PendingStep::Promote(promotion)) => self.change(&promotion).await,
