@@ -148,6 +148,10 @@ func (b *bench) round(f fault) (gap time.Duration, err error) {
 	if err := group.Wait(); err != nil {
 		return 0, err
 	}
+	// Quorate takes a leader that returns sooner for a false suspicion, and waits longer in the next round.
+	if f != none {
+		time.Sleep(time.Second - gap)
+	}
 	return gap, heal()
 }
 
