@@ -59,6 +59,8 @@ pub struct Settings {
     pub token_ttl: Duration,
     /// The election timeouts.
     pub profile: Profile,
+    /// The shortest silence after which a follower suspects the leader. With `None`, the profile decides.
+    pub leader_silence_min: Option<Duration>,
     /// How long a worker has to resume its session.
     pub session_grace: Duration,
     /// How much history of etcd keys is kept; `None` keeps all.
@@ -206,6 +208,9 @@ impl Settings {
                 seconds => Ok(Duration::from_secs(seconds)),
             })?,
             profile: values.parse("profile", value::profile)?,
+            leader_silence_min: values.optional("leader-silence-min-ms", |text| {
+                value::millis(text, 10..=2_000).map(Duration::from_millis)
+            })?,
             session_grace: millis("session-grace-ms")?,
             compaction: values.parse("auto-compaction-retention", |text| {
                 compaction::parse(text, mode == "revision")
@@ -518,6 +523,7 @@ mod tests {
             ("--grpc-keepalive-timeout 5ms", "", "at least 1s"),
             ("--max-txn-ops 65537", "", "from 1 to 65536"),
             ("--quota-backend-bytes 18446744073709551615", "", "too large"),
+            ("--leader-silence-min-ms 5", "", "from 10 to 2000"),
             ("--lease-orphan-grace 1000", "", "expected a duration"),
             ("--auto-compaction-mode hourly", "", "choose periodic or revision"),
             (

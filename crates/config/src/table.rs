@@ -92,6 +92,9 @@ pub const SETTINGS: &[Setting] = &[
     setting("profile", "PROFILE", Some("zone"),
         "Election timeouts for an unresponsive leader: `lan` (one rack), `zone` (zones of one region) \
          or `region`"),
+    setting("leader-silence-min-ms", "MS", None,
+        "The shortest silence after which a follower suspects the leader, from 10 up to the profile's \
+         election timeout. By default the profile decides"),
     setting("session-grace-ms", "MS", Some("1000"),
         "How long a worker has to resume its session after its stream breaks; at most 1h"),
     setting("auto-compaction-mode", "MODE", Some("periodic"),

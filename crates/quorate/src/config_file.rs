@@ -45,6 +45,7 @@ impl Builder {
             .open_member_list(settings.open_member_list) // Allow `MemberList` without a login.
             .auth_token_ttl(settings.token_ttl)
             .profile(settings.profile)
+            .leader_silence_min(settings.leader_silence_min)
             .snapshot(settings.snapshot)
             .session_grace(settings.session_grace)
             .auto_compaction(settings.compaction)

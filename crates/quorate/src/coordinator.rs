@@ -204,6 +204,13 @@ impl Builder {
         self
     }
 
+    /// Sets the shortest silence after which a follower suspects the leader. It is kept between 10 ms and the
+    /// profile's election timeout. With `None`, the default, the profile decides.
+    pub fn leader_silence_min(mut self, silence: Option<Duration>) -> Self {
+        self.0.leader_silence_min = silence;
+        self
+    }
+
     /// Sets how often snapshots are taken.
     pub fn snapshot(mut self, every: SnapshotEvery) -> Self {
         self.0.snapshot = every;

@@ -28,6 +28,8 @@ pub struct ReplicaConfig {
     pub peers_dns: Option<String>,
     /// The preset of heartbeat and election timeouts.
     pub profile: Profile,
+    /// The shortest silence after which a follower suspects the leader. With `None`, the profile decides.
+    pub leader_silence_min: Option<Duration>,
     /// How often snapshots are taken.
     pub snapshot: SnapshotEvery,
     /// A session whose stream broke expires after this time, unless its worker resumes it.
@@ -159,6 +161,7 @@ impl ReplicaConfig {
             etcd_membership: false,
             peers_dns: None,
             profile: Profile::default(),
+            leader_silence_min: None,
             snapshot: SnapshotEvery::default(),
             session_grace: Duration::ZERO,
             compaction: None,

@@ -3,7 +3,7 @@
 //! Before a follower starts an election, openraft waits for `election_timeout_max` (its leader lease) plus a
 //! random time in `[min, max]`. That takes about twice the timeout, and the lease cannot be set separately.
 //! It is only the fallback: the failure detector usually suspects a silent leader much sooner, after at least
-//! `Timing::suspicion_min`.
+//! `Timing::silence_floor`.
 //!
 //! A timeout is at least ten round trips, so that a brief overload is not taken for a failure. Disk latency
 //! does not matter: heartbeats do not wait for the disk, and elections wait for the disk without a timeout.
@@ -33,8 +33,12 @@ pub struct Timing {
     pub election_min: Duration,
     /// The longest election timeout, and the duration of the leader's lease.
     pub election_max: Duration,
+    /// The configured shortest silence after which a follower suspects the leader.
+    pub(crate) silence_min: Option<Duration>,
 }
 
+/// The lowest setting for the shortest silence. Timers cannot send five probes in a shorter time.
+const SILENCE_MIN_LOWEST: Duration = Duration::from_millis(10);
 const ROUND_TRIPS_PER_TIMEOUT: u32 = 10;
 
 impl Profile {
@@ -53,21 +57,32 @@ impl Profile {
             heartbeat: Duration::from_millis(heartbeat),
             election_min: Duration::from_millis(min),
             election_max: Duration::from_millis(max),
+            silence_min: None,
         }
     }
 }
 
 impl Timing {
-    /// The shortest silence after which a follower suspects the leader. It is two heartbeats, but at least
-    /// 100 ms, because busy hosts pause processes for tens of milliseconds. `election_min` caps it.
+    /// How long a report of a silent leader binds its sender, and the default of [`Self::silence_floor`]. It is
+    /// two heartbeats, but at least 100 ms, because busy hosts pause processes for tens of milliseconds.
+    /// `election_min` caps it.
     pub(crate) fn suspicion_min(&self) -> Duration {
         (self.heartbeat * 2)
             .max(Duration::from_millis(100))
             .min(self.election_min)
     }
 
+    /// The shortest silence after which a follower suspects the leader.
+    pub(crate) fn silence_floor(&self) -> Duration {
+        self.silence_min
+            .unwrap_or_else(|| self.suspicion_min())
+            .max(SILENCE_MIN_LOWEST)
+            .min(self.election_max)
+    }
+
+    /// A report is renewed at each probe, so a high floor must not slow the probes down.
     pub(crate) fn probe_interval(&self) -> Duration {
-        self.suspicion_min() / 5
+        self.silence_floor().min(self.suspicion_min()) / 5
     }
 
     /// Multiplies the timeouts by a whole factor, if they are too short for `round_trip`.
@@ -78,6 +93,7 @@ impl Timing {
             heartbeat: self.heartbeat * factor,
             election_min: self.election_min * factor,
             election_max: self.election_max * factor,
+            silence_min: self.silence_min.map(|silence| silence.saturating_mul(factor)),
         }
     }
 

@@ -65,7 +65,9 @@ impl Replica {
         let others = config.listed.iter().filter(|listed| listed.name != config.name);
         let others = others.map(|listed| listed.liveness_address.as_str());
         let round_trip = max_round_trip(&*host.network, others).await;
-        let timing = config.profile.timing().stretched_for(round_trip);
+        let mut timing = config.profile.timing();
+        timing.silence_min = config.leader_silence_min;
+        let timing = timing.stretched_for(round_trip);
         let inner = Arc::new(ReplicaInner {
             timing,
             bootstrap: Arc::clone(&bootstrap),

@@ -406,7 +406,7 @@ fn add_warnings(status: &mut Status) {
             status.flush_p99.as_secs_f64() * 1e3
         ));
     }
-    if status.timing != status.profile.timing() {
+    if status.timing.election_min != status.profile.timing().election_min {
         status.warnings.push(format!(
             "the timeouts of profile {} were increased to an election timeout of {} ms, because a round \
              trip was slow when this replica started",

@@ -56,7 +56,7 @@ impl SilenceDetector {
     }
 
     fn threshold(&self) -> Duration {
-        (self.longest_gap * GAP_FACTOR).clamp(self.timing.suspicion_min(), self.timing.election_max)
+        (self.longest_gap * GAP_FACTOR).clamp(self.timing.silence_floor(), self.timing.election_max)
     }
 
     /// Records a silence that ended with a response.
@@ -241,6 +241,29 @@ mod tests {
         assert_eq!(follower.silence(120), None);
         follower.hears_for(GAP_HALF_LIFE * 2);
         assert_eq!(follower.silence(120), Some(100));
+    }
+
+    #[test]
+    fn a_configured_floor_replaces_that_of_the_profile_and_still_adapts() {
+        for (floor, gap, probe_interval, suspected_after) in [
+            (20, 0, 4, 20),
+            (20, 21, 4, 64),
+            (0, 0, 2, 10),
+            (300, 0, 20, 300),
+            (9_000, 0, 20, 500),
+        ] {
+            let (mut follower, mut timing) = (Follower::new(), Profile::Zone.timing());
+            timing.silence_min = Some(ms(floor));
+            follower.detector = SilenceDetector::new(timing, follower.now);
+            follower.detector.record_gap(ms(gap));
+            assert_eq!(follower.detector.probe_interval(), ms(probe_interval));
+            let ticks = (1..1_000).find(|_| follower.tick(ms(probe_interval)));
+            assert_eq!(
+                ticks,
+                Some(suspected_after / probe_interval),
+                "floor {floor}, gap {gap}"
+            );
+        }
     }
 
     #[test]
