@@ -9,7 +9,7 @@ use quorate_api::grpc_timeout;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
-use crate::limits::RESPONSE_WAIT_MAX;
+use crate::limits::{PASSWORD_WAIT_MAX, RESPONSE_WAIT_MAX};
 
 /// The longest that a request may wait, whatever its caller's timeout. etcd's default is the same.
 pub(crate) const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(7);
@@ -24,6 +24,11 @@ pub(crate) fn of(metadata: &MetadataMap) -> Instant {
 /// The deadline until which a large response may queue for memory. It can be later than the request's.
 pub(crate) fn for_response(metadata: &MetadataMap) -> Instant {
     Instant::now() + capped(grpc_timeout(metadata), RESPONSE_WAIT_MAX)
+}
+
+/// The deadline until which a login may wait for its hash. It can be later than the request's.
+pub(crate) fn for_password(metadata: &MetadataMap) -> Instant {
+    Instant::now() + capped(grpc_timeout(metadata), PASSWORD_WAIT_MAX)
 }
 
 fn request_timeout(client_timeout: Option<Duration>) -> Duration {

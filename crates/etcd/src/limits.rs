@@ -51,8 +51,11 @@ pub const RESPONSE_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The maximum number of passwords being hashed at once; others wait. Each takes about 100 ms of CPU time.
 pub const PASSWORD_HASHES_MAX: usize = 2;
-/// The maximum number of passwords waiting to be hashed; more are rejected with "too many requests".
+/// The maximum number of different passwords waiting to be hashed, besides one for each user; more are
+/// rejected with "too many requests".
 pub const PASSWORDS_WAITING_MAX: usize = 256;
+/// The longest wait of a login for the hash of its password.
+pub const PASSWORD_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of correct passwords that a replica caches, so that repeated logins skip the slow hash.
 pub const PASSWORDS_VERIFIED_MAX: usize = 16_384;
 /// The default lifetime of a token, from its issue or its last use at a replica, as in etcd.

@@ -11,7 +11,8 @@ use quorate_host::Clock;
 use quorate_kv::KvCommand;
 use quorate_machine::Command;
 use quorate_types::Term;
-use tokio::time::Instant;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, sleep_until};
 
 use crate::replica_api::ReplicaApi;
 
@@ -25,6 +26,9 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct TokenClock {
     wall: Arc<dyn Clock>,
     sample: Mutex<Option<Sample>>,
+    /// Has one permit, so that simultaneous logins share one log entry.
+    sampling: Semaphore,
+    sampled: Notify,
 }
 
 #[derive(Clone, Copy)]
@@ -39,6 +43,8 @@ impl TokenClock {
         Self {
             wall,
             sample: Mutex::new(None),
+            sampling: Semaphore::new(1),
+            sampled: Notify::new(),
         }
     }
 
@@ -56,11 +62,25 @@ impl TokenClock {
 
     /// Samples the leader's clock. If that fails, the previous sample is used for as long as it is valid.
     pub(super) async fn synchronize<R: ReplicaApi>(&self, replica: &R, deadline: Instant) {
-        let (taken_at, term) = (Instant::now(), replica.header_fields().term);
-        let latest = *self.sample();
-        if latest.is_some_and(|sample| sample.term == term && sample.taken_at.elapsed() < SAMPLE_EVERY) {
-            return;
+        let (began, term) = (Instant::now(), replica.header_fields().term);
+        let is_recent = |sample: Sample| sample.term >= term && began < sample.taken_at + SAMPLE_EVERY;
+        loop {
+            let sampled = self.sampled.notified();
+            if self.sample().is_some_and(is_recent) {
+                return;
+            }
+            let _permit = tokio::select! {
+                biased;
+                () = sampled => continue,
+                permit = self.sampling.acquire() => permit,
+                () = sleep_until(deadline) => return,
+            };
+            return self.take_sample(replica, deadline).await;
         }
+    }
+
+    async fn take_sample<R: ReplicaApi>(&self, replica: &R, deadline: Instant) {
+        let (taken_at, term) = (Instant::now(), replica.header_fields().term);
         // The leader's time is recorded only in log entries, so propose a no-op. Every version that supports
         // authentication can apply this command.
         let no_op = Command::Kv(KvCommand::ExpireLeases { grants: Vec::new() });
@@ -73,6 +93,7 @@ impl TokenClock {
                 taken_at,
                 term,
             });
+            self.sampled.notify_waiters();
         }
     }
 
@@ -96,7 +117,10 @@ impl TokenClock {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
+    use crate::testing::TestReplica;
 
     const WALL_MS: u64 = 10 * SKEW_MAX_MS;
 
@@ -136,5 +160,23 @@ mod tests {
         }
         tokio::time::advance(SAMPLE_VALID_FOR).await;
         assert_eq!(clock.check_ms(), WALL_MS, "the sample is too old");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_login_waits_for_the_sample_in_flight_and_replaces_a_cancelled_one() {
+        for is_cancelled in [false, true] {
+            let (clock, replica) = (TokenClock::new(Arc::new(FixedClock)), TestReplica::new());
+            let deadline = Instant::now() + SAMPLE_VALID_FOR;
+            let in_flight = clock.sampling.try_acquire().unwrap();
+            let mut login = Box::pin(clock.synchronize(&replica, deadline));
+            assert!(login.as_mut().now_or_never().is_none());
+            if is_cancelled {
+                drop(in_flight);
+            } else {
+                clock.take_sample(&replica, deadline).await;
+            }
+            login.await;
+            assert!(clock.sample().is_some() && Instant::now() < deadline);
+        }
     }
 }

@@ -137,7 +137,7 @@ impl AuthGuard {
         if result != Err(Denied::InvalidToken) || credentials.verified_token(image).is_none() {
             return result;
         }
-        self.clock.synchronize(replica, deadline).await;
+        Box::pin(self.clock.synchronize(replica, deadline)).await;
         self.authorize(image, credentials, need)
     }
 

@@ -199,6 +199,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
 
     async fn authenticate(&self, request: Request<AuthenticateRequest>) -> RpcResult<AuthenticateResponse> {
         let deadline = deadline::of(request.metadata());
+        let hash_deadline = deadline::for_password(request.metadata());
         let AuthenticateRequest { name, password } = request.into_inner();
         let image = self.current_image(deadline).await?;
         let auth = image.kv_auth();
@@ -210,10 +211,11 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             return Err(error::no_password_user());
         }
         let stored = user.password.clone().ok_or_else(error::auth_failed)?;
-        let is_correct = self.passwords.verify(password, stored, deadline).await;
+        let is_correct = self.passwords.verify(password, stored, hash_deadline).await;
         if !is_correct.map_err(|_| error::too_many_requests())? {
             return Err(error::auth_failed());
         }
+        let deadline = hash_deadline.min(Instant::now() + deadline::REQUEST_TIMEOUT_MAX);
         let signing_key = self.signing_key(&image, deadline).await?;
         self.guard.synchronize_clock(&self.replica, deadline).await;
         // Use the auth revision at which the password was read, so that a concurrent password change

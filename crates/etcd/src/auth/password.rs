@@ -3,19 +3,24 @@
 //! Only a salted hash enters the log. Hashing runs on blocking threads, a few at once, and the queue for them
 //! is bounded in length and in time. New passwords get bcrypt, as in etcd. PBKDF2 is used until all members
 //! are upgraded to a version that has bcrypt, and for passwords that bcrypt would truncate.
+//!
+//! After a restart, all clients log in at once. Logins with the same user and password share one hash, and each
+//! user has one hash at a time, so that wrong passwords for one user do not keep the others out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use base64::Engine;
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
 use quorate_host::entropy;
 use quorate_kv::{KvPassword, KvPasswordKind};
 use quorate_types::limits::KV_BCRYPT_COST_MAX;
 use ring::{hmac, pbkdf2};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
 
@@ -28,6 +33,8 @@ const BCRYPT_PASSWORD_BYTES_MAX: usize = 71;
 /// The number of rounds that OWASP recommends for PBKDF2 with HMAC-SHA-512.
 const PBKDF2_ROUNDS: u32 = if cfg!(test) { 10 } else { 210_000 };
 const PBKDF2_HASH_BYTES: usize = 64;
+/// A longer password always needs a queue slot, which bounds the memory of waiting logins.
+const SHORT_PASSWORD_BYTES: usize = 1_024;
 
 /// Parses a request's `hashedPassword`, a bcrypt hash in base64. `None` if it is malformed or too costly.
 pub(super) fn parse_hashed(hashed_password: &str) -> Option<KvPassword> {
@@ -73,12 +80,11 @@ fn verify(password: &str, stored: &KvPassword) -> bool {
     }
 }
 
-/// Hashing did not start, because the queue is full or the deadline has passed.
-#[derive(Debug, PartialEq, Eq)]
+/// The queue is full, or the deadline has passed.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Busy;
 
-/// Fingerprints of the passwords that were found correct. They stay in memory, and a wrong guess never
-/// matches one, so guessing still costs the slow hash.
+/// Fingerprints of the passwords that were found correct. They stay in memory.
 #[derive(Default)]
 struct VerifiedCache(Mutex<BTreeSet<Vec<u8>>>);
 
@@ -106,10 +112,34 @@ impl VerifiedCache {
     }
 }
 
+/// The verification of one password. It leaves the queue when the last login that waits for it is dropped.
+type Check = Shared<BoxFuture<'static, Result<bool, Busy>>>;
+
+#[derive(Default)]
+struct PendingChecks {
+    by_fingerprint: BTreeMap<Vec<u8>, Weak<Check>>,
+    /// One permit for each stored hash, and thus for each user.
+    user_permits: BTreeMap<Bytes, Weak<Semaphore>>,
+    evict_at_len: usize,
+}
+
+impl PendingChecks {
+    /// Scans only when the table has doubled, so the cost for each login is constant.
+    fn evict_finished(&mut self) {
+        if self.by_fingerprint.len() >= self.evict_at_len {
+            self.by_fingerprint.retain(|_, check| check.strong_count() > 0);
+            self.user_permits.retain(|_, permit| permit.strong_count() > 0);
+            self.evict_at_len = 2 * self.by_fingerprint.len();
+        }
+    }
+}
+
+#[derive(Clone)]
 pub(super) struct PasswordHasher {
-    queue_slots: Semaphore,
+    queue_slots: Arc<Semaphore>,
     permits: Arc<Semaphore>,
     verified: Arc<VerifiedCache>,
+    pending: Arc<Mutex<PendingChecks>>,
     tasks: TaskTracker,
     runtime: Handle,
 }
@@ -118,9 +148,10 @@ impl PasswordHasher {
     /// Hashes on blocking threads of `runtime`, tracked by `tasks`.
     pub(super) fn new(tasks: TaskTracker, runtime: Handle) -> Self {
         Self {
-            queue_slots: Semaphore::new(PASSWORDS_WAITING_MAX),
+            queue_slots: Arc::new(Semaphore::new(PASSWORDS_WAITING_MAX)),
             permits: Arc::new(Semaphore::new(PASSWORD_HASHES_MAX)),
             verified: Arc::default(),
+            pending: Arc::default(),
             tasks,
             runtime,
         }
@@ -134,11 +165,12 @@ impl PasswordHasher {
         deadline: Instant,
     ) -> Result<KvPassword, Busy> {
         let salt = entropy::random_u128().to_be_bytes();
-        self.run_with_permit(deadline, move || {
+        let _queue_slot = self.queue_slot()?;
+        let hashed = self.run_with_permit(move || {
             let preferred = use_bcrypt.then(|| bcrypt_hash(&password, salt)).flatten();
             preferred.unwrap_or_else(|| pbkdf2_hash(&password, salt))
-        })
-        .await
+        });
+        timeout_at(deadline, hashed).await.map_err(|_| Busy)?
     }
 
     pub(super) async fn verify(
@@ -151,31 +183,62 @@ impl PasswordHasher {
         if self.verified.contains(&fingerprint) {
             return Ok(true);
         }
-        let verified = Arc::clone(&self.verified);
-        self.run_with_permit(deadline, move || {
-            // Many clients of one user often log in together, and only the first needs the slow hash.
-            if verified.contains(&fingerprint) {
-                return true;
-            }
-            let is_correct = verify(&password, &stored);
-            if is_correct {
-                verified.insert(fingerprint);
-            }
-            is_correct
-        })
-        .await
+        let check = self.join_or_queue(fingerprint, password, stored)?;
+        let result = timeout_at(deadline, Check::clone(&check)).await;
+        result.map_err(|_| Busy)?
+    }
+
+    fn join_or_queue(
+        &self,
+        fingerprint: Vec<u8>,
+        password: String,
+        stored: KvPassword,
+    ) -> Result<Arc<Check>, Busy> {
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(check) = pending.by_fingerprint.get(&fingerprint).and_then(Weak::upgrade) {
+            return Ok(check);
+        }
+        pending.evict_finished();
+        let user = pending.user_permits.get(&stored.hash).and_then(Weak::upgrade);
+        // A user's first password needs no slot, because the number of users is bounded.
+        let needs_slot = user.is_some() || password.len() > SHORT_PASSWORD_BYTES;
+        let queue_slot = needs_slot.then(|| self.queue_slot()).transpose()?;
+        let user = user.unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+        pending
+            .user_permits
+            .insert(stored.hash.clone(), Arc::downgrade(&user));
+        let (hasher, verified, key) = (self.clone(), Arc::clone(&self.verified), fingerprint.clone());
+        let check = async move {
+            let _queue_slot = queue_slot;
+            let user_permit = user.acquire_owned().await.map_err(|_| Busy)?;
+            let work = move || {
+                let _user_permit = user_permit;
+                // The hash of a cancelled login may have finished meanwhile.
+                let is_correct = verified.contains(&fingerprint) || verify(&password, &stored);
+                if is_correct {
+                    verified.insert(fingerprint);
+                }
+                is_correct
+            };
+            hasher.run_with_permit(work).await
+        };
+        let check: Arc<Check> = Arc::new(check.boxed().shared());
+        pending.by_fingerprint.insert(key, Arc::downgrade(&check));
+        Ok(check)
+    }
+
+    fn queue_slot(&self) -> Result<OwnedSemaphorePermit, Busy> {
+        Arc::clone(&self.queue_slots)
+            .try_acquire_owned()
+            .map_err(|_| Busy)
     }
 
     async fn run_with_permit<T: Send + 'static>(
         &self,
-        deadline: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Busy> {
-        let permit = {
-            let _queue_slot = self.queue_slots.try_acquire().map_err(|_| Busy)?;
-            let permit = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned()).await;
-            permit.map_err(|_| Busy)?.map_err(|_| Busy)?
-        };
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        let permit = permit.map_err(|_| Busy)?;
         let hash = move || {
             // Hold the permit until the hash is done, even if the request is cancelled.
             let _permit = permit;
@@ -196,6 +259,8 @@ impl PasswordHasher {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use futures_util::future::join_all;
 
     use super::*;
 
@@ -305,5 +370,71 @@ mod tests {
         assert_eq!(rejected, Err(Busy), "the queue is full");
         drop(waiting);
         assert!(passwords.hash("a".to_owned(), true, deadline()).await.is_ok());
+    }
+
+    /// A hasher that starts no hash until it is given permits.
+    fn stalled_hasher() -> PasswordHasher {
+        let passwords = PasswordHasher::new(TaskTracker::new(), Handle::current());
+        passwords.permits.forget_permits(PASSWORD_HASHES_MAX);
+        passwords
+    }
+
+    /// Starts a login, which must have to wait. Every user's password is "secret".
+    fn waiting_login<'a>(
+        passwords: &'a PasswordHasher,
+        user: u128,
+        password: &str,
+    ) -> BoxFuture<'a, Result<bool, Busy>> {
+        let stored = pbkdf2_hash("secret", user.to_be_bytes());
+        let login = passwords.verify(password.to_owned(), stored, deadline());
+        let mut login = tokio::task::unconstrained(login).boxed();
+        assert_eq!(login.as_mut().now_or_never(), None, "user {user}, {password}");
+        login
+    }
+
+    #[tokio::test]
+    async fn simultaneous_logins_are_not_limited_by_the_queue() {
+        for (users, password) in [(1, "secret"), (1, "outdated"), (1_000, "secret")] {
+            let passwords = stalled_hasher();
+            let mut logins: Vec<_> = (0..5_000)
+                .map(|client| waiting_login(&passwords, client % users, password))
+                .collect();
+            // The others continue the check that this login has started.
+            drop(logins.remove(0));
+            passwords.permits.add_permits(1);
+            for result in join_all(logins).await {
+                assert_eq!(result, Ok(password == "secret"), "{users} users");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn wrong_passwords_are_bounded_and_do_not_keep_other_users_out() {
+        let passwords = stalled_hasher();
+        let guesses: Vec<_> = (0..=PASSWORDS_WAITING_MAX)
+            .map(|guess| waiting_login(&passwords, 1, &guess.to_string()))
+            .collect();
+        for (user, password) in [
+            (1_u128, "more".to_owned()),
+            (2, "x".repeat(SHORT_PASSWORD_BYTES + 1)),
+        ] {
+            let login = passwords.verify(password, pbkdf2_hash("secret", user.to_be_bytes()), deadline());
+            assert_eq!(login.now_or_never(), Some(Err(Busy)), "user {user}");
+        }
+        let other_user = waiting_login(&passwords, 2, "secret");
+        passwords.permits.add_permits(PASSWORD_HASHES_MAX);
+        assert_eq!(other_user.await, Ok(true), "no guess has finished yet");
+        drop(guesses);
+        assert_eq!(passwords.queue_slots.available_permits(), PASSWORDS_WAITING_MAX);
+    }
+
+    #[tokio::test]
+    async fn cancelled_logins_leave_nothing_behind() {
+        let passwords = stalled_hasher();
+        for user in 0..100 {
+            drop(waiting_login(&passwords, user, "guess"));
+        }
+        let pending = passwords.pending.lock().unwrap();
+        assert_eq!((pending.by_fingerprint.len(), pending.user_permits.len()), (1, 1));
     }
 }
