@@ -11,6 +11,10 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use crate::high_descriptors::HighDescriptorTcp;
 use crate::network::{BoxFuture, Listen, Listener, Network, Stream};
 
+/// All clients dial at once after a restart, and those beyond the backlog lose a second or more. The default is
+/// 128. The kernel lowers this value to `net.core.somaxconn`.
+const BACKLOG: i32 = 16_384;
+
 /// Real TCP, without Nagle's delay: every message here is small and urgent.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Tcp;
@@ -29,7 +33,11 @@ impl Network for Tcp {
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-        Box::pin(async move { Ok(Listener::new(TcpListener::bind(address).await?)) })
+        Box::pin(async move {
+            let listener = TcpListener::bind(address).await?;
+            SockRef::from(&listener).listen(BACKLOG)?;
+            Ok(Listener::new(listener))
+        })
     }
 
     /// Returns the variant whose sockets the kernel closes first when the process dies.
@@ -83,6 +91,18 @@ mod tests {
         for stream in [dialed.expect("dialed"), accepted.expect("accepted")] {
             let results = [(); 3].map(|()| stream.is_write_vectored());
             assert_eq!(results, [false, true, true]);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn hundreds_of_connections_can_wait_to_be_accepted() {
+        let kernel_max = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+        let listener = Tcp.listen("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_address().expect("an address");
+        for _ in 0..kernel_max.trim().parse::<usize>().unwrap().min(500) {
+            let dialed = tokio::time::timeout(Duration::from_secs(30), Tcp.dial(&address)).await;
+            assert!(matches!(dialed, Ok(Ok(_))));
         }
     }
 
