@@ -10,7 +10,6 @@
 //! client, because only a new connection leads to another replica behind a load balancer or shared DNS name.
 
 use std::future::pending;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_host::Connection;
@@ -19,13 +18,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::Status;
 
+use crate::go_client::{GO_CLIENT_HEADER, REJECTION_DELAY};
 use crate::{error, require_leader};
-
-/// Only etcd's Go client sends this header.
-const GO_CLIENT_HEADER: &str = "client-api-version";
-/// How long a rejection is delayed. The Go client gives up after 100 attempts. When no replica has a leader,
-/// the delay stretches them over ten seconds, which is how long Milvus waits for a call.
-const REJECTION_DELAY: Duration = Duration::from_millis(100);
 
 /// Decides when the calls of a gRPC method may be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,8 @@
 //! Tests of which calls a replica rejects when it loses contact with the leader, so that the client retries
 //! elsewhere. The contact degrades from `Good` through `Silent` and `CutOff` to `Lost`.
 
+use std::time::Duration;
+
 use quorate_host::ServedConnection;
 use tokio::time::{Instant, sleep};
 

@@ -17,11 +17,13 @@ use tokio::runtime::Handle;
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 
 use crate::auth::TokenChecker;
 use crate::convert::member::Scheme;
+use crate::go_client::GoLogin;
 use crate::replica_api::ReplicaApi;
 use crate::settings::Settings;
 use crate::{
@@ -100,8 +102,17 @@ pub fn routes(
         async move {
             let (replica, shutdown, contact) = &*shared;
             wait_until_loaded(replica, shutdown, request.headers()).await;
+            let login = GoLogin::of(request.uri().path(), request.headers());
             match gate::intercept(contact, request, |request| next.run(request)).await {
-                Ok(response) => large_response::with_chunked_body(error::with_go_decode_errors(response)),
+                Ok(response) => {
+                    let response = error::with_go_decode_errors(response);
+                    if let Some(login) = login
+                        && let Some(status) = Status::from_header_map(response.headers())
+                    {
+                        return login.error(status).await.into_http();
+                    }
+                    large_response::with_chunked_body(response)
+                }
                 Err(status) => status.into_http(),
             }
         }

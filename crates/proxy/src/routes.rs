@@ -17,6 +17,7 @@ use hyper::body::Incoming;
 use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, MemberListResponse,
 };
+use quorate_etcd::GoLogin;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -147,13 +148,16 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
             }))
         }))
     };
-    response.await.unwrap_or_else(|status: Status| {
-        if is_grpc {
-            status.into_http()
-        } else {
-            gateway::error(&status)
-        }
-    })
+    let response: Result<Response<Body>, Status> = response.await;
+    let status = match response {
+        Ok(response) => return response,
+        Err(status) if !is_grpc => return gateway::error(&status),
+        Err(status) => status,
+    };
+    match GoLogin::of(path, &head.headers) {
+        Some(login) => login.error(status).await.into_http(),
+        None => status.into_http(),
+    }
 }
 
 async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming) -> Result<Messages, Status> {
