@@ -81,7 +81,9 @@ pub(crate) async fn intercept<B, F: Future>(
             .run_unless_cut_off(async { Ok(handler(request).await) })
             .await;
     }
-    if is_go_client && kind != RpcKind::HandlerDecides {
+    // A watch gets its stored events while its rejection is delayed, since no other replica may be able to serve it.
+    let serves_history = kind == RpcKind::Watch && gate.resumes_watches() && contact.borrow().is_cut_off();
+    if is_go_client && kind != RpcKind::HandlerDecides && !serves_history {
         gate.wait_for_leader().await?;
     }
     if kind != RpcKind::MayWrite {
@@ -111,16 +113,36 @@ impl CutOffGate {
     /// Waits until a write may start, or rejects it. A write waits while the leader's heartbeats are missing,
     /// because it can no longer be rejected once it has been forwarded.
     pub(crate) async fn wait_for_leader(&self) -> Result<(), Status> {
-        let Some(call) = &self.0 else {
-            return Ok(());
-        };
-        let mut contact = call.contact.clone();
         let contact_is_good = async {
-            // If the replica has stopped, the handler reports that.
-            let _ = contact.wait_for(|contact| *contact == ContactState::Good).await;
+            self.contact_is_good().await;
             Ok(())
         };
         self.run_unless_cut_off(contact_is_good).await
+    }
+
+    /// Waits until the leader's heartbeats arrive.
+    pub(crate) async fn contact_is_good(&self) {
+        if let Some(call) = &self.0 {
+            let mut contact = call.contact.clone();
+            // If the replica has stopped, the handler reports that.
+            let _ = contact.wait_for(|contact| *contact == ContactState::Good).await;
+        }
+    }
+
+    /// Whether the client reopens a rejected watch stream for as long as there is no leader.
+    pub(crate) fn resumes_watches(&self) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|call| call.is_go_client && !call.requires_leader)
+    }
+
+    /// Replaces "no leader", after which the Go client closes even the watches that did not ask for a leader.
+    pub(crate) async fn watch_error(self, status: Status) -> Status {
+        if !self.resumes_watches() || status.message() != error::no_leader().message() {
+            return status;
+        }
+        let rejection = Box::pin(self.wait_for_leader()).await.err();
+        rejection.unwrap_or_else(error::try_another_replica)
     }
 
     /// Runs `work`, which must be safe to repeat, and abandons it if the call is rejected.

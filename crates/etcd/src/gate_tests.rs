@@ -77,7 +77,7 @@ async fn only_calls_that_cannot_have_written_are_rejected() {
         ("Auth/Authenticate", GO, &[Good, CutOff], (RETRY, 1_100, true, true)),
         ("Maintenance/Status", GO, &[Lost], ("done", 5_000, true, false)),
         ("Watch/Watch", GO, &[Good, Silent, CutOff], (RETRY, 2_100, true, true)),
-        ("Watch/Watch", GO, &[Lost], (RETRY, 100, false, true)),
+        ("Watch/Watch", GO, &[Lost], (RETRY, 100, true, true)),
         ("Watch/Watch", GO_HASLEADER, &[CutOff], (RETRY, 100, false, true)),
         ("Watch/Watch", GO_HASLEADER, &[Lost], (NO_LEADER, 100, false, true)),
         ("Watch/Watch", &[], &[Good, CutOff, Lost], (STOPPED, 2_000, true, true)),

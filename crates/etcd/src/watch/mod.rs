@@ -150,11 +150,15 @@ impl<R: ReplicaApi> watch_server::Watch for Watch<R> {
         let requires_leader = require_leader::is_required(request.metadata());
         let credentials = Credentials::of(request.metadata());
         let (gate, contender) = (CutOffGate::of(&request), Contender::of(&request));
-        let stream = self
-            .open(request.into_inner(), credentials, requires_leader)?
-            .with_gate(&gate)
-            .with_contender(contender);
-        Ok(Response::new(Box::pin(responses(stream))))
+        let opened = self.open(request.into_inner(), credentials, requires_leader);
+        let status = match opened {
+            Ok(stream) => {
+                let stream = stream.with_gate(&gate).with_contender(contender);
+                return Ok(Response::new(Box::pin(responses(stream))));
+            }
+            Err(status) => status,
+        };
+        Err(gate.watch_error(status).await)
     }
 }
 
@@ -171,6 +175,8 @@ where
 
 #[cfg(test)]
 mod auth_tests;
+#[cfg(test)]
+mod cut_off_tests;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

@@ -68,6 +68,7 @@ pub(super) struct WatchStream<R, S> {
     /// A watch was created while no leader could confirm that authentication is off. Its permissions were
     /// not checked, so the stream must end if authentication turns out to be on.
     has_unconfirmed_watch: bool,
+    gate: CutOffGate,
     /// Resolves with an error when this replica wants the client to move to another replica.
     gate_rejection: BoxFuture<'static, Status>,
     /// Ends the stream once the outgoing responses are sent.
@@ -110,6 +111,7 @@ where
             progress: ProgressNotifier::default(),
             ticks,
             has_unconfirmed_watch: false,
+            gate: CutOffGate::default(),
             gate_rejection: CutOffGate::default().rejection(),
             last_error: None,
             is_finished: false,
@@ -119,6 +121,7 @@ where
 
     /// Ends the stream when `gate` reports that this replica is cut off from the leader.
     pub(super) fn with_gate(mut self, gate: &CutOffGate) -> Self {
+        self.gate = gate.clone();
         self.gate_rejection = gate.rejection();
         self
     }
@@ -147,7 +150,7 @@ where
                 && let Err(status) = self.step().await
             {
                 self.is_finished = true;
-                return Some(Err(status));
+                return Some(Err(self.gate.clone().watch_error(status).await));
             }
         }
         None
@@ -211,6 +214,8 @@ where
             .progress
             .target()
             .filter(|target| subscription.dispatched_revision() < *target);
+        // Stored events are the same at every replica, so the client loses nothing by reading them here first.
+        let reads_history = self.gate.resumes_watches() && self.watches.has_unsynced();
         tokio::select! {
             request = next_request(&mut self.requests) => Wakeup::Request(request),
             update = subscription.inbox().recv() => Wakeup::Update(update),
@@ -218,7 +223,7 @@ where
             _ = self.ticks.tick() => Wakeup::Tick,
             () = wait_dispatched(subscription, awaited) => Wakeup::Dispatched,
             () = require_leader::wait_until_lost(leader_lost) => Wakeup::LeaderLost,
-            status = &mut self.gate_rejection => Wakeup::Rejected(status),
+            status = &mut self.gate_rejection, if !reads_history => Wakeup::Rejected(status),
             () = shutdown.cancelled() => Wakeup::Shutdown,
         }
     }
@@ -248,6 +253,7 @@ where
             replica: self.context.replica.clone(),
             guard: self.context.guard.clone(),
             credentials: self.context.credentials.clone(),
+            gate: self.gate.clone(),
         }
     }
 
@@ -410,6 +416,7 @@ struct Caller<R> {
     replica: R,
     guard: AuthGuard,
     credentials: Credentials,
+    gate: CutOffGate,
 }
 
 struct AuthCheck {
@@ -425,7 +432,12 @@ impl<R: ReplicaApi> Caller<R> {
             replica,
             guard,
             credentials,
+            gate,
         } = self;
+        // A cut-off replica's revision can be old. Resumed from it, the watch would get past events, or be compacted.
+        if request.start_revision == 0 && gate.resumes_watches() {
+            gate.contact_is_good().await;
+        }
         let smallest_key = Bytes::from_static(&[0]);
         let need = KvRequirement::Read {
             key: if request.key.is_empty() {
