@@ -19,6 +19,7 @@ from pathlib import Path
 
 import faults
 import pauses
+from reload import last_reload
 
 INSIDE = "QUORATE_MILVUS_BENCH_INSIDE"
 FAULTS = {
@@ -43,7 +44,8 @@ def arguments():
     say("--store", default="quorate", help="with commas: quorate, proxy (Quorate with quorate proxy), etcd [quorate]")
     say("--replicas", type=int, default=3, help="members of the store [3]")
     say("--setting", action="append", default=[], metavar="KEY=VALUE", help="a setting of quorate serve, as in its file")
-    say("--ttl", type=int, default=60, help="time to live of Milvus' sessions, seconds [60]")
+    say("--ttl", type=int, default=30, help="time to live of Milvus' sessions, seconds [30, Milvus' default]")
+    say("--collections", type=int, default=0, help="empty collections of eight fields, which a new coordinator reloads [0]")
     say("--fence-ttl", default="3s", help="of the root coordinators' proxies [3s]")
     say("--fault", default="none,kill", help="\n".join(f"{name}: {what}" for name, what in FAULTS.items()))
     say("--rounds", type=int, default=5, help="of each fault [5]")
@@ -53,6 +55,7 @@ def arguments():
     say("--standalone", action="store_true", help="only the smoke test, with a standalone Milvus on one member")
     say("--dir", help="a new directory for data and logs, on the disk to be measured [in the system's temporary one]")
     say("--json", help="a file to which a line for each round and each summary is appended")
+    say("--commit", default="unknown", help="of the binary quorate, for the record")
     say("--label", default="", help="for the record")
     given = parser.parse_args()
     given.store = given.store.split(",")
@@ -97,6 +100,10 @@ def started(name, given, directory):
     healthy = time.monotonic()
     probes.smoke(probes.connect("smoke"), "smoke")
     print(f"{name}: healthy in {healthy - began:.1f} s, smoke test passed in {time.monotonic() - healthy:.1f} s", flush=True)
+    if given.collections:
+        began = time.monotonic()
+        probes.create_empty_collections("smoke", given.collections)
+        print(f"{name}: {given.collections} collections created in {time.monotonic() - began:.1f} s", flush=True)
     return store, milvus
 
 
@@ -135,6 +142,8 @@ def one_round(fault, name, store, milvus, given):
         running.stop()
         round_end.close()
     if not fell and not unrecovered:
+        if fault in faults.COORDINATOR_FAULTS:
+            observed["reload_s"] = last_reload(milvus.directory / f"{milvus.active()}.log", given.collections + 1)
         store.mend()
         milvus.mend()
         probes.drop("smoke", name)
@@ -145,7 +154,7 @@ def run(given, directory):
     import probes
     from report import Report
 
-    about = {key: getattr(given, key) for key in ("label", "replicas", "ttl", "fence_ttl", "setting", "window", "pause")}
+    about = {key: getattr(given, key) for key in ("label", "commit", "collections", "replicas", "ttl", "fence_ttl", "setting", "window", "pause")}
     report = Report(given.json, about)
     for name in given.store:
         store, milvus = started(name, given, directory / name)

@@ -8,6 +8,7 @@ the ends of two successes in a row, or since the last one. Left out on purpose: 
 import random
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, utility
 
@@ -55,6 +56,18 @@ def collection(alias, name):
     made.create_index("vector", {"index_type": "IVF_FLAT", "metric_type": "L2", "params": {"nlist": 16}}, timeout=60)
     made.load(timeout=60)
     return made
+
+
+def create_empty_collections(alias: str, count: int) -> None:
+    """Each has eight fields. Milvus creates one at a time, so a few callers keep its queue full."""
+    fields = [
+        FieldSchema("id", DataType.INT64, is_primary=True),
+        FieldSchema("vector", DataType.FLOAT_VECTOR, dim=DIMENSION),
+        *(FieldSchema(f"field_{n}", DataType.INT64) for n in range(6)),
+    ]
+    schema, direct = CollectionSchema(fields), connections._fetch_handler(alias)
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda n: direct.create_collection(f"empty_{n}", schema, shards_num=1, timeout=60), range(count)))
 
 
 def smoke(alias, name):

@@ -142,6 +142,7 @@ class Etcd(Store):
             "listen-peer-urls": urls[number],
             "initial-advertise-peer-urls": urls[number],
             "initial-cluster": ",".join(f"e{each}={url}" for each, url in enumerate(urls)),
+            "snapshot-count": 10000,
             "log-level": "warn",
         }
         command = [self.binary, *(f"--{flag}={value}" for flag, value in flags.items())]
