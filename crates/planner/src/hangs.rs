@@ -17,6 +17,8 @@ use crate::workers::LiveWorker;
 const TRIAL_MS: u64 = 10_000;
 const LOAD_MS: u64 = 30_000;
 const BUILD_MS: u64 = 60_000;
+/// The deadline for a build that is a trial, if the node has reported beginnings and nothing else.
+const BEGUN_TRIAL_MS: u64 = 20_000;
 /// The deadline for releasing an exclusive item that was in use. The worker may have rows to write first.
 const RELEASE_MS: u64 = 120_000;
 /// A load gets another millisecond for this much weight, which is about 10 MB/s. A build gets one for each row.
@@ -90,8 +92,9 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
         stuck.retain(|work| is_last_option(context, state, index, *work));
         let worker = &context.pool.live[index];
         let since = timed_out_at(worker).map_or(started_at, |at| at.max(started_at));
-        let overdue = if stalled_ms(worker, now).min(now.0.saturating_sub(since.0))
-            >= deadline_ms(context, state, worker, &pending, &stuck)
+        let silent_ms = stalled_ms(worker, now).min(now.0.saturating_sub(since.0));
+        let overdue = if silent_ms >= deadline_ms(context, state, worker, &pending, &stuck)
+            || build_trial_ms(context, state, worker, &pending).is_some_and(|trial_ms| silent_ms >= trial_ms)
         {
             pending.clone()
         } else if may_have_stragglers(worker, now) {
@@ -370,6 +373,10 @@ fn deadline_ms(
             (_, false) if is_trial => (TRIAL_MS, 0, 1 << timeouts.min(1)),
             (_, false) if previous.is_some() && !is_served => (LOAD_MS, 0, 1 << timeouts),
             (WorkKind::DataChannel, true) => (RELEASE_MS, 0, outage_factor),
+            // Another node waits for the build, and this one has no finished work to show for its session.
+            (WorkKind::IndexTask, true) if state.revoked && !has_worked && outage_factor == 1 => {
+                (LOAD_MS, 0, 1)
+            }
             // A node that has never begun a build has nothing to finish first.
             (WorkKind::IndexTask, true) if state.revoked && !has_worked && !is_costly => (RELEASE_MS, 0, 1),
             (WorkKind::IndexTask, true) => (RELEASE_MS, state.weight, outage_factor),
@@ -382,7 +389,7 @@ fn deadline_ms(
             && let Some(slow) = planner.slow_moves.get(&assignment.work)
         {
             least_ms = least_ms.max(match state.previous {
-                Some(_) => slow.next_deadline_ms(is_stuck),
+                Some(_) => slow.next_deadline_ms(is_stuck, reports_progress),
                 // The channel is returning to the node that has just served it.
                 None => LOAD_MS * OUTAGE_FACTOR,
             });
@@ -394,6 +401,39 @@ fn deadline_ms(
         .saturating_mul(SLOWEST_FACTOR)
         .clamp(longest_ms, longest_ms.saturating_mul(STRETCH_MAX))
         .max(least_ms)
+}
+
+/// The shorter deadline of an index node that is new or has hung, while a proven node could start its builds at
+/// once. A false alarm only moves the builds, which get their full time on that node.
+fn build_trial_ms(
+    context: &Context<'_>,
+    planner: &PlannerState,
+    worker: &LiveWorker,
+    pending: &[Assignment],
+) -> Option<u64> {
+    let kind = WorkKind::IndexTask;
+    let has_built = worker.progress?.succeeded_at(kind).is_some();
+    if worker.kind != kind.worker_kind() || (has_built && timed_out_at(worker).is_none()) {
+        return None;
+    }
+    let mut trial_ms = match planner.reported.get(&worker.id) {
+        Some(reported) if reported.last_at.is_some() && !reported.has_continued => BEGUN_TRIAL_MS,
+        _ => BUILD_MS,
+    };
+    for assignment in pending.iter().take(CONCURRENT_ITEMS) {
+        let state = context.image.work_state(assignment.work)?;
+        let could_start = |peer: &LiveWorker| {
+            is_working_peer(peer, worker, context.now)
+                && peer.is_proven(kind)
+                && peer.has_free_slot(kind)
+                && state.failure_on(&peer.profile.name).is_none()
+        };
+        if !context.pool.live.iter().any(could_start) {
+            return None;
+        }
+        trial_ms = trial_ms.saturating_add(state.weight);
+    }
+    Some(trial_ms.max(usual_ms(context, worker).saturating_mul(SLOWEST_FACTOR)))
 }
 
 /// How long a success has recently taken on this worker or on its median peer, whichever is longer.

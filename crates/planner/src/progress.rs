@@ -21,13 +21,18 @@ pub(crate) struct ReportedProgress {
     waited_ms: u64,
     /// Whether the last report that counted was the first on each of its items.
     has_only_begun: bool,
+    /// Whether any item has had a second report.
+    pub(crate) has_continued: bool,
 }
 
 impl ReportedProgress {
     /// Follows the worker's wait for an outcome, which becomes shorter when one arrives.
     pub(crate) fn observe(&mut self, waited_ms: u64) {
-        if waited_ms < std::mem::replace(&mut self.waited_ms, waited_ms) {
-            (self.excused_ms, self.has_only_begun) = (self.excused_ms.min(waited_ms), false);
+        self.excused_ms = self.excused_ms.min(waited_ms);
+        // The wait also shrinks a little without an outcome: if a run comes between the stamp and the commit of
+        // the entry that leaves the worker idle.
+        if waited_ms < std::mem::replace(&mut self.waited_ms, waited_ms) / 2 {
+            self.has_only_begun = false;
         }
     }
 
@@ -55,6 +60,7 @@ impl ReportedProgress {
             }
             self.last_at = Some(now);
         }
+        self.has_continued |= has_continued;
         let has_advanced = has_continued || (has_begun && !self.has_only_begun);
         if has_advanced {
             self.has_only_begun = !has_continued;
@@ -77,4 +83,21 @@ pub(crate) fn waited_ms(progress: WorkerProgress, now: LogTime) -> u64 {
         progress.busy_since
     };
     until.0.saturating_sub(progress.advanced_at.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_that_commits_late_is_no_outcome() {
+        let mut reported = ReportedProgress {
+            has_only_begun: true,
+            ..ReportedProgress::default()
+        };
+        for (waited_ms, is_outcome) in [(15_000, false), (14_990, false), (10, true)] {
+            reported.observe(waited_ms);
+            assert_eq!(reported.has_only_begun, !is_outcome, "{waited_ms}");
+        }
+    }
 }

@@ -10,6 +10,8 @@ use quorate_types::LogTime;
 
 /// Timeouts alone raise a deadline no further than this.
 const DOUBLED_MS_MAX: u64 = 1_200_000;
+/// The same for a target that reports progress, which would have restarted the deadline if it were only slow.
+const REPORTING_DOUBLED_MS_MAX: u64 = 60_000;
 
 /// The attempts to move one channel that have timed out under this leader.
 #[derive(Debug, Default)]
@@ -43,12 +45,17 @@ impl SlowMove {
     }
 
     /// The deadline grows only if the channel has nowhere else to go, or was slow on its working node too.
-    pub(crate) fn next_deadline_ms(&self, is_last_option: bool) -> u64 {
+    pub(crate) fn next_deadline_ms(&self, is_last_option: bool, reports_progress: bool) -> u64 {
+        let max_ms = if reports_progress {
+            REPORTING_DOUBLED_MS_MAX
+        } else {
+            DOUBLED_MS_MAX
+        };
         let needed_ms = self.return_ms.unwrap_or(0).saturating_mul(3);
         let least_ms = self
             .last_deadline_ms
             .saturating_mul(if is_last_option { 2 } else { 0 })
-            .min(DOUBLED_MS_MAX);
+            .min(max_ms);
         // The return may have been slow because of an outage.
         needed_ms.clamp(least_ms, self.last_deadline_ms.saturating_mul(4))
     }

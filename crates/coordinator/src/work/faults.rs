@@ -77,6 +77,9 @@ impl WorkerFaults {
         let (first_ms, max_ms) = match (self.kind, self.fault) {
             (WorkKind::DataChannel, Fault::Hung | Fault::Crashed) if self.sick => (60_000, 600_000),
             (WorkKind::DataChannel, Fault::Hung) => (30_000, 30_000),
+            // An index is incomplete while a trial hangs, so the other nodes need time between trials to finish it.
+            (WorkKind::IndexTask, Fault::Hung) if self.sick => (15_000, 300_000),
+            (WorkKind::IndexTask, Fault::Hung) => (5_000, 5_000),
             _ if self.sick => (1_000, 60_000),
             _ => return self.urgent_retry_at(),
         };

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use quorate_coordinator::{DataCommand, Fault, IndexState, WorkCommand, WorkKind, WorkReport, WorkStatus};
+use quorate_coordinator::{DataCommand, Fault, IndexState, WorkCommand, WorkKind};
 
 use super::checks::{all_is_held, assert_no_false_verdict};
 use super::scenarios::{broken, has_counts, loaded, unloaded};
 use super::world::{Node, World};
 use crate::PlannerState;
 
-fn slow(seconds: u64, reports_progress: bool) -> Node {
+pub(super) fn slow(seconds: u64, reports_progress: bool) -> Node {
     Node {
         item_ms: seconds * 1_000,
         reports_progress,
@@ -25,7 +25,7 @@ fn failing(world: &World) -> BTreeSet<String> {
         .collect()
 }
 
-fn assert_no_timeout(world: &World) {
+pub(super) fn assert_no_timeout(world: &World) {
     assert!(failing(world).is_empty(), "{}", world.describe());
 }
 
@@ -159,19 +159,24 @@ fn a_drain_ends_although_hanging_segments_keep_its_only_target_busy() {
 }
 
 #[test]
-fn a_drain_onto_a_hung_node_stalls_a_channel_for_at_most_twenty_minutes_at_a_time() {
-    let mut world = loaded("d1", 1);
-    world.cluster.drain("d1");
-    world.join("d2", broken(Fault::Hung));
-    let mut served_at = [world.elapsed_ms; 2];
-    world.run(20_000, |world| {
-        for ((work, _), at) in world.items().into_iter().zip(&mut served_at) {
-            if world.is_served(work) {
-                *at = world.elapsed_ms;
+fn a_drain_onto_a_hung_node_stalls_a_channel_for_a_bounded_time_and_ends_after_the_repair() {
+    for (reports_progress, stall_ms) in [(true, 70_000), (false, 1_220_000)] {
+        let mut world = loaded("d1", 1);
+        world.cluster.drain("d1");
+        world.join("d2", broken(Fault::Hung));
+        world.node("d2").reports_progress = reports_progress;
+        let mut served_at = [world.elapsed_ms; 2];
+        world.run(20_000, |world| {
+            for ((work, _), at) in world.items().into_iter().zip(&mut served_at) {
+                if world.is_served(work) {
+                    *at = world.elapsed_ms;
+                }
+                assert!(world.elapsed_ms - *at < stall_ms);
             }
-            assert!(world.elapsed_ms - *at < 1_220_000);
-        }
-    });
+        });
+        *world.node("d2") = slow(if reports_progress { 300 } else { 0 }, reports_progress);
+        world.within(1_300, all_is_held);
+    }
 }
 
 #[test]
@@ -261,26 +266,15 @@ fn hung_nodes_that_report_progress_are_reported_after_short_trials() {
 }
 
 #[test]
-fn a_build_that_has_begun_gets_ten_times_its_deadline_among_quick_ones() {
-    let (mut world, _) = unloaded("d1 i1");
-    world.join("i2", slow(9_000, false));
+fn a_build_that_has_begun_on_a_proven_node_gets_ten_times_its_deadline_among_quick_ones() {
+    let (mut world, _) = unloaded("d1 i1 i2");
     world.cluster.create_index();
-    world.run(5, |_| ());
-    let begun = |work: &_| WorkReport {
-        work: *work,
-        status: WorkStatus::Held { generation: 0 },
-    };
-    let reports = world.nodes["i2"].started.keys().map(begun).collect();
-    let session = world.cluster.session(world.cluster.worker_ids["i2"]);
-    let (session, epoch) = (session.id, session.epoch);
-    world.cluster.apply(
-        &WorkCommand::Report {
-            session,
-            epoch,
-            reports,
-        }
-        .into(),
-    );
+    world.within(20, all_is_held);
+    *world.node("i2") = slow(9_000, false);
+    world.node("i2").confirms_builds = true;
+    for _ in 0..2 {
+        world.cluster.flush(world.collections[0], 5_000);
+    }
     world.run(600, assert_no_timeout);
     world.within(250, times_out("i2"));
 }

@@ -2,6 +2,7 @@
 //!
 //! `QUORATE_HISTORIES=0..1000` selects the seeds. The default is the first hundred.
 
+mod build_trials;
 mod checks;
 mod deadlines;
 mod retries;

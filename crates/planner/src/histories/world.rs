@@ -26,6 +26,8 @@ pub(super) struct Node {
     pub(super) release_ms: u64,
     /// Whether it reports each item that it begins or advances.
     pub(super) reports_progress: bool,
+    /// Whether it reports `Held` as it begins a build, like the Rust client.
+    pub(super) confirms_builds: bool,
     /// How long a restart takes. The session expires unless this is 0.
     pub(super) restart_ms: u64,
     pub(super) down_until: u64,
@@ -218,6 +220,10 @@ impl World {
             let fault = node.fault.or(self.outage).or(self.defect(work));
             if now <= since + node.item_ms || fault == Some(Fault::Hung) {
                 self.node(name).started.insert(work, since);
+                if node.confirms_builds && work.kind().is_task() && since == now {
+                    let status = WorkStatus::Held { generation };
+                    reports.push(WorkReport { work, status });
+                }
                 if node.reports_progress && (since == now || fault != Some(Fault::Hung)) {
                     self.cluster.state.record_progress(worker.id, work);
                 }
