@@ -4,7 +4,7 @@ import json
 import subprocess
 import time
 
-from cluster import MIN_READY_S, cluster_id, fails
+from cluster import MIN_READY_S, cluster_id, fails, members, voters
 from namespace import FINALIZER
 from release import BACKUPS, Release
 from workload import Workload
@@ -109,6 +109,7 @@ def cancelled_restore(namespace):
     etcdctl.put("after-backup")
 
     def cancel(name):
+        old = namespace.uids().values()
         namespace.kubectl("patch", "pod", "quorate-0", "-p", json.dumps({"metadata": {"finalizers": [FINALIZER]}}))
         helm = release.start_upgrade(f"restore.id={name}", file)
         namespace.wait("the restore has begun", lambda: namespace.pods["quorate-0"].terminating)
@@ -116,19 +117,33 @@ def cancelled_restore(namespace):
         helm.wait()
         namespace.kubectl("delete", "job", "quorate-reconcile", "--cascade=foreground")
         namespace.bring_back("quorate-0")
-        namespace.wait("the restored replica has exited", lambda: any(pod.restarts for pod in namespace.pods.values()))
+        namespace.wait(
+            "the restored replica has exited",
+            lambda: any(pod.restarts and pod.uid not in old for pod in namespace.pods.values()),
+        )
         message = fails(lambda: release.rollback("1"))
         assert "has replaced the data of quorate-0." in message and "with a new restore.id" in message, message
+        release.rollback("1", message.split("`")[3])
         return message
 
-    namespace.run(*cancel("a").split("`")[1].split())
-    namespace.wait_ready(3)
-    assert "kvs" in etcdctl.call("get", "after-backup")
-
-    cancel("b")
-    release.upgrade("restore.id=c", file)
+    cancel("a")
+    release.upgrade("restore.id=b", file)
     namespace.wait_ready(3)
     assert "kvs" in etcdctl.call("get", "before-backup") and "kvs" not in etcdctl.call("get", "after-backup")
+
+    etcdctl.put("after-restore")
+    kept = cluster_id(namespace)
+    flag, values = cancel("c").split("`")[1].split()
+    assert flag == "--set"
+    etcdctl.put("after-cancel")
+    release.upgrade(values)
+    namespace.wait_ready(3)
+    assert cluster_id(namespace) == kept and members(namespace) == voters(3)
+    assert "kvs" in etcdctl.call("get", "after-restore") and "kvs" in etcdctl.call("get", "after-cancel")
+    # Each of the three restores, and the rejoin, has kept what it replaced.
+    with namespace.shell("data-quorate-0", "/volume") as shell:
+        assert len(shell("ls /volume/replaced/*/IDENTITY").split()) == 4
+    assert "needs no recovery" in fails(lambda: release.upgrade("recover.id=again"))
 
 
 def continuous_restore(namespace):

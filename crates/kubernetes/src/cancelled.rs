@@ -33,6 +33,21 @@ pub(crate) fn cancel(set: &StatefulSet, rebuild: &str, progress: RebuildProgress
     }
 }
 
+/// The pods that are down, if the cancelled rebuild has reached just those and the others are a majority. The old
+/// cluster has every write then, so these pods can set their data aside and join it again.
+pub(crate) fn stranded_pods(set: &StatefulSet, progress: &RebuildProgress) -> Option<Vec<String>> {
+    let (ready, down) = ready_and_down(set);
+    let is_reached = |name: &String| progress.reached.contains(name);
+    let is_minority = (1..ready.len()).contains(&down.len());
+    (is_minority && !ready.iter().any(is_reached) && down.iter().all(is_reached)).then_some(down)
+}
+
+fn ready_and_down(set: &StatefulSet) -> (Vec<String>, Vec<String>) {
+    set.desired_pods()
+        .into_iter()
+        .partition(|name| set.is_ready(name))
+}
+
 /// Returns what to do if the pods will not form one cluster by themselves, after `waited` for that.
 pub(crate) fn advice(
     set: &StatefulSet,
@@ -40,15 +55,10 @@ pub(crate) fn advice(
     progress: &RebuildProgress,
     waited: Duration,
 ) -> Option<String> {
-    let (ready, down): (Vec<String>, Vec<String>) = set
-        .desired_pods()
-        .into_iter()
-        .partition(|name| set.is_ready(name));
-    let is_reached = |name: &String| progress.reached.contains(name);
+    let (ready, down) = ready_and_down(set);
     // A replica exits if a majority of its peers is in another cluster.
     let has_exited = |name: &String| set.pod(name).is_some_and(|pod| pod.has_restarted);
-    let is_minority =
-        ready.len() > down.len() && !ready.iter().any(is_reached) && down.iter().all(is_reached);
+    let is_minority = stranded_pods(set, progress).is_some();
     if down.is_empty() || waited < SETTLE_TIMEOUT && !(is_minority && down.iter().all(has_exited)) {
         return None;
     }
@@ -62,20 +72,14 @@ pub(crate) fn advice(
         down.join(", "),
         progress.failure.as_ref()?
     );
-    // The old cluster has every write then. But no pod starts empty while its template names a failed restore.
-    if is_minority
-        && set.rebuild.as_ref().is_none_or(|current| current.name != rebuild)
-        && let Some((_, namespace)) = rebuild.rsplit_once('.')
-    {
-        let objects: Vec<String> = down
-            .iter()
-            .map(|pod| format!("pvc/data-{pod} pod/{pod}"))
-            .collect();
+    if is_minority {
+        let key = rebuild.split_once('.').map_or(rebuild, |(key, _)| key);
         advice += &format!(
-            ". {} still serve all of the old data; to keep that instead, give the rest new volumes: `kubectl -n \
-             {namespace} delete --wait=false {}`",
+            ". {} still serve all of the old data; to keep that instead, upgrade with `--set \
+             restore.id=,restore.file=,recover.id=undo-{key},recover.from={}`. The rest then set their data aside \
+             and join them",
             ready.join(", "),
-            objects.join(" ")
+            ready.first()?
         );
     }
     Some(advice)
@@ -90,7 +94,7 @@ mod tests {
     #[test]
     fn the_record_and_the_advice_follow_the_pods() {
         let name = "restore-a.ns";
-        for (pods, want, at_once, offers_new_volume) in [
+        for (pods, want, at_once, offers_rejoin) in [
             ("ooo", Some("it was cancelled"), false, false),
             ("soo", Some("may have replaced the data of q-0"), false, true),
             ("xoo", Some("has replaced the data of q-0"), true, true),
@@ -130,10 +134,14 @@ mod tests {
                 "{pods}"
             );
             let late = advice(&set, name, &progress, SETTLE_TIMEOUT);
+            assert_eq!(
+                stranded_pods(&set, &progress),
+                offers_rejoin.then(|| vec!["q-0".to_owned()])
+            );
             assert_eq!(late.is_some(), pods.contains(['s', 'x']), "{pods}");
             assert_eq!(
-                late.is_some_and(|text| text.contains("kubectl")),
-                offers_new_volume,
+                late.is_some_and(|text| text.contains("recover.id=undo-restore-a,recover.from=q-1")),
+                offers_rejoin,
                 "{pods}"
             );
         }

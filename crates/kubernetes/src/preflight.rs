@@ -110,7 +110,7 @@ async fn check(records: &mut StateConfigMap<'_>, set: &StatefulSet, options: &Op
         Some(progress) => progress
             .failure
             .map_or(Ok(()), |why| Err(rebuild::already_failed(name, &why))),
-        None if options.recovery.is_some() => {
+        None if options.recovery.is_some() && records.stranded_pods(set).is_none() => {
             reason_not_to_recover(set, name).map_or(Ok(()), |why| Err(Error::Failed(why)))
         }
         None => options.request.check_file().await,

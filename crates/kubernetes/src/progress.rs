@@ -24,6 +24,9 @@ pub struct RebuildProgress {
     /// The pods whose data a cancelled rebuild may have replaced, until all pods are in one cluster again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) reached: Vec<String>,
+    /// This recovery creates no cluster. `pods` are those that a cancelled rebuild has taken out of the running one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) rejoins: bool,
 }
 
 impl RebuildProgress {

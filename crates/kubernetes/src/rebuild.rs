@@ -66,7 +66,7 @@ pub(crate) async fn advance(
     };
     let name = &rebuild.name;
     let Some(progress) = records.progress(set, name).await? else {
-        let progress = start(set, rebuild, request).await?;
+        let progress = start(set, rebuild, request, records.stranded_pods(set)).await?;
         records.set_rebuild(name, progress).await?;
         return Err(Error::Retry(format!("{name} is requested")));
     };
@@ -98,12 +98,17 @@ async fn start(
     set: &StatefulSet,
     rebuild: &Rebuild,
     request: &RebuildRequest,
+    stranded: Option<Vec<String>>,
 ) -> Result<RebuildProgress, Error> {
+    let stranded = stranded.filter(|_| rebuild.survivor.as_ref().is_some_and(|pod| set.is_ready(pod)));
+    let rejoins = stranded.is_some();
+    let pods = stranded.unwrap_or_else(|| set.desired_pods());
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let progress = RebuildProgress {
         token: set.uid.clone(),
-        pods: set.desired_pods(),
-        pending: set.desired_pods(),
+        pending: pods.clone(),
+        pods,
+        rejoins,
         started_us: u64::try_from(now.as_micros()).ok(),
         failure: None,
         reached: Vec::new(),

@@ -26,6 +26,7 @@ pub(crate) fn reason_not_to_recover(set: &StatefulSet, rebuild: &str) -> Option<
 
 pub(crate) fn next_step(set: &StatefulSet, rebuild: &Rebuild, progress: &RebuildProgress) -> Step {
     if rebuild.survivor.is_some()
+        && !progress.rejoins
         && progress.is_at_start()
         && let Some(why) = reason_not_to_recover(set, &rebuild.name)
     {
@@ -155,5 +156,16 @@ mod tests {
         assert!(progress.failure.as_ref().unwrap().contains("needs no recovery"));
         let (fresh_set, ..) = started(Some("q-2"));
         assert_eq!(next_step(&fresh_set, &rebuild, &progress), Step::Done);
+    }
+
+    #[test]
+    fn a_rejoin_restarts_only_the_stranded_pod() {
+        let (mut set, rebuild, mut progress) = started(Some("q-1"));
+        set.pods[1..].iter_mut().for_each(|pod| pod.is_ready = true);
+        progress.pods.truncate(1);
+        progress.pending.truncate(1);
+        progress.rejoins = true;
+        assert_eq!(run(&mut set, &rebuild, &mut progress), ["q-0"]);
+        assert_eq!(progress.failure, None);
     }
 }

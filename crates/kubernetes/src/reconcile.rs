@@ -121,7 +121,11 @@ impl Reconciler<'_> {
         };
         let result = self.converge(iteration).boxed_local().await;
         client.close().await;
-        if let Some(advice) = advice {
+        if let Some(mut advice) = advice {
+            // A failed hook leaves the release in the state pending-rollback, which only a rollback ends.
+            if !watch {
+                advice += ". If this is a rollback, Helm accepts no upgrade until you repeat it, to the same revision, with `--no-hooks`";
+            }
             return Err(Error::Failed(advice));
         }
         match (result, failed_rebuild) {

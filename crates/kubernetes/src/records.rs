@@ -130,6 +130,11 @@ impl<'a> StateConfigMap<'a> {
             .then(|| (name.clone(), progress.clone()))
     }
 
+    /// The pods that a recovery would return to the running cluster, instead of creating a new one.
+    pub(crate) fn stranded_pods(&self, set: &StatefulSet) -> Option<Vec<String>> {
+        cancelled::stranded_pods(set, &self.half_done_rebuild(set)?.1)
+    }
+
     pub(crate) async fn set_removal(&mut self, pod: &str, removal: Option<Removal>) -> Result<(), Error> {
         let key = format!("{REMOVAL_PREFIX}{pod}");
         self.write(&key, removal.as_ref().map(|removal| json!(removal)))
