@@ -141,7 +141,10 @@ class Cluster:
         self.ips["learner"] = next(self.free_ips)
         url = f"http://{self.host('learner')}:2380"
         self.run(f"etcdctl --endpoints {self.ips['n1']}:2379 member add learner --learner --peer-urls {url}")
+        # A first start needs the list, which `member add` prints.
+        lists_members, self.lists_members = self.lists_members, True
         self.start("learner")
+        self.lists_members = lists_members
         self.wait_until_all_serve()
 
     def set_aside(self, name):

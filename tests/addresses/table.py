@@ -50,15 +50,22 @@ def new_ips(cluster, move):
 
 def fork(cluster, commands):
     has_learner = "learner" in cluster.ips
+    for name in commands:
+        assert ("again, on empty directories: learner." in cluster.message(name, WAITING)) == has_learner
     if has_learner:
         until("the learner's advice", lambda: "add this learner again" in cluster.message("learner", WAITING))
     cluster.stop(*cluster.ips)
     for name, command in commands.items():
         cluster.run(command.replace("DIR", name))
-    cluster.ips.pop("learner", None)
+    learner_ip = cluster.ips.pop("learner", None)
     cluster.form()
     until("all voters", lambda: sum(not member.get("isLearner") for member in cluster.members()) == len(commands))
     if has_learner:
+        # An operator may read the learner's log only now. It waits, or exits if its list leads to the new cluster.
+        cluster.ips["learner"] = learner_ip
+        cluster.start("learner")
+        until("its advice after the fork", lambda: cluster.message("learner", "again, on an empty directory"))
+        cluster.stop("learner")
         cluster.set_aside("learner")
         cluster.add_learner()
 
@@ -181,6 +188,33 @@ def reverted_disks():
         return "rejoined"
 
 
+def renamed_while_damaged():
+    with Cluster("bare", 3) as cluster:
+
+        def rename(old, new):
+            (cluster.work / old).rename(cluster.work / new)
+            cluster.ips[new], cluster.voters[-1] = cluster.ips.pop(old), new
+            cluster.start(new)
+
+        cluster.form()
+        cluster.lists_members = False
+        cluster.stop("n3")
+        [chunk] = [path for path in cluster.work.glob("n3/log/*.wal") if b"key 0" in path.read_bytes()]
+        damaged = chunk.read_bytes().replace(b"key 0", b"key ?")
+        chunk.write_bytes(damaged)
+        rename("n3", "other")
+        advice = until("the advice", lambda: cluster.message("other", "cannot be renamed"))
+        cluster.stop("other")
+        rename("other", re.search(r"start it with the name (\w+)", advice)[1])
+        until("the repair", lambda: cluster.serves("n3") and [m.get("isLearner") for m in cluster.members()] == [None] * 3)
+        assert [path.read_bytes() for path in cluster.work.glob(f"n3/before-repair-*/log/{chunk.name}")] == [damaged]
+        cluster.stop("n3")
+        rename("n3", "other")
+        until("the new name", lambda: {member["name"] for member in cluster.members()} == set(cluster.voters))
+        restart_unaided(cluster)
+        return "rejoined, renamed"
+
+
 def passes(name, test):
     try:
         print(f"ok {name}: {test()}", flush=True)
@@ -194,6 +228,7 @@ def main(pattern=""):
     cells = list(all_cells())
     tests = {"/".join(map(str, cell)): partial(run_cell, *cell) for cell in (cells if pattern else sample(cells))}
     tests["reverted-disks"] = reverted_disks
+    tests["renamed-while-damaged"] = renamed_while_damaged
     tests["even-size"] = partial(run_cell, "etcd", 2, "voters", "all", "together")
     tests["warning/update-undone"] = partial(warned_of_wrong_update, False)
     tests["warning/update-followed"] = partial(warned_of_wrong_update, True)

@@ -6,6 +6,10 @@ use super::locator::Located;
 
 pub(crate) const IF_COPIED: &str = "If the data directories are copies, turn them into a new, independent cluster \
     with `quorate fork`, or with the Helm chart's values recover.id and recover.from";
+const NO_LEADER: &str = "It finds no leader, which a member update needs. Start every replica with the current \
+    addresses of all members in `--replicas` or `--initial-cluster`";
+const ALL_MOVED: &str = "Every voter has a new address, as copies would, so they must become a new cluster";
+const ADD_AGAIN: &str = "add this learner again, on an empty directory";
 
 /// The command that gives `own` the peer address `configured`. It needs a leader, which `endpoint` can reach.
 pub(crate) fn update_command(own: &Member, configured: &str, endpoint: &str, members: &[Member]) -> String {
@@ -32,40 +36,49 @@ pub(crate) fn update_command(own: &Member, configured: &str, endpoint: &str, mem
 }
 
 /// `reached` are the peers that responded at their addresses in the membership. `moved_voters` has all voters,
-/// if each waits at a new address.
+/// if each waits at a new address. `learners` may include `own`.
 pub(crate) fn for_waiting_replica(
     own: &Member,
     configured: &str,
     reached: &[(&Member, Located)],
     moved_voters: Option<&[Located]>,
+    learners: &[&Member],
 ) -> String {
     if let Some((via, found)) = reached.iter().find(|(_, found)| !found.members.is_empty()) {
         let command = update_command(own, configured, &via.client_address, &found.members);
         return format!("If it has moved, run `{command}`. {IF_COPIED}");
     }
-    moved_voters.and_then(|voters| fork_advice(own, voters)).unwrap_or_else(|| {
-        format!(
-            "It finds no leader, which a member update needs. Start every replica with the current addresses of all \
-             members in `--replicas` or `--initial-cluster`. {IF_COPIED}"
-        )
-    })
+    let is_learner = learners.iter().any(|learner| learner.node == own.node);
+    match moved_voters {
+        Some(_) if is_learner => format!("{ALL_MOVED}. Follow their logs, and then {ADD_AGAIN}"),
+        // A learner cannot see a fork if it lacks the voters' addresses, or once the fork is done.
+        None if is_learner => format!(
+            "{NO_LEADER}. If the voters become a new cluster by `quorate fork`, {ADD_AGAIN}. {IF_COPIED}"
+        ),
+        voters => voters
+            .and_then(|voters| fork_advice(own, voters, learners))
+            .unwrap_or_else(|| format!("{NO_LEADER}. {IF_COPIED}")),
+    }
 }
 
-fn fork_advice(own: &Member, voters: &[Located]) -> Option<String> {
-    let intro = "Every voter has a new address, as copies would, so they must become a new cluster";
-    if voters.iter().all(|voter| voter.configured.node != own.node) {
-        return Some(format!(
-            "{intro}. Follow their logs, and then add this learner again, on an empty directory"
-        ));
-    }
+fn fork_advice(own: &Member, voters: &[Located], learners: &[&Member]) -> Option<String> {
     // The latest log has every committed write. All replicas choose the same one.
     let source = voters
         .iter()
         .max_by_key(|voter| (voter.last, voter.configured.node))?;
     let entries: Option<Vec<_>> = voters.iter().map(|voter| list_entry(&voter.configured)).collect();
+    let names: Vec<_> = learners.iter().map(|learner| learner.name.to_string()).collect();
+    let then = if names.is_empty() {
+        String::new()
+    } else {
+        format!(
+            " Then add these learners again, on empty directories: {}.",
+            names.join(", ")
+        )
+    };
     Some(format!(
-        "{intro}. Stop them all, run `quorate fork --from {} --name {} --replicas {} --data-dir DIR --yes` here and \
-         the like on the others, and start them again. With the Helm chart, set recover.id and recover.from instead",
+        "{ALL_MOVED}. Stop them all, run `quorate fork --from {} --name {} --replicas {} --data-dir DIR --yes` here and \
+         the like on the others, and start them again.{then} With the Helm chart, set recover.id and recover.from instead",
         source.configured.name,
         own.name,
         entries?.join(",")

@@ -36,7 +36,7 @@ pub(super) fn check_cluster(
     ClusterCheck::Foreign(format!(
         "the data directory belongs to another cluster: its cluster id is {ours}, but the cluster id of {} \
          is {other}; give this replica the directory that it had in their cluster, or the replica list of \
-         its own cluster",
+         its own cluster. If they were forked or recovered without it, add it again, on an empty directory",
         names.join(", ")
     ))
 }

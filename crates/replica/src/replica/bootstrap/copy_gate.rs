@@ -138,8 +138,10 @@ impl CopyGate<'_> {
         let reached = peers
             .iter()
             .map(|peer| async move { Some((peer, locator.at_member_address(me, peer).await?)) });
-        let mut all_voters: Vec<_> = peers.iter().chain([own]).collect();
-        all_voters.retain(|member| voters.contains(&member.node));
+        let (mut all_voters, learners): (Vec<_>, Vec<_>) = peers
+            .iter()
+            .chain([own])
+            .partition(|member| voters.contains(&member.node));
         all_voters.sort_by_key(|voter| voter.node);
         let moved = all_voters.iter().map(|voter| async move {
             let found = locator.at_new_address(me, voter, Purpose::Query).await;
@@ -149,7 +151,13 @@ impl CopyGate<'_> {
         let reached: Vec<_> = reached.into_iter().flatten().collect();
         let moved: Option<Vec<_>> = moved.into_iter().collect();
         let moved = moved.filter(|_| reached.is_empty());
-        advice::for_waiting_replica(own, &locator.own.peer_address, &reached, moved.as_deref())
+        advice::for_waiting_replica(
+            own,
+            &locator.own.peer_address,
+            &reached,
+            moved.as_deref(),
+            &learners,
+        )
     }
 
     /// Returns when a member has called this replica. Then the address in the current membership leads here, after
