@@ -1,8 +1,6 @@
 //! Runs rounds of the failover benchmark against a real etcd, whose binary is not part of the project.
-//! `QUORATE_ETCD_BIN` names its directory. Without that variable the tests are skipped, or fail if
-//! `QUORATE_REQUIRE_ETCD=1`.
+//! `QUORATE_ETCD_BIN` names its directory. `.ci/run` installs it, and runs these tests with `--ignored`.
 
-use std::io::{Write, stderr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,28 +10,18 @@ use crate::round;
 use crate::stall_monitor::StallMonitor;
 use crate::system::SystemUnderTest;
 
-fn program() -> Option<PathBuf> {
-    let Some(directory) = std::env::var_os("QUORATE_ETCD_BIN").map(PathBuf::from) else {
-        let is_required = std::env::var_os("QUORATE_REQUIRE_ETCD").is_some_and(|value| value == "1");
-        assert!(!is_required, "QUORATE_ETCD_BIN names no directory with an etcd");
-        // The test harness hides the output of `eprintln!` when a test passes.
-        writeln!(
-            stderr(),
-            "skipped: QUORATE_ETCD_BIN names no directory with an etcd"
-        )
-        .unwrap();
-        return None;
-    };
-    Some(directory.join("etcd"))
+fn program() -> PathBuf {
+    let directory = std::env::var_os("QUORATE_ETCD_BIN").expect("QUORATE_ETCD_BIN names etcd's directory");
+    PathBuf::from(directory).join("etcd")
 }
 
 /// Uses etcd's default timing. A busy machine can stall for longer than the fast election timeout, and a
 /// transfer is rejected if the leader changes between the status request and the fault.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd in the directory QUORATE_ETCD_BIN"]
 async fn etcd_recovers_from_each_fault() {
-    let Some(program) = program() else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let cluster = EtcdCluster::start(&program, EtcdTiming::Default, 3, directory.path())
+    let cluster = EtcdCluster::start(&program(), EtcdTiming::Default, 3, directory.path())
         .await
         .expect("etcd starts");
     let monitor = StallMonitor::start(directory.path()).expect("starts");
@@ -49,10 +37,10 @@ async fn etcd_recovers_from_each_fault() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd in the directory QUORATE_ETCD_BIN"]
 async fn etcd_accepts_the_fast_timing_flags() {
-    let Some(program) = program() else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let cluster = EtcdCluster::start(&program, EtcdTiming::Fast, 3, directory.path())
+    let cluster = EtcdCluster::start(&program(), EtcdTiming::Fast, 3, directory.path())
         .await
         .expect("etcd starts and elects a leader");
     Box::new(cluster).stop().await;
