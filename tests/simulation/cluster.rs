@@ -356,6 +356,7 @@ fn build_report(results: Results, faults: &BTreeMap<&'static str, u64>, config: 
         failed_calls,
         reads,
         etcd_calls,
+        searches,
         terms,
         mut violations,
     } = results;
@@ -365,6 +366,7 @@ fn build_report(results: Results, faults: &BTreeMap<&'static str, u64>, config: 
         ));
     }
     let mut stats = Stats::default();
+    stats.add(&searches);
     let runs = match config.replicas {
         3 => report::RUNS_OF_3,
         _ => report::RUNS_OF_5,

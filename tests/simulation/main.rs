@@ -122,6 +122,7 @@ fn main() -> ExitCode {
 fn simulation() -> bool {
     let mut missed = oracle::self_test_failures();
     missed.extend((!report::passes_self_test()).then_some("statistics parsing"));
+    missed.extend((!report::limits_undecided_searches()).then_some("undecided searches"));
     if !missed.is_empty() {
         eprintln!("the checkers' self-tests failed for: {}", missed.join("; "));
         return false;
@@ -208,8 +209,10 @@ fn run_all(seeds: Range<u64>) -> bool {
     }
     failed.sort_unstable();
     eprintln!(
-        "{count} seeds, {} failed, {:.0} s",
+        "{count} seeds, {} failed, {} of {} linearizability searches undecided, {:.0} s",
         failed.len(),
+        stats.get(report::UNDECIDED),
+        stats.get(report::SEARCHES),
         began.elapsed().as_secs_f64()
     );
     for seed in &failed {
@@ -219,8 +222,12 @@ fn run_all(seeds: Range<u64>) -> bool {
             env!("CARGO_PKG_NAME")
         );
     }
+    if stats.has_too_many_undecided() {
+        eprintln!("too many searches were undecided: the run checked too little");
+    }
+    let passed = failed.is_empty() && !stats.has_too_many_undecided();
     let Some(path) = std::env::var_os(REPORT_VAR) else {
-        return failed.is_empty();
+        return passed;
     };
     let command = format!(
         "{}{SEEDS_VAR}={}..{} cargo test --release -p {} --test simulation simulation",
@@ -233,7 +240,7 @@ fn run_all(seeds: Range<u64>) -> bool {
     if let Err(error) = &written {
         eprintln!("{}: {error}", path.display());
     }
-    failed.is_empty() && written.is_ok()
+    passed && written.is_ok()
 }
 
 /// Runs `job` for each input on [`THREADS`] threads, and returns the results in any order.

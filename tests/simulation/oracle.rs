@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::invariants::Invariants;
+use super::report::Stats;
 use super::{grants, owners, sessions};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +41,7 @@ struct State {
     acknowledged: u64,
     reads: u64,
     etcd_calls: u64,
+    searches: Stats,
     failed_calls: u64,
     violations: Vec<String>,
     leaders: BTreeMap<u64, String>,
@@ -67,6 +69,7 @@ pub(crate) struct Results {
     pub(crate) failed_calls: u64,
     pub(crate) reads: u64,
     pub(crate) etcd_calls: u64,
+    pub(crate) searches: Stats,
     pub(crate) terms: u64,
     pub(crate) violations: Vec<String>,
 }
@@ -125,6 +128,10 @@ impl Oracle {
     /// Counts etcd calls that were checked elsewhere.
     pub(crate) fn add_checked_calls(&self, etcd_calls: u64) {
         self.lock().etcd_calls += etcd_calls;
+    }
+
+    pub(crate) fn count_search(&self, is_undecided: bool) {
+        self.lock().searches.count_search(is_undecided);
     }
 
     pub(crate) fn begin_create(&self, name: &str) {
@@ -301,6 +308,7 @@ impl Oracle {
             failed_calls: state.failed_calls,
             reads: state.reads,
             etcd_calls: state.etcd_calls,
+            searches: state.searches.clone(),
             terms: state.leaders.len() as u64,
             violations: std::mem::take(&mut state.violations),
         }

@@ -20,10 +20,16 @@ pub(crate) const READS: &str = "reads checked";
 pub(crate) const ETCD_CALLS: &str = "etcd calls checked";
 pub(crate) const UNANSWERED: &str = "calls without a response";
 pub(crate) const RERUNS: &str = "seeds that ran twice and left the same trace";
+pub(crate) const SEARCHES: &str = "linearizability searches";
+pub(crate) const UNDECIDED: &str = "undecided linearizability searches";
+
+/// At most one in this many searches may be undecided, because such a search checks nothing.
+const UNDECIDED_ONE_IN: u64 = 100;
 
 /// The order of the report's rows.
-const ROWS: [&str; 10] = [
-    RUNS_OF_3, RUNS_OF_5, SECONDS, TERMS, SUSPICIONS, WRITES, READS, ETCD_CALLS, UNANSWERED, RERUNS,
+const ROWS: [&str; 12] = [
+    RUNS_OF_3, RUNS_OF_5, SECONDS, TERMS, SUSPICIONS, WRITES, READS, ETCD_CALLS, SEARCHES, UNDECIDED,
+    UNANSWERED, RERUNS,
 ];
 
 /// Named counters of one or more runs.
@@ -37,6 +43,15 @@ impl Stats {
 
     pub(crate) fn count_fault(&mut self, what: &str, times: u64) {
         self.count(&format!("{FAULT_PREFIX}{what}"), times);
+    }
+
+    pub(crate) fn count_search(&mut self, is_undecided: bool) {
+        self.count(SEARCHES, 1);
+        self.count(UNDECIDED, is_undecided.into());
+    }
+
+    pub(crate) fn has_too_many_undecided(&self) -> bool {
+        self.get(UNDECIDED) > self.get(SEARCHES) / UNDECIDED_ONE_IN
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
@@ -83,6 +98,7 @@ impl Stats {
     /// Formats the report as Markdown.
     pub(crate) fn page(&self, seeds: &Range<u64>, failed: &[u64], took: Duration, command: &str) -> String {
         let summary = match failed {
+            [] if self.has_too_many_undecided() => "**Too many searches were undecided.**".to_owned(),
             [] => "Every seed passed.".to_owned(),
             failed => format!("**These seeds failed: {failed:?}.**"),
         };
@@ -105,6 +121,16 @@ impl Stats {
         );
         page
     }
+}
+
+/// Returns whether one undecided search is too many among 99, but not among 100.
+pub(crate) fn limits_undecided_searches() -> bool {
+    let fails = |searches| {
+        let mut stats = Stats::default();
+        (0..searches).for_each(|search| stats.count_search(search == 0));
+        stats.has_too_many_undecided()
+    };
+    fails(99) && !fails(100)
 }
 
 /// Returns whether statistics survive formatting and parsing.

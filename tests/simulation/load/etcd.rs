@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_host::entropy;
 use quorate_testkit::KitError;
+use quorate_testkit::checker::linearizability::Verdict;
 use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
 use quorate_testkit::record::keys::CallOutcome;
 use tokio::time::sleep;
@@ -42,8 +43,10 @@ async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError>
     let recorded = load.finish(FINISH_TIMEOUT).await?;
     let mut violations: Vec<String> = recorded.violations().iter().map(ToString::to_string).collect();
     violations.extend(recorded.leases.lost.clone());
-    let verdicts = recorded.verdicts(STEPS_MAX).into_iter();
-    violations.extend(verdicts.filter_map(|(key, verdict)| verdict.finding(&key)));
+    for (key, verdict) in recorded.verdicts(STEPS_MAX) {
+        context.oracle.count_search(verdict == Verdict::Undecided);
+        violations.extend(verdict.finding(&key));
+    }
 
     // `told` is the outcome that the client saw.
     let calls = recorded.record.calls.iter();
