@@ -91,7 +91,7 @@ impl Invariants {
         })
     }
 
-    /// Checks watch events and assignments against `image` (a read-only view of a replica's state), unless a
+    /// Checks watch events and assignments against `image`, unless a
     /// newer state was already checked. Returns the violations.
     pub(crate) fn check_state(&mut self, image: &StateImage) -> Vec<String> {
         let index = image.applied_index().map_or(0, |position| position.0);

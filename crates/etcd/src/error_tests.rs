@@ -195,7 +195,7 @@ fn state_machine_rejection_errors() {
     check(
         rejected(Rejection::SequenceTooOld {
             sequence: 1,
-            floor: 2, // Cached results below this sequence number were discarded.
+            floor: 2,
         }),
         Code::Unavailable,
         "request timed out",

@@ -18,7 +18,7 @@ use crate::workers::{LiveWorker, WorkerPool};
 /// The state that the planner's rules share during one run. Workers are named by their index in `pool.live`.
 /// A replica here is a query replica: one served copy of a loaded collection.
 pub(crate) struct Context<'a> {
-    pub(crate) image: &'a CoordinatorState, // A read-only view of the state.
+    pub(crate) image: &'a CoordinatorState,
     pub(crate) now: LogTime,
     pub(crate) limits: &'a Limits,
     pub(crate) pool: WorkerPool,
@@ -290,7 +290,7 @@ impl<'a> Context<'a> {
                 };
                 return live.iter().filter_map(served).collect();
             }
-            let replica = QueryReplicaId(work.parts().1); // The second part of the item's key.
+            let replica = QueryReplicaId(work.scope());
             // The current worker, the target of a move, and the previous worker that has yet to release it.
             let workers = [work_state.holder, work_state.next, work_state.former];
             serving.extend(workers.into_iter().flatten().map(|worker| (worker, replica)));

@@ -41,7 +41,7 @@ pub(crate) fn move_away(
     let (worker, mut unplaceable) = (context.pool.live[from].id, None);
     for (work, work_state) in movable(context, state, assignments.take(SCAN_MAX)) {
         // If no worker accepts one assignment of a kind, collection and replica, skip the others.
-        let group = Some((work.kind(), work.collection(), work.parts().1));
+        let group = Some((work.kind(), work.collection(), work.scope()));
         if unplaceable == group || !can_start_move(context, state) {
             continue;
         }

@@ -56,7 +56,6 @@ pub(super) fn read(source: &BackupSource<'_>, skip_hash_check: bool) -> Result<E
 
 /// Warnings about the import. Data above a limit is still imported; the limit only rejects further writes.
 fn warnings(snapshot: &EtcdSnapshot) -> Vec<String> {
-    // `image` is a read-only view of the imported state.
     let EtcdSnapshot { image, summary, .. } = snapshot;
     let mut warnings = Vec::new();
     if let Some(version) = &summary.storage_version

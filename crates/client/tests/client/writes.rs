@@ -38,7 +38,6 @@ async fn each_of_many_writes_in_flight_gets_its_own_response() {
     assert_eq!(allocate(&writes, 500).await, (1..=500).collect::<Vec<_>>());
     let database = writes.send(database("books")).await.expect("sent");
     assert_eq!(database.await.expect("created").database_id, 500);
-    // `floor` is the client's lowest pending sequence number.
     let last_id = cluster.model().received_ids.last().cloned().expect("arrived");
     assert_eq!((last_id.sequence, last_id.floor), (501, 501));
 }

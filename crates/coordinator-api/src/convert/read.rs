@@ -11,7 +11,7 @@ pub(crate) trait Read: Send + 'static {
     /// Validates the request. Called before the replica confirms that its state is current (ReadIndex).
     fn check(&self) -> Result<(), Malformed>;
 
-    /// Builds the response from `image`, a read-only view of the state.
+    /// Builds the response from `image`.
     fn response(&self, image: &StateImage) -> Result<Self::Response, Rejection>;
 }
 

@@ -131,7 +131,7 @@ impl WorkSelector {
         self.target == Target::Channels && self.replica.is_none()
     }
 
-    /// Resolves the selector to at least one work item in `image`, a read-only view of the state. For a
+    /// Resolves the selector to at least one work item in `image`. For a
     /// segment, it includes items that do not exist, so that the `Explain` RPC can say why they do not.
     pub(crate) fn resolve(&self, image: &StateImage) -> Result<Vec<WorkItemId>, Rejection> {
         let description = image.describe_collection(&self.database, &self.collection)?;
@@ -141,8 +141,7 @@ impl WorkSelector {
             Target::Channel(shard) => {
                 image.channel(collection, shard)?;
                 let mut channels = self.channels(image, collection);
-                // For a channel, `parts()` returns (collection id, replica id, shard).
-                channels.retain(|work| work.parts().2 == u64::from(shard));
+                channels.retain(|work| work.local_id() == u64::from(shard));
                 (channels, None)
             }
             Target::Segment(segment) => (self.segment_items(image, collection, segment), Some(segment)),
@@ -179,8 +178,7 @@ impl WorkSelector {
     /// The collection's data channels and query channels. If a replica is selected, only its query channels.
     fn channels(&self, image: &StateImage, collection: CollectionId) -> Vec<WorkItemId> {
         let channels = |kind| image.work_items(kind, collection).map(|(work, _)| work);
-        // For a query channel or segment, `parts().1` is the replica id.
-        let is_selected = |work: &WorkItemId| self.replica.is_none_or(|replica| replica.0 == work.parts().1);
+        let is_selected = |work: &WorkItemId| self.replica.is_none_or(|replica| replica.0 == work.scope());
         let data_channels = channels(WorkKind::DataChannel).filter(|_| self.replica.is_none());
         let query_channels = channels(WorkKind::QueryChannel).filter(is_selected);
         data_channels.chain(query_channels).collect()
@@ -206,10 +204,7 @@ impl WorkSelector {
         };
         let mut replicas = self.channels(image, collection);
         replicas.retain(|work| work.kind() == WorkKind::QueryChannel);
-        let mut replicas: Vec<_> = replicas
-            .iter()
-            .map(|work| QueryReplicaId(work.parts().1))
-            .collect();
+        let mut replicas: Vec<_> = replicas.iter().map(|work| QueryReplicaId(work.scope())).collect();
         replicas.dedup();
         replicas.retain(is_served);
         let mut items: Vec<_> = replicas.into_iter().map(in_replica).collect();

@@ -72,7 +72,6 @@ fn names_and_properties_have_limits() {
 
 #[test]
 fn a_request_id_is_absent_or_complete() {
-    // `floor` is the lowest sequence number for which the client still awaits a response.
     let id = |bytes: usize, number: u64| {
         message!(RequestId {
             client_id: vec![7; bytes],

@@ -81,7 +81,7 @@ pub(crate) fn events<'a>(
     })
 }
 
-/// An event of a watch's initial state, for an object that exists in `image` (a read-only state view).
+/// An event of a watch's initial state, for an object that exists in `image`.
 pub(crate) fn initial_event(object: Resource, image: &StateImage) -> v1::Event {
     v1::Event {
         kind: object.kind().into_proto(),

@@ -112,7 +112,7 @@ impl Workers {
         info.suspect = session.is_some_and(|session| !self.registry.has_stream(session));
     }
 
-    /// The current time on the planner's clock. `image` is a read-only view of the state.
+    /// The current time on the planner's clock.
     fn now(&self, image: &StateImage) -> Result<LogTime, Status> {
         let now = self.context.replica().planning_time(image);
         now.map_err(status::unavailable)

@@ -201,7 +201,7 @@ fn remove_builds(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId
     // The scope of an index task is its segment.
     let tasks: Vec<_> = work::of_scope(txn, WorkKind::IndexTask, collection, segment.0)
         .map(|(task, _)| task)
-        .filter(|task| is_selected(IndexId(task.parts().2))) // The task's index id.
+        .filter(|task| is_selected(IndexId(task.local_id())))
         .collect();
     for task in tasks {
         work::retire(txn, task);
@@ -243,7 +243,7 @@ pub(crate) fn remove_next(
         segment: after,
         index: IndexId(u64::MAX),
     };
-    let task = work::next_after(txn, last).map(|task| task.parts().1); // The task's segment id.
+    let task = work::next_after(txn, last).map(|task| task.scope());
     let next = result.into_iter().chain(task).min()?;
     remove_builds(txn, collection, SegmentId(next), index);
     Some(next)

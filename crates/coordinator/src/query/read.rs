@@ -181,7 +181,7 @@ pub(crate) fn segments(
     let mut live = LiveEpochs::default();
     work::segments_page(rows, collection, replica, page, |work, work_state| {
         let server = live.serving_worker(rows, work);
-        let id = SegmentId(work.parts().2); // The last part of the work item's key is its segment id.
+        let id = SegmentId(work.local_id());
         ServedSegment {
             segment: id,
             rows: segment::row_count(rows, collection, id),

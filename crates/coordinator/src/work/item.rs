@@ -88,6 +88,16 @@ impl WorkItemId {
         self.parts().0
     }
 
+    /// The id of a query item's replica, or of an index task's segment. A data channel has 0.
+    pub fn scope(&self) -> u64 {
+        self.parts().1
+    }
+
+    /// The id within the scope: a channel's shard, a query segment's id, or an index task's index.
+    pub fn local_id(&self) -> u64 {
+        self.parts().2
+    }
+
     /// The three numbers that identify the item in keys, log entries and the API: the collection, the scope
     /// (the served replica, the indexed segment, or 0), and the id within that scope (the shard, the segment
     /// or the index).

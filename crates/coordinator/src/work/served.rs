@@ -97,7 +97,7 @@ pub(crate) fn replica_segments<R: Rows>(
     let after = WORK_ITEMS.key(after);
     WORK_ITEMS
         .scan(rows, replica_prefix(collection, replica), Some(&after))
-        .map(|(key, work_state)| (SegmentId(decode_key(&key).parts().2), work_state))
+        .map(|(key, work_state)| (SegmentId(decode_key(&key).local_id()), work_state))
 }
 
 pub(crate) fn segments_page<T>(

@@ -127,7 +127,7 @@ impl Enqueued {
 }
 
 impl QueueEntry {
-    /// The waiter's position in `image`, a read-only view of the state.
+    /// The waiter's position in `image`.
     pub(super) fn position_in(&self, image: &StateImage) -> Result<QueuePosition, Rejection> {
         let create_revision = to_u64(self.create_revision);
         let own = KvRange {

@@ -234,7 +234,7 @@ impl Writer {
             }
             batch.items.push(v1::StoredClient {
                 client: id.to_stored(),
-                floor: client.floor, // The lowest unacknowledged sequence number.
+                floor: client.floor,
                 last_used_ms: client.last_used.0,
             });
             self.last_client = Some(id);

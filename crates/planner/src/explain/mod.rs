@@ -366,7 +366,7 @@ fn why_it_must_leave(
     if work.kind() == WorkKind::DataChannel {
         return None;
     }
-    match misplacement(context, index, work.collection(), QueryReplicaId(work.parts().1))? {
+    match misplacement(context, index, work.collection(), QueryReplicaId(work.scope()))? {
         Misplacement::InOtherGroup => Some("is in another resource group"),
         Misplacement::Uneven if !may_balance => None,
         Misplacement::Needed | Misplacement::Uneven => Some("is needed for another replica"),

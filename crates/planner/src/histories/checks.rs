@@ -25,7 +25,7 @@ fn could_be_held(world: &World, work: WorkItemId) -> bool {
     let replicas = image
         .load(work.collection())
         .map_or_else(Vec::new, |load| load.replicas);
-    let Some(replica) = replicas.iter().find(|replica| replica.id.0 == work.parts().1) else {
+    let Some(replica) = replicas.iter().find(|replica| replica.id.0 == work.scope()) else {
         return true;
     };
     let group = &replica.resource_group;

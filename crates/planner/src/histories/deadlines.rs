@@ -89,7 +89,7 @@ fn a_worker_or_one_item_that_stops_advancing_times_out() {
         world.run(300, assert_no_timeout);
         if is_one_item {
             let work = *world.nodes["q2"].started.keys().last().expect("it is loading");
-            world.bad_segments.insert(work.parts().2.into(), Fault::Hung);
+            world.bad_segments.insert(work.local_id().into(), Fault::Hung);
         } else {
             world.node("q2").fault = Some(Fault::Hung);
         }

@@ -8,13 +8,12 @@ use quorate_client::{Client, Error};
 
 use crate::cluster::{Cluster, collection, database, schema};
 
-/// Makes a `String`.
-fn s(text: &str) -> String {
+fn string(text: &str) -> String {
     text.to_owned()
 }
 
 fn pair(key: &str, value: &str) -> BTreeMap<String, String> {
-    [(s(key), s(value))].into()
+    [(string(key), string(value))].into()
 }
 
 fn reason<T: std::fmt::Debug>(result: Result<T, Error>) -> v1::Reason {
@@ -58,14 +57,14 @@ async fn check_every_call(client: Client) {
 
     let root = client.root();
     let drop = |name: &str| v1::DropCollectionRequest {
-        name: s(name),
-        database: s("db"),
+        name: string(name),
+        database: string("db"),
         request: None,
     };
     assert!(root.drop_collection(drop("novels")).await.unwrap().existed);
     assert!(!root.drop_collection(drop("novels")).await.unwrap().existed);
     let drop = v1::DropDatabaseRequest {
-        name: s("db"),
+        name: string("db"),
         request: None,
     };
     assert!(root.drop_database(drop.clone()).await.unwrap().existed);
@@ -81,14 +80,14 @@ async fn databases(client: &Client) {
         v1::Reason::DatabaseExists
     );
     let alter = v1::AlterDatabaseRequest {
-        name: s("db"),
+        name: string("db"),
         set: pair("owner", "me"),
-        remove: vec![s("nothing")],
+        remove: vec![string("nothing")],
         request: None,
     };
     root.alter_database(alter).await.unwrap();
     let described = root
-        .describe_database(v1::DescribeDatabaseRequest { name: s("db") })
+        .describe_database(v1::DescribeDatabaseRequest { name: string("db") })
         .await
         .unwrap();
     let position = described.position.unwrap();
@@ -112,7 +111,7 @@ async fn databases(client: &Client) {
         .await
         .unwrap();
     assert_eq!((first.databases.len(), first.next_token.is_empty()), (1, false));
-    let unknown = v1::DescribeDatabaseRequest { name: s("none") };
+    let unknown = v1::DescribeDatabaseRequest { name: string("none") };
     assert_eq!(
         reason(root.describe_database(unknown).await),
         v1::Reason::DatabaseNotFound
@@ -122,8 +121,8 @@ async fn databases(client: &Client) {
 async fn collections(client: &Client) -> u64 {
     let root = client.root();
     let request = v1::CreateCollectionRequest {
-        database: s("db"),
-        description: s("all of them"),
+        database: string("db"),
+        description: string("all of them"),
         shards: 2,
         consistency_level: v1::ConsistencyLevel::Strong.into(),
         properties: pair("k", "v"),
@@ -149,7 +148,7 @@ async fn collections(client: &Client) -> u64 {
     assert_eq!(
         reason(
             root.drop_database(v1::DropDatabaseRequest {
-                name: s("db"),
+                name: string("db"),
                 request: None
             })
             .await
@@ -159,8 +158,8 @@ async fn collections(client: &Client) -> u64 {
 
     let describe = |database: &str, name: &str, collection_id| {
         root.describe_collection(v1::DescribeCollectionRequest {
-            database: s(database),
-            name: s(name),
+            database: string(database),
+            name: string(name),
             collection_id,
         })
     };
@@ -179,18 +178,18 @@ async fn collections(client: &Client) -> u64 {
     assert_eq!(fields, declared.collect::<Vec<_>>());
 
     let alter = v1::AlterCollectionRequest {
-        database: s("db"),
-        name: s("books"),
+        database: string("db"),
+        name: string("books"),
         set: pair("collection.ttl.seconds", "60"),
-        remove: vec![s("k")],
-        description: Some(s("some of them")),
+        remove: vec![string("k")],
+        description: Some(string("some of them")),
         request: None,
     };
     root.alter_collection(alter).await.unwrap();
     let rename = v1::RenameCollectionRequest {
-        database: s("db"),
-        name: s("books"),
-        new_name: s("novels"),
+        database: string("db"),
+        name: string("books"),
+        new_name: string("novels"),
         ..Default::default()
     };
     root.rename_collection(rename).await.unwrap();
@@ -215,8 +214,8 @@ async fn collections(client: &Client) -> u64 {
 
     let has = |name: &str| {
         root.has_collection(v1::HasCollectionRequest {
-            database: s("db"),
-            name: s(name),
+            database: string("db"),
+            name: string(name),
         })
     };
     assert!(has("novels").await.unwrap().exists);
@@ -229,7 +228,7 @@ async fn collections(client: &Client) -> u64 {
 async fn partitions(client: &Client) {
     let root = client.root();
     let create = |name: &str| {
-        let (database, collection, name) = (s("db"), s("novels"), s(name));
+        let (database, collection, name) = (string("db"), string("novels"), string(name));
         root.create_partition(v1::CreatePartitionRequest {
             database,
             collection,
@@ -238,7 +237,7 @@ async fn partitions(client: &Client) {
         })
     };
     let drop = |name: &str| {
-        let (database, collection, name) = (s("db"), s("novels"), s(name));
+        let (database, collection, name) = (string("db"), string("novels"), string(name));
         root.drop_partition(v1::DropPartitionRequest {
             database,
             collection,
@@ -247,7 +246,7 @@ async fn partitions(client: &Client) {
         })
     };
     let has = |name: &str| {
-        let (database, collection, name) = (s("db"), s("novels"), s(name));
+        let (database, collection, name) = (string("db"), string("novels"), string(name));
         root.has_partition(v1::HasPartitionRequest {
             database,
             collection,
@@ -274,25 +273,25 @@ async fn partitions(client: &Client) {
 async fn aliases(client: &Client, novels: u64) {
     let root = client.root();
     let other = root.create_collection(v1::CreateCollectionRequest {
-        database: s("db"),
+        database: string("db"),
         ..collection("plays")
     });
     let plays = other.await.unwrap().collection_id;
     let create = v1::CreateAliasRequest {
-        database: s("db"),
-        collection: s("novels"),
-        alias: s("read"),
+        database: string("db"),
+        collection: string("novels"),
+        alias: string("read"),
         request: None,
     };
     root.create_alias(create.clone()).await.unwrap();
     let taken = v1::CreateAliasRequest {
-        collection: s("plays"),
+        collection: string("plays"),
         ..create
     };
     assert_eq!(reason(root.create_alias(taken).await), v1::Reason::AliasExists);
     let describe = v1::DescribeAliasRequest {
-        database: s("db"),
-        alias: s("read"),
+        database: string("db"),
+        alias: string("read"),
     };
     let described = root
         .describe_alias(describe.clone())
@@ -305,9 +304,9 @@ async fn aliases(client: &Client, novels: u64) {
         (novels, "novels")
     );
     let alter = v1::AlterAliasRequest {
-        database: s("db"),
-        collection: s("plays"),
-        alias: s("read"),
+        database: string("db"),
+        collection: string("plays"),
+        alias: string("read"),
         request: None,
     };
     root.alter_alias(alter).await.unwrap();
@@ -319,8 +318,8 @@ async fn aliases(client: &Client, novels: u64) {
         .unwrap();
     assert_eq!(described.collection_id, plays);
     let by_alias = v1::DescribeCollectionRequest {
-        database: s("db"),
-        name: s("read"),
+        database: string("db"),
+        name: string("read"),
         collection_id: 0,
     };
     assert_eq!(
@@ -338,8 +337,8 @@ async fn aliases(client: &Client, novels: u64) {
         assert_eq!(listed.len(), want, "aliases of {target:?}");
     }
     let drop = v1::DropAliasRequest {
-        database: s("db"),
-        alias: s("read"),
+        database: string("db"),
+        alias: string("read"),
         request: None,
     };
     assert!(root.drop_alias(drop.clone()).await.unwrap().existed);
@@ -349,8 +348,8 @@ async fn aliases(client: &Client, novels: u64) {
         v1::Reason::AliasNotFound
     );
     let drop = v1::DropCollectionRequest {
-        database: s("db"),
-        name: s("plays"),
+        database: string("db"),
+        name: string("plays"),
         request: None,
     };
     assert!(root.drop_collection(drop).await.unwrap().existed);
@@ -388,10 +387,10 @@ async fn a_long_listing_is_paged_and_a_page_of_huge_collections_ends_early() {
 
     let list = |rows, token: &str| {
         let (database, page) = (
-            s(""),
+            string(""),
             Some(v1::Page {
                 rows,
-                token: s(token),
+                token: string(token),
             }),
         );
         root.list_collections(v1::ListCollectionsRequest { database, page })

@@ -96,7 +96,7 @@ async fn a_failed_write_does_not_affect_the_others_in_its_stream() {
     let unregistered = v1::RequestId {
         client_id: vec![1; 16],
         sequence: 1,
-        floor: 1, // The lowest sequence number whose result the client still awaits.
+        floor: 1,
     };
     let unregistered = v1::AllocIdRequest {
         request: Some(unregistered),

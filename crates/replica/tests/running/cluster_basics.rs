@@ -191,7 +191,7 @@ async fn a_repeated_request_is_executed_once_across_a_crash() {
     let request = RequestId {
         client,
         sequence: 1,
-        floor: 1, // The client's lowest sequence number in flight.
+        floor: 1,
     };
     let command = Command::from(AllocId { count: 10 });
     let replica = cluster.replica(leader);

@@ -118,7 +118,7 @@ impl Scenario {
     }
 
     /// Assigns each unassigned item to a node that already serves its replica, or else to the least loaded
-    /// node. `work.parts().1` is the item's replica id.
+    /// node.
     pub(super) fn assign_all(&mut self) {
         for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
             let unassigned: Vec<_> = self.image().unassigned_work(kind).map(|(_, work)| work).collect();
@@ -127,7 +127,7 @@ impl Scenario {
                 let load = image.load(work.collection());
                 let replicas = load.map_or_else(Vec::new, |load| load.replicas);
                 // Skip a removed replica, whose segments a background job is still retiring.
-                let Some(replica) = replicas.iter().find(|replica| replica.id.0 == work.parts().1) else {
+                let Some(replica) = replicas.iter().find(|replica| replica.id.0 == work.scope()) else {
                     continue;
                 };
                 let group = &replica.resource_group;
@@ -140,7 +140,7 @@ impl Scenario {
                 };
                 nodes.sort_by_key(|node| {
                     let count: u64 = node.loads.iter().map(|load| load.count).sum();
-                    (replica_served_by(node.id) != Some(work.parts().1), count, node.id)
+                    (replica_served_by(node.id) != Some(work.scope()), count, node.id)
                 });
                 for node in nodes {
                     let (from, to) = (None, node.id);

@@ -307,7 +307,7 @@ fn id_session_client_and_feature_level_commands() {
     let request = RequestId {
         client: client(),
         sequence: 5,
-        floor: 4, // The client has the responses to all lower sequence numbers.
+        floor: 4,
     };
     pin(
         &Entry {

@@ -71,7 +71,7 @@ fn snapshot_records() {
     );
     let stored_client = StoredClient {
         client: client(),
-        floor: 4, // The client has the responses to all lower sequence numbers.
+        floor: 4,
         last_used_ms: 7,
     };
     pin(

@@ -1,10 +1,10 @@
 //! Invalid requests and their expected errors, for the gRPC services `Root` and `StaleRoot`.
 //! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
-//! `s` makes a `String`, `long()` is a string of 10,000 bytes, and `many` makes a list of 10,000 items.
+//! `long()` is a string of 10,000 bytes and `many` makes a list of 10,000 items.
 
 use quorate_api::v1;
 
-use super::{BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, s, unregistered_id};
+use super::{BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, string, unregistered_id};
 use crate::cluster::schema;
 
 pub(super) fn cases() -> Vec<Case> {
@@ -13,7 +13,7 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 fn oversized_page() -> Option<v1::Page> {
-    let (rows, token) = (1_001, s(""));
+    let (rows, token) = (1_001, string(""));
     Some(v1::Page { rows, token })
 }
 
@@ -34,33 +34,33 @@ fn databases() -> Vec<Case> {
         "no name" CreateDatabaseRequest {}
             => InvalidArgument, "INVALID_NAME", "the database name \"\" is empty";
         "a long name" CreateDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "a name that is taken" CreateDatabaseRequest { name: s("db") }
+        "a name that is taken" CreateDatabaseRequest { name: string("db") }
             => AlreadyExists, "DATABASE_EXISTS", "database \"db\" already exists";
         "many properties" CreateDatabaseRequest {
-            properties: (0..10_000).map(|key| (key.to_string(), s(""))).collect(),
+            properties: (0..10_000).map(|key| (key.to_string(), string(""))).collect(),
         } => InvalidArgument, "properties", "has 10000 entries; at most 64 are allowed";
-        "an incomplete request id" CreateDatabaseRequest { name: s("x"), request: Some(v1::RequestId::default()) }
+        "an incomplete request id" CreateDatabaseRequest { name: string("x"), request: Some(v1::RequestId::default()) }
             => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
-        "a client that never registered" CreateDatabaseRequest { name: s("x"), request: unregistered_id() }
+        "a client that never registered" CreateDatabaseRequest { name: string("x"), request: unregistered_id() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
 
         "a long name" DropDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "the default database" DropDatabaseRequest {}
             => FailedPrecondition, "DATABASE_IS_DEFAULT", "cannot be dropped";
-        "a database with collections" DropDatabaseRequest { name: s("db") }
+        "a database with collections" DropDatabaseRequest { name: string("db") }
             => FailedPrecondition, "DATABASE_NOT_EMPTY", "the database \"db\" still has collections";
 
         "a long name" AlterDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "an unknown database" AlterDatabaseRequest { name: s("none") }
+        "an unknown database" AlterDatabaseRequest { name: string("none") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
-        "many keys" AlterDatabaseRequest { remove: many(s("k")) }
+        "many keys" AlterDatabaseRequest { remove: many(string("k")) }
             => InvalidArgument, "remove", "has 10000 entries; at most 64 are allowed";
         "a key that is set and removed" AlterDatabaseRequest {
-            set: [(s("k"), s("v"))].into(), remove: vec![s("k")],
+            set: [(string("k"), string("v"))].into(), remove: vec![string("k")],
         } => InvalidArgument, "INVALID_PARAMETER", "remove.k is both set and removed";
 
         "a long name" DescribeDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "an unknown database" DescribeDatabaseRequest { name: s("none") }
+        "an unknown database" DescribeDatabaseRequest { name: string("none") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "a long name" HasDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
 
@@ -76,58 +76,58 @@ fn databases() -> Vec<Case> {
 fn collections() -> Vec<Case> {
     cases! {
         "a long name" CreateCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "no schema" CreateCollectionRequest { name: s("x") } => InvalidArgument, "schema", "is missing";
-        "no fields" CreateCollectionRequest { name: s("x"), schema: schema_of(vec![]) }
+        "no schema" CreateCollectionRequest { name: string("x") } => InvalidArgument, "schema", "is missing";
+        "no fields" CreateCollectionRequest { name: string("x"), schema: schema_of(vec![]) }
             => InvalidArgument, "INVALID_SCHEMA", "it has no fields";
-        "many fields" CreateCollectionRequest { name: s("x"), schema: schema_of(many(v1::Field::default())) }
+        "many fields" CreateCollectionRequest { name: string("x"), schema: schema_of(many(v1::Field::default())) }
             => InvalidArgument, "schema.fields", "has 10000 entries; at most 64 are allowed";
-        "many shards" CreateCollectionRequest { name: s("x"), schema: Some(schema()), shards: 10_000 }
+        "many shards" CreateCollectionRequest { name: string("x"), schema: Some(schema()), shards: 10_000 }
             => InvalidArgument, "INVALID_PARAMETER", "shards must be from 1 to 16";
         "an unknown database" CreateCollectionRequest {
-            database: s("none"), name: s("x"), schema: Some(schema()),
+            database: string("none"), name: string("x"), schema: Some(schema()),
         } => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
-        "another definition under the same name" CreateCollectionRequest { name: s("books"), schema: Some(schema()), shards: 2 }
+        "another definition under the same name" CreateCollectionRequest { name: string("books"), schema: Some(schema()), shards: 2 }
             => AlreadyExists, "COLLECTION_EXISTS", "with a different definition";
-        "the name of an alias" CreateCollectionRequest { name: s("novels"), schema: Some(schema()) }
+        "the name of an alias" CreateCollectionRequest { name: string("novels"), schema: Some(schema()) }
             => FailedPrecondition, "COLLECTION_ALIAS_CONFLICT", "an alias already has this name";
 
         "a long name" DropCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "an alias" DropCollectionRequest { name: s("novels") }
+        "an alias" DropCollectionRequest { name: string("novels") }
             => FailedPrecondition, "COLLECTION_ALIAS_CONFLICT", "the name is an alias";
-        "a collection with an alias" DropCollectionRequest { name: s("books") }
+        "a collection with an alias" DropCollectionRequest { name: string("books") }
             => FailedPrecondition, "COLLECTION_ALIAS_CONFLICT", "aliases point at the collection";
 
         "a long name" AlterCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "a long description" AlterCollectionRequest { name: s("books"), description: Some(long()) }
+        "a long description" AlterCollectionRequest { name: string("books"), description: Some(long()) }
             => InvalidArgument, "description", "has 10000 bytes; at most 1024 are allowed";
-        "many keys" AlterCollectionRequest { name: s("books"), remove: many(s("k")) }
+        "many keys" AlterCollectionRequest { name: string("books"), remove: many(string("k")) }
             => InvalidArgument, "remove", "has 10000 entries; at most 64 are allowed";
-        "an unknown collection" AlterCollectionRequest { name: s("none") }
+        "an unknown collection" AlterCollectionRequest { name: string("none") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\" in database \"default\"";
 
-        "a long name" RenameCollectionRequest { name: s("papers"), new_name: long() }
+        "a long name" RenameCollectionRequest { name: string("papers"), new_name: long() }
             => InvalidArgument, "new_name", TOO_LONG;
-        "an unknown collection" RenameCollectionRequest { name: s("none"), new_name: s("x") }
+        "an unknown collection" RenameCollectionRequest { name: string("none"), new_name: string("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\" in database \"default\"";
         "an unknown database" RenameCollectionRequest {
-            name: s("papers"), new_name: s("x"), new_database: s("none"),
+            name: string("papers"), new_name: string("x"), new_database: string("none"),
         } => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
-        "a name that is taken" RenameCollectionRequest { name: s("papers"), new_name: s("books") }
+        "a name that is taken" RenameCollectionRequest { name: string("papers"), new_name: string("books") }
             => AlreadyExists, "COLLECTION_EXISTS", "collection \"books\" already exists in database";
-        "a rename to the same name" RenameCollectionRequest { name: s("papers"), new_name: s("papers") }
+        "a rename to the same name" RenameCollectionRequest { name: string("papers"), new_name: string("papers") }
             => InvalidArgument, "INVALID_PARAMETER", "new_name is the same as the current name";
 
         "neither name nor id" DescribeCollectionRequest {}
             => InvalidArgument, "name", "is empty; name the collection";
         "a long name" DescribeCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "an unknown name" DescribeCollectionRequest { name: s("none") }
+        "an unknown name" DescribeCollectionRequest { name: string("none") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\" in database \"default\"";
         "an unknown id" DescribeCollectionRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection with id 999999";
         "a long name" HasCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
 
         "a long name" ListCollectionsRequest { database: long() } => InvalidArgument, "database", TOO_LONG;
-        "an unknown database" ListCollectionsRequest { database: s("none") }
+        "an unknown database" ListCollectionsRequest { database: string("none") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "an invalid page token" ListCollectionsRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
@@ -136,66 +136,66 @@ fn collections() -> Vec<Case> {
 
 fn partitions() -> Vec<Case> {
     cases! {
-        "a long name" CreatePartitionRequest { collection: s("books"), name: long() }
+        "a long name" CreatePartitionRequest { collection: string("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "an invalid name" CreatePartitionRequest { collection: s("books"), name: s("a b") }
+        "an invalid name" CreatePartitionRequest { collection: string("books"), name: string("a b") }
             => InvalidArgument, "INVALID_NAME", "may contain only letters, digits, underscores and hyphens";
-        "an unknown collection" CreatePartitionRequest { collection: s("none"), name: s("x") }
+        "an unknown collection" CreatePartitionRequest { collection: string("none"), name: string("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
 
-        "a long name" DropPartitionRequest { collection: s("books"), name: long() }
+        "a long name" DropPartitionRequest { collection: string("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "an unknown collection" DropPartitionRequest { collection: s("none"), name: s("x") }
+        "an unknown collection" DropPartitionRequest { collection: string("none"), name: string("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
-        "the default partition" DropPartitionRequest { collection: s("books"), name: s("_default") }
+        "the default partition" DropPartitionRequest { collection: string("books"), name: string("_default") }
             => FailedPrecondition, "PARTITION_FIXED", "the default partition cannot be dropped";
 
-        "a long name" DescribePartitionRequest { collection: s("books"), name: long() }
+        "a long name" DescribePartitionRequest { collection: string("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "an unknown partition" DescribePartitionRequest { collection: s("books"), name: s("none") }
+        "an unknown partition" DescribePartitionRequest { collection: string("books"), name: string("none") }
             => NotFound, "PARTITION_NOT_FOUND", "there is no partition \"none\" in collection \"books\"";
-        "a long name" HasPartitionRequest { collection: s("books"), name: long() }
+        "a long name" HasPartitionRequest { collection: string("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "an unknown collection" HasPartitionRequest { collection: s("none"), name: s("x") }
+        "an unknown collection" HasPartitionRequest { collection: string("none"), name: string("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
 
         "a long name" ListPartitionsRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
-        "an unknown collection" ListPartitionsRequest { collection: s("none") }
+        "an unknown collection" ListPartitionsRequest { collection: string("none") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
-        "an invalid page token" ListPartitionsRequest { collection: s("books"), page: invalid_token() }
+        "an invalid page token" ListPartitionsRequest { collection: string("books"), page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
     }
 }
 
 fn aliases() -> Vec<Case> {
     cases! {
-        "a long name" CreateAliasRequest { collection: s("books"), alias: long() }
+        "a long name" CreateAliasRequest { collection: string("books"), alias: long() }
             => InvalidArgument, "alias", TOO_LONG;
-        "an unknown collection" CreateAliasRequest { collection: s("none"), alias: s("x") }
+        "an unknown collection" CreateAliasRequest { collection: string("none"), alias: string("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
-        "the name of a collection" CreateAliasRequest { collection: s("books"), alias: s("papers") }
+        "the name of a collection" CreateAliasRequest { collection: string("books"), alias: string("papers") }
             => FailedPrecondition, "ALIAS_COLLECTION_CONFLICT", "is already named \"papers\"; choose another";
-        "an alias that points elsewhere" CreateAliasRequest { collection: s("papers"), alias: s("novels") }
+        "an alias that points elsewhere" CreateAliasRequest { collection: string("papers"), alias: string("novels") }
             => AlreadyExists, "ALIAS_EXISTS", "points at collection \"books\"; alter it to move it";
 
         "a long name" DropAliasRequest { alias: long() } => InvalidArgument, "alias", TOO_LONG;
-        "an unknown database" DropAliasRequest { database: s("none"), alias: s("novels") }
+        "an unknown database" DropAliasRequest { database: string("none"), alias: string("novels") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
 
-        "a long name" AlterAliasRequest { collection: s("books"), alias: long() }
+        "a long name" AlterAliasRequest { collection: string("books"), alias: long() }
             => InvalidArgument, "alias", TOO_LONG;
-        "an unknown alias" AlterAliasRequest { collection: s("books"), alias: s("none") }
+        "an unknown alias" AlterAliasRequest { collection: string("books"), alias: string("none") }
             => NotFound, "ALIAS_NOT_FOUND", "there is no alias \"none\" in database \"default\"";
-        "an unknown collection" AlterAliasRequest { collection: s("none"), alias: s("novels") }
+        "an unknown collection" AlterAliasRequest { collection: string("none"), alias: string("novels") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
 
         "a long name" DescribeAliasRequest { alias: long() } => InvalidArgument, "alias", TOO_LONG;
-        "an unknown alias" DescribeAliasRequest { alias: s("none") }
+        "an unknown alias" DescribeAliasRequest { alias: string("none") }
             => NotFound, "ALIAS_NOT_FOUND", "there is no alias \"none\" in database \"default\"";
         "a long name" HasAliasRequest { alias: long() } => InvalidArgument, "alias", TOO_LONG;
 
         "a long name" ListAliasesRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
-        "an unknown collection" ListAliasesRequest { collection: s("none") }
+        "an unknown collection" ListAliasesRequest { collection: string("none") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
         "an invalid page token" ListAliasesRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;

@@ -3,7 +3,7 @@
 use quorate_api::v1;
 use quorate_coordinator::CollectionId;
 
-use super::s; // Makes a `String`.
+use super::string;
 use crate::cluster::{Cluster, collection, database, wait_for};
 use crate::sessions::{SessionStream, new_session};
 
@@ -33,7 +33,7 @@ impl Fixture {
         let (root, query) = (client.root(), client.query());
         root.create_database(database("db")).await.unwrap();
         let inner = v1::CreateCollectionRequest {
-            database: s("db"),
+            database: string("db"),
             ..collection("inner")
         };
         root.create_collection(inner).await.unwrap();
@@ -41,38 +41,38 @@ impl Fixture {
         let books = root.create_collection(collection("books")).await.unwrap();
         let books = books.collection_id;
         let alias = v1::CreateAliasRequest {
-            collection: s("books"),
-            alias: s("novels"),
+            collection: string("books"),
+            alias: string("novels"),
             ..Default::default()
         };
         root.create_alias(alias).await.unwrap();
         let index = v1::CreateIndexRequest {
-            collection: s("books"),
-            field: s("vector"),
-            index_type: s("HNSW"),
+            collection: string("books"),
+            field: string("vector"),
+            index_type: string("HNSW"),
             ..Default::default()
         };
         client.indexes().create_index(index).await.unwrap();
         let group = v1::CreateResourceGroupRequest {
-            name: s("rg"),
+            name: string("rg"),
             request: None,
         };
         query.create_resource_group(group).await.unwrap();
         let load = v1::LoadCollectionRequest {
-            collection: s("books"),
-            resource_groups: vec![s("rg")],
+            collection: string("books"),
+            resource_groups: vec![string("rg")],
             ..Default::default()
         };
         query.load_collection(load).await.unwrap();
         let loaded = v1::GetReplicasRequest {
-            collection: s("books"),
+            collection: string("books"),
             ..Default::default()
         };
         let replicas = query.get_replicas(loaded).await.unwrap().replicas;
 
         let partition = v1::DescribePartitionRequest {
-            collection: s("books"),
-            name: s("_default"),
+            collection: string("books"),
+            name: string("_default"),
             ..Default::default()
         };
         let partition = root.describe_partition(partition).await.unwrap().partition;

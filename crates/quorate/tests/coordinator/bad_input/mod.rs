@@ -182,8 +182,7 @@ fn methods() -> BTreeMap<String, String> {
     methods
 }
 
-/// Makes a `String`. The name is short so that a case fits on a line.
-fn s(text: &str) -> String {
+fn string(text: &str) -> String {
     text.to_owned()
 }
 
@@ -196,7 +195,7 @@ fn many<T: Clone>(item: T) -> Vec<T> {
 }
 
 fn invalid_token() -> Option<v1::Page> {
-    let (rows, token) = (0, s("made up"));
+    let (rows, token) = (0, string("made up"));
     Some(v1::Page { rows, token })
 }
 
@@ -205,7 +204,7 @@ fn unregistered_id() -> Option<v1::RequestId> {
     Some(v1::RequestId {
         client_id,
         sequence,
-        floor: 1, // The lowest sequence number whose result the client still awaits.
+        floor: 1,
     })
 }
 

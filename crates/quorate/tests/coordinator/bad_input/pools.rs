@@ -3,12 +3,12 @@
 use quorate_api::v1;
 use quorate_api::v1::join_pool_request::Kind;
 
-use super::{Case, TOO_LONG, UNKNOWN, long, many, s};
+use super::{Case, TOO_LONG, UNKNOWN, long, many, string};
 
 fn open(change: fn(&mut v1::OpenPoolSession)) -> Option<Kind> {
     let mut open = v1::OpenPoolSession {
-        pool: s("p"),
-        name: s("w"),
+        pool: string("p"),
+        name: string("w"),
         ttl_ms: 5_000,
         ..Default::default()
     };
@@ -18,20 +18,20 @@ fn open(change: fn(&mut v1::OpenPoolSession)) -> Option<Kind> {
 
 pub(super) fn cases() -> Vec<Case> {
     cases! {
-        "no pool" PutPoolItemRequest { key: s("k") } => InvalidArgument, "INVALID_PARAMETER", "pool is empty";
-        "a space in the pool" PutPoolItemRequest { pool: s("a b"), key: s("k") }
+        "no pool" PutPoolItemRequest { key: string("k") } => InvalidArgument, "INVALID_PARAMETER", "pool is empty";
+        "a space in the pool" PutPoolItemRequest { pool: string("a b"), key: string("k") }
             => InvalidArgument, "INVALID_PARAMETER", "visible ASCII";
-        "a long key" PutPoolItemRequest { pool: s("p"), key: long() }
+        "a long key" PutPoolItemRequest { pool: string("p"), key: long() }
             => InvalidArgument, "INVALID_PARAMETER", "key is longer than 255 bytes";
-        "a large payload" PutPoolItemRequest { pool: s("p"), key: s("k"), payload: vec![0; 65_537] }
+        "a large payload" PutPoolItemRequest { pool: string("p"), key: string("k"), payload: vec![0; 65_537] }
             => InvalidArgument, "INVALID_PARAMETER", "payload is longer than 65536 bytes";
-        "a large weight" PutPoolItemRequest { pool: s("p"), key: s("k"), weight: u64::MAX }
+        "a large weight" PutPoolItemRequest { pool: string("p"), key: string("k"), weight: u64::MAX }
             => InvalidArgument, "INVALID_PARAMETER", "weight must be from 0 to 1000000";
-        "no key" DeletePoolItemRequest { pool: s("p") } => InvalidArgument, "INVALID_PARAMETER", "key is empty";
+        "no key" DeletePoolItemRequest { pool: string("p") } => InvalidArgument, "INVALID_PARAMETER", "key is empty";
         "a long prefix" ListPoolItemsRequest { prefix: long() } => InvalidArgument, "prefix", TOO_LONG;
         "a long pool" ListPoolWorkersRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
         "a long pool" RetryPoolItemsRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
-        "an unknown worker" DrainPoolWorkerRequest { pool: s("p"), name: s("w") }
+        "an unknown worker" DrainPoolWorkerRequest { pool: string("p"), name: string("w") }
             => NotFound, "WORKER_NOT_FOUND", "w in the pool p";
 
         "an empty request" JoinPoolRequest {} => InvalidArgument, "kind", "is missing";

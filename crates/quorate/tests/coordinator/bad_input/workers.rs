@@ -1,13 +1,13 @@
 //! Invalid requests and their expected errors, for the gRPC services `Workers`, `WorkerHealth` and `Sessions`.
 //! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
-//! `s` makes a `String`, `long()` is a string of 10,000 bytes, and `many` makes a list of 10,000 items.
+//! `long()` is a string of 10,000 bytes and `many` makes a list of 10,000 items.
 
 use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::session_closed::Why;
 use tonic::Code::InvalidArgument;
 
-use super::{BAD_TOKEN, Case, Expected, Fixture, TOO_LONG, UNKNOWN, invalid_token, long, many, s};
+use super::{BAD_TOKEN, Case, Expected, Fixture, TOO_LONG, UNKNOWN, invalid_token, long, many, string};
 use crate::cluster::Cluster;
 use crate::sessions::{SessionStream, new_session, resume};
 
@@ -69,22 +69,22 @@ fn workers() -> Vec<Case> {
         "no worker" DescribeWorkerRequest {} => InvalidArgument, "worker", "is missing";
         "a long name" DescribeWorkerRequest { worker: by_name(long()) }
             => InvalidArgument, "worker.name", TOO_LONG;
-        "an unknown name" DescribeWorkerRequest { worker: by_name(s("nobody")) }
+        "an unknown name" DescribeWorkerRequest { worker: by_name(string("nobody")) }
             => NotFound, "WORKER_NOT_FOUND", NO_SUCH_NAME;
         "an unknown id" DescribeWorkerRequest { worker: by_id(UNKNOWN) }
             => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
-        "an invalid page token" DescribeWorkerRequest { worker: by_name(s("d1")), page: invalid_token() }
+        "an invalid page token" DescribeWorkerRequest { worker: by_name(string("d1")), page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
 
         "no worker" DrainRequest {} => InvalidArgument, "worker", "is missing";
         "a long name" DrainRequest { worker: by_name(long()) } => InvalidArgument, "worker.name", TOO_LONG;
-        "an unknown name" DrainRequest { worker: by_name(s("nobody")) }
+        "an unknown name" DrainRequest { worker: by_name(string("nobody")) }
             => NotFound, "WORKER_NOT_FOUND", NO_SUCH_NAME;
         "an unknown id" DrainRequest { worker: by_id(UNKNOWN) } => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
 
         "no worker" ResumeRequest {} => InvalidArgument, "worker", "is missing";
         "a long name" ResumeRequest { worker: by_name(long()) } => InvalidArgument, "worker.name", TOO_LONG;
-        "an unknown name" ResumeRequest { worker: by_name(s("nobody")) }
+        "an unknown name" ResumeRequest { worker: by_name(string("nobody")) }
             => NotFound, "WORKER_NOT_FOUND", NO_SUCH_NAME;
         "an unknown id" ResumeRequest { worker: by_id(UNKNOWN) } => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
     }
@@ -92,7 +92,7 @@ fn workers() -> Vec<Case> {
 
 fn assignments(fixture: &Fixture) -> Vec<Case> {
     let selector = |change: &dyn Fn(&mut v1::WhichWork)| {
-        let mut which = work_of(s("books"));
+        let mut which = work_of(string("books"));
         which.iter_mut().for_each(change);
         which
     };
@@ -103,22 +103,22 @@ fn assignments(fixture: &Fixture) -> Vec<Case> {
     );
     let both = selector(&|which| (which.segment_id, which.shard) = (fixture.growing_segment, Some(0)));
     cases! {
-        "no assignment" MoveWorkRequest { to: by_name(s("d1")) } => InvalidArgument, "work", "is missing";
-        "no target" MoveWorkRequest { work: work_of(s("papers")) } => InvalidArgument, "to", "is missing";
-        "a long name" MoveWorkRequest { work: work_of(long()), to: by_name(s("d1")) }
+        "no assignment" MoveWorkRequest { to: by_name(string("d1")) } => InvalidArgument, "work", "is missing";
+        "no target" MoveWorkRequest { work: work_of(string("papers")) } => InvalidArgument, "to", "is missing";
+        "a long name" MoveWorkRequest { work: work_of(long()), to: by_name(string("d1")) }
             => InvalidArgument, "work.collection", TOO_LONG;
-        "an unknown collection" MoveWorkRequest { work: work_of(s("none")), to: by_name(s("d1")) }
+        "an unknown collection" MoveWorkRequest { work: work_of(string("none")), to: by_name(string("d1")) }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "an unknown target name" MoveWorkRequest { work: work_of(s("papers")), to: by_name(s("nobody")) }
+        "an unknown target name" MoveWorkRequest { work: work_of(string("papers")), to: by_name(string("nobody")) }
             => NotFound, "WORKER_NOT_FOUND", NO_SUCH_NAME;
-        "an unknown target id" MoveWorkRequest { work: work_of(s("papers")), to: by_id(UNKNOWN) }
+        "an unknown target id" MoveWorkRequest { work: work_of(string("papers")), to: by_id(UNKNOWN) }
             => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
-        "a target of the wrong kind" MoveWorkRequest { work: work_of(s("papers")), to: by_name(s("q1")) }
+        "a target of the wrong kind" MoveWorkRequest { work: work_of(string("papers")), to: by_name(string("q1")) }
             => InvalidArgument, "work", "matches no assignment for a worker of this kind";
 
         "no assignment" ExplainRequest {} => InvalidArgument, "work", "is missing";
         "a long name" ExplainRequest { work: work_of(long()) } => InvalidArgument, "work.collection", TOO_LONG;
-        "an unknown collection" ExplainRequest { work: work_of(s("none")) }
+        "an unknown collection" ExplainRequest { work: work_of(string("none")) }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown shard" ExplainRequest { work: shard } => NotFound, "CHANNEL_NOT_FOUND", "has no shard 99";
         "an unknown segment" ExplainRequest { work: segment }
