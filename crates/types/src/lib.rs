@@ -12,6 +12,7 @@ mod log_clock;
 mod member;
 mod position;
 pub mod sabotage;
+mod sequences;
 pub mod text;
 mod timestamp;
 
@@ -21,4 +22,5 @@ pub use id::{BootId, ClientId, ClusterId, Epoch, Incarnation, LogTime, NodeId, P
 pub use log_clock::{ClockReadings, LogClock};
 pub use member::{AddressError, Member, MemberName, NameError, check_address};
 pub use position::{Index, Position, Term};
+pub use sequences::SequenceTracker;
 pub use timestamp::Timestamp;

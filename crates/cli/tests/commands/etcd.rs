@@ -20,7 +20,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::auth::enable_auth;
-use crate::test_cluster::{CommandOutput, TIMEOUT, file_names, quorate, run};
+use crate::test_cluster::{CommandOutput, TIMEOUT, file_names, quorate, run, wait_until};
 
 /// A working directory with a symlink named `etcd` to the `quorate` binary.
 struct EtcdHost(TempDir);
@@ -181,14 +181,6 @@ async fn voters(port: u16) -> Vec<String> {
 fn parse_json(output: &CommandOutput) -> Value {
     assert_eq!(output.code, Some(0), "{output:?}");
     serde_json::from_str(&output.out).unwrap()
-}
-
-async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !condition().await {
-        assert!(began.elapsed() < TIMEOUT, "timed out: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 #[tokio::test]

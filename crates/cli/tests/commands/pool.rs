@@ -7,7 +7,7 @@ use quorate_client::{Client, HandlerError, Item, Worker, v1};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::test_cluster::{TIMEOUT, TestCluster, words};
+use crate::test_cluster::{TIMEOUT, TestCluster, wait_until, words};
 
 /// Longer than any test, so that only something other than the TTL can move an item.
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -18,18 +18,9 @@ async fn serve(item: Item) -> Result<(), HandlerError> {
     pending().await
 }
 
-async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !condition().await {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(TIMEOUT, waiting).await.unwrap();
-}
-
 async fn wait_for_owners(client: &Client, pool: &str, want: &[&str]) -> Vec<v1::PoolItem> {
     let mut items = Vec::new();
-    wait_until(async || {
+    wait_until("the items have their owners", async || {
         items = client.pool(pool).list().await.unwrap();
         let ready = items
             .iter()
@@ -79,7 +70,10 @@ async fn items_are_balanced_drained_and_repaired() {
     assert_eq!(b.drain(TIMEOUT).await.unwrap(), 0);
 
     run("pool put p k0 bad");
-    wait_until(async || run("pool items p").contains("the handler panicked: a bad payload")).await;
+    wait_until("the panic is listed", async || {
+        run("pool items p").contains("the handler panicked: a bad payload")
+    })
+    .await;
     run("pool retry p");
     run("pool put p k0 good");
     wait_for_owners(&client, "p", &["a"; 3]).await;
@@ -92,7 +86,10 @@ async fn items_are_balanced_drained_and_repaired() {
         run(&format!("pool delete p k{key}"));
     }
     a.close().await.unwrap();
-    wait_until(async || client.pools().await.unwrap().is_empty()).await;
+    wait_until("the pool is gone", async || {
+        client.pools().await.unwrap().is_empty()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -25,8 +25,6 @@
 //! It also assumes that no `Register` request is delayed for as long as the eviction of a client takes, since
 //! it would bring the id back without its history.
 
-mod sequences;
-
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -35,8 +33,8 @@ use prost::Message;
 use prost::bytes::Bytes;
 use quorate_api::v1;
 use quorate_host::entropy;
-use quorate_types::ClientId;
 use quorate_types::limits::CLIENT_RESULTS_MAX;
+use quorate_types::{ClientId, SequenceTracker};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 use tonic::Response;
@@ -47,7 +45,6 @@ use crate::call::{
 };
 use crate::error::Error;
 use crate::write_request::UnaryWrite;
-use sequences::SequenceTracker;
 
 type Encode<'a> = &'a (dyn Fn(v1::RequestId) -> Bytes + Sync);
 
@@ -111,7 +108,7 @@ impl Registration {
             .min(CLIENT_RESULTS_MAX);
         Self {
             client,
-            sequences: Mutex::new(SequenceTracker::new()),
+            sequences: Mutex::default(),
             // Stay below the size of the cluster's cache, but allow at least one write.
             window: Semaphore::new(cached_results.saturating_sub(1).max(1)),
         }

@@ -10,7 +10,6 @@
 mod proxied;
 pub(crate) mod request_ids;
 pub(crate) mod retry;
-pub(crate) mod sequences;
 pub(crate) mod write_stream;
 mod writes;
 

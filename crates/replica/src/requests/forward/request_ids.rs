@@ -6,10 +6,11 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_machine::RequestId;
-use quorate_types::ClientId;
-use quorate_types::limits::FORWARDING_CLIENTS_MAX;
+use quorate_types::limits::{CLIENT_RESULTS_MAX, FORWARDING_CLIENTS_MAX};
+use quorate_types::{ClientId, SequenceTracker};
 
-use super::sequences::Sequences;
+/// Keeps a client's span below the number of results that the state machine caches for it.
+const SPAN_MAX: u64 = CLIENT_RESULTS_MAX as u64 - 1;
 
 /// The clients that one sender uses, and their sequence numbers in flight.
 #[derive(Debug, Default)]
@@ -20,7 +21,7 @@ pub struct RequestIds {
 #[derive(Debug)]
 struct RegisteredClient {
     client: ClientId,
-    sequences: Mutex<Sequences>,
+    sequences: Mutex<SequenceTracker>,
 }
 
 /// The request id of one write in flight. Dropping it releases the id.
@@ -35,7 +36,8 @@ impl RequestIds {
     pub fn take(&self) -> Option<IssuedRequestId> {
         let registered = lock(&self.registered);
         registered.iter().find_map(|registered| {
-            let sequence = lock(&registered.sequences).take()?;
+            let mut sequences = lock(&registered.sequences);
+            let sequence = (sequences.span() < SPAN_MAX).then(|| sequences.issue())?;
             Some(IssuedRequestId {
                 registered: Arc::clone(registered),
                 sequence,
@@ -52,7 +54,7 @@ impl RequestIds {
     pub fn add_client(&self, client: ClientId) {
         lock(&self.registered).push(Arc::new(RegisteredClient {
             client,
-            sequences: Mutex::new(Sequences::new()),
+            sequences: Mutex::default(),
         }));
     }
 
@@ -75,7 +77,7 @@ impl IssuedRequestId {
 
 impl Drop for IssuedRequestId {
     fn drop(&mut self) {
-        lock(&self.registered.sequences).release(self.sequence);
+        lock(&self.registered.sequences).settle(self.sequence);
     }
 }
 
@@ -120,6 +122,19 @@ mod tests {
             .take()
             .expect("evicting the old client does not affect the new one");
         assert_eq!((new.request().client, new.request().sequence), (ClientId(2), 1));
+    }
+
+    #[test]
+    fn the_span_is_bounded_and_not_only_the_count() {
+        let ids = RequestIds::default();
+        ids.add_client(ClientId(1));
+        let mut taken = take_all(&ids);
+        assert_eq!(taken.len() as u64, SPAN_MAX);
+        taken.truncate(1);
+        assert!(ids.take().is_none(), "number 1 is still in flight");
+        drop(taken);
+        let next = ids.take().expect("a request id").request();
+        assert_eq!((next.sequence, next.floor), (SPAN_MAX + 1, SPAN_MAX + 1));
     }
 
     #[test]

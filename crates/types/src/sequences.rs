@@ -5,21 +5,25 @@
 
 use std::collections::BTreeSet;
 
+/// The sequence numbers of one client, which start at 1.
 #[derive(Debug)]
-pub(super) struct SequenceTracker {
+pub struct SequenceTracker {
     next: u64,
     unsettled: BTreeSet<u64>,
 }
 
-impl SequenceTracker {
-    pub(super) fn new() -> Self {
+impl Default for SequenceTracker {
+    fn default() -> Self {
         Self {
             next: 1,
             unsettled: BTreeSet::new(),
         }
     }
+}
 
-    pub(super) fn issue(&mut self) -> u64 {
+impl SequenceTracker {
+    /// Issues the next number.
+    pub fn issue(&mut self) -> u64 {
         let number = self.next;
         self.next += 1;
         self.unsettled.insert(number);
@@ -27,12 +31,17 @@ impl SequenceTracker {
     }
 
     /// The lowest unsettled number, or the next number if all are settled.
-    pub(super) fn floor(&self) -> u64 {
+    pub fn floor(&self) -> u64 {
         self.unsettled.first().copied().unwrap_or(self.next)
     }
 
+    /// How many numbers have been issued from the floor on. The cluster caches a result for each of them.
+    pub fn span(&self) -> u64 {
+        self.next - self.floor()
+    }
+
     /// Settles a number; returns how far the floor rose.
-    pub(super) fn settle(&mut self, number: u64) -> u64 {
+    pub fn settle(&mut self, number: u64) -> u64 {
         let before = self.floor();
         self.unsettled.remove(&number);
         self.floor() - before
@@ -67,7 +76,7 @@ mod tests {
             ("a number that was never issued", 1, &[(9, 1, 0), (1, 2, 1)]),
         ];
         for (name, taken, steps) in cases {
-            let mut sequences = SequenceTracker::new();
+            let mut sequences = SequenceTracker::default();
             assert_eq!(sequences.floor(), 1, "{name}");
             for want in 1..=*taken {
                 assert_eq!(sequences.issue(), want, "{name}");
