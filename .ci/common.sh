@@ -5,7 +5,7 @@ export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
 export PYTHONDONTWRITEBYTECODE=1
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # The crate etcd-client is optional because its build needs protoc.
-workspace=(--workspace --locked --features quorate-testkit/etcd-client,quorate-bench-etcd/etcd-client)
+workspace=(--workspace --locked --features quorate-testkit/etcd-client)
 
 # stage NAME: runs the function of that name, and reports its wall and CPU time.
 stage() {

@@ -2,8 +2,7 @@
 //!
 //! This process generates the same load for both systems, and alternates between them after each measurement.
 //! Both run with fsync enabled. Processor time is reported for the three server processes, and for the load
-//! generator, which shares the machine. The `kill` operation kills the leader under 1,000 puts per second
-//! from the `etcd-client` crate.
+//! generator, which shares the machine.
 //!
 //! There are no pass or fail thresholds, because figures from a shared machine are too noisy to fail a build.
 //! Other tests check correctness.
@@ -13,7 +12,6 @@ mod cpu;
 mod figures;
 mod fill;
 mod footprint;
-mod kill;
 mod load;
 mod new_clusters;
 mod options;

@@ -22,7 +22,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "PATH")]
     pub(crate) quorate: Option<PathBuf>,
     /// Operations to measure: put, put-at-leader, txn, get, get-serializable, read-txn, txn-32, put-64k, list,
-    /// list-4, keepalive, watch, kill.
+    /// list-4, keepalive, watch.
     #[arg(
         long,
         value_delimiter = ',',
@@ -50,7 +50,7 @@ pub(crate) struct Options {
     /// Duration of each measurement, in seconds; for --footprint, also the idle time before each.
     #[arg(long, default_value_t = 5.0)]
     pub(crate) seconds: f64,
-    /// Measurements per system for each result row; for `kill`, leader kills per system and client.
+    /// Measurements per system for each result row.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: u32,
     /// Append one JSON line for each result row to this file.
@@ -88,9 +88,6 @@ impl Options {
             return reject("--footprint is 0; give a number of keys".to_owned());
         }
         let rows = self.ordinary.iter().flatten();
-        if rows.clone().any(|workload| workload.op == Op::Kill) {
-            return reject("--ordinary has kill; use --ops for it".to_owned());
-        }
         let ordinary: Vec<usize> = rows.map(|workload| workload.clients).collect();
         for (flag, counts) in [
             ("--clients", &self.clients),
@@ -100,9 +97,6 @@ impl Options {
             if let Some(count) = counts.iter().find(|count| !(1..=CLIENTS_MAX).contains(*count)) {
                 return reject(format!("{flag} has {count}; use 1 to {CLIENTS_MAX}"));
             }
-        }
-        if self.ops.contains(&Op::Kill) && !crate::kill::IS_AVAILABLE {
-            return reject("kill needs a build with --features etcd-client".to_owned());
         }
         Ok(())
     }

@@ -29,12 +29,10 @@ pub(crate) enum Op {
     KeepAlive,
     /// Delivers events to the watchers of a key that is written at a fixed rate.
     Watch,
-    /// Kills the leader while keys are written.
-    Kill,
 }
 
 impl Op {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 12] = [
         Self::Put,
         Self::PutAtLeader,
         Self::Txn,
@@ -47,7 +45,6 @@ impl Op {
         Self::ListSmall,
         Self::KeepAlive,
         Self::Watch,
-        Self::Kill,
     ];
 
     /// The name used on the command line and in reports.
@@ -65,7 +62,6 @@ impl Op {
             Self::ListSmall => "list-4",
             Self::KeepAlive => "keepalive",
             Self::Watch => "watch",
-            Self::Kill => "kill",
         }
     }
 }
@@ -146,11 +142,10 @@ pub(crate) struct ScheduledRun {
     pub(crate) kind: SystemKind,
 }
 
-/// The workloads, in the order of the table. `Op::Kill` has none, because [`crate::kill`] runs it.
+/// The workloads, in the order of the table.
 pub(crate) fn workloads(ops: &[Op], clients: &[usize], watchers: &[usize]) -> Vec<Workload> {
     let workloads_of = |&op: &Op| {
         let counts = match op {
-            Op::Kill => &[],
             Op::Watch => watchers,
             _ => clients,
         };
@@ -187,8 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn workloads_use_clients_or_watchers_and_omit_kill() {
-        let workloads = workloads(&[Op::Put, Op::Kill, Op::Watch], &[1, 64], &[100]);
+    fn workloads_use_clients_or_watchers() {
+        let workloads = workloads(&[Op::Put, Op::Watch], &[1, 64], &[100]);
         let got: Vec<(Op, usize)> = workloads
             .iter()
             .map(|workload| (workload.op, workload.clients))

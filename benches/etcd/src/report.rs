@@ -2,14 +2,12 @@
 
 use std::fmt::Write;
 
-use quorate_bench::Percentiles;
 use quorate_bench::parts::text_table;
 use serde_json::{Value, json};
 
 use crate::bulk;
 use crate::figures::Figures;
 use crate::footprint;
-use crate::kill::results::KillResults;
 use crate::plan::{ORDINARY, SystemKind, TAKEOVER_READS, Workload};
 use crate::system::MEMBERS;
 
@@ -26,18 +24,6 @@ const COLUMNS: [&str; 12] = [
     "switches",
     "client us",
     "failed",
-];
-const KILL_COLUMNS: [&str; 10] = [
-    "system",
-    "client",
-    "rounds",
-    "outage p50",
-    "outage max",
-    "between acks",
-    "slowest",
-    "failed",
-    "puts",
-    "sent late",
 ];
 
 #[derive(Debug)]
@@ -66,7 +52,6 @@ pub(crate) struct Environment {
 pub(crate) struct Report {
     pub(crate) environment: Environment,
     pub(crate) rows: Vec<Row>,
-    pub(crate) kills: Vec<KillResults>,
     pub(crate) bulk: Vec<bulk::Round>,
     pub(crate) footprint: Vec<footprint::Round>,
 }
@@ -106,15 +91,6 @@ impl Report {
         if !self.bulk.is_empty() {
             text += &bulk::table(&self.bulk);
         }
-        if !self.kills.is_empty() {
-            let _ = writeln!(
-                text,
-                "\nthe leader killed under 1,000 puts per second: outage from the kill to the first response, ms; medians of each round's\n\
-                 longest time between acknowledgements and slowest put"
-            );
-            let rows: Vec<Vec<String>> = self.kills.iter().map(kills_row).collect();
-            text += &text_table(&KILL_COLUMNS.map(str::to_owned), &rows);
-        }
         let failures = self.rows.iter().filter_map(|row| {
             let why = row.figures.first_failure.as_ref()?;
             let (op, clients) = (row.workload.op.name(), row.workload.clients);
@@ -123,12 +99,7 @@ impl Report {
                 row.kind.name()
             ))
         });
-        let kills = self.kills.iter().filter_map(|kills| {
-            let why = kills.first_failure.as_ref()?;
-            let (system, client) = (kills.kind.name(), kills.known_endpoints.name());
-            Some(format!("{system} kill, {client}: the first failure: {why}"))
-        });
-        for line in failures.chain(kills) {
+        for line in failures {
             let _ = writeln!(text, "\n{line}");
         }
         let _ = write!(text, "\n{}", self.environment.line());
@@ -201,46 +172,12 @@ impl Report {
                 "setting": self.environment.json(),
             })
         });
-        let kills = self.kills.iter().map(|kills| {
-            json!({
-                "op": "kill",
-                "client": kills.known_endpoints.name(),
-                "system": kills.kind.name(),
-                "rounds": kills.rounds,
-                "outage_ms": kills.outage_ms().map(Percentiles::json),
-                "longest_between_acks_ms": kills.longest_between_acks_ms().map(Percentiles::json),
-                "slowest_put_ms": kills.slowest_put_ms().map(Percentiles::json),
-                "unrecovered": kills.unrecovered,
-                "failed": kills.failed,
-                "puts": kills.puts,
-                "sent_late": kills.sent_late,
-                "setting": self.environment.json(),
-            })
-        });
         let bulk = bulk::json_rows(&self.bulk, &self.environment.json());
-        rows.chain(kills)
-            .chain(bulk)
+        rows.chain(bulk)
             .chain(footprint::json_rows(&self.footprint, &self.environment.json()))
             .map(|line| line.to_string() + "\n")
             .collect()
     }
-}
-
-fn kills_row(kills: &KillResults) -> Vec<String> {
-    let ms = |value: Option<f64>| format_cell(value, |value| format!("{value:.1}"));
-    let outage = kills.outage_ms();
-    vec![
-        kills.kind.name().to_owned(),
-        kills.known_endpoints.name().to_owned(),
-        kills.rounds.to_string(),
-        ms(outage.as_ref().map(|outage| outage.p50)),
-        ms(outage.as_ref().map(|outage| outage.max)),
-        ms(kills.longest_between_acks_ms().map(|percentiles| percentiles.p50)),
-        ms(kills.slowest_put_ms().map(|percentiles| percentiles.p50)),
-        kills.failed.to_string(),
-        kills.puts.to_string(),
-        kills.sent_late.to_string(),
-    ]
 }
 
 fn format_cell<T>(value: Option<T>, text: impl FnOnce(T) -> String) -> String {
@@ -287,7 +224,6 @@ impl Environment {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kill::results::Endpoints;
     use crate::plan::Op;
 
     fn report() -> Report {
@@ -327,12 +263,6 @@ mod tests {
                 row(Op::Put, SystemKind::Quorate, 10_400.0),
                 without_etcd_row,
             ],
-            kills: vec![KillResults {
-                rounds: 2,
-                outages_ns: vec![20_000_000, 9_000_000],
-                puts: 900,
-                ..KillResults::new(SystemKind::Quorate, Endpoints::Follower)
-            }],
             ..Report::default()
         }
     }
@@ -385,11 +315,6 @@ put       64  etcd      5000      -  1.23  10.00  20.50        263      25.0    
 put       64  quorate  10400  2.08x  1.23  10.00  20.50        263      25.0         50       0
 get       64  quorate      -      -     -      -      -          -         -          -       2
 
-the leader killed under 1,000 puts per second: outage from the kill to the first response, ms; medians of each round's
-longest time between acknowledgements and slowest put
-system   client    rounds  outage p50  outage max  between acks  slowest  failed  puts  sent late
-quorate  follower       2         9.0        20.0             -        -       0   900          0
-
 quorate get 64: the first failure: Unavailable: gone
 
 3 members, 256 B values, measurements of 5 s; 2 cores, load 0.50 before and - after, quorate idle 1.0 % of a core; data on ext4; commit abc";
@@ -403,14 +328,13 @@ quorate get 64: the first failure: Unavailable: gone
             .lines()
             .map(|line| serde_json::from_str(line).expect("JSON"))
             .collect();
-        assert_eq!(lines.len(), 4);
+        assert_eq!(lines.len(), 3);
         assert_eq!(
             (&lines[1]["per_s"], &lines[1]["system"]),
             (&json!(10_400.0), &json!("quorate"))
         );
         assert_eq!(lines[1]["servers_context_switches"], json!(24.96));
         assert_eq!(lines[2]["per_s"], Value::Null);
-        assert_eq!(lines[3]["outage_ms"]["max"], json!(20.0));
         assert_eq!(lines[0]["setting"]["commit"], json!("abc"));
     }
 }

@@ -12,10 +12,9 @@ use crate::bulk;
 use crate::cpu;
 use crate::figures::{Figures, Measurement};
 use crate::footprint;
-use crate::kill;
 use crate::load::{Fixture, VALUE_BYTES};
 use crate::options::Options;
-use crate::plan::{Op, SystemKind, Workload, schedule};
+use crate::plan::{SystemKind, Workload, schedule};
 use crate::report::{Environment, Report, Row};
 use crate::system::System;
 
@@ -71,36 +70,30 @@ async fn start_and_measure(
 
 async fn measure(options: &Options, systems: &[System], report: &mut Report) -> Result<(), BenchError> {
     let workloads = options.workloads();
-    if !workloads.is_empty() {
+    for system in systems {
+        let idle = cpu::percent_of_core(&system.pids(), IDLE_CPU_DURATION).await;
+        report.environment.idle_cpu_percent.push((system.kind, idle));
+    }
+    let (measurements, result) = run_measurements(options, systems, &workloads).await;
+    for workload in workloads {
         for system in systems {
-            let idle = cpu::percent_of_core(&system.pids(), IDLE_CPU_DURATION).await;
-            report.environment.idle_cpu_percent.push((system.kind, idle));
+            let is_match = |(measured, kind, _): &&(Workload, SystemKind, Measurement)| {
+                (*measured, *kind) == (workload, system.kind)
+            };
+            let matching = measurements
+                .iter()
+                .filter(is_match)
+                .map(|(_, _, measurement)| measurement.clone());
+            let figures = Figures::aggregate(&matching.collect::<Vec<_>>());
+            let kind = system.kind;
+            report.rows.push(Row {
+                workload,
+                kind,
+                figures,
+            });
         }
-        let (measurements, result) = run_measurements(options, systems, &workloads).await;
-        for workload in workloads {
-            for system in systems {
-                let is_match = |(measured, kind, _): &&(Workload, SystemKind, Measurement)| {
-                    (*measured, *kind) == (workload, system.kind)
-                };
-                let matching = measurements
-                    .iter()
-                    .filter(is_match)
-                    .map(|(_, _, measurement)| measurement.clone());
-                let figures = Figures::aggregate(&matching.collect::<Vec<_>>());
-                let kind = system.kind;
-                report.rows.push(Row {
-                    workload,
-                    kind,
-                    figures,
-                });
-            }
-        }
-        result?;
     }
-    if options.ops.contains(&Op::Kill) {
-        report.kills = kill::run(systems, options.rounds).await?;
-    }
-    Ok(())
+    result
 }
 
 /// Runs the measurements until the first error. Returns those that completed, and that error.

@@ -62,7 +62,6 @@ pub mod parts {
     pub use crate::fault::OutageRule;
     pub use crate::host_stats::{cores, cpu_time, file_system, load_average, peak_resident_bytes, unix_ms};
     pub use crate::open_loop::{OpenLoop, WriteTarget};
-    pub use crate::outage::{Outage, longest_ack_interval, measure_outage, recovered_at_ns};
     pub use crate::percentile::{milliseconds, nearest_rank};
     pub use crate::record::{WriteOutcome, WriteRecord, WriteRecords};
     pub use crate::system::Leadership;

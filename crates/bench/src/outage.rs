@@ -6,17 +6,17 @@ use crate::record::WriteRecord;
 
 /// An interval without an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Outage {
+pub(crate) struct Outage {
     /// The start of the interval, by `CLOCK_MONOTONIC`.
-    pub start_ns: u64,
+    pub(crate) start_ns: u64,
     /// The length of the interval.
-    pub duration_ns: u64,
+    pub(crate) duration_ns: u64,
 }
 
 /// The outage of a round. Injecting the fault began at `fault_ns` and finished at `injected_ns`. Outages that
 /// begin at or after `end_ns` are ignored. Returns `None` if no write sent after the fault was acknowledged.
 #[must_use]
-pub fn measure_outage(
+pub(crate) fn measure_outage(
     rule: OutageRule,
     writes: &[WriteRecord],
     fault_ns: u64,
@@ -35,7 +35,7 @@ pub fn measure_outage(
 
 /// The time of the first acknowledgement of a write that was sent after `fault_ns`.
 #[must_use]
-pub fn recovered_at_ns(writes: &[WriteRecord], fault_ns: u64) -> Option<u64> {
+pub(crate) fn recovered_at_ns(writes: &[WriteRecord], fault_ns: u64) -> Option<u64> {
     let sent_after_fault = writes.iter().filter(|write| write.sent_ns > fault_ns);
     sent_after_fault.filter_map(WriteRecord::acked_ns).min()
 }
@@ -47,7 +47,7 @@ pub(crate) fn first_ack_since(writes: &[WriteRecord], from_ns: u64) -> Option<u6
 
 /// The longest interval between two consecutive acknowledgements that overlaps `from_ns..end_ns`.
 #[must_use]
-pub fn longest_ack_interval(writes: &[WriteRecord], from_ns: u64, end_ns: u64) -> Option<Outage> {
+pub(crate) fn longest_ack_interval(writes: &[WriteRecord], from_ns: u64, end_ns: u64) -> Option<Outage> {
     let mut acks: Vec<u64> = writes.iter().filter_map(WriteRecord::acked_ns).collect();
     acks.sort_unstable();
     let pairs = acks.windows(2).map(|pair| (pair[0], pair[1]));
