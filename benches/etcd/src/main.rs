@@ -9,6 +9,7 @@
 
 mod bulk;
 mod cpu;
+mod elections;
 mod figures;
 mod fill;
 mod footprint;

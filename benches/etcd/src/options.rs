@@ -33,6 +33,10 @@ pub(crate) struct Options {
     /// such as put:1,get:4.
     #[arg(long, value_name = "OP:CLIENTS", value_delimiter = ',', num_args = 0.., conflicts_with_all = ["ops", "clients"])]
     pub(crate) ordinary: Option<Vec<Workload>>,
+    /// Instead of --ops, count elections while both systems take puts at full speed for --rounds times
+    /// --seconds; etcd gets an election timeout of 50 ms.
+    #[arg(long, conflicts_with_all = ["ops", "clients", "ordinary", "bulk", "footprint"])]
+    pub(crate) elections: bool,
     /// Instead of --ops, measure full lists, a prefix delete and a compaction of these numbers of keys,
     /// while a client writes small keys.
     #[arg(long, value_name = "KEYS", value_delimiter = ',', conflicts_with_all = ["ops", "clients", "ordinary"])]

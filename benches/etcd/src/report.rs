@@ -6,6 +6,7 @@ use quorate_bench::parts::text_table;
 use serde_json::{Value, json};
 
 use crate::bulk;
+use crate::elections;
 use crate::figures::Figures;
 use crate::footprint;
 use crate::plan::{ORDINARY, SystemKind, TAKEOVER_READS, Workload};
@@ -52,6 +53,7 @@ pub(crate) struct Environment {
 pub(crate) struct Report {
     pub(crate) environment: Environment,
     pub(crate) rows: Vec<Row>,
+    pub(crate) elections: Vec<elections::Count>,
     pub(crate) bulk: Vec<bulk::Round>,
     pub(crate) footprint: Vec<footprint::Round>,
 }
@@ -90,6 +92,9 @@ impl Report {
         }
         if !self.bulk.is_empty() {
             text += &bulk::table(&self.bulk);
+        }
+        if !self.elections.is_empty() {
+            text += &elections::table(&self.elections);
         }
         let failures = self.rows.iter().filter_map(|row| {
             let why = row.figures.first_failure.as_ref()?;
@@ -174,6 +179,7 @@ impl Report {
         });
         let bulk = bulk::json_rows(&self.bulk, &self.environment.json());
         rows.chain(bulk)
+            .chain(elections::json_rows(&self.elections, &self.environment.json()))
             .chain(footprint::json_rows(&self.footprint, &self.environment.json()))
             .map(|line| line.to_string() + "\n")
             .collect()

@@ -10,6 +10,7 @@ use quorate_bench::parts::{cores, file_system, load_average, unix_ms};
 
 use crate::bulk;
 use crate::cpu;
+use crate::elections;
 use crate::figures::{Figures, Measurement};
 use crate::footprint;
 use crate::load::{Fixture, VALUE_BYTES};
@@ -38,6 +39,9 @@ pub(crate) async fn run(options: &Options) -> Result<(), BenchError> {
     let mut report = Report::new(environment(options, &directory));
     let measured = if let Some(keys) = options.footprint {
         footprint::run(options, &directory, keys, &mut report.footprint).await
+    } else if options.elections {
+        let counts = elections::run(options, &directory).await;
+        counts.map(|counts| report.elections = counts)
     } else if options.bulk.is_empty() {
         start_and_measure(options, &directory, &mut report).await
     } else {

@@ -56,9 +56,19 @@ impl System {
         program: &Path,
         directory: &Path,
     ) -> Result<Self, BenchError> {
+        Self::start_with_timing(kind, program, directory, EtcdTiming::Default).await
+    }
+
+    /// Like [`Self::start`], with these timeouts for etcd.
+    pub(crate) async fn start_with_timing(
+        kind: SystemKind,
+        program: &Path,
+        directory: &Path,
+        timing: EtcdTiming,
+    ) -> Result<Self, BenchError> {
         let (processes, addresses) = match kind {
             SystemKind::Etcd => {
-                let members = EtcdMembers::new(program, EtcdTiming::Default, MEMBERS, directory)?;
+                let members = EtcdMembers::new(program, timing, MEMBERS, directory)?;
                 for member in members.all() {
                     member.start()?;
                 }
@@ -121,6 +131,12 @@ impl System {
         Ok(leadership.leader)
     }
 
+    /// The term, once all members follow one leader.
+    pub(crate) async fn stable_term(&self) -> Result<u64, BenchError> {
+        let leadership = wait_for_stable_leader(self.kind.name(), &self.endpoints, STABLE_TIMEOUT).await?;
+        Ok(leadership.term)
+    }
+
     /// A new channel to the leader, once all members follow it.
     pub(crate) async fn leader_channel(&self) -> Result<Channel, BenchError> {
         channel(&self.addresses[self.wait_until_stable().await?])
@@ -128,16 +144,21 @@ impl System {
 
     /// Compacts the history if the database is large, to keep a long run below the quota.
     pub(crate) async fn compact_if_large(&self) -> Result<(), BenchError> {
-        let (endpoint, failed) = (&self.endpoints[0], BenchError::etcd("compact"));
-        let status = endpoint.status().await.map_err(failed)?;
-        if status.db_size_in_use > COMPACT_ABOVE_BYTES {
-            let request = CompactionRequest {
-                revision: status.header.unwrap_or_default().revision,
-                physical: true,
-            };
-            endpoint.kv().compact(request).await.map_err(failed)?;
+        let status = self.endpoints[0].status().await;
+        if status.map_err(BenchError::etcd("compact"))?.db_size_in_use > COMPACT_ABOVE_BYTES {
+            self.compact(true).await?;
             sleep(PAUSE_AFTER_COMPACTION).await;
         }
+        Ok(())
+    }
+
+    /// Compacts all history. With `physical`, etcd responds only when it has removed the old versions.
+    pub(crate) async fn compact(&self, physical: bool) -> Result<(), BenchError> {
+        let (endpoint, failed) = (&self.endpoints[0], BenchError::etcd("compact"));
+        let status = endpoint.status().await.map_err(failed)?;
+        let revision = status.header.unwrap_or_default().revision;
+        let request = CompactionRequest { revision, physical };
+        endpoint.kv().compact(request).await.map_err(failed)?;
         Ok(())
     }
 

@@ -16,7 +16,8 @@ use crate::record::WriteRecords;
 pub struct Leadership {
     /// The member index.
     pub leader: usize,
-    pub(crate) term: u64,
+    /// The Raft term.
+    pub term: u64,
 }
 
 pub(crate) trait SystemUnderTest: Send + Sync {

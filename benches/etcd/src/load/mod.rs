@@ -33,6 +33,14 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
+    /// For puts, which need nothing prepared.
+    pub(crate) fn without_keys() -> Self {
+        Self {
+            leases: Vec::new(),
+            uses_tonic: false,
+        }
+    }
+
     /// Writes all keys, and grants leases when `workloads` need them.
     pub(crate) async fn prepare(
         system: &System,
