@@ -105,7 +105,8 @@ def measure(quorate: str, etcd: Path, directory: str, stack: ExitStack) -> dict[
         page(port, "/readyz")
     proxy = start(quorate, "proxy", f"--listen={HOST}:{proxy_port}", f"--seeds={seeds}")
     url, peer_url = f"http://{HOST}:{etcd_port}", f"http://{HOST}:{etcd_peer_port}"
-    single = start(str(etcd / "etcd"), f"--listen-client-urls={url}", f"--advertise-client-urls={url}", f"--listen-peer-urls={peer_url}")
+    urls = f"--listen-client-urls={url}", f"--advertise-client-urls={url}", f"--listen-peer-urls={peer_url}"
+    single = start(str(etcd / "etcd"), *urls, "--snapshot-count=10000")
     page(proxy_port, "/readyz")
     page(etcd_port, "/health")
     time.sleep(IDLE_SECONDS)

@@ -37,6 +37,7 @@ class Cluster:
             f"--listen-peer-urls={peer}",
             f"--initial-advertise-peer-urls={peer}",
             f"--quota-backend-bytes={QUOTA}",
+            "--snapshot-count=10000",
         ]
 
     def start(self, host: int) -> subprocess.Popen[bytes]:

@@ -53,7 +53,7 @@ func startEtcd(members []*testbed.Node, s setup) error {
 		n.Command = append([]string{
 			s.Binary, "--name", n.Name, "--data-dir", filepath.Join(s.data(), n.Name), "--initial-cluster", strings.Join(cluster, ","),
 			"--listen-client-urls", clients, "--advertise-client-urls", clients,
-			"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
+			"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--snapshot-count", "10000",
 		}, storeFlags...)
 		return n.Start()
 	})

@@ -63,6 +63,8 @@ impl EtcdMembers {
                 format!("--initial-advertise-peer-urls={}", url(peer)),
                 format!("--initial-cluster={initial}"),
                 "--initial-cluster-state=new".to_owned(),
+                // The default since etcd 3.6. With its own default, 3.5 keeps ten times as much log in memory.
+                "--snapshot-count=10000".to_owned(),
                 "--log-level=error".to_owned(),
             ];
             arguments.extend(timing.flags().iter().map(|&flag| flag.to_owned()));
