@@ -1,0 +1,192 @@
+// Command reconnect restarts a cluster under thousands of etcd's Go clients, each with a password, a lease and a watch.
+// It fails if a watch or a lease ends, or if a watch misses or repeats an event.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"syscall"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+var (
+	quorate     = flag.String("quorate", "quorate", "the binary")
+	reference   = flag.String("etcd", "", "run this etcd binary instead, without proxies")
+	clientCount = flag.Int("clients", 2000, "the number of clients, each of which needs three open files")
+	userCount   = flag.Int("users", 20, "the number of users that the clients share")
+	isProxied   = flag.Bool("proxies", false, "connect the clients through proxies")
+)
+
+// Longer than a replica or a proxy holds a request.
+const outage = 12 * time.Second
+
+var restarts = []struct {
+	name string
+	run  func(cluster) error
+}{
+	{"all replicas are killed", func(c cluster) error {
+		stop(syscall.SIGKILL, c.replicas...)
+		return start(c.replicas...)
+	}},
+	{"everything is stopped, and the quorum returns late", func(c cluster) error {
+		stop(syscall.SIGTERM, c.all()...)
+		// Meanwhile the clients reach a replica without a leader, or a proxy without replicas.
+		early, late := c.replicas[:1], c.replicas[1:]
+		if len(c.proxies) > 0 {
+			early, late = c.proxies, c.replicas
+		}
+		err := start(early...)
+		time.Sleep(outage)
+		return errors.Join(err, start(late...))
+	}},
+}
+
+func main() {
+	flag.Parse()
+	if *clientCount < 1 || *userCount < 1 || *isProxied && *reference != "" {
+		log.Fatal("-clients and -users must be positive, and -proxies excludes -etcd")
+	}
+	dir, err := os.MkdirTemp("", "quorate-reconnect-")
+	if err != nil {
+		log.Fatal(err)
+	}
+	server, proxies := []string{*quorate, "etcd"}, 0
+	if *reference != "" {
+		server = []string{*reference}
+	}
+	if *isProxied {
+		proxies = (*clientCount + clientsPerProxy - 1) / clientsPerProxy
+	}
+	log.Printf("%d clients, %d users, %d proxies", *clientCount, *userCount, proxies)
+	if err := run(newCluster(server, proxies, dir)); err != nil {
+		log.Fatalf("FAILED: %v\nThe logs are in %s", err, dir)
+	}
+	os.RemoveAll(dir)
+}
+
+func run(c cluster) error {
+	// This is no deadline, which the clients would send with their calls.
+	ctx, cancel := context.WithCancel(context.Background())
+	time.AfterFunc(15*time.Minute, cancel)
+	defer cancel()
+	defer stop(syscall.SIGKILL, c.all()...)
+	if err := start(c.all()...); err != nil {
+		return err
+	}
+	if err := watchWithoutQuorum(ctx, c); err != nil {
+		return fmt.Errorf("a watch without a quorum: %w", err)
+	}
+	if err := enableAuth(ctx, c); err != nil {
+		return fmt.Errorf("adding users: %w", err)
+	}
+	clients := make([]client, *clientCount)
+	err := inParallel(len(clients), func(i int) error { return clients[i].start(ctx, c.endpointsOf(i), user(i%*userCount)) })
+	if err != nil {
+		return fmt.Errorf("starting clients: %w", err)
+	}
+	for _, restart := range restarts {
+		log.Print(restart.name)
+		if err := restart.run(c); err != nil {
+			return err
+		}
+		if err := check(ctx, c, clients); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// watchWithoutQuorum expects a stored event from the only replica that runs, and a new event once the others are back.
+func watchWithoutQuorum(ctx context.Context, c cluster) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	etcd, err := connect(ctx, endpoints(c.replicas[:1]), "")
+	if err != nil {
+		return err
+	}
+	// Unlike a write, a watch waits until the cluster has formed.
+	<-etcd.Watch(ctx, "other", clientv3.WithCreatedNotify())
+	if _, err := etcd.Put(ctx, "key", "stored"); err != nil {
+		return err
+	}
+	stop(syscall.SIGKILL, c.replicas[1:]...)
+	time.Sleep(4 * time.Second)
+	watch := etcd.Watch(ctx, "key", clientv3.WithRev(1))
+	expect := func(value string) error {
+		if got := <-watch; len(got.Events) != 1 || string(got.Events[0].Kv.Value) != value {
+			return fmt.Errorf("expected the %s event, got %v (%v)", value, got.Events, got.Err())
+		}
+		return nil
+	}
+	if err := errors.Join(expect("stored"), start(c.replicas[1:]...)); err != nil {
+		return err
+	}
+	if _, err := etcd.Put(ctx, "key", "new"); err != nil {
+		return err
+	}
+	return expect("new")
+}
+
+func user(index int) string {
+	if index == 0 {
+		return "root"
+	}
+	return fmt.Sprint("user", index)
+}
+
+func enableAuth(ctx context.Context, c cluster) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	etcd, err := connect(ctx, endpoints(c.replicas), "")
+	if err != nil {
+		return err
+	}
+	for i := range *userCount {
+		if _, err := etcd.UserAdd(ctx, user(i), password(user(i))); err != nil {
+			return err
+		}
+		if _, err := etcd.UserGrantRole(ctx, user(i), "root"); err != nil {
+			return err
+		}
+	}
+	_, err = etcd.AuthEnable(ctx)
+	return err
+}
+
+// check writes the watched key. Every client must then get the event, and renew its lease.
+func check(ctx context.Context, c cluster, clients []client) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	began := time.Now()
+	etcd, err := connect(ctx, endpoints(c.replicas), "root")
+	if err != nil {
+		return fmt.Errorf("a new login: %w", err)
+	}
+	put, err := etcd.Put(ctx, watchedKey, "")
+	if err != nil {
+		return fmt.Errorf("a new write: %w", err)
+	}
+	revision := put.Header.Revision
+	if err := waitForAll(clients, "the event", func(c *client) bool { return c.watched.Load() == revision }); err != nil {
+		return err
+	}
+	log.Printf("  every watch has the next event %.1f s after the start", time.Since(began).Seconds())
+	if err := waitForAll(clients, "a renewal", func(c *client) bool { return c.renewed.Load() >= revision }); err != nil {
+		return err
+	}
+	sessions, err := etcd.Get(ctx, sessionPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err != nil {
+		return err
+	}
+	if sessions.Count != int64(len(clients)) {
+		return fmt.Errorf("only %d leases still have their key", sessions.Count)
+	}
+	log.Printf("  all %d leases are renewed", sessions.Count)
+	return nil
+}
