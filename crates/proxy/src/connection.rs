@@ -26,7 +26,7 @@ use tonic::{Code, Status};
 
 use crate::activity::Activity;
 use crate::grpc::{self, GRPC};
-use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, idle_interval};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// This is longer, so that an overloaded replica does not spend its time on connections that were given up.
@@ -208,12 +208,16 @@ impl Http2Connection {
     pub(crate) async fn when_silent<F: Future>(
         &self,
         is_in_use: impl Fn() -> bool,
+        clients: impl Fn() -> i64,
         check: impl Fn() -> F,
     ) -> F::Output {
         loop {
-            let is_idle = timeout(PING_AFTER_IDLE, self.activity.expects_response())
-                .await
-                .is_err();
+            let is_idle = timeout(
+                idle_interval(PING_AFTER_IDLE, clients()),
+                self.activity.expects_response(),
+            )
+            .await
+            .is_err();
             if is_idle && !is_in_use() {
                 self.activity.expects_response().await;
             }

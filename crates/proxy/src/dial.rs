@@ -54,8 +54,9 @@ impl Dialer {
         self.state.send_replace(DialState::Open(Arc::clone(&http2)));
         // The client's `Upstream` holds one receiver. Calls and streams hold the others.
         let is_in_use = || self.state.receiver_count() > 1;
+        let clients = || replicas.metrics.connections.get();
         http2
-            .when_silent(is_in_use, || replicas.round_trips(STALL_ROUND_TRIPS))
+            .when_silent(is_in_use, clients, || replicas.round_trips(STALL_ROUND_TRIPS))
             .await;
         tracing::warn!(address = target.address, "replacing a stalled connection");
         replicas.metrics.stalled_connections.inc();

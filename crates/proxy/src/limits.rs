@@ -1,5 +1,7 @@
 //! Limits on the connections, calls and memory that clients can use in the proxy.
 
+use std::time::Duration;
+
 use quorate_etcd::limits::{MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_CEILING};
 
 /// Further client connections are closed immediately. The limit is reduced if RLIMIT_NOFILE is low.
@@ -30,3 +32,9 @@ pub(crate) const TOKEN_BYTES_MAX: usize = 2_048;
 pub(crate) const RENEWED_CHILD_LEASES_MAX: usize = 256;
 /// The maximum number of the child process's leases to revoke when it exits. Others are left to expire.
 pub(crate) const CHILD_LEASES_MAX: usize = 65_536;
+
+/// The interval of a request that the proxy sends for each idle client. It grows with the number of clients, so that
+/// all of them together cause at most 200 such requests a second.
+pub(crate) fn idle_interval(shortest: Duration, clients: i64) -> Duration {
+    shortest.max(Duration::from_millis(5 * clients.unsigned_abs()))
+}

@@ -83,7 +83,7 @@ impl Prober {
                     tracing::warn!(address = self.address, error, "no connection to a replica");
                     None
                 }
-                new = connection.http2.when_silent(|| false, replace) => Some(new),
+                new = connection.http2.when_silent(|| false, || 0, replace) => Some(new),
             };
             drop(connection);
             connection = match replacement {

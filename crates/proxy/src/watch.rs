@@ -9,6 +9,7 @@ use tonic::Status;
 
 use crate::client_stream::ClientStream;
 use crate::grpc::{self, Messages};
+use crate::limits::idle_interval;
 use crate::replica_stream::{ReplicaStream, StreamEnd};
 use crate::watches::{WatchAction, WatchTracker};
 
@@ -52,7 +53,11 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
                     }
                     None => is_half_closed = true,
                 },
-                _ = ticks.tick() => watches.ask_for_progress(),
+                _ = ticks.tick() => {
+                    watches.ask_for_progress();
+                    let clients = downstream.client.shared.metrics.connections.get();
+                    ticks.reset_after(idle_interval(PROGRESS_INTERVAL, clients));
+                }
             }
         };
         drop(stream);
