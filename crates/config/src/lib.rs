@@ -12,6 +12,7 @@ mod raw;
 mod replicas;
 mod settings;
 mod table;
+mod tls_options;
 mod toml_file;
 pub mod value;
 
@@ -19,4 +20,5 @@ pub use raw::RawSettings;
 pub use replicas::parse_replicas;
 pub use settings::Settings;
 pub use table::{SETTINGS, Setting};
+pub use tls_options::TlsOptions;
 pub use toml_file::SAMPLE_TOML;

@@ -11,6 +11,7 @@ use quorate_tls::ReplicaFiles;
 use crate::address::{HTTP_PORT, LOOPBACK, bind_host, http_address};
 use crate::environment::Environment;
 use crate::raw::RawSettings;
+use crate::tls_options::TlsOptions;
 use crate::value::{self, boolean, duration, is_off, keyword, number};
 use crate::{compaction, log_filter, replicas, toml_file};
 
@@ -49,6 +50,8 @@ pub struct Settings {
     pub http: Option<String>,
     /// TLS for every port except HTTP.
     pub tls: Option<ReplicaFiles>,
+    /// Revocation lists, allowed names and generated certificates.
+    pub tls_options: TlsOptions,
     /// Authentication also covers the coordinator API.
     pub require_login: bool,
     /// A client certificate's common name counts as a login.
@@ -130,7 +133,13 @@ impl Settings {
         values.parse("auth-client-cert-user", boolean)?;
         // Drop this setting once it has parsed: `validated` would reject it without the TLS files.
         values.remove("auth-client-cert-user");
-        Self::merge(values, None, "host")?.validated()
+        let mut settings = Self::merge(values, None, "host")?;
+        if settings.tls_options.client_auto {
+            return Err("QUORATE_TLS_CLIENT_AUTO would lock out the chart's own clients".to_owned());
+        }
+        // The certificate rules need those files too.
+        settings.tls_options = TlsOptions::parse(&RawSettings::default())?;
+        settings.validated()
     }
 
     /// Settings without a cluster. The caller supplies the name, the replicas and the local addresses.
@@ -141,6 +150,7 @@ impl Settings {
     }
 
     fn validated(self) -> Result<Self, String> {
+        self.tls_options.check(self.tls.as_ref())?;
         if self.client_cert_user && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none()) {
             return Err(
                 "auth.client_cert_user needs tls_client_ca, which verifies the certificates".to_owned(),
@@ -165,6 +175,7 @@ impl Settings {
         let values = overrides.or(file);
 
         let tls = tls(&values)?;
+        let tls_options = TlsOptions::parse(&values)?;
         let mut bind = values.optional("bind", bind_host)?;
         let mut http = values.parse("http", http)?;
         let default_name = if is_standalone { STANDALONE_NAME } else { host };
@@ -180,7 +191,7 @@ impl Settings {
             };
             (replicas::parse_replicas(&format!("{name}={host}"), None)?, false)
         } else {
-            members(&values, &name, tls.is_some())?
+            members(&values, &name, tls.is_some() || tls_options.client_auto)?
         };
         let millis = |flag| {
             values.parse(flag, |text| {
@@ -200,6 +211,7 @@ impl Settings {
             bind,
             http,
             tls,
+            tls_options,
             require_login: values.parse("require-login", boolean)?,
             client_cert_user: values.parse("auth-client-cert-user", boolean)?,
             open_member_list: values.parse("auth-open-member-list", boolean)?,
@@ -532,6 +544,19 @@ mod tests {
                 "incomplete TLS settings: tls_ca missing",
             ),
             ("", "auth.client_cert_user = true", "needs tls_client_ca"),
+            ("--tls-client-crl c", "", "need tls_client_ca"),
+            (
+                "--tls-peer-auto true",
+                "tls_peer_allowed_cn = ['a']",
+                "need tls_cert",
+            ),
+            ("", "tls_peer_allowed_cn = ['a, Inc']", "contains a comma"),
+            ("", "tls_peer_allowed_cn = []", "a name is empty"),
+            (
+                "--tls-cert c --tls-key k --tls-ca a",
+                "tls_peer_auto = true",
+                "cannot be combined",
+            ),
             ("--tls-client-ca c", "", "tls_cert, tls_key, tls_ca missing"),
         ];
         for (line, file, want) in cases {

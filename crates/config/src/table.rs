@@ -78,6 +78,27 @@ pub const SETTINGS: &[Setting] = &[
          replica"),
     setting("tls-client-ca", "FILE", None,
         "Require clients to present a certificate from this CA (PEM)"),
+    setting("tls-client-crl", "FILE", None,
+        "Reject client certificates that this revocation list names (PEM or DER). It is read for each new \
+         connection"),
+    setting("tls-client-allowed-cn", "NAMES", None,
+        "Accept only client certificates with one of these common names, separated by commas"),
+    setting("tls-client-allowed-hostname", "NAMES", None,
+        "Accept only client certificates that are valid for one of these host names or IP addresses"),
+    setting("tls-peer-crl", "FILE", None,
+        "Reject replicas whose certificate this revocation list names (PEM or DER). It is read for each new \
+         connection"),
+    setting("tls-peer-allowed-cn", "NAMES", None,
+        "Accept only replicas whose certificate has one of these common names, separated by commas"),
+    setting("tls-peer-allowed-hostname", "NAMES", None,
+        "Accept only replicas whose certificate is valid for one of these host names or IP addresses"),
+    setting("tls-client-auto", "BOOL", Some("false"),
+        "Serve clients with a self-signed certificate, generated as `fixtures/client/cert.pem` in the data \
+         directory"),
+    setting("tls-peer-auto", "BOOL", Some("false"),
+        "Encrypt the connections between replicas with generated certificates, without authentication"),
+    setting("tls-auto-years", "N", Some("1"),
+        "For how many years a generated certificate of the client port is valid"),
     setting("require-login", "BOOL", Some("false"),
         "While etcd authentication is enabled, also require a login for the catalog, workers and the rest \
          of the coordinator API. Use the same value on all replicas"),

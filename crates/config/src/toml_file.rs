@@ -100,6 +100,13 @@ impl Reader<'_> {
             let kind = value.get_ref().type_str();
             let text =
                 text.ok_or_else(|| format!("invalid type for {origin}: expected a string, found {kind}"))?;
+            if let (DeValue::Array(names), "NAMES") = (value.get_ref(), setting.value_name)
+                && text.matches(',').count() >= names.len().max(1)
+            {
+                return Err(format!(
+                    "a name of {origin} contains a comma, which is not supported"
+                ));
+            }
             if text.contains(char::REPLACEMENT_CHARACTER) {
                 return Err(format!("{origin} is not UTF-8; save the file as UTF-8"));
             }
@@ -128,7 +135,11 @@ fn as_text(setting: &Setting, value: &DeValue<'_>) -> Option<String> {
                 .map(|entry| Some(entry.get_ref().as_str()?.trim().trim_end_matches(',')));
             Some(entries.collect::<Option<Vec<_>>>()?.join(","))
         }
-        (_, "NAME" | "LIST" | "DOMAIN" | "HOST" | "FILE" | "DIR") => None,
+        (DeValue::Array(entries), "NAMES") => {
+            let entries = entries.iter().map(|entry| entry.get_ref().as_str());
+            Some(entries.collect::<Option<Vec<_>>>()?.join(","))
+        }
+        (_, "NAME" | "NAMES" | "LIST" | "DOMAIN" | "HOST" | "FILE" | "DIR") => None,
         (DeValue::Integer(number), _) => Some(match i128::from_str_radix(number.as_str(), number.radix()) {
             Ok(number) => number.to_string(),
             Err(_) => number.to_string(),

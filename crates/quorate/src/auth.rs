@@ -60,8 +60,8 @@ pub(crate) fn warnings(is_login_required: bool, has_tls: bool) -> Vec<String> {
     }
     if !has_tls {
         warnings.push(
-            "authentication is on, but without TLS anyone who can reach the peer port can read all data; set \
-             tls_cert, tls_key and tls_ca"
+            "authentication is on, but without mutual TLS anyone who can reach the peer port can read all data; \
+             set tls_cert, tls_key and tls_ca"
                 .to_owned(),
         );
     }

@@ -65,6 +65,19 @@ impl Builder {
         if let Some(address) = &settings.http {
             builder = builder.http(address);
         }
+        let tls = &settings.tls_options;
+        builder = builder
+            .peer_auto_tls(tls.peer_auto)
+            .peer_certificate_rules(tls.peer_rules.clone())
+            .client_certificate_rules(tls.client_rules.clone());
+        if tls.client_auto {
+            let own = settings
+                .replicas
+                .iter()
+                .find(|listed| listed.name.as_str() == settings.name);
+            let address = own.map(|own| &own.client_address);
+            builder = builder.client_tls(tls.auto_client_port(&settings.data_dir, address));
+        }
         if let Some(files) = &settings.tls {
             builder = builder.tls(files.clone());
         }

@@ -12,7 +12,7 @@ use quorate_host::{BoxFuture, Clock, Network};
 use quorate_replica::{AutoCompaction, Fault, Leadership, MemberConfig, Profile, Replica, SnapshotEvery};
 use quorate_server::Keepalive;
 use quorate_store::Store;
-use quorate_tls::{ClientPortSettings, ReplicaFiles};
+use quorate_tls::{CertificateRules, ClientPortSettings, ReplicaFiles};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -362,6 +362,25 @@ impl Builder {
     /// files are reloaded when they change.
     pub fn client_tls(mut self, settings: ClientPortSettings) -> Self {
         self.0.tls.clients = Some(settings);
+        self
+    }
+
+    /// Encrypts the connections between replicas with generated certificates, like etcd's `--peer-auto-tls`.
+    /// Replicas do not authenticate each other. [`Self::tls`] and [`Self::peer_tls`] take precedence.
+    pub fn peer_auto_tls(mut self, is_enabled: bool) -> Self {
+        self.0.tls.peer_auto = is_enabled;
+        self
+    }
+
+    /// Restricts the certificates of other replicas. The start fails without [`Self::tls`] or [`Self::peer_tls`].
+    pub fn peer_certificate_rules(mut self, rules: CertificateRules) -> Self {
+        self.0.tls.peer_rules = rules;
+        self
+    }
+
+    /// Restricts the certificates of clients. The start fails without a client CA.
+    pub fn client_certificate_rules(mut self, rules: CertificateRules) -> Self {
+        self.0.tls.client_rules = rules;
         self
     }
 

@@ -113,7 +113,9 @@ pub use quorate_server::cluster_status;
 pub use quorate_store::{
     MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, current_thread_catches_panics,
 };
-pub use quorate_tls::{ClientPortSettings as ClientPortTls, ReplicaFiles as TlsFiles, TlsError};
+pub use quorate_tls::{
+    CertificateRules, ClientPortSettings as ClientPortTls, ReplicaFiles as TlsFiles, TlsError,
+};
 pub use quorate_types::{
     AddressError, ClusterId, Index, LogTime, Member, MemberName, NameError, NodeId, Position, Revision, Term,
     format_error_chain,

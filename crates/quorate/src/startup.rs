@@ -137,6 +137,7 @@ impl StartOptions {
                 Arc::new(RepairableStore::open(&path, |damage| may_repair(&config, damage)).await?)
             }
         };
+        tls.save_generated()?;
         let stats_store = Arc::clone(&store);
         let environment = Environment {
             etcd_version: quorate_etcd::ETCD_RELEASE,
@@ -166,7 +167,7 @@ impl StartOptions {
             tokens: tokens.clone(),
             is_login_required: self.is_login_required,
         });
-        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.encrypts_peers()));
+        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.authenticates_peers()));
         // Hash passwords here, not on the runtime that serves clients, whose threads may have low priority.
         let hashing_runtime = Handle::current();
         let mut context = None;

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use quorate_etcd::Scheme;
 use quorate_host::{Listener, Network};
 use quorate_replica::MemberConfig;
-use quorate_tls::{ClientPortSettings, ClientPortTls, ReplicaFiles, ReplicaTls, TlsError};
+use quorate_store::OpenError;
+use quorate_tls::{
+    CertificateRules, ClientPortSettings, ClientPortTls, FileKind, ReplicaFiles, ReplicaTls, TlsError,
+};
 use tokio::task::JoinSet;
 
 #[derive(Clone, Default)]
@@ -15,12 +18,17 @@ pub(crate) struct TlsSettings {
     pub(crate) is_for_peers_only: bool,
     /// Takes precedence over `replica` on the client port.
     pub(crate) clients: Option<ClientPortSettings>,
+    /// Without `replica`, the replicas' connections use generated certificates.
+    pub(crate) peer_auto: bool,
+    pub(crate) peer_rules: CertificateRules,
+    pub(crate) client_rules: CertificateRules,
 }
 
 pub(crate) struct LoadedTls {
     replica: Option<ReplicaTls>,
     is_for_peers_only: bool,
     clients: Option<ClientPortTls>,
+    authenticates_peers: bool,
 }
 
 impl TlsSettings {
@@ -33,25 +41,70 @@ impl TlsSettings {
     }
 
     pub(crate) fn load(&self, member: &MemberConfig) -> Result<LoadedTls, TlsError> {
-        let is_for_peers_only = self.is_for_peers_only || self.clients.is_some();
+        if !self.peer_rules.is_empty() && self.replica.is_none() {
+            return Err(rules_need(FileKind::Ca));
+        }
+        if !self.client_rules.is_empty() && !self.requires_client_certificates() {
+            return Err(rules_need(FileKind::ClientCa));
+        }
+        let is_for_peers_only = self.is_for_peers_only || self.clients.is_some() || self.replica.is_none();
         let mut addresses = vec![member.peer_address.as_str(), member.liveness_address.as_str()];
         if !is_for_peers_only {
             addresses.push(&member.client_address);
         }
-        let replica = self.replica.as_ref();
+        let none = CertificateRules::default();
+        let client_rules = if is_for_peers_only {
+            &none
+        } else {
+            &self.client_rules
+        };
+        let replica = match &self.replica {
+            Some(files) => Some(ReplicaTls::load_with_rules(
+                files,
+                addresses,
+                &self.peer_rules,
+                client_rules,
+            )?),
+            None => self.peer_auto.then(ReplicaTls::unauthenticated).transpose()?,
+        };
+        let clients = self
+            .clients
+            .as_ref()
+            .map(|settings| ClientPortTls::load_with_rules(settings, &self.client_rules));
         Ok(LoadedTls {
-            replica: replica
-                .map(|files| ReplicaTls::load(files, addresses))
-                .transpose()?,
+            replica,
             is_for_peers_only,
-            clients: self.clients.as_ref().map(ClientPortTls::load).transpose()?,
+            clients: clients.transpose()?,
+            authenticates_peers: self.replica.is_some(),
         })
     }
 }
 
+fn rules_need(ca: FileKind) -> TlsError {
+    TlsError::NotPem {
+        file: ca,
+        path: "(not set)".into(),
+        why: "is required for a revocation list or allowed names",
+        wanted: "the certificates of the CA",
+    }
+}
+
 impl LoadedTls {
-    pub(crate) fn encrypts_peers(&self) -> bool {
-        self.replica.is_some()
+    pub(crate) fn authenticates_peers(&self) -> bool {
+        self.authenticates_peers
+    }
+
+    /// Call this with the store open, so that only the owner of the data directory writes to it.
+    pub(crate) fn save_generated(&self) -> Result<(), OpenError> {
+        let saved = self
+            .clients
+            .as_ref()
+            .map_or(Ok(()), ClientPortTls::save_generated);
+        saved.map_err(|(path, cause)| OpenError::Io {
+            doing: "writing",
+            path,
+            cause,
+        })
     }
 
     pub(crate) fn peer_network(&self, transport: Arc<dyn Network>) -> Arc<dyn Network> {
@@ -80,6 +133,11 @@ impl LoadedTls {
 
     pub(crate) fn spawn_reloaders(self, tasks: &mut JoinSet<()>) {
         if let Some(tls) = self.replica {
+            if !self.authenticates_peers {
+                tracing::warn!(
+                    "with generated certificates, anyone who can reach the peer port can act as a replica"
+                );
+            }
             tasks.spawn(tls.reload_forever());
         }
         if let Some(tls) = self.clients {

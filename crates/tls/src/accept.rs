@@ -20,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::certificate::common_name;
+use crate::rules::LoadedRules;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a failed handshake, the client has this long to read the alert, and may send `LINGER_BYTES_MAX`.
@@ -33,6 +34,7 @@ type CurrentConfig = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 pub(crate) struct TlsListener {
     inner: Listener,
     config: CurrentConfig,
+    rules: LoadedRules,
     failures: Arc<FailureLog>,
 }
 
@@ -41,10 +43,11 @@ pub(crate) struct TlsListener {
 struct FailureLog(Mutex<Option<(Option<IpAddr>, String, Instant)>>);
 
 impl TlsListener {
-    pub(crate) fn listener(inner: Listener, config: CurrentConfig) -> Listener {
+    pub(crate) fn listener(inner: Listener, rules: LoadedRules, config: CurrentConfig) -> Listener {
         Listener::new(Self {
             inner,
             config,
+            rules,
             failures: Arc::default(),
         })
     }
@@ -57,7 +60,13 @@ impl Listen for TlsListener {
             let (from, socket) = (stream.remote(), stream.socket());
             let acceptor = TlsAcceptor::from((self.config)());
             let name = CertificateName::default();
-            let pending = handshake(acceptor, stream, name.clone(), Arc::clone(&self.failures));
+            let pending = handshake(
+                acceptor,
+                self.rules.clone(),
+                stream,
+                name.clone(),
+                Arc::clone(&self.failures),
+            );
             let accepted = Stream::new(AcceptedStream::Handshaking(Box::pin(pending)));
             let accepted = accepted.with_certificate_name(name).with_socket(socket);
             Ok(match from {
@@ -74,12 +83,17 @@ impl Listen for TlsListener {
 
 async fn handshake(
     acceptor: TlsAcceptor,
+    rules: LoadedRules,
     stream: Stream,
     name: CertificateName,
     failures: Arc<FailureLog>,
 ) -> io::Result<TlsStream<Stream>> {
     let from = stream.remote();
-    match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream).into_fallible()).await {
+    let accepting = async {
+        rules.refresh().await;
+        acceptor.accept(stream).into_fallible().await
+    };
+    match timeout(HANDSHAKE_TIMEOUT, accepting).await {
         Ok(Ok(stream)) => {
             // After a successful handshake, rustls has a chain only if the client CA verified it.
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -180,6 +194,11 @@ fn warning_reason(error: &io::Error) -> Option<String> {
             | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
         ) => "the client's certificate is invalid: its signature is not supported; reissue it with SHA-256 or SHA-384, \
               signed by an RSA, P-256, P-384, P-521 or Ed25519 key".to_owned(),
+        InvalidCertificate(CertificateError::Revoked) => "the client's certificate is revoked".to_owned(),
+        InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
+            "the client's certificate has none of the allowed names".to_owned()
+        }
+        rustls::Error::General(why) => why.clone(),
         InvalidCertificate(why) => format!("the client's certificate is invalid: {why}"),
         AlertReceived(alert) => format!("the client rejected this replica's certificate: {alert:?}"),
         other => other.to_string(),

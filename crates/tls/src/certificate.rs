@@ -49,6 +49,11 @@ pub(crate) fn common_name(der: &[u8]) -> Option<String> {
     (is_text && !name.is_empty()).then(|| name.to_owned())
 }
 
+pub(crate) fn serial_number(der: &[u8]) -> Option<&[u8]> {
+    let (_, [serial, ..]) = fields(der)?;
+    Some(serial.value())
+}
+
 /// Whether the certificate is of version 1, and its fields from the serial number to the subject.
 fn fields(der: &[u8]) -> Option<(bool, [AnyRef<'_>; 5])> {
     let certificate = children(AnyRef::from_der(der).ok()?)?;
@@ -73,7 +78,7 @@ pub(crate) fn unix_seconds(time: DateTime) -> i64 {
     time.unix_duration().as_secs().cast_signed()
 }
 
-fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
+pub(crate) fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
     let mut reader = SliceReader::new(parent.value()).ok()?;
     let mut children = Vec::new();
     while !reader.is_finished() {

@@ -8,11 +8,12 @@ use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
 
 use crate::certificate::CertificateInfo;
-use crate::configs::{ALPN_H2, client_config, load_identity, load_roots, server_verifier};
+use crate::configs::{ALPN_H2, client_config, load_identity, server_verifier};
 use crate::dial::TlsNetwork;
 use crate::error::{FileKind, TlsError};
 use crate::pem::PemFile;
 use crate::reload::{Reloadable, Reloader};
+use crate::rules::LoadedRules;
 
 /// The paths of a client's PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,7 +72,7 @@ fn build(contents: &[PemFile], now: UnixTime) -> Result<Config, TlsError> {
     let Some(ca) = find(FileKind::Ca) else {
         unreachable!("a client's list of files has the CA");
     };
-    let servers = server_verifier(ca, load_roots(ca)?)?;
+    let servers = server_verifier(ca, LoadedRules::default())?;
     let identity = match (find(FileKind::Certificate), find(FileKind::Key)) {
         (Some(cert), Some(key)) => Some(load_identity(cert, key, now)?),
         _ => None,

@@ -16,6 +16,7 @@ use crate::certificate::{CertificateInfo, unix_seconds};
 use crate::error::TlsError;
 use crate::pem::PemFile;
 use crate::provider::provider;
+use crate::rules::LoadedRules;
 use crate::verifier::Verifier;
 
 /// The ALPN id of HTTP/2. gRPC clients in other languages require it to be negotiated.
@@ -29,6 +30,15 @@ pub(crate) struct Identity {
 
 /// Reads a certificate and its key, and checks that they match and are valid now.
 pub(crate) fn load_identity(cert: &PemFile, key: &PemFile, now: UnixTime) -> Result<Identity, TlsError> {
+    load_identity_at(cert, key, Some(now))
+}
+
+/// Like [`load_identity`], but checks the dates only if `now` is given.
+pub(crate) fn load_identity_at(
+    cert: &PemFile,
+    key: &PemFile,
+    now: Option<UnixTime>,
+) -> Result<Identity, TlsError> {
     let mut chain = cert.certificates()?;
     let signer = provider().key_provider.load_private_key(key.key()?);
     let signer = signer.map_err(|_| {
@@ -54,11 +64,11 @@ pub(crate) fn load_identity(cert: &PemFile, key: &PemFile, now: UnixTime) -> Res
         subject: info.subject.clone(),
         validity,
     };
-    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    if now > unix_seconds(info.not_after) {
+    let now = now.map(|now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+    if now.is_some_and(|now| now > unix_seconds(info.not_after)) {
         return Err(out_of_time(format!("expired at {}", info.not_after)));
     }
-    if now < unix_seconds(info.not_before) {
+    if now.is_some_and(|now| now < unix_seconds(info.not_before)) {
         return Err(out_of_time(format!("is not valid before {}", info.not_before)));
     }
     let pair = CertifiedKey::new(chain, signer);
@@ -75,7 +85,7 @@ pub(crate) fn load_identity(cert: &PemFile, key: &PemFile, now: UnixTime) -> Res
 }
 
 /// Trusts every certificate in a CA file, so the file can hold the old and the new CA during a rotation.
-pub(crate) fn load_roots(ca: &PemFile) -> Result<Arc<RootCertStore>, TlsError> {
+fn load_roots(ca: &PemFile) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in ca.certificates()? {
         roots.add(certificate).map_err(|error| ca.unusable(error))?;
@@ -85,25 +95,29 @@ pub(crate) fn load_roots(ca: &PemFile) -> Result<Arc<RootCertStore>, TlsError> {
 
 pub(crate) fn server_verifier(
     ca: &PemFile,
-    roots: Arc<RootCertStore>,
+    rules: LoadedRules,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    let roots = load_roots(ca)?;
     let webpki = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
     Ok(Arc::new(Verifier {
         webpki: webpki.map_err(|error| ca.unusable(rustls::Error::General(error.to_string())))?,
         roots,
         algorithms: provider().signature_verification_algorithms,
+        rules,
     }))
 }
 
 pub(crate) fn client_verifier(
     ca: &PemFile,
-    roots: Arc<RootCertStore>,
+    rules: LoadedRules,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let roots = load_roots(ca)?;
     let webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
     Ok(Arc::new(Verifier {
         webpki: webpki.map_err(|error| ca.unusable(rustls::Error::General(error.to_string())))?,
         roots,
         algorithms: provider().signature_verification_algorithms,
+        rules,
     }))
 }
 
@@ -112,10 +126,11 @@ pub(crate) fn client_port_config(
     cert: &PemFile,
     identity: &Identity,
     client_ca: Option<&PemFile>,
+    rules: &LoadedRules,
     tls12_suites: Option<&[String]>,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let clients = match client_ca {
-        Some(ca) => client_verifier(ca, load_roots(ca)?)?,
+        Some(ca) => client_verifier(ca, rules.clone())?,
         None => Arc::new(NoClientAuth),
     };
     let mut provider = Arc::unwrap_or_clone(provider());

@@ -18,12 +18,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::rules::LoadedRules;
+
 type CurrentConfig = Box<dyn Fn() -> Arc<ClientConfig> + Send + Sync>;
 type WrapListener = Box<dyn Fn(Listener) -> Listener + Send + Sync>;
 
 pub(crate) struct TlsNetwork {
     inner: Arc<dyn Network>,
     config: CurrentConfig,
+    rules: LoadedRules,
     /// Set only for a replica's network, which can listen and which logs failed handshakes.
     wrap_listener: Option<WrapListener>,
     logged: Mutex<BTreeMap<String, String>>, // The last logged error for each address.
@@ -38,9 +41,15 @@ impl TlsNetwork {
         Self {
             inner,
             config,
+            rules: LoadedRules::default(),
             wrap_listener,
             logged: Mutex::default(),
         }
+    }
+
+    /// Refreshes these rules, which the configuration checks, before each handshake.
+    pub(crate) fn refreshing(self, rules: LoadedRules) -> Self {
+        Self { rules, ..self }
     }
 
     async fn connect(&self, dialled: &str, name: &str) -> io::Result<Stream> {
@@ -48,6 +57,7 @@ impl TlsNetwork {
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{name} has no host")))?;
         let stream = self.inner.dial(dialled).await?;
         let socket = stream.socket();
+        self.rules.refresh().await;
         let connector = TlsConnector::from((self.config)());
         let connected = connector.connect(host, stream).await.map_err(explain_tls_error);
         self.log_result(name, connected.as_ref().err());
@@ -130,6 +140,9 @@ pub(crate) fn explain_tls_error(error: io::Error) -> io::Error {
             "the other side's certificate is not accepted: UnknownIssuer (the CA given here has not signed it)"
                 .to_owned()
         }
+        Some(InvalidCertificate(CertificateError::ApplicationVerificationFailure)) => {
+            "the other side's certificate has none of the allowed names".to_owned()
+        }
         Some(InvalidCertificate(why)) => format!("the other side's certificate is not accepted: {why}"),
         Some(AlertReceived(Alert::CertificateRequired)) => {
             "the other side asks for a certificate, and none was given".to_owned()
@@ -140,6 +153,13 @@ pub(crate) fn explain_tls_error(error: io::Error) -> io::Error {
         Some(AlertReceived(Alert::CertificateExpired)) => {
             "the other side finds this side's certificate expired".to_owned()
         }
+        Some(AlertReceived(Alert::CertificateRevoked)) => {
+            "the other side finds this side's certificate revoked".to_owned()
+        }
+        Some(AlertReceived(Alert::AccessDenied)) => {
+            "the other side does not allow the name in this side's certificate".to_owned()
+        }
+        Some(rustls::Error::General(why)) => why.clone(),
         Some(AlertReceived(alert)) => format!("the other side ended TLS: {alert:?}"),
         Some(other) => format!("TLS failed: {other}"),
         None => match error.kind() {

@@ -15,6 +15,10 @@ pub enum FileKind {
     Ca,
     /// The CA that signs the certificates of clients.
     ClientCa,
+    /// The revocation list for replicas.
+    PeerCrl,
+    /// The revocation list for clients.
+    ClientCrl,
 }
 
 impl FileKind {
@@ -26,6 +30,8 @@ impl FileKind {
             Self::Key => "tls-key",
             Self::Ca => "tls-ca",
             Self::ClientCa => "tls-client-ca",
+            Self::PeerCrl => "tls-peer-crl",
+            Self::ClientCrl => "tls-client-crl",
         }
     }
 }
@@ -37,6 +43,7 @@ impl fmt::Display for FileKind {
             Self::Key => "private key",
             Self::Ca => "CA",
             Self::ClientCa => "client CA",
+            Self::PeerCrl | Self::ClientCrl => "revocation list",
         })
     }
 }

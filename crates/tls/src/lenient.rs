@@ -15,6 +15,7 @@ use crate::certificate::{CertificateInfo, unix_seconds};
 const EXTENDED_KEY_USAGE: &[u8] = &[6, 3, 0x55, 29, 37];
 pub(crate) const SERVER_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1];
 pub(crate) const CLIENT_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
+const SUBJECT_ALT_NAME: &[u8] = &[6, 3, 0x55, 29, 17];
 const EXTENSIONS_TAG: u8 = 0xa3;
 
 pub(crate) type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
@@ -30,6 +31,7 @@ pub(crate) struct LenientCertificate<'a> {
     issuer: &'a [u8],
     /// The extended key usages. `None` allows every purpose.
     purposes: Option<Vec<&'a [u8]>>,
+    alt_names: Vec<&'a [u8]>,
 }
 
 impl<'a> LenientCertificate<'a> {
@@ -46,13 +48,18 @@ impl<'a> LenientCertificate<'a> {
             return None;
         }
         let mut purposes = None;
+        let mut alt_names = Vec::new();
         for extensions in optional
             .iter()
             .filter(|field| field.first() == Some(&EXTENSIONS_TAG))
         {
             for extension in elements(content(extensions)?)? {
-                if let [EXTENDED_KEY_USAGE, .., value] = elements(extension)?[..] {
-                    purposes = Some(elements(content(value)?)?);
+                match elements(extension)?[..] {
+                    [EXTENDED_KEY_USAGE, .., value] => purposes = Some(elements(content(value)?)?),
+                    [SUBJECT_ALT_NAME, .., value] => {
+                        alt_names = content(value).and_then(elements).unwrap_or_default()
+                    }
+                    _ => {}
                 }
             }
         }
@@ -64,7 +71,15 @@ impl<'a> LenientCertificate<'a> {
             signature: bits(signature)?,
             issuer: content(issuer)?,
             purposes,
+            alt_names,
         })
+    }
+
+    /// The tag and the content of each subjectAltName.
+    pub(crate) fn alt_names(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        self.alt_names
+            .iter()
+            .filter_map(|name| Some((*name.first()?, content(name)?)))
     }
 
     pub(crate) fn is_issued_by(&self, roots: &RootCertStore, algorithms: Algorithms) -> bool {

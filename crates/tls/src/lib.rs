@@ -4,16 +4,19 @@
 //! - Between replicas, both sides present a certificate from the replicas' CA, and the dialling side also
 //!   checks that it is valid for the dialled host.
 //! - A replica presents its certificate to clients, and requires theirs if a client CA is configured.
+//! - [`CertificateRules`] add a revocation list and allowed names to either check.
+//! - With generated certificates, replicas encrypt their connections and verify nothing.
 //! - A problem with the files is reported as one line, before any socket is opened.
 //! - The files are reloaded at run time. New connections use the new files, and invalid files change nothing.
 //!   Established connections keep the certificate that they were opened with.
 //! - A failed handshake is never reported as a refused connection, which failover treats as evidence that the
 //!   peer has died.
 //!
-//! Deliberately unsupported: revocation lists (replace the CA, or use short-lived certificates), TLS on the
-//! HTTP port, and session resumption (a session would outlive a change of the CA).
+//! Deliberately unsupported: TLS on the HTTP port, and session resumption (a session would outlive a change
+//! of the CA or a revocation).
 
 mod accept;
+mod auto;
 mod certificate;
 mod client;
 mod client_port;
@@ -25,6 +28,8 @@ mod pem;
 mod provider;
 mod reload;
 mod replica;
+mod revocation;
+mod rules;
 mod self_signed;
 mod verifier;
 
@@ -33,4 +38,5 @@ pub use client_port::{ClientPortSettings, ClientPortTls};
 pub use error::{FileKind, TlsError};
 pub use reload::RELOAD_INTERVAL;
 pub use replica::{ReplicaFiles, ReplicaTls};
+pub use rules::CertificateRules;
 pub use self_signed::https_network;

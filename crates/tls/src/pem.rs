@@ -7,12 +7,14 @@ use std::path::{Path, PathBuf};
 use der::asn1::AnyRef;
 use der::{Decode, Tag, Tagged};
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use crate::error::{FileKind, TlsError};
 
 /// This limit is four times the size of a bundle of every public CA.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
+/// Enough for about 500,000 revoked certificates.
+const CRL_BYTES_MAX: u64 = 32 * 1024 * 1024;
 const DAMAGED: &str = "is damaged or cut off";
 
 /// A file that was read. It does not implement `Debug`, because it may hold a private key.
@@ -24,16 +26,25 @@ pub(crate) struct PemFile {
 }
 
 impl PemFile {
+    pub(crate) fn new(file: FileKind, path: &Path, bytes: Vec<u8>) -> Self {
+        let path = path.to_owned();
+        Self { file, path, bytes }
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     pub(crate) fn read(file: FileKind, path: &Path) -> Result<Self, TlsError> {
         let unreadable = |cause| TlsError::Unreadable {
             file,
             path: path.to_owned(),
             cause,
         };
-        let content = |bytes| Self {
-            file,
-            path: path.to_owned(),
-            bytes,
+        let content = |bytes| Self::new(file, path, bytes);
+        let bytes_max = match file {
+            FileKind::PeerCrl | FileKind::ClientCrl => CRL_BYTES_MAX,
+            _ => FILE_BYTES_MAX,
         };
         // Reject pipes and devices, because opening one can block forever.
         if !fs::metadata(path).map_err(unreadable)?.is_file() {
@@ -41,12 +52,12 @@ impl PemFile {
         }
         let mut bytes = Vec::new();
         let opened = fs::File::open(path).map_err(unreadable)?;
-        let read = opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
-        if read.map_err(unreadable)? as u64 > FILE_BYTES_MAX {
+        let read = opened.take(bytes_max + 1).read_to_end(&mut bytes);
+        if read.map_err(unreadable)? as u64 > bytes_max {
             return Err(TlsError::TooLarge {
                 file,
                 path: path.to_owned(),
-                bytes_max: FILE_BYTES_MAX,
+                bytes_max,
             });
         }
         Ok(content(bytes))
@@ -58,6 +69,18 @@ impl PemFile {
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
         match found {
             Ok(found) if found.is_empty() => Err(self.format_error(&text, "holds no certificate")),
+            Ok(found) => Ok(found),
+            Err(_) => Err(self.bad_content(DAMAGED)),
+        }
+    }
+
+    /// All revocation lists of a PEM file, or else the whole file, which may be one in DER.
+    pub(crate) fn revocation_lists(&self) -> Result<Vec<CertificateRevocationListDer<'_>>, TlsError> {
+        let text = normalized(&self.bytes);
+        let found: Result<Vec<_>, _> =
+            CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();
+        match found {
+            Ok(found) if found.is_empty() => Ok(vec![self.bytes().into()]),
             Ok(found) => Ok(found),
             Err(_) => Err(self.bad_content(DAMAGED)),
         }
@@ -132,6 +155,7 @@ impl PemFile {
                     "an unencrypted key: RSA of 2048 to 4096 bits, ECDSA P-256, P-384 or P-521, or Ed25519"
                 }
                 FileKind::Ca | FileKind::ClientCa => "the certificates of the CA",
+                FileKind::PeerCrl | FileKind::ClientCrl => "an X509 CRL, or the same in DER",
             },
         }
     }

@@ -58,7 +58,19 @@ impl<M: Reloadable> Reloader<M> {
         build: Build<M>,
         now: UnixTime,
     ) -> Result<Self, TlsError> {
-        let in_use = read(&files)?;
+        Self::with_contents(read(&files)?, build, now)
+    }
+
+    /// Starts with contents that need not be on disk yet.
+    pub(crate) fn with_contents(
+        in_use: Vec<PemFile>,
+        build: Build<M>,
+        now: UnixTime,
+    ) -> Result<Self, TlsError> {
+        let files = in_use
+            .iter()
+            .map(|content| (content.file, content.path.clone()))
+            .collect();
         let current = ArcSwap::from_pointee(build(&in_use, now)?);
         let state = Mutex::new(ReloadState {
             in_use,

@@ -4,28 +4,28 @@
 //! name or a missing key usage. Replicas use TLS 1.3 with each other. Clients may also use TLS 1.2.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_host::{Listener, Network};
-use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::UnixTime;
-use rustls::server::ServerConfig;
-use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, ServerConfig};
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig};
 
 use crate::accept::TlsListener;
+use crate::auto::{self, AnyServer};
 use crate::certificate::CertificateInfo;
 use crate::configs::{
     Identity, client_config, client_port_config, client_verifier, leaf_and_intermediates, load_identity,
-    load_roots, server_config, server_verifier,
+    server_config, server_verifier,
 };
 use crate::dial::{TlsNetwork, host_of, server_name};
 use crate::error::{FileKind, TlsError};
 use crate::pem::PemFile;
 use crate::provider::provider;
 use crate::reload::{Reloadable, Reloader};
+use crate::rules::{CertificateRules, LoadedRules};
 use crate::verifier::is_ca_used_as_leaf;
 
 /// The paths of a replica's PEM files.
@@ -51,6 +51,14 @@ struct Configs {
     outgoing: Arc<ClientConfig>,
     peer_port: Arc<ServerConfig>,
     client_port: Arc<ServerConfig>,
+    rules: Rules,
+}
+
+/// These outlive a reload, so an invalid certificate file does not delay a revocation.
+#[derive(Clone, Default)]
+struct Rules {
+    peers: LoadedRules,
+    clients: LoadedRules,
 }
 
 impl Reloadable for Configs {
@@ -65,6 +73,22 @@ impl ReplicaTls {
         files: &ReplicaFiles,
         addresses: impl IntoIterator<Item = &'a str>,
     ) -> Result<Self, TlsError> {
+        let none = CertificateRules::default();
+        Self::load_with_rules(files, addresses, &none, &none)
+    }
+
+    /// Like [`Self::load`], with rules for other replicas, in both directions, and for certificates from the
+    /// client CA. The replica's own certificate need not meet them.
+    pub fn load_with_rules<'a>(
+        files: &ReplicaFiles,
+        addresses: impl IntoIterator<Item = &'a str>,
+        peers: &CertificateRules,
+        clients: &CertificateRules,
+    ) -> Result<Self, TlsError> {
+        let rules = Rules {
+            peers: LoadedRules::load(peers, FileKind::PeerCrl)?,
+            clients: LoadedRules::load(clients, FileKind::ClientCrl)?,
+        };
         let hosts: BTreeSet<String> = addresses
             .into_iter()
             .map(|address| host_of(address).to_owned())
@@ -75,8 +99,19 @@ impl ReplicaTls {
             (FileKind::Ca, files.ca.clone()),
         ];
         paths.extend(files.client_ca.clone().map(|path| (FileKind::ClientCa, path)));
-        let build = Box::new(move |contents: &[PemFile], now| build(contents, &hosts, now));
+        let build = Box::new(move |contents: &[PemFile], now| build(contents, &hosts, &rules, now));
         Ok(Self(Arc::new(Reloader::load(paths, build, UnixTime::now())?)))
+    }
+
+    /// Encrypts connections and authenticates neither side. No replica verifies the generated certificate, so
+    /// it is not stored and does not expire.
+    pub fn unauthenticated() -> Result<Self, TlsError> {
+        let build = Box::new(|_: &[PemFile], now| build_unauthenticated(now));
+        Ok(Self(Arc::new(Reloader::load(
+            Vec::new(),
+            build,
+            UnixTime::now(),
+        )?)))
     }
 
     /// Returns the network between replicas. Both sides present a certificate from the replicas' CA, and the
@@ -84,17 +119,19 @@ impl ReplicaTls {
     #[must_use]
     pub fn peer_network(&self, inner: Arc<dyn Network>) -> Arc<dyn Network> {
         let (dial, accept) = (Arc::clone(&self.0), Arc::clone(&self.0));
-        Arc::new(TlsNetwork::new(
+        let network = TlsNetwork::new(
             inner,
             Box::new(move || Arc::clone(&dial.current().outgoing)),
             Some(Box::new(move |listener| {
                 let reloader = Arc::clone(&accept);
                 TlsListener::listener(
                     listener,
+                    accept.current().rules.peers.clone(),
                     Box::new(move || Arc::clone(&reloader.current().peer_port)),
                 )
             })),
-        ))
+        );
+        Arc::new(network.refreshing(self.0.current().rules.peers.clone()))
     }
 
     /// Wraps the client listener in TLS. Clients must present a certificate if a client CA is configured.
@@ -103,6 +140,7 @@ impl ReplicaTls {
         let reloader = Arc::clone(&self.0);
         TlsListener::listener(
             listener,
+            self.0.current().rules.clients.clone(),
             Box::new(move || Arc::clone(&reloader.current().client_port)),
         )
     }
@@ -114,22 +152,43 @@ impl ReplicaTls {
     }
 }
 
-fn build(contents: &[PemFile], hosts: &BTreeSet<String>, now: UnixTime) -> Result<Configs, TlsError> {
+fn build_unauthenticated(now: UnixTime) -> Result<Configs, TlsError> {
+    let path = Path::new("(generated)");
+    let [cert, key] = auto::generate(path, path, &["localhost".to_owned()], u32::MAX)?;
+    let identity = load_identity(&cert, &key, now)?;
+    let servers = Arc::new(AnyServer(provider().signature_verification_algorithms));
+    let unusable = |error| cert.unusable(error);
+    Ok(Configs {
+        outgoing: client_config(servers, None, &[]).map_err(unusable)?,
+        peer_port: server_config(&identity, Arc::new(NoClientAuth), provider(), &[&TLS13], &[])
+            .map_err(unusable)?,
+        client_port: client_port_config(&cert, &identity, None, &LoadedRules::default(), None)?,
+        info: identity.info,
+        rules: Rules::default(),
+    })
+}
+
+fn build(
+    contents: &[PemFile],
+    hosts: &BTreeSet<String>,
+    rules: &Rules,
+    now: UnixTime,
+) -> Result<Configs, TlsError> {
     use FileKind::{Ca, Certificate, Key};
     let find = |file| contents.iter().find(|content| content.file == file);
     let (Some(cert), Some(key), Some(ca)) = (find(Certificate), find(Key), find(Ca)) else {
         unreachable!("a replica's list of files has a certificate, a key and a CA");
     };
     let identity = load_identity(cert, key, now)?;
-    let trusted = load_roots(ca)?;
-    let servers = server_verifier(ca, Arc::clone(&trusted))?;
-    let replicas = client_verifier(ca, trusted)?;
-    verify_as_peer(cert, ca, &identity, &*servers, &*replicas, hosts, now)?;
+    verify_as_peer(cert, ca, &identity, hosts, now)?;
+    let servers = server_verifier(ca, rules.peers.clone())?;
+    let replicas = client_verifier(ca, rules.peers.clone())?;
     let unusable = |error| cert.unusable(error);
     Ok(Configs {
         outgoing: client_config(servers, Some(&identity), &[]).map_err(unusable)?,
         peer_port: server_config(&identity, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
-        client_port: client_port_config(cert, &identity, find(FileKind::ClientCa), None)?,
+        client_port: client_port_config(cert, &identity, find(FileKind::ClientCa), &rules.clients, None)?,
+        rules: rules.clone(),
         info: identity.info,
     })
 }
@@ -138,11 +197,11 @@ fn verify_as_peer(
     cert: &PemFile,
     ca: &PemFile,
     identity: &Identity,
-    servers: &dyn ServerCertVerifier,
-    replicas: &dyn ClientCertVerifier,
     hosts: &BTreeSet<String>,
     now: UnixTime,
 ) -> Result<(), TlsError> {
+    let servers = server_verifier(ca, LoadedRules::default())?;
+    let replicas = client_verifier(ca, LoadedRules::default())?;
     let rejected = |by: String, cause| TlsError::Refused {
         cert: cert.path.clone(),
         subject: identity.info.subject.clone(),

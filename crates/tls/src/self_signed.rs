@@ -12,12 +12,13 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
 use crate::certificate::CertificateInfo;
-use crate::configs::{ALPN_H2, load_roots, server_verifier};
+use crate::configs::{ALPN_H2, server_verifier};
 use crate::dial::TlsNetwork;
 use crate::error::{FileKind, TlsError};
 use crate::pem::PemFile;
 use crate::provider::provider;
 use crate::reload::{Reloadable, Reloader};
+use crate::rules::LoadedRules;
 
 /// Returns a network that dials HTTP/2 servers over TLS 1.2 or 1.3. A server's certificate must be signed by
 /// one in the file `ca`, or be one of them.
@@ -40,7 +41,7 @@ impl Reloadable for Config {
 fn build(contents: &[PemFile], _: UnixTime) -> Result<Config, TlsError> {
     let ca = &contents[0];
     let verifier = SelfSignedVerifier {
-        webpki: server_verifier(ca, load_roots(ca)?)?,
+        webpki: server_verifier(ca, LoadedRules::default())?,
         trusted: ca.certificates()?,
     };
     let mut config = ClientConfig::builder_with_provider(provider())

@@ -14,6 +14,7 @@ use rustls::{
 };
 
 use crate::lenient::{CLIENT_AUTH, LenientCertificate, SERVER_AUTH};
+use crate::rules::LoadedRules;
 
 /// A webpki verifier, with the roots and algorithms that it was built from.
 #[derive(Debug)]
@@ -21,6 +22,7 @@ pub(crate) struct Verifier<V: ?Sized> {
     pub(crate) webpki: Arc<V>,
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
+    pub(crate) rules: LoadedRules,
 }
 
 impl<V: ?Sized> Verifier<V> {
@@ -55,12 +57,13 @@ impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
         let verified = self
             .webpki
             .verify_server_cert(cert, intermediates, name, ocsp, now);
-        verified.or_else(|rejected| {
+        if let Err(rejected) = verified {
             self.recheck(rejected, cert, SERVER_AUTH, now)?;
             // A version 1 certificate fails here, because it cannot name a host.
             verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
-            Ok(ServerCertVerified::assertion())
-        })
+        }
+        self.rules.check(cert, intermediates)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -98,10 +101,11 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.webpki.verify_client_cert(cert, intermediates, now);
-        verified.or_else(|rejected| {
+        if let Err(rejected) = verified {
             self.recheck(rejected, cert, CLIENT_AUTH, now)?;
-            Ok(ClientCertVerified::assertion())
-        })
+        }
+        self.rules.check(cert, intermediates)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

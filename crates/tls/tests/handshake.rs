@@ -1,15 +1,21 @@
 //! Tests of handshakes over real sockets: which peers are accepted, and which errors both sides see.
 #![allow(clippy::unwrap_used, missing_docs)]
 
-use std::io;
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use quorate_host::{Listener, Network, Stream, Tcp};
 use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
-use quorate_tls::{ClientFiles, ClientTls, ReplicaFiles, ReplicaTls};
+use quorate_tls::{
+    CertificateRules, ClientFiles, ClientPortSettings, ClientPortTls, ClientTls, ReplicaFiles, ReplicaTls,
+    TlsError,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
@@ -86,7 +92,7 @@ fn echo(mut listener: Listener) -> (String, tokio::sync::mpsc::UnboundedReceiver
                         // A close without `close_notify` is not a failure.
                         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
                         Err(error) => {
-                            failed.send(error).unwrap();
+                            let _ = failed.send(error);
                             break;
                         }
                     }
@@ -368,5 +374,192 @@ async fn new_connections_use_reloaded_files_and_established_connections_stay_ope
         established.write_all(b"ping").await.unwrap();
         established.flush().await.unwrap();
         established.read_exact(&mut [0; 4]).await.unwrap();
+    }
+}
+
+/// Lists the serial numbers of these certificates. The list has expired and has another issuer, which etcd
+/// does not check.
+fn revocation_list(certificates: &[&Path]) -> rcgen::CertificateRevocationList {
+    let entry = |path: &&Path| {
+        let der = CertificateDer::from_pem_file(path).unwrap();
+        // The version, and the tag of the serial number.
+        let at = der
+            .windows(6)
+            .position(|bytes| bytes == [0xa0, 3, 2, 1, 2, 2])
+            .unwrap()
+            + 6;
+        rcgen::RevokedCertParams {
+            serial_number: rcgen::SerialNumber::from_slice(&der[at + 1..][..usize::from(der[at])]),
+            revocation_time: rcgen::date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        }
+    };
+    let params = rcgen::CertificateRevocationListParams {
+        this_update: rcgen::date_time_ymd(2020, 1, 1),
+        next_update: rcgen::date_time_ymd(2020, 1, 2),
+        crl_number: rcgen::SerialNumber::from_slice(&[1]),
+        issuing_distribution_point: None,
+        revoked_certs: certificates.iter().map(entry).collect(),
+        key_identifier_method: rcgen::KeyIdMethod::Sha256,
+    };
+    let issuer = rcgen::Issuer::new(
+        rcgen::CertificateParams::default(),
+        rcgen::KeyPair::generate().unwrap(),
+    );
+    params.signed_by(&issuer).unwrap()
+}
+
+fn restricted(paths: &Paths, rules: &CertificateRules) -> Result<ReplicaTls, TlsError> {
+    let Paths { cert, key, ca } = paths.clone();
+    let files = ReplicaFiles {
+        cert,
+        key,
+        client_ca: Some(ca.clone()),
+        ca,
+    };
+    ReplicaTls::load_with_rules(&files, ["127.0.0.1:1"], rules, rules)
+}
+
+/// Whether `tls` accepts the holder of `other` as a client, as a dialling replica and as a dialled replica.
+async fn accepts(tls: &ReplicaTls, other: &Paths) -> [bool; 3] {
+    let own = tls.peer_network(Arc::new(Tcp));
+    let peer = restricted(other, &CertificateRules::default())
+        .unwrap()
+        .peer_network(Arc::new(Tcp));
+    let (client_port, _failures) = echo(tls.client_listener(listen(&Tcp).await));
+    let (own_port, _failures) = echo(listen(&*own).await);
+    let (peer_port, _failures) = echo(listen(&*peer).await);
+    [
+        ping(&*client(&other.ca, Some(other)), &client_port).await.is_ok(),
+        ping(&*peer, &own_port).await.is_ok(),
+        ping(&*own, &peer_port).await.is_ok(),
+    ]
+}
+
+#[tokio::test]
+async fn a_changed_revocation_list_applies_to_the_next_connection() {
+    let ca = TestCa::new("cluster");
+    let [own, other] = ["own", "other"].map(|name| {
+        ca.paths(&CertificateOptions {
+            name,
+            ..CertificateOptions::LOOPBACK
+        })
+    });
+    fs::write(
+        &other.cert,
+        fs::read_to_string(&other.cert).unwrap() + &ca.authority.pem(),
+    )
+    .unwrap();
+    let path = ca.directory.path().join("crl");
+    let rules = CertificateRules::default().revocation_list(&path);
+    let pem = |certificates: &[&Path]| revocation_list(certificates).pem().unwrap().into_bytes();
+    fs::write(&path, pem(&[])).unwrap();
+    let tls = restricted(&own, &rules).unwrap();
+    let der = revocation_list(&[&other.cert]).der().to_vec();
+    // The content, and whether it is valid.
+    let rejecting = [
+        (pem(&[&own.cert, &other.cert]), true),
+        (der.clone(), true),
+        ([pem(&[]), pem(&[&other.cert])].concat(), true),
+        (pem(&[&other.ca]), true),
+        (Vec::new(), false),
+        (der[..100].to_vec(), false),
+        (pem(&[])[..100].to_vec(), false),
+        (CertificateDer::from_pem_file(&own.ca).unwrap().to_vec(), false),
+    ];
+    for (case, (content, is_valid)) in rejecting.into_iter().enumerate() {
+        fs::write(&path, content).unwrap();
+        assert_eq!(accepts(&tls, &other).await, [false; 3], "{case}");
+        assert_eq!(restricted(&own, &rules).is_ok(), is_valid, "{case}");
+        fs::write(&path, pem(&[&own.cert])).unwrap();
+        assert_eq!(accepts(&tls, &other).await, [true; 3], "{case}");
+    }
+    let moved = path.with_extension("moved");
+    fs::rename(&path, &moved).unwrap();
+    assert_eq!(accepts(&tls, &other).await, [false; 3]);
+    fs::rename(&moved, &path).unwrap();
+    assert_eq!(accepts(&tls, &other).await, [true; 3]);
+}
+
+#[tokio::test]
+async fn allowed_names_match_as_in_etcd() {
+    let ca = TestCa::new("cluster");
+    let own = ca.paths(&CertificateOptions::LOOPBACK);
+    let other = ca.paths(&CertificateOptions {
+        name: "other",
+        hosts: &["127.0.0.1", "::1", "a.test", "*.pods.test"],
+        ..CertificateOptions::LOOPBACK
+    });
+    // Whether it matches as a common name, and as a host.
+    let cases = [
+        ("other", true, false),
+        ("Other", false, false),
+        ("othe", false, false),
+        ("A.Test.", false, true),
+        ("b.a.test", false, false),
+        ("*.test", false, false),
+        ("x.pods.test", false, true),
+        ("*.pods.test", false, true),
+        ("x.y.pods.test", false, false),
+        ("pods.test", false, false),
+        ("127.0.0.1", false, true),
+        ("[::1]", false, true),
+        ("127.0.0.2", false, false),
+    ];
+    for (name, as_name, as_host) in cases {
+        let names = ["unused", name].map(str::to_owned);
+        for (rules, want) in [
+            (
+                CertificateRules::default().allowed_common_names(names.clone()),
+                as_name,
+            ),
+            (CertificateRules::default().allowed_hostnames(names), as_host),
+        ] {
+            let tls = restricted(&own, &rules).unwrap();
+            assert_eq!(accepts(&tls, &other).await, [want; 3], "{rules:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_replica_with_a_ca_rejects_one_with_a_generated_certificate() {
+    let [a, b] = [(); 2].map(|()| ReplicaTls::unauthenticated().unwrap().peer_network(Arc::new(Tcp)));
+    let verified = TestCa::new("cluster").network();
+    let (a_port, _failures) = echo(listen(&*a).await);
+    let (verified_port, _failures) = echo(listen(&*verified).await);
+    ping(&*b, &a_port).await.unwrap();
+    assert!(
+        rejection_message(&*verified, &a_port)
+            .await
+            .contains("UnknownIssuer")
+    );
+    assert!(
+        rejection_message(&*a, &verified_port)
+            .await
+            .contains("asks for a certificate")
+    );
+}
+
+#[test]
+fn a_generated_certificate_is_replaced_only_if_a_file_is_missing() {
+    let ca = TestCa::new("cluster");
+    let expired = ca.paths(&CertificateOptions {
+        until_s: -1,
+        ..CertificateOptions::LOOPBACK
+    });
+    let settings = ClientPortSettings::self_signed(expired.cert.parent().unwrap(), ["h".to_owned()], 1);
+    let read = || fs::read(&expired.cert).unwrap();
+    let start = || ClientPortTls::load(&settings).unwrap().save_generated().unwrap();
+    for missing in [&expired.cert, &expired.key] {
+        let before = read();
+        start();
+        assert_eq!(read(), before);
+        fs::remove_file(missing).unwrap();
+        ClientPortTls::load(&settings).unwrap();
+        assert!(!missing.exists(), "a check of the settings writes nothing");
+        start();
+        assert_ne!(read(), before);
+        assert_eq!(fs::metadata(&expired.key).unwrap().mode() & 0o077, 0);
     }
 }

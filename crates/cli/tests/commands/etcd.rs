@@ -3,6 +3,7 @@
 mod http;
 mod log;
 mod members;
+mod tls;
 
 use std::fs::{self, File};
 use std::net::TcpStream;
@@ -372,7 +373,7 @@ fn a_rejected_flag_is_reported_in_one_line_and_creates_nothing() {
         ("--auto-tls", "--auto-tls would have no effect"),
         (
             "ETCD_CLIENT_CRL_FILE=crl",
-            "ETCD_CLIENT_CRL_FILE is not supported",
+            "ETCD_CLIENT_CRL_FILE would have no effect",
         ),
         ("--cert-file c --key-file k", "--cert-file would have no effect"),
         ("--name a ETCD_NAME=b", "both --name and ETCD_NAME"),

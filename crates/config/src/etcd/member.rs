@@ -14,18 +14,26 @@ use super::{clamp, tls, yaml_file};
 use crate::environment::Environment;
 use crate::raw::RawSettings;
 use crate::settings::Settings;
+use crate::tls_options::FIXTURES_DIR;
 use crate::toml_file::read_text;
 
 /// Settings of `serve` that etcd's flags replace, so their `QUORATE_*` variables do not apply.
 const CLUSTER_SETTINGS: [&str; 6] = ["name", "replicas", "peers-dns", "group-size", "join", "bind"];
-const TLS_SETTINGS: [&str; 4] = ["tls-cert", "tls-key", "tls-ca", "tls-client-ca"];
+const TLS_SETTINGS: [&str; 6] = [
+    "tls-cert",
+    "tls-key",
+    "tls-ca",
+    "tls-client-ca",
+    "tls-client-auto",
+    "tls-peer-auto",
+];
 
 /// The configuration of a replica that is started like an etcd member.
 #[derive(Debug)]
 pub struct Member {
     /// etcd's `--name`, converted to a valid member name.
     pub name: MemberName,
-    /// All settings other than the name, the cluster and TLS.
+    /// All settings other than the name, the cluster and the certificate files.
     pub settings: Settings,
     /// The members and the local addresses.
     pub cluster: Cluster,
@@ -61,7 +69,10 @@ impl Member {
                 continue;
             };
             // If --cert-file is set, the TLS variables are meant for other commands in the same container.
-            if TLS_SETTINGS.contains(&setting) && flags.get("cert-file").is_none() {
+            if TLS_SETTINGS.contains(&setting)
+                && flags.get("cert-file").is_none()
+                && !(setting == "tls-ca" && flags.is_on("auto-tls"))
+            {
                 return Err(format!(
                     "{variable} does not apply to `etcd`; use --cert-file and the other TLS flags"
                 ));
@@ -73,15 +84,18 @@ impl Member {
             .or(values)
             .or(quorate_values)
             .or(etcd_defaults(given_name));
-        let settings = Settings::without_cluster(values)?;
+        let mut settings = Settings::without_cluster(values)?;
 
         let has_data = settings.data_dir.read_dir().is_ok_and(|mut entries| {
-            entries.any(|entry| entry.is_ok_and(|entry| entry.file_name() != "lost+found"))
+            entries.any(|entry| {
+                entry
+                    .is_ok_and(|entry| entry.file_name() != "lost+found" && entry.file_name() != FIXTURES_DIR)
+            })
         });
         let cluster = Cluster::read(&flags, &name, has_data, &mut warnings)?;
         Ok(Self {
-            client_tls: tls::client_tls(&flags, &cluster, &mut warnings)?,
-            peer_tls: tls::peer_tls(&flags, &cluster, &mut warnings)?,
+            client_tls: tls::client_tls(&flags, &cluster, &settings, &mut warnings)?,
+            peer_tls: tls::peer_tls(&flags, &cluster, &mut settings.tls_options, &mut warnings)?,
             name,
             settings,
             cluster,

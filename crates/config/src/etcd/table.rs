@@ -136,6 +136,7 @@ pub(super) static GENERAL: &[Row] = &[
 
     row("discovery discovery-proxy discovery-srv discovery-srv-name discovery-token discovery-endpoints",
         Rejected("there is no discovery; list the members in --initial-cluster", &[])),
+    row("self-signed-cert-validity", Setting("tls-auto-years", unless_zero)),
     row("proxy", Rejected("there is no proxy mode; connect clients to the members", &["off"])),
     row("force-new-cluster?", Rejected("run `quorate recover` on the data directory instead", OFF)),
 ];
@@ -146,16 +147,19 @@ pub(super) static SECURITY: &[Row] = &[
     row("trusted-ca-file", Custom("clients must present a certificate from this CA")),
     row("client-cert-auth?", Setting("auth-client-cert-user", unchanged)),
     row("peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-auth?",
-        Custom("TLS between members, which is always mutual")),
+        Custom("mutual TLS between members")),
     row("tls-min-version cipher-suites", Custom("restricts TLS 1.2, which only clients may use")),
     row("auth-token-ttl", Setting("auth-token-ttl", unless_zero)),
 
     row("auth-token", Custom("`simple` or `jwt`: both get tokens that the cluster signs; JWT's `ttl` applies")),
-    row("auto-tls? peer-auto-tls?", Custom("ignored if certificate files are given; none are generated")),
+    row("auto-tls? peer-auto-tls?", Custom("without certificate files, https URLs use a self-signed certificate")),
+    row("client-crl-file", Setting("tls-client-crl", unchanged)),
+    row("client-cert-allowed-cn", Setting("tls-client-allowed-cn", unchanged)),
+    row("client-cert-allowed-hostname", Setting("tls-client-allowed-hostname", unchanged)),
+    row("peer-crl-file", Setting("tls-peer-crl", unchanged)),
+    row("peer-cert-allowed-cn", Setting("tls-peer-allowed-cn", unchanged)),
+    row("peer-cert-allowed-hostname", Setting("tls-peer-allowed-hostname", unchanged)),
 
-    row("client-crl-file peer-crl-file", Rejected("revocation lists are not supported; replace the CA instead", &[])),
-    row("client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
-        Rejected("every certificate from the CA is accepted; use a CA that signs only the allowed ones", &[])),
     row("peer-skip-client-san-verification?",
         Rejected("the certificate of a connecting peer is never compared with its IP address", &["true"])),
     row("bcrypt-cost", Rejected("the cost of password hashes is always 10", &["4", "5", "6", "7", "8", "9", "10"])),
@@ -167,7 +171,6 @@ pub(super) static SECURITY: &[Row] = &[
 #[rustfmt::skip]
 pub(super) static SAFE_TO_IGNORE: &[Row] = &[
     row("tls-max-version", Ignored("TLS 1.3 is always allowed")),
-    row("self-signed-cert-validity", Ignored("Quorate generates no certificates")),
     row("peer-client-cert-file peer-client-key-file", Ignored("a member uses --peer-cert-file in both directions")),
     row("client-cert-file client-key-file", Ignored("a member never connects to a client port")),
     row("cors", Ignored("cross-origin requests are always rejected")),

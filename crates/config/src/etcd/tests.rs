@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use quorate_tls::ClientPortSettings;
+use quorate_tls::{CertificateRules, ClientPortSettings};
 
 use super::*;
 use crate::raw::RawSettings;
@@ -179,7 +179,7 @@ fn an_unsupported_value_that_is_safe_to_change_becomes_the_nearest_one() {
         ),
         ("--tls-max-version TLS1.2", ""),
         ("--cors https://a.test", ""),
-        ("--self-signed-cert-validity 10", ""),
+        ("--peer-crl-file l", ""),
         ("--peer-cert-file c --peer-key-file k --peer-client-cert-auth", ""),
         (&format!("{HTTPS} --auto-tls"), HTTPS),
     ];
@@ -265,6 +265,33 @@ fn tls_flags_restrict_the_client_port() {
 }
 
 #[test]
+fn certificate_rules_come_from_flags_variables_and_the_file() {
+    let yaml = "\
+listen-client-urls: https://h:1
+listen-peer-urls: https://h:2
+client-transport-security: {cert-file: c, key-file: k, trusted-ca-file: a, crl-file: l, allowed-hostname: x}
+peer-transport-security: {cert-file: c, key-file: k, trusted-ca-file: a, crl-file: m, allowed-cn: [y, z]}
+";
+    let line = format!(
+        "{HTTPS} --trusted-ca-file a --client-crl-file l ETCD_CLIENT_CERT_ALLOWED_HOSTNAME=x \
+         --listen-peer-urls https://h:2 --peer-cert-file c --peer-key-file k --peer-trusted-ca-file a \
+         ETCD_PEER_CRL_FILE=m --peer-cert-allowed-cn y,z"
+    );
+    let list = |path: &str| CertificateRules::default().revocation_list(path);
+    for member in [read(&line), read_file(yaml, "")] {
+        let options = member.unwrap().settings.tls_options;
+        assert_eq!(
+            options.client_rules,
+            list("l").allowed_hostnames(["x".to_owned()])
+        );
+        assert_eq!(
+            options.peer_rules,
+            list("m").allowed_common_names(["y", "z"].map(str::to_owned))
+        );
+    }
+}
+
+#[test]
 fn ignored_flags_cause_a_warning() {
     let cases = [
         ("--max-wals 5", "ignoring --max-wals: old snapshots"),
@@ -311,8 +338,16 @@ fn errors_name_the_flag_and_the_reason() {
         ),
         ("--auth-token none", "choose simple or jwt"),
         (
-            "--listen-client-urls https://h:1 --auto-tls",
-            "generates no certificates",
+            "--listen-client-urls https://h:1 --auto-tls --client-crl-file l",
+            "--client-crl-file needs --trusted-ca-file",
+        ),
+        (
+            "--listen-peer-urls https://h:1 --peer-auto-tls --peer-cert-allowed-cn a",
+            "verifies no certificates",
+        ),
+        (
+            "--peer-cert-allowed-cn a --peer-cert-allowed-hostname h",
+            "mutually exclusive",
         ),
         ("--listen-client-urls h:1", "expected http://HOST:PORT"),
         ("--listen-client-urls http://h", "expected http://HOST:PORT"),
@@ -416,8 +451,8 @@ fn an_invalid_yaml_file_is_rejected_with_the_reason() {
             "client-transport-security.ca-file in",
         ),
         (
-            "peer-transport-security: {allowed-cn: [a]}",
-            "every certificate from the CA",
+            "peer-transport-security: {allowed-cn: ['a, Inc']}",
+            "contains a comma",
         ),
         ("discovery-config: {discovery-token: t}", "there is no discovery"),
         ("<<: {cert-file: c}", "is not supported"),

@@ -80,6 +80,16 @@ impl Reader<'_> {
             };
             let text =
                 text.ok_or_else(|| format!("invalid type for {origin}: expected a value or a list"))?;
+            // Splitting such a name would allow each of its parts.
+            if flag.name.ends_with("allowed-cn")
+                && value
+                    .as_vec()
+                    .is_some_and(|names| text.matches(',').count() >= names.len())
+            {
+                return Err(format!(
+                    "a name of {origin} contains a comma, which is not supported"
+                ));
+            }
             if self.flags.value(flag.name).is_some_and(|earlier| earlier != text) {
                 return Err(format!("{origin} is set twice, in different spellings"));
             }
@@ -94,6 +104,7 @@ fn flag(section: &str, key: &str) -> Option<Flag> {
         ("", "config-file") => return None,
         ("" | "discovery-config", key) => key.to_owned(),
         (CLIENT_TLS, "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
+        (CLIENT_TLS, "crl-file") => "client-crl-file".to_owned(),
         (CLIENT_TLS, key) => key.to_owned(),
         (PEER_TLS, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
         (PEER_TLS, key) => format!("peer-{key}"),

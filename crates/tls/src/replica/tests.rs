@@ -206,6 +206,7 @@ fn bad_path_is_reported_with_the_file_to_fix() {
             FileKind::Key => files.key = path,
             FileKind::Ca => files.ca = path,
             FileKind::ClientCa => files.client_ca = Some(path),
+            FileKind::PeerCrl | FileKind::ClientCrl => unreachable!("no case has a revocation list"),
         }
         let error = load(&files).expect_err(want);
         assert_eq!(error.file(), file);

@@ -9,7 +9,7 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject;
 
 use super::*;
-use crate::configs::{client_verifier, load_roots, server_verifier};
+use crate::configs::{client_verifier, server_verifier};
 use crate::error::FileKind;
 use crate::pem::PemFile;
 use crate::provider::provider;
@@ -33,8 +33,8 @@ fn ca_file(pem: &str) -> PemFile {
 /// Whether the certificate passes as the server `a.test`, and as a client.
 fn passes(cert: &CertificateDer<'_>, ca: &str, now: UnixTime) -> [bool; 2] {
     let (ca, name) = (ca_file(ca), ServerName::try_from("a.test").unwrap());
-    let servers = server_verifier(&ca, load_roots(&ca).unwrap()).unwrap();
-    let clients = client_verifier(&ca, load_roots(&ca).unwrap()).unwrap();
+    let servers = server_verifier(&ca, LoadedRules::default()).unwrap();
+    let clients = client_verifier(&ca, LoadedRules::default()).unwrap();
     [
         servers.verify_server_cert(cert, &[], &name, &[], now).is_ok(),
         clients.verify_client_cert(cert, &[], now).is_ok(),
@@ -105,7 +105,7 @@ fn a_version_1_certificate_is_accepted_only_for_a_client_and_if_valid_and_unchan
     assert_eq!(passes(&cert, ca, year(2200)), [false, false]);
 
     let ca = ca_file(ca);
-    let clients = client_verifier(&ca, load_roots(&ca).unwrap()).unwrap();
+    let clients = client_verifier(&ca, LoadedRules::default()).unwrap();
     // Flip a bit in each byte except the first, which is the outermost tag and is not signed.
     for at in 1..cert.len() {
         let mut changed = cert.to_vec();

@@ -1,0 +1,118 @@
+//! Restricts which of a CA's certificates are accepted.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+use rustls::{CertificateError, Error};
+
+use crate::certificate::common_name;
+use crate::error::{FileKind, TlsError};
+use crate::lenient::LenientCertificate;
+use crate::revocation::RevocationList;
+
+/// The tags of `dNSName` and `iPAddress` in a subjectAltName.
+const DNS_NAME: u8 = 0x82;
+const IP_ADDRESS: u8 = 0x87;
+
+/// Conditions that a certificate must meet, in addition to being signed by the CA. The default has none.
+/// They are checked when a connection opens.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CertificateRules {
+    revocation_list: Option<PathBuf>,
+    common_names: Option<Vec<String>>,
+    hostnames: Option<Vec<String>>,
+}
+
+impl CertificateRules {
+    /// Rejects a chain with a serial number that this file (PEM or DER) lists. The file is read for each new
+    /// connection. While it is missing or invalid, every new connection is rejected.
+    #[must_use]
+    pub fn revocation_list(mut self, path: impl Into<PathBuf>) -> Self {
+        self.revocation_list = Some(path.into());
+        self
+    }
+
+    /// Requires the common name to equal one of these.
+    #[must_use]
+    pub fn allowed_common_names(mut self, names: impl IntoIterator<Item = String>) -> Self {
+        self.common_names = Some(names.into_iter().collect());
+        self
+    }
+
+    /// Requires the subjectAltName to be valid for one of these host names or IP addresses.
+    #[must_use]
+    pub fn allowed_hostnames(mut self, hosts: impl IntoIterator<Item = String>) -> Self {
+        self.hostnames = Some(hosts.into_iter().collect());
+        self
+    }
+
+    /// Returns whether no condition is set.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Rules with their revocation list. Clones share the list.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LoadedRules {
+    rules: Arc<CertificateRules>,
+    revoked: Option<Arc<RevocationList>>,
+}
+
+impl LoadedRules {
+    pub(crate) fn load(rules: &CertificateRules, list: FileKind) -> Result<Self, TlsError> {
+        let path = rules.revocation_list.as_deref();
+        let revoked = path.map(|path| RevocationList::load(list, path)).transpose()?;
+        Ok(Self {
+            rules: Arc::new(rules.clone()),
+            revoked: revoked.map(Arc::new),
+        })
+    }
+
+    /// Must precede each handshake, because [`Self::check`] may not block on the file.
+    pub(crate) async fn refresh(&self) {
+        if let Some(list) = &self.revoked {
+            Arc::clone(list).refresh().await;
+        }
+    }
+
+    /// Checks a chain whose signatures are verified.
+    pub(crate) fn check(&self, leaf: &CertificateDer<'_>, rest: &[CertificateDer<'_>]) -> Result<(), Error> {
+        if let Some(list) = &self.revoked {
+            list.check(leaf)?;
+            rest.iter().try_for_each(|certificate| list.check(certificate))?;
+        }
+        let has_name = |names: &[String]| common_name(leaf).is_some_and(|name| names.contains(&name));
+        let has_host = |hosts: &[String]| {
+            LenientCertificate::parse(leaf).is_some_and(|leaf| {
+                let mut names = leaf.alt_names();
+                names.any(|(tag, name)| hosts.iter().any(|host| matches_host(tag, name, host)))
+            })
+        };
+        let is_allowed = self.rules.common_names.as_deref().is_none_or(has_name)
+            && self.rules.hostnames.as_deref().is_none_or(has_host);
+        match is_allowed {
+            true => Ok(()),
+            false => Err(CertificateError::ApplicationVerificationFailure.into()),
+        }
+    }
+}
+
+/// Matches like Go's `VerifyHostname`. Unlike in webpki, `host` may be `*.example.com`, which matches only a
+/// certificate with that same wildcard.
+fn matches_host(tag: u8, name: &[u8], host: &str) -> bool {
+    if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        let v4 = <[u8; 4]>::try_from(name).map(IpAddr::from);
+        let named = v4.or_else(|_| <[u8; 16]>::try_from(name).map(IpAddr::from));
+        return tag == IP_ADDRESS && named.is_ok_and(|named| named.to_canonical() == ip.to_canonical());
+    }
+    let equals = |text: &str| name.eq_ignore_ascii_case(text.as_bytes());
+    let relative = host.strip_suffix('.').unwrap_or(host);
+    let is_covered = relative
+        .split_once('.')
+        .is_some_and(|(label, parent)| !label.is_empty() && equals(&format!("*.{parent}")));
+    tag == DNS_NAME && (equals(host) || equals(relative) || is_covered)
+}
