@@ -26,6 +26,7 @@ FAULTS = {
     **faults.MEMBER_FAULTS,
     **faults.COORDINATOR_FAULTS,
     **pauses.FAULTS,
+    "control": "nothing happens for --window",
     "leader": "SIGKILL to the store's leader",
     "rolling": "SIGTERM to each member of the store, the next when the one before has been back for --pause",
 }
@@ -47,8 +48,8 @@ def arguments():
     say("--ttl", type=int, default=30, help="time to live of Milvus' sessions, seconds [30, Milvus' default]")
     say("--collections", type=int, default=0, help="empty collections of eight fields, which a new coordinator reloads [0]")
     say("--fence-ttl", default="3s", help="of the root coordinators' proxies [3s]")
-    say("--fault", default="none,kill", help="\n".join(f"{name}: {what}" for name, what in FAULTS.items()))
-    say("--rounds", type=int, default=5, help="of each fault [5]")
+    say("--fault", default="control,kill", help="\n".join(f"{name}: {what}" for name, what in FAULTS.items()))
+    say("--rounds", type=int, default=3, help="of each fault [3]")
     say("--etcd-rounds", type=int, help="of each fault over etcd, where one may take a minute [as --rounds]")
     say("--window", type=float, default=20.0, help="seconds of a round after its fault, at least [20]")
     say("--pause", type=float, default=3.0, help="seconds between two members of a rolling restart [3]")
@@ -113,6 +114,7 @@ def apply(fault, store, milvus, given, round_end):
     if fault in pauses.FAULTS:
         return pauses.apply(fault, store, milvus)
     return {
+        "control": lambda: None,
         "leader": store.kill_leader,
         "rolling": lambda: store.restart_all(given.pause),
     }[fault]()
