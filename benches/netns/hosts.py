@@ -1,6 +1,7 @@
 """Three hosts in network namespaces, joined by a bridge that the benchmark's own namespace is on."""
 
 import contextlib
+import ctypes
 import fcntl
 import heapq
 import itertools
@@ -13,9 +14,14 @@ import struct
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
+from typing import NoReturn
 
 COUNT = 3
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
+PR_SET_CHILD_SUBREAPER = 36
+# The variable with the path of the network namespace in which the benchmark was started.
+MACHINE_NETWORK = "BENCH_MACHINE_NETWORK"
 
 
 def isolate_benchmark() -> None:
@@ -24,13 +30,47 @@ def isolate_benchmark() -> None:
         namespaces = ["--net", "--pid", "--mount-proc", "--fork", "--kill-child"]
         os.execvp("unshare", ["unshare", *namespaces, sys.executable, *sys.argv])
     if benchmark := os.fork():
-        # As on a real host, PID 1 reaps orphans. A zombie would count as a member of its process group.
-        while (ended := os.wait())[0] != benchmark:
-            pass
-        sys.exit(os.waitstatus_to_exitcode(ended[1]))
+        reap_until_exit(benchmark)
     os.makedirs("/run/netns", exist_ok=True)
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run/netns"], check=True)
     ip("link set lo up")
+
+
+@contextlib.contextmanager
+def isolated_network() -> Iterator[None]:
+    """Like `isolate_benchmark`, without a PID namespace. Ends the hosts' processes afterwards."""
+    if MACHINE_NETWORK not in os.environ:
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)
+        environment = os.environ | {MACHINE_NETWORK: f"/proc/{os.getpid()}/ns/net"}
+        reap_until_exit(os.posix_spawnp("unshare", ["unshare", "--net", "--mount", sys.executable, *sys.argv], environment))
+    # In a new /run, every named namespace is one of this benchmark's hosts.
+    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
+    os.mkdir("/run/netns")
+    ip("link set lo up")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        for name in os.listdir("/run/netns"):
+            kill_processes(name)
+
+
+def reap_until_exit(benchmark: int) -> NoReturn:
+    """Reaps orphans, as a real host's PID 1 does. A zombie would count as a member of its process group."""
+    while (ended := os.wait())[0] != benchmark:
+        pass
+    sys.exit(os.waitstatus_to_exitcode(ended[1]))
+
+
+def pids_in(namespace: str) -> list[int]:
+    return [int(pid) for pid in subprocess.check_output(["ip", "netns", "pids", namespace]).split()]
+
+
+def kill_processes(namespace: str) -> None:
+    while pids := pids_in(namespace):
+        for number, pid in itertools.product((signal.SIGSTOP, signal.SIGKILL), pids):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
 
 
 def ip(arguments: str) -> None:
@@ -83,15 +123,12 @@ class Hosts:
         ip(f"link set {self.names[host]} master {self.bridge}")
 
     def pids(self, host: int) -> list[int]:
-        return [int(pid) for pid in subprocess.check_output(["ip", "netns", "pids", self.names[host]]).split()]
+        return pids_in(self.names[host])
 
     def power_off(self, host: int) -> None:
         """Ends the host's processes without a packet leaving it. `reconnect` brings it back, with its own address alone."""
         self.cut_off(host)
-        while pids := self.pids(host):
-            for number, pid in itertools.product((signal.SIGSTOP, signal.SIGKILL), pids):
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, number)
+        kill_processes(self.names[host])
         ip(f"-n {self.names[host]} address flush dev {self.virtual_ip_interface} to {self.virtual_ip}")
 
     def tunnel(self, host: int) -> int:

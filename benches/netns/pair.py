@@ -49,6 +49,9 @@ class Pair(ABC):
     @abstractmethod
     def supervisor_command(self, host: int) -> list[str]: ...
 
+    def command_on_host(self, host: int) -> list[str]:
+        return [*self.hosts.command(host), *self.supervisor_command(host)]
+
     def program(self, host: int) -> list[str]:
         return [sys.executable, "-IS", service.__file__, str(host), str(self.directory)]
 
@@ -56,7 +59,7 @@ class Pair(ABC):
         """Starts those that do not run, as a service manager does."""
         for host in CANDIDATES:
             if host not in self.supervisors or self.supervisors[host].poll() is not None:
-                command = [*self.hosts.command(host), *self.supervisor_command(host)]
+                command = self.command_on_host(host)
                 log = self.logs[host].writer
                 self.supervisors[host] = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
 
@@ -96,8 +99,10 @@ class KeepalivedPair(Pair):
     """The check has no weight, which is keepalived's fastest way to react: one failure makes the master resign."""
 
     system = "keepalived"
+    priorities = PRIORITIES
 
-    def supervisor_command(self, host: int) -> list[str]:
+    def tracking(self, host: int) -> tuple[str, str]:
+        """The configuration that watches the program: a definition, and its use in the instance."""
         base = self.directory / f"host-{host}"
         program_pid = shlex.quote(f"{base}.program")
         scripts = {
@@ -108,30 +113,28 @@ class KeepalivedPair(Pair):
         for name, text in scripts.items():
             Path(f"{base}.{name}").write_text(f"#!/bin/sh\n{text}\n")
             Path(f"{base}.{name}").chmod(0o700)
+        hooks = f"notify_master {base}.start\nnotify_backup {base}.stop\nnotify_fault {base}.stop"
+        return f"vrrp_script check {{\nscript {base}.check\ninterval 1\n}}", f"track_script {{\ncheck\n}}\n{hooks}"
+
+    def supervisor_command(self, host: int) -> list[str]:
+        base = self.directory / f"host-{host}"
+        definition, use = self.tracking(host)
         Path(f"{base}.conf").write_text(f"""
             global_defs {{
                 script_user root
             }}
-            vrrp_script check {{
-                script {base}.check
-                interval 2
-            }}
+            {definition}
             vrrp_instance {ROLE} {{
                 state BACKUP
                 nopreempt
-                interface eth0
+                interface {self.hosts.virtual_ip_interface}
                 virtual_router_id 1
-                priority {PRIORITIES[host]}
+                priority {self.priorities[host]}
                 advert_int 1
                 virtual_ipaddress {{
                     {self.hosts.virtual_ip}/24
                 }}
-                track_script {{
-                    check
-                }}
-                notify_master {base}.start
-                notify_backup {base}.stop
-                notify_fault {base}.stop
+                {use}
             }}
         """)
         for suffix in ("program", "pid", "vrrp-pid"):

@@ -9,13 +9,16 @@ import statistics
 import time
 from pathlib import Path
 
-from pair import CHECK, KeepalivedPair, Pair, QuoratePair
+from pair import CHECK, PRIORITIES, KeepalivedPair, Pair, QuoratePair
 from service_client import first_response
+from tracking_pair import TrackingPair
 
 # Both systems need this long to take a repaired host back as the standby.
 REJOIN_SECONDS = 5
-# The period of keepalived's check. A fault comes at a random point of it.
-CHECK_SECONDS = 2
+# The period of both systems' checks. A fault comes at a random point of it.
+CHECK_SECONDS = 1
+# A VRRP standby waits (256 - priority) / 256 of the advertisement interval before it takes over.
+HIGHEST_PRIORITIES = (254, 253)
 
 
 async def outage(pair: Pair, fault: str) -> float:
@@ -37,6 +40,7 @@ async def outage(pair: Pair, fault: str) -> float:
 
 async def compare(binary: Path, directory: Path, rounds: int) -> None:
     pairs = [QuoratePair(directory, binary, "--check", CHECK), KeepalivedPair(directory)]
+    pairs += [TrackingPair(directory, priorities) for priorities in (PRIORITIES, HIGHEST_PRIORITIES)]
     for pair in pairs:
         await pair.restore()
     for fault in ("crash", "power-off"):

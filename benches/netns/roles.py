@@ -5,11 +5,12 @@ import asyncio
 import shutil
 import sys
 import tempfile
+from contextlib import ExitStack
 from pathlib import Path
 
 import role_failover
 import role_faults
-from hosts import isolate_benchmark
+from hosts import isolate_benchmark, isolated_network
 
 
 async def run(options: argparse.Namespace, directory: Path) -> bool:
@@ -34,9 +35,15 @@ def main() -> int:
     milvus = scenarios.add_parser("milvus", help="A standalone Milvus moves between the hosts. Needs benches/milvus/requirements.txt.")
     milvus.add_argument("--milvus", type=Path, required=True, help="the directory that benches/milvus/install.py has filled")
     options = parser.parse_args()
-    isolate_benchmark()
-    directory = Path(tempfile.mkdtemp(prefix="quorate-roles-"))
-    if not asyncio.run(run(options, directory)):
+    with ExitStack() as stack:
+        if options.scenario == "failover":
+            # keepalived cannot track a process in a PID namespace.
+            stack.enter_context(isolated_network())
+        else:
+            isolate_benchmark()
+        directory = Path(tempfile.mkdtemp(prefix="quorate-roles-"))
+        passed = asyncio.run(run(options, directory))
+    if not passed:
         print(f"failed; the logs are in {directory}", file=sys.stderr)
         return 1
     shutil.rmtree(directory, ignore_errors=True)
