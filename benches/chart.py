@@ -18,7 +18,6 @@ BENCHES = Path(__file__).resolve().parent
 CHART = BENCHES.parent / "docs" / "benchmarks.svg"
 
 CLIENTS = 256
-MILVUS_TTL_S = 60
 
 WIDTH = 760
 MARGIN = 20
@@ -87,28 +86,41 @@ def failover() -> Panel:
         "Write outage when the leader is killed (lower is better)",
         " ms",
         [
-            Bar("Quorate", "quorate", gap("quorate")),
-            Bar("etcd, default timeouts", "etcd", gap("etcd-100-1000")),
-            Bar("etcd, 50 ms election timeout", "etcd", gap("etcd-10-50")),
+            Bar("Quorate, own API and client", "quorate", gap("quorate")),
+            Bar("etcd, default timeouts, polling client", "etcd", gap("etcd-100-1000")),
+            Bar("etcd, 50 ms timeout, polling client", "etcd", gap("etcd-10-50")),
         ],
     )
 
 
 def silent() -> Panel:
     """The median write gap after the leader is frozen."""
-    systems = (("quorate", "Quorate"), ("etcd", "etcd, default timeouts"))
-    bars = [Bar(name, system, latest("silent.json", system=system, fault="freeze")["p50_ms"]) for system, name in systems]
-    return Panel("Write outage when the leader freezes (lower is better)", " ms", bars)
+    labels = {
+        "quorate": "Quorate, default timeouts",
+        "quorate-tuned": "Quorate, {leader_silence_min_ms} ms shortest silence",
+        "etcd": "etcd, default timeouts",
+        "etcd-10-50": "etcd, 50 ms election timeout",
+    }
+    records = {record["system"]: record for record in matching("silent.json", fault="freeze")}
+    bars = [
+        Bar(label.format_map(record), system.partition("-")[0], record["p50_ms"])
+        for system, label in labels.items()
+        if (record := records.get(system))
+    ]
+    return Panel("Write outage when the leader freezes, with one HTTP client (lower is better)", " ms", bars)
 
 
 def milvus() -> Panel:
-    """The median gap between Strong searches after the root coordinator's host is powered off."""
-    stores = (("proxy", "quorate", "Quorate with the proxy"), ("quorate", "quorate", "Quorate"), ("etcd", "etcd", "etcd"))
-    bars = []
-    for store, system, label in stores:
-        rounds = matching("milvus.json", kind="round", store=store, fault="off", ttl=MILVUS_TTL_S)
-        bars.append(Bar(label, system, statistics.median(one["gaps_s"]["search Strong"] for one in rounds)))
-    return Panel(f"Milvus outage when its coordinator's host dies, at a TTL of {MILVUS_TTL_S} s (lower is better)", " s", bars)
+    """The median gap between Strong searches after the root coordinator's host is powered off, at etcd's best recorded TTL."""
+    stores = (("proxy", "quorate", "Quorate, fencing proxy"), ("quorate", "quorate", "Quorate, lease policy"), ("etcd", "etcd", "etcd"))
+    rounds = [one for one in matching("milvus.json", kind="round", fault="off") if not one.get("collections")]
+    ttl = min(one["ttl"] for one in rounds if one["store"] == "etcd")
+    bars = [
+        Bar(label, system, statistics.median(gaps))
+        for store, system, label in stores
+        if (gaps := [one["gaps_s"]["search Strong"] for one in rounds if (one["store"], one["ttl"]) == (store, ttl)])
+    ]
+    return Panel(f"Milvus outage when its coordinator's host dies, at a TTL of {ttl} s (lower is better)", " s", bars)
 
 
 def throughput() -> Panel:
@@ -118,7 +130,7 @@ def throughput() -> Panel:
         for op, label in (("put", "puts"), ("get", "linearizable gets"))
         for system, name in (("quorate", "Quorate"), ("etcd", "etcd"))
     ]
-    return Panel(f"Requests per second with {CLIENTS} clients (higher is better)", "", bars)
+    return Panel(f"Requests per second with {CLIENTS} gRPC clients of the etcd API (higher is better)", "", bars)
 
 
 def number(value: float) -> str:

@@ -1,4 +1,4 @@
-"""Three members of Quorate or etcd with default timeouts, one on each host."""
+"""Three members of Quorate or etcd, one on each host."""
 
 import asyncio
 import os
@@ -16,7 +16,10 @@ QUOTA = str(4 << 30)
 class Cluster:
     """With `as_pid_1`, each member is the first process of its own PID namespace, as in a container."""
 
-    def __init__(self, system: str, program: Path, hosts: Hosts, directory: Path, as_pid_1: bool = False) -> None:
+    def __init__(
+        self, system: str, program: Path, hosts: Hosts, directory: Path, as_pid_1: bool = False, flags: tuple[str, ...] = ()
+    ) -> None:
+        self.flags = flags
         self.system, self.program, self.hosts, self.directory, self.as_pid_1 = system, program, hosts, directory, as_pid_1
         self.gateways = [Gateway(address) for address in hosts.addresses]
         self.processes = [self.start(host) for host in range(COUNT)]
@@ -24,8 +27,8 @@ class Cluster:
     def arguments(self, host: int) -> list[str]:
         members = list(zip(self.hosts.names, self.hosts.addresses, strict=True))
         name, address = members[host]
-        common = ["--name", name, "--data-dir", str(self.directory / name)]
-        if self.system == "quorate":
+        common = ["--name", name, "--data-dir", str(self.directory / name), *self.flags]
+        if self.system.startswith("quorate"):
             replicas = ",".join(f"{member}={at}" for member, at in members)
             return ["serve", *common, "--replicas", replicas, "--quota-backend-bytes", QUOTA]
         client, peer = f"http://{address}:2379", f"http://{address}:2380"

@@ -20,6 +20,7 @@ from hosts import COUNT, Hosts, isolate_benchmark
 
 WRITE_INTERVAL = 0.004
 STEADY_INTERVAL = 0.02
+LATENCY_CALLS = 200
 NEEDLESS_ELECTIONS_MAX = 2
 SYNC_LOOP = "import os, sys\nf = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)\nwhile True: os.pwrite(f, bytes(1 << 20), 0); os.fsync(f)"
 
@@ -55,7 +56,7 @@ class Calls:
 async def failover(cluster: Cluster, fault: str) -> tuple[float, list[str]]:
     """Returns the milliseconds from the fault until a write sent after it is acknowledged, and the failed calls."""
     leader, _ = await cluster.settle()
-    followers = itertools.cycle(gateway for host, gateway in enumerate(cluster.gateways) if host != leader)
+    followers = (gateway for host, gateway in itertools.cycle(enumerate(cluster.gateways)) if host != leader)
     calls = Calls()
 
     async def write() -> None:
@@ -64,7 +65,12 @@ async def failover(cluster: Cluster, fault: str) -> tuple[float, list[str]]:
             await asyncio.sleep(WRITE_INTERVAL)
 
     writer = asyncio.create_task(write())
-    await asyncio.sleep(random.uniform(0.5, 0.7))
+    while True:
+        await asyncio.sleep(random.uniform(0.5, 0.7))
+        # With short timeouts, leadership can move by itself. The fault must not hit a follower.
+        previous, (leader, _) = leader, await cluster.settle()
+        if leader == previous:
+            break
     began = time.monotonic()
     cluster.inject(fault, leader)
     injected = time.monotonic()
@@ -80,9 +86,43 @@ async def failover(cluster: Cluster, fault: str) -> tuple[float, list[str]]:
     return (min(after) - began) * 1000, calls.failures
 
 
+def start_clusters(options: argparse.Namespace, directory: Path) -> list[Cluster]:
+    systems: dict[str, tuple[Path | None, tuple[str, ...]]] = {"quorate": (options.quorate, ()), "etcd": (options.etcd, ())}
+    if options.tuned:
+        systems["quorate-tuned"] = options.quorate, (f"--leader-silence-min-ms={options.tuned}",)
+        systems["etcd-10-50"] = options.etcd, ("--heartbeat-interval=10", "--election-timeout=50")
+    return [
+        Cluster(system, program, Hosts(options.round_trip_ms / 2), directory, options.as_pid_1, flags)
+        for system, (program, flags) in systems.items()
+        if program
+    ]
+
+
+def describe(cluster: Cluster, options: argparse.Namespace) -> dict[str, object]:
+    setting = {"leader_silence_min_ms": options.tuned} if cluster.system == "quorate-tuned" else {}
+    return {"system": cluster.system, "round_trip_ms": options.round_trip_ms, **setting}
+
+
+async def latency(options: argparse.Namespace, directory: Path) -> bool:
+    """One request at a time, to each system in turn. The client has no delay to any member."""
+    leaders = {cluster: (await cluster.settle())[0] for cluster in start_clusters(options, directory)}
+    for op, (offset, member) in itertools.product(("put", "get"), enumerate(("the leader", "a follower"))):
+        times: dict[Cluster, list[float]] = {cluster: [] for cluster in leaders}
+        for _, cluster in itertools.product(range(LATENCY_CALLS), leaders):
+            gateway = cluster.gateways[(leaders[cluster] + offset) % COUNT]
+            began = time.monotonic()
+            await (gateway.put("key") if op == "put" else gateway.get("key"))
+            times[cluster].append((time.monotonic() - began) * 1000)
+        for cluster, taken in times.items():
+            print(json.dumps(describe(cluster, options) | {"op": f"{op} at {member}", "p50_ms": round(statistics.median(taken), 2)}))
+    if leaders != {cluster: (await cluster.settle())[0] for cluster in leaders}:
+        print("a leader changed during the measurement", file=sys.stderr)
+        return False
+    return True
+
+
 async def failovers(options: argparse.Namespace, directory: Path) -> bool:
-    programs = {"quorate": options.quorate} | ({"etcd": options.etcd} if options.etcd else {})
-    clusters = [Cluster(system, program, Hosts(), directory, options.as_pid_1) for system, program in programs.items()]
+    clusters = start_clusters(options, directory)
     for cluster in clusters:
         leader, _ = await cluster.settle()
         for index in range(options.state_mb):
@@ -94,8 +134,8 @@ async def failovers(options: argparse.Namespace, directory: Path) -> bool:
             gaps = [round(gap, 1) for gap, _ in rounds]
             failures = [failure for _, failed in rounds for failure in failed]
             figures = {"p50_ms": statistics.median(gaps), "failed": len(failures), "gaps_ms": gaps}
-            print(json.dumps({"system": cluster.system, "fault": fault} | figures), flush=True)
-            if failures and cluster.system == "quorate":
+            print(json.dumps(describe(cluster, options) | {"fault": fault} | figures), flush=True)
+            if failures and cluster.system.startswith("quorate"):
                 print(failures[0], file=sys.stderr)
                 passed = False
     return passed
@@ -135,7 +175,12 @@ def main() -> int:
     parser.add_argument("--quorate", type=Path, required=True, help="the quorate binary")
     scenarios = parser.add_subparsers(required=True)
     faults = scenarios.add_parser("failover", help="the gap after a fault at the leader, seen through the followers")
-    faults.add_argument("--etcd", type=Path, help="an etcd binary to alternate with")
+    requests = scenarios.add_parser("latency", help="the time of a put and of a linearizable get, at the leader and at a follower")
+    requests.set_defaults(run=latency, tuned=None, as_pid_1=False)
+    for scenario in (faults, requests):
+        scenario.add_argument("--etcd", type=Path, help="an etcd binary to alternate with")
+        scenario.add_argument("--round-trip-ms", type=float, default=0, help="the mean delay to add between two members")
+    faults.add_argument("--tuned", type=int, metavar="MS", help="add Quorate with this leader_silence_min_ms, and etcd with a 50 ms timeout")
     faults.add_argument("--fault", default="freeze,cut", help="any of freeze, cut and kill, separated by commas")
     faults.add_argument("--rounds", type=int, default=9)
     faults.add_argument("--state-mb", type=int, default=0, help="store this much data first")

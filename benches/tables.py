@@ -1,0 +1,144 @@
+"""Stores the records of one step of benches/record, and prints them as Markdown tables."""
+
+import argparse
+import json
+import statistics
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+Record = dict[str, Any]
+
+# A new record replaces the old ones that agree with it in these fields.
+IDENTITY = ("bench", "op", "clients", "fault", "system")
+NAMES = {
+    "quorate": "Quorate",
+    "etcd": "etcd",
+    "etcd-100-1000": "etcd",
+    "etcd-10-50": "etcd, 50 ms election timeout",
+    "keepalived": "keepalived, a check every second",
+    "keepalived-track-110": "keepalived, `vrrp_track_process`",
+    "keepalived-track-254": "keepalived, `vrrp_track_process`, priorities 254 and 253",
+}
+REQUESTS = {
+    "read-txn": "read-only transaction",
+    "txn-32": "transaction of 32 puts",
+    "put-64k": "put of 64 KiB",
+    "get": "linearizable get",
+    "list-4": "list of 4 keys",
+    "list": "list of 100 keys",
+    "put-at-leader": "put at the leader",
+}
+OUTSIDE_MEAN = ("list", "put-at-leader")
+
+
+def system(record: Record) -> str:
+    if silence := record.get("leader_silence_min_ms"):
+        return f"Quorate, `leader_silence_min_ms = {silence}`"
+    return NAMES[record["system"]]
+
+
+def cell(value: str | float) -> str:
+    if isinstance(value, str):
+        return value
+    return f"{value:,.0f}" if isinstance(value, int) or value >= 100 else f"{value:.1f}"
+
+
+def table(head: str, rows: Iterable[Iterable[str | float]], labels: int = 2) -> None:
+    """The first `labels` columns are aligned left."""
+    print(f"| {head} |\n|{'---|' * labels}{'---:|' * (head.count('|') + 1 - labels)}")
+    for row in rows:
+        print(f"| {' | '.join(map(cell, row))} |")
+    print()
+
+
+def outages(records: list[Record]) -> None:
+    def row(one: Record) -> list[str | float]:
+        gaps = one.get("gaps_ms") or [each["gap_ms"] for each in one["each"]]
+        failed = [one[name] for name in ("failed", "failed_calls") if name in one]
+        return [f"`{one['fault']}`", system(one), len(gaps), min(gaps), statistics.median_low(gaps), max(gaps), *failed]
+
+    rows = [row(one) for one in records]
+    columns = ["Fault", "System", "Rounds", "Min (ms)", "p50 (ms)", "Max (ms)", "Failed requests"]
+    table(" | ".join(columns[: len(rows[0])]), rows)
+
+
+def distance(records: list[Record]) -> None:
+    table("Request | System | p50 (ms)", [(one["op"], system(one), one["p50_ms"]) for one in records if "op" in one])
+    outages([one for one in records if "fault" in one])
+
+
+def coordinator(records: list[Record]) -> None:
+    stamps, workers = records
+    gaps = {
+        "A write, in an empty cluster": workers["gap_ms"]["empty"],
+        f"A write, with {workers['segments']:,} segments and {workers['workers']:,} workers": workers["gap_ms"]["filled"],
+        "A timestamp": stamps["gap_ms"],
+    }
+    table("Outage after a leader kill | p50 (ms) | Max (ms)", [(name, gap["p50"], gap["max"]) for name, gap in gaps.items()], 1)
+    figures = {
+        "Timestamps per second, in batches": stamps["batched_per_s"],
+        f"Timestamp requests per second, on {stamps['streams']} streams": stamps["requests_per_s"],
+        "The leader's memory per segment (bytes)": workers["bytes_per_segment"],
+        f"Reassigning a killed node's {workers['left']:,} segments, with {cell(workers['grace_ms'])} ms of grace (ms)": workers["reassigned_ms"],
+    }
+    table("Measure | Result", figures.items(), 1)
+
+
+def elections(records: list[Record]) -> None:
+    def row(one: Record) -> list[str | float]:
+        name = NAMES["etcd-10-50"] if one["system"] == "etcd" else system(one)
+        return [name, round(one["rounds"] * one["setting"]["seconds"]), one["elections"], one["puts"], one["failed"]]
+
+    table("System | Seconds | Elections | Puts | Failed requests", map(row, records), 1)
+
+
+def throughput(records: list[Record]) -> None:
+    records = sorted(records, key=lambda one: one["op"] in OUTSIDE_MEAN)
+    formats = {"per_s": ",.0f", "p50_ms": ".2f", "servers_cpu_us": ",.0f", "servers_context_switches": ".1f"}
+    rows, ratios = [], []
+    for etcd, ours in zip(records[::2], records[1::2], strict=True):
+        rate, *others = (f"{ours[name]:{spec}} / {etcd[name]:{spec}}" for name, spec in formats.items())
+        ratio = ours["per_s"] / etcd["per_s"]
+        rows.append([REQUESTS.get(ours["op"]) or ours["op"], ours["clients"], rate, f"{ratio:.2f}", *others])
+        ratios += [] if ours["op"] in OUTSIDE_MEAN else [ratio]
+    table("Request | Clients | Per second | Ratio | p50 (ms) | CPU (µs) | Switches", rows, 1)
+    print(f"The geometric mean of the ratios, without the last two rows, is {statistics.geometric_mean(ratios):.2f}.")
+    print(f"Failed requests: {sum(one['failed'] for one in records)}.")
+
+
+def proxy(records: list[Record]) -> None:
+    table("Measure | Result", [(name, str(value)) for name, value in records[0].items()], 1)
+
+
+TABLES: dict[str, Callable[[list[Record]], None]] = {
+    **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
+    **{step.__name__: step for step in (distance, coordinator, elections, throughput, proxy)},
+}
+
+
+def read(file: Path) -> list[Record]:
+    return [json.loads(line) for line in file.read_text().splitlines()]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("step", choices=TABLES)
+    parser.add_argument("run", type=Path, help="the step's output")
+    parser.add_argument("records", type=Path, help="the file to update")
+    parser.add_argument("--commit", required=True, help="of the measured binary")
+    parser.add_argument("--silence-min-ms", type=int, help="the leader_silence_min_ms that the replicas inherited")
+    options = parser.parse_args()
+    new = [one | {"commit": options.commit} for one in read(options.run)]
+    for one in new:
+        if options.silence_min_ms and one["system"] == "quorate":
+            one["leader_silence_min_ms"] = options.silence_min_ms
+    measured = {tuple(map(one.get, IDENTITY)) for one in new}
+    old = read(options.records) if options.records.exists() else []
+    kept = [one for one in old if tuple(map(one.get, IDENTITY)) not in measured]
+    options.records.write_text("".join(json.dumps(one) + "\n" for one in kept + new))
+    TABLES[options.step](new)
+
+
+if __name__ == "__main__":
+    main()
