@@ -1,7 +1,8 @@
 //! Converts the state machine's changes to etcd's events.
 //!
 //! Events are in the order of the writes. A delete event has only the key and the revision. `prev_kv` is set
-//! only if the watch asked for it, and never for a newly created key.
+//! only if the watch asked for it, and never for a newly created key or from before a compaction that preceded
+//! the watch.
 
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use quorate_api::mvccpb::event::EventType;
 use quorate_api::mvccpb::{Event, KeyValue};
 use quorate_kv::KeyRow;
 use quorate_state::{Change, ChangeSet, Row};
+use quorate_types::Revision;
 
 use super::keys::WatchedKeys;
 use crate::convert::response::key_value;
@@ -21,6 +23,9 @@ pub(super) struct EventFilter {
     puts: bool,
     deletes: bool,
     with_prev_kv: bool,
+    /// The compacted revision when the watch was created. As in etcd, its events have no `prev_kv`. Later
+    /// compactions do not count: etcd would have sent those events already, with `prev_kv`.
+    pub(super) compacted: Revision,
 }
 
 impl EventFilter {
@@ -31,6 +36,7 @@ impl EventFilter {
             puts: !filtered(FilterType::Noput),
             deletes: !filtered(FilterType::Nodelete),
             with_prev_kv,
+            compacted: Revision(0),
         }
     }
 
@@ -49,7 +55,8 @@ pub(super) fn events<'a>(
 ) -> impl Iterator<Item = Event> + use<'a> {
     let is_wanted = move |change: &&Change| filter.accepts(change) && keys.contains(&change.key);
     let changes = set.changes.iter().filter(is_wanted);
-    changes.map(move |change| event(set, change, filter.with_prev_kv))
+    let with_prev_kv = filter.with_prev_kv && set.revision > filter.compacted;
+    changes.map(move |change| event(set, change, with_prev_kv))
 }
 
 fn event(set: &ChangeSet, change: &Change, with_prev_kv: bool) -> Event {
@@ -100,7 +107,6 @@ fn previous_row<'a>(set: &'a ChangeSet, change: &'a Change) -> Option<&'a Arc<Ro
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use quorate_types::Revision;
 
     use super::*;
 
@@ -160,6 +166,22 @@ mod tests {
             kv.mod_revision,
             kv.version
         )
+    }
+
+    #[test]
+    fn events_of_the_compacted_revision_have_no_prev_kv() {
+        let (set, keys) = (set(), WatchedKeys::parse(b"b", b"d").unwrap());
+        for (compacted, want) in [
+            (8, ["+b=2@3.9v7 was 1@5", "-c=@0.9v0 was 3@4"]),
+            (9, ["+b=2@3.9v7", "-c=@0.9v0"]),
+        ] {
+            let mut filter = EventFilter::new(&[], true);
+            filter.compacted = Revision(compacted);
+            let got: Vec<_> = events(&set, &keys, filter)
+                .map(|event| format_event(&event))
+                .collect();
+            assert_eq!(got, want);
+        }
     }
 
     #[test]

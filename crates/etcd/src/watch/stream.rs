@@ -334,6 +334,7 @@ where
             self.push_compacted(id, compacted);
             return;
         }
+        watch.filter.compacted = compacted;
         if let WatchedKeys::One(key) = &watch.keys {
             watch.standby_reports = self.contender.on_watch(&self.context.replica, image, key);
         }
