@@ -185,10 +185,18 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         Ok(Response::new(AuthDisableResponse { header }))
     }
 
+    /// As in etcd 3.7, a client can ask whether it has to log in. A token that it sends must be valid.
     async fn auth_status(&self, request: Request<AuthStatusRequest>) -> RpcResult<AuthStatusResponse> {
-        let (header, image) = self
-            .authorized_read(request.metadata(), &KvRequirement::Root)
-            .await?;
+        let metadata = request.metadata();
+        let credentials = Credentials::of(metadata);
+        let has_token = credentials.token.is_some() && self.guard.certificate_user(&credentials).is_none();
+        let (header, image) = if has_token {
+            self.authorized_read(metadata, &KvRequirement::Authenticated)
+                .await?
+        } else {
+            let image = self.current_image(deadline::of(metadata)).await?;
+            (Some(self.header(&image)), image)
+        };
         let auth = image.kv_auth();
         Ok(Response::new(AuthStatusResponse {
             header,

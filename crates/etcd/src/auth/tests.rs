@@ -263,10 +263,8 @@ async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
         error_of(auth.role_list(request_as("one", AuthRoleListRequest {})).await),
         denied()
     );
-    assert_eq!(
-        error_of(auth.auth_status(request_as("one", AuthStatusRequest {})).await),
-        denied()
-    );
+    let status = auth.auth_status(request_as("one", AuthStatusRequest {})).await;
+    assert!(status.expect("any user is permitted").into_inner().enabled);
     let users = auth.user_list(request_as("root", AuthUserListRequest {})).await;
     assert_eq!(
         users.expect("root is permitted").into_inner().users,

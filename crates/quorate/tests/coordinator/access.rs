@@ -42,12 +42,12 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
         "grpc.reflection.v1.ServerReflection",
         "ServerReflectionInfo",
     ),
-    (Access::Anyone, "etcdserverpb.Auth", "Authenticate"),
+    (Access::Anyone, "etcdserverpb.Auth", "Authenticate AuthStatus"),
     (Access::Anyone, "quorate.v1.Cluster", "Status WatchTopology"),
     (
         Access::Etcd,
         "etcdserverpb.Auth",
-        "AuthEnable AuthDisable AuthStatus UserAdd UserGet UserList UserDelete UserChangePassword \
+        "AuthEnable AuthDisable UserAdd UserGet UserList UserDelete UserChangePassword \
          UserGrantRole UserRevokeRole RoleAdd RoleGet RoleList RoleDelete RoleGrantPermission \
          RoleRevokePermission",
     ),

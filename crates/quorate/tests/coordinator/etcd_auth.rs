@@ -109,7 +109,7 @@ async fn auth_changes_at_one_replica_apply_at_all_replicas() {
     let mut clients = enable_auth(&cluster, 3).await;
     for replica in 0..3 {
         let status = with_timeout(clients.auth[replica].auth_status(AuthStatusRequest {})).await;
-        assert_eq!(status.unwrap_err().message(), "etcdserver: user name is empty");
+        assert!(status.unwrap().into_inner().enabled);
         assert_eq!(clients.put(replica, "00").await, Err(Code::Unauthenticated));
     }
     let root = clients.log_in(0, "root", "root's").await.unwrap();
