@@ -277,6 +277,7 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
             .guard
             .require(&self.replica, &credentials, &KvRequirement::Root, deadline);
         required.await.map_err(error::denied)?;
+        let is_physical = request.get_ref().physical;
         let command = convert::compaction(request.into_inner()).map_err(error::invalid)?;
         // A request id comes from `quorate proxy`, and keeps the proxy's retries from being applied twice.
         if credentials.has_request_id() {
@@ -290,6 +291,10 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
         // The header needs the current revision. The local state is enough, as it includes the compaction.
         let image = self.image(true, deadline).await?;
         let header = self.replica.header(image.kv_revision());
+        // As in etcd, only the caller's own timeout limits this wait.
+        if is_physical {
+            self.replica.wait_for_physical_compaction().await;
+        }
         Ok(Response::new(CompactionResponse { header: Some(header) }))
     }
 }

@@ -117,6 +117,18 @@ async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
 }
 
 #[tokio::test]
+async fn only_a_physical_compaction_waits_until_the_history_is_freed() {
+    for physical in [false, true] {
+        let (kv, service) = services();
+        write(&kv, &vec!["a"; 5_000]).await;
+        let mut request = compaction(5_000);
+        request.physical = physical;
+        kv.compact(Request::new(request)).await.unwrap();
+        assert_eq!(service.replica.has_compacted_history(), !physical);
+    }
+}
+
+#[tokio::test]
 async fn keys_are_hashed_up_to_a_revision() {
     let ((kv, first), (other_kv, other)) = (services(), services());
     write(&kv, &["a", "b", "a"]).await;

@@ -48,6 +48,9 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// The quota and its usage in the local state. Every write checks this, so it must be cheap.
     fn space(&self) -> KvSpace;
 
+    /// Waits until this replica has freed the history that compactions have dropped.
+    fn wait_for_physical_compaction(&self) -> impl Future<Output = ()> + Send;
+
     /// Renews a lease at the leader. Returns `None` if the lease does not exist. `connection` is the id of
     /// the client's connection, or 0 if the renewal is not tied to one.
     fn renew_lease(
@@ -154,6 +157,10 @@ impl ReplicaApi for Replica {
             space.quota_bytes = space.quota_bytes.min(space.taken_bytes);
         }
         space
+    }
+
+    async fn wait_for_physical_compaction(&self) {
+        Replica::wait_for_physical_compaction(self).await;
     }
 
     async fn renew_lease(

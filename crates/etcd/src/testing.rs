@@ -299,6 +299,10 @@ impl TestReplica {
         self.with(|inner| (inner.holder_events.clone(), inner.spared_leases))
     }
 
+    pub(crate) fn has_compacted_history(&self) -> bool {
+        self.with(|inner| inner.machine.has_compacted_history())
+    }
+
     /// Sets the quota to the current usage plus `bytes`.
     pub(crate) fn set_free_quota(&self, bytes: u64) {
         let used = self.image().kv_bytes();
@@ -404,6 +408,12 @@ impl ReplicaApi for TestReplica {
         KvSpace {
             taken_bytes: self.image().kv_bytes(),
             quota_bytes: self.with(|inner| inner.kv_quota_bytes),
+        }
+    }
+
+    async fn wait_for_physical_compaction(&self) {
+        while self.has_compacted_history() {
+            let _freed = self.with(|inner| inner.machine.free_compacted(1_024));
         }
     }
 

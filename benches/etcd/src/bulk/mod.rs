@@ -36,7 +36,7 @@ const VALUE: Bytes = Bytes::from_static(&[b'v'; VALUE_BYTES]);
 const LIST_CLIENTS: usize = 4;
 /// The writer continues for this long after each step.
 const WRITER_EXTRA_TIME: Duration = Duration::from_millis(500);
-/// Quorate frees compacted history after it has responded. The compaction step lasts at least this long times
+/// Followers may free compacted history after the response. The compaction step lasts at least this long times
 /// the number of keys, so that any delay from this cleanup is measured.
 const CLEANUP_TIME_PER_KEY: Duration = Duration::from_micros(8);
 

@@ -98,7 +98,7 @@ pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
         && ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
-/// Converts a compaction. `physical` is ignored, because a compaction frees its space at once.
+/// Converts a compaction. `physical` only delays the response, so it is not part of the command.
 pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, BadRequest> {
     let revision = u64::try_from(request.revision).map_err(|_| BadRequest::Compacted)?;
     Ok(Command::Kv(KvCommand::Compact { revision }))

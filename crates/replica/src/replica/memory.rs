@@ -1,11 +1,14 @@
 //! The replica's memory monitor, with its warnings and metrics.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::handle::Replica;
 use crate::base::metrics::Gauge;
 use crate::base::unavailable::Unavailable;
 use crate::state::memory::monitor::{self, ProcessMemory};
+
+const FREED_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Replica {
     /// Starts to keep this replica below the memory limit of `process`. Only the first call counts.
@@ -31,6 +34,20 @@ impl Replica {
     #[doc(hidden)]
     pub async fn defragment(&self) -> Result<(), Unavailable> {
         self.inner.memory.defragment().await
+    }
+
+    /// Waits until this replica has freed the history that compactions have dropped, or is stopping.
+    #[doc(hidden)]
+    pub async fn wait_for_physical_compaction(&self) {
+        let is_freeing = || {
+            let has_history = self
+                .components()
+                .is_ok_and(|components| !components.applied_state.has_freed_compacted());
+            has_history && !*self.inner.stopping.borrow()
+        };
+        while is_freeing() {
+            tokio::time::sleep(FREED_POLL_INTERVAL).await;
+        }
     }
 
     pub(super) fn memory_warnings(&self) -> Vec<String> {

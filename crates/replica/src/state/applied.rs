@@ -182,6 +182,14 @@ impl AppliedState {
         })
     }
 
+    /// Whether all compacted history is known to be freed. It does not wait for the machine's lock.
+    pub(crate) fn has_freed_compacted(&self) -> bool {
+        self.applied
+            .machine
+            .try_lock()
+            .is_ok_and(|machine| !machine.has_compacted_history())
+    }
+
     /// Runs one step of a defragmentation, and returns where to continue. It waits until compacted history is
     /// freed, because the copies must fill the gaps that this leaves.
     pub(crate) fn defragment_step(&self, cursor: DefragmentCursor) -> Option<DefragmentCursor> {
@@ -415,9 +423,9 @@ mod tests {
         let digest = applied_state.image().digest();
         assert!(oldest.upgrade().is_some());
         tokio::time::sleep(2 * FREE_PAUSE).await;
-        assert!(applied_state.machine().has_compacted_history());
+        assert!(!applied_state.has_freed_compacted());
         tokio::time::sleep(100 * FREE_PAUSE).await;
-        assert!(!applied_state.machine().has_compacted_history());
+        assert!(applied_state.has_freed_compacted());
         assert!(oldest.upgrade().is_none(), "the oldest change was freed");
         assert_eq!(applied_state.image().digest(), digest);
     }
