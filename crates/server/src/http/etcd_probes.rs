@@ -1,6 +1,7 @@
 //! Implements etcd's HTTP endpoints `/version`, `/health`, `/livez` and `/readyz`.
 
 use std::fmt::Write as _;
+use std::ops::Bound;
 use std::time::Duration;
 
 use http::{StatusCode, Uri};
@@ -30,7 +31,7 @@ async fn check_health(replica: &Replica, uri: &Uri) -> Result<(), String> {
         return Err(format!("ALARM {alarm}"));
     }
     let read = if parameters(uri).any(|parameter| parameter == "serializable=true") {
-        check_no_fault(replica)
+        serializable_read(replica).map(drop)
     } else if replica.leadership().borrow().leader.is_none() {
         return Err("RAFT NO LEADER".to_owned());
     } else {
@@ -63,7 +64,13 @@ pub(super) async fn probe(replica: &Replica, uri: &Uri) -> (StatusCode, String) 
                 Err("alarm activated: CORRUPT".to_owned())
             }
             "data_corruption" => Ok(()),
-            "serializable_read" => check_no_fault(replica),
+            "serializable_read" => match serializable_read(replica) {
+                Ok(LocalRead::NoState) => {
+                    let _ = writeln!(report, "[+]{check} skipped: this replica has no state yet");
+                    continue;
+                }
+                result => result.map(drop),
+            },
             _ => match replica.readiness() {
                 Readiness::Ready => linearizable_read(replica).await,
                 Readiness::NotReady { why } => Err(why),
@@ -98,13 +105,24 @@ fn alarms(replica: &Replica) -> Vec<&'static str> {
         .collect()
 }
 
-/// Stands in for a serializable read. Only a fatal error fails it, so that a replica that is waiting for its
-/// cluster to bootstrap is not restarted.
-fn check_no_fault(replica: &Replica) -> Result<(), String> {
+enum LocalRead {
+    Done,
+    /// The replica is loading its state or waiting for its cluster, which a restart would only delay.
+    NoState,
+}
+
+/// Reads the first key from the local state, so that a probe hangs when the reads of clients do.
+fn serializable_read(replica: &Replica) -> Result<LocalRead, String> {
+    let image = replica.stale_image();
     let fault = replica.fault().borrow().clone();
-    fault.map_or(Ok(()), |fault| {
-        Err(format!("stopped by a fault: {}", format_error_chain(&*fault)))
-    })
+    if let Some(fault) = fault {
+        return Err(format!("stopped by a fault: {}", format_error_chain(&*fault)));
+    }
+    let Ok(image) = image else {
+        return Ok(LocalRead::NoState);
+    };
+    std::hint::black_box(image.kv_rows((Bound::Unbounded, Bound::Unbounded)).next());
+    Ok(LocalRead::Done)
 }
 
 async fn linearizable_read(replica: &Replica) -> Result<(), String> {

@@ -132,3 +132,23 @@ async fn listing_members_without_a_login_needs_a_setting_that_the_log_suggests()
     assert_eq!(lists(), ["200", "200"]);
     assert_eq!(post("kv/range", r#"{"key":"a2V5"}"#), "400");
 }
+
+#[tokio::test]
+async fn a_member_that_waits_for_its_cluster_is_live_but_reports_no_read() {
+    let [clients, peers, second, third] = unused_ports();
+    let host = EtcdHost::new();
+    let _member = host.start(&format!(
+        "{} --name a --initial-cluster a={},b={},c={}",
+        url_flags(clients, peers),
+        url(peers),
+        url(second),
+        url(third)
+    ));
+    wait_until("the client port is open", async || {
+        TcpStream::connect(("127.0.0.1", clients)).is_ok()
+    })
+    .await;
+    let response = request(clients, "GET /livez?verbose", "", "");
+    assert_eq!(status(&response), "200");
+    assert!(response.contains("[+]serializable_read skipped"), "{response}");
+}
