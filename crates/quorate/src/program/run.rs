@@ -11,6 +11,7 @@ use crate::error::StartError;
 pub(super) async fn run(builder: Builder) -> Result<(), Failure> {
     // Handle signals before anything is opened, so that a signal during startup is not lost.
     let mut signals = Signals::interrupt_and_terminate()?;
+    let has_etcd_flags = builder.0.etcd_membership;
     let coordinator = tokio::select! {
         started = builder.start() => started.map_err(|error| to_failure(&error))?,
         name = signals.next() => {
@@ -35,6 +36,10 @@ pub(super) async fn run(builder: Builder) -> Result<(), Failure> {
                 // An error here means a fault, which the `coordinator.fault()` branch reports.
                 if ready.is_ok() {
                     tracing::info!("ready: this replica is a member, has caught up, and knows the leader");
+                    if has_etcd_flags {
+                        // Test harnesses wait for this line of etcd.
+                        tracing::info!("ready to serve client requests");
+                    }
                     notify::send_ready_to_systemd();
                 }
                 is_ready = true;

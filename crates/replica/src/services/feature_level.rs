@@ -65,8 +65,8 @@ pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
         let command = Command::RaiseFeatureLevel { level };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         match proposer.propose(&command, None, deadline).await {
-            Ok(_) => tracing::info!(level, "raised the cluster's feature level"),
-            Err(error) => tracing::debug!(%error, level, "could not raise the feature level"),
+            Ok(_) => tracing::info!(feature_level = level, "raised the cluster's feature level"),
+            Err(error) => tracing::debug!(%error, feature_level = level, "could not raise the feature level"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of a replica whose standard error is blocked.
+//! Tests of a replica's log.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixDatagram;
@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{EtcdHost, MemberProcess, get, put, unused_ports, url_flags};
+use super::{EtcdHost, MemberProcess, get, put, unused_ports, url_flags, wait_until};
 
 #[tokio::test]
 async fn a_replica_serves_while_its_log_is_blocked_and_counts_the_dropped_lines() {
@@ -46,4 +46,21 @@ async fn a_replica_serves_while_its_log_is_blocked_and_counts_the_dropped_lines(
         "queued lines are kept"
     );
     assert!(log.contains("lines while the log was blocked"));
+}
+
+#[tokio::test]
+async fn the_json_log_has_etcds_ready_line_and_one_level_in_each_line() {
+    let (host, [clients, peers]) = (EtcdHost::new(), unused_ports());
+    let member = host.start(&url_flags(clients, peers));
+    for text in ["ready to serve client requests", "\"feature_level\":"] {
+        wait_until(text, async || member.log().contains(text)).await;
+        put(clients, "value").await;
+    }
+    for line in member
+        .log()
+        .split_inclusive('\n')
+        .filter(|line| line.ends_with('\n'))
+    {
+        assert_eq!(line.matches("\"level\":").count(), 1, "{line}");
+    }
 }
