@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -26,6 +26,17 @@ pub(crate) async fn send(address: &str, request: &Request, token: Option<&str>) 
     let lines = timeout(TIMEOUT, exchange(address, request, token)).await;
     let lines = lines.map_err(|_| "no complete response in time")?;
     lines.map(Response::new).map_err(|error| error.to_string())
+}
+
+/// The whole response to `GET /metrics`.
+pub(crate) async fn metrics(address: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream
+        .write_all(b"GET /metrics HTTP/1.0\r\nAccept: */*\r\n\r\n")
+        .await?;
+    let mut page = String::new();
+    timeout(TIMEOUT, stream.read_to_string(&mut page)).await??;
+    Ok(page)
 }
 
 async fn exchange(address: &str, request: &Request, token: Option<&str>) -> io::Result<Vec<Line>> {

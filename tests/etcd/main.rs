@@ -26,6 +26,7 @@ mod http;
 mod known_differences;
 mod leaderless;
 mod message;
+mod metrics;
 #[path = "../cluster/proxy/process.rs"]
 mod proxy;
 mod random;
@@ -93,6 +94,7 @@ fn main() -> ExitCode {
     trials.extend([
         trial("resets_go", None, resets(ClientLibrary::Go)),
         trial("resets_rust", missing_client(), resets(ClientLibrary::Rust)),
+        trial("metrics", None, metrics::run),
         trial("redials", None, redials::run),
         trial(
             "leaderless_calls_move",

@@ -50,6 +50,8 @@ pub use base::proposal_result::ProposalResult;
 pub use base::unavailable::Unavailable;
 pub use consensus::failover::detector::SilenceDetector;
 pub use consensus::failover::transfer::TransferError;
+#[doc(hidden)]
+pub use consensus::liveness::peer_table::LinkTotals;
 pub use consensus::membership::{MemberChange, MemberError, Relocation};
 pub use recover::fork::{ForkError, Forked};
 pub use recover::{RecoverError, Recovered, Recovery};

@@ -111,7 +111,7 @@ fn labels(samples: &[&str]) -> String {
     labels.remove("le");
     let describe = |(name, values)| match name {
         // Omit these labels' values, which depend on the replica and on the calls that it has served.
-        "Local" | "Remote" | "cluster_version" | "holder" | "node" | "role" | "server_id"
+        "Local" | "Remote" | "To" | "cluster_version" | "holder" | "node" | "role" | "server_id"
         | "server_version" | "version" => format!("`{name}`"),
         _ if str::starts_with(name, "grpc_") => format!("`{name}`"),
         _ => format!("`{name}`: {}", as_code(values)),

@@ -33,12 +33,17 @@ const SLOW_APPLY: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ApplyCounters {
     puts: Counter,
+    deletes: Counter,
     slow: Counter,
 }
 
 impl ApplyCounters {
     pub(crate) fn record_puts(&self, count: usize) {
         self.puts.inc_by(count as u64);
+    }
+
+    pub(crate) fn record_deletes(&self, count: u64) {
+        self.deletes.inc_by(count);
     }
 
     pub(crate) fn record_apply(&self, took: Duration) {
@@ -185,6 +190,11 @@ impl Metrics {
             "kv_puts",
             "Puts of etcd keys that this replica has applied",
             applies.puts.clone(),
+        );
+        registry.register(
+            "kv_deletes",
+            "Deletes of etcd keys that this replica has applied: one for each range, and for each key of an ended lease",
+            applies.deletes.clone(),
         );
         registry.register(
             "slow_applies",

@@ -86,7 +86,7 @@ impl ConsensusSetup<'_> {
         let stored_indexes = Arc::clone(&self.peer_table.stored_indexes);
         let peers = Peers::new(
             caller,
-            Arc::clone(self.network),
+            self.peer_table.traffic.wrap_network(Arc::clone(self.network)),
             stored_indexes,
             Arc::clone(&self.peer_table.moves),
             self.copy_check.logs.start_mark.subscribe(),

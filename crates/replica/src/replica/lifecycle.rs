@@ -122,9 +122,10 @@ impl Replica {
                 contact: inner.contact.clone(),
             },
         };
+        let peer_listener = inner.peer_table.traffic.wrap_listener(listeners.peer);
         inner
             .background_tasks
-            .spawn(port::serve(service, listeners.peer, &inner.background_tasks));
+            .spawn(port::serve(service, peer_listener, &inner.background_tasks));
         let start = StartupTask {
             inner: Arc::clone(&inner),
             host,

@@ -17,3 +17,4 @@ pub(crate) mod reports;
 mod start;
 pub(crate) mod status;
 mod term_writes;
+mod traffic;

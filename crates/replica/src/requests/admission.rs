@@ -29,6 +29,10 @@ impl AdmissionControl {
         }
     }
 
+    pub(crate) fn in_flight(&self) -> usize {
+        PROPOSALS_IN_FLIGHT_MAX - self.count.available_permits()
+    }
+
     /// Admits a proposal of `bytes`. Hold the permit until the outcome is known.
     pub(crate) fn admit(&self, bytes: usize) -> Result<Permit, Unavailable> {
         let too_large = Unavailable::TooLarge { bytes };
@@ -73,6 +77,7 @@ mod tests {
                 "{name}"
             );
             permits.pop();
+            assert_eq!(admission.in_flight(), capacity - 1, "{name}");
             assert!(admission.admit(bytes).is_ok(), "{name}");
         }
     }

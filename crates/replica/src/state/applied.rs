@@ -20,6 +20,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
 use tokio::task::block_in_place;
 
+use super::deletes::DeleteCount;
 use super::demand::CommitDemand;
 use super::quota::{KvSpace, QuotaGauge};
 use crate::base::metrics::ApplyCounters;
@@ -224,14 +225,17 @@ impl AppliedState {
         drop(old);
     }
 
-    /// Counts the etcd keys that were put since the last [`Self::notify_watchers`].
-    pub(crate) fn count_puts(&self) {
+    /// Counts the puts and deletes of etcd keys since the last [`Self::notify_watchers`].
+    pub(crate) fn count_writes(&self, deletes: &DeleteCount) {
+        let mut deleted_keys = 0;
         let from = self.kv_revision.borrow().next();
         let history = self.machine().image().kv_history(from);
         for set in history.into_iter().flatten() {
-            let puts = set.changes.iter().filter(|change| change.after.is_some());
-            self.counters.record_puts(puts.count());
+            let puts = set.changes.iter().filter(|change| change.after.is_some()).count();
+            self.counters.record_puts(puts);
+            deleted_keys += (set.changes.len() - puts) as u64;
         }
+        self.counters.record_deletes(deletes.total(deleted_keys));
     }
 
     /// Wakes the watchers of each keyspace that has changed, and the waiters whose index is applied.

@@ -1,6 +1,6 @@
 //! The metrics that etcd's alerts and dashboard use, under etcd's names, where Quorate has a true equivalent.
 
-use quorate_replica::{Role, Status};
+use quorate_replica::{Replica, Role, Status};
 use quorate_types::{Histogram, NodeId};
 
 use super::family::{Family, Value};
@@ -23,6 +23,7 @@ const ALIASES: &[(Constructor, &str, &str, &[&str])] = &[
     (Family::gauge, "etcd_mvcc_db_total_size_in_bytes", "Same as quorate_kv_bytes", &["quorate_kv_bytes"]),
     (Family::gauge, "etcd_mvcc_db_total_size_in_use_in_bytes", "Same as quorate_kv_bytes", &["quorate_kv_bytes"]),
     (Family::counter, "etcd_mvcc_put", "Same as quorate_kv_puts_total", &["quorate_kv_puts_total"]),
+    (Family::counter, "etcd_mvcc_delete", "Same as quorate_kv_deletes_total", &["quorate_kv_deletes_total"]),
     (Family::counter, "etcd_server_slow_apply", "Same as quorate_slow_applies_total", &["quorate_slow_applies_total"]),
     (Family::gauge, "etcd_debugging_mvcc_watcher_total", "Same as quorate_kv_watches", &["quorate_kv_watches"]),
     (Family::gauge, "etcd_debugging_mvcc_keys_total", "Same as quorate_kv_keys", &["quorate_kv_keys"]),
@@ -70,6 +71,45 @@ pub(super) fn families(texts: [&str; 2], status: &Status, version: &str, flushes
         families.extend(values.reduce(|a, b| a + b).map(|sum| make(name, help, sum)));
     }
     families
+}
+
+/// The metrics on peers and pending writes, which exist only under etcd's names.
+pub(super) fn traffic_families(replica: &Replica, status: &Status) -> [Family; 5] {
+    let (mut round_trips, mut failures) = (Vec::new(), Vec::new());
+    for peer in &status.peers {
+        let labels = vec![("To", format!("{:x}", peer.node.0))];
+        let totals = replica.link_totals(peer.node);
+        round_trips.push((labels.clone(), Value::Histogram(Box::new(totals.round_trips))));
+        failures.push((labels, Value::Counter(totals.failed_dials as f64)));
+    }
+    let (sent, received) = replica.peer_bytes();
+    [
+        Family {
+            name: "etcd_network_peer_round_trip_time_seconds",
+            help: "Round trips on the liveness link; the label is the member ID in hexadecimal",
+            samples: round_trips,
+        },
+        Family {
+            name: "etcd_network_peer_sent_failures",
+            help: "Failed attempts to open the liveness link; the label is the member ID in hexadecimal",
+            samples: failures,
+        },
+        Family::counter(
+            "etcd_network_peer_sent_bytes",
+            "Bytes sent to all peers",
+            sent as f64,
+        ),
+        Family::counter(
+            "etcd_network_peer_received_bytes",
+            "Bytes received from all peers",
+            received as f64,
+        ),
+        Family::gauge(
+            "etcd_server_proposals_pending",
+            "Writes of this replica's etcd clients that wait for their outcome",
+            replica.pending_writes() as f64,
+        ),
+    ]
 }
 
 fn active_peers(status: &Status) -> Family {

@@ -31,6 +31,7 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     }
     families.extend(call_families(routes));
     families.extend(process::families());
+    families.extend(etcd::traffic_families(replica, &status));
     let (server_text, replica_text) = (family::text(families), replica.metrics_text());
     let etcd_metrics = family::text(etcd::families(
         [&server_text, &replica_text],
@@ -39,7 +40,10 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
         flushes,
     ));
     // The replica's text must come last, because it ends with `# EOF`.
-    [server_text, etcd_metrics, replica_text].concat()
+    let page = [server_text, etcd_metrics, replica_text].concat();
+    // Print whole numbers as etcd does, because scripts compare them as integers. Only a sample's value can end
+    // a line like this: a help text ends with a full stop.
+    page.replace(".0\n", "\n")
 }
 
 fn replica_families(replica: &Replica, status: &Status, flushes: Histogram) -> Vec<Family> {
@@ -95,7 +99,9 @@ fn call_families(routes: &MeteredRoutes) -> [Family; 5] {
     let (mut received_bytes, mut sent_bytes) = (0, 0);
     for method in routes.methods() {
         let totals = *method.totals();
-        if totals.started == 0 {
+        // etcd's dashboard counts the open watch and lease streams, also while there are none.
+        let is_etcd_stream = method.kind == "bidi_stream" && method.service.starts_with("etcdserverpb.");
+        if totals.started == 0 && !is_etcd_stream {
             continue;
         }
         let labels = vec![

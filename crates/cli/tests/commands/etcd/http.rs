@@ -66,9 +66,9 @@ async fn the_metrics_port_honors_the_accept_header_and_serves_etcd_health_probes
     )
     .unwrap();
     for sample in [
-        "etcd_mvcc_put_total 2.0",
-        "etcd_debugging_mvcc_watcher_total 1.0",
-        "etcd_cluster_version{cluster_version=\"3.5\"} 1.0",
+        "etcd_mvcc_put_total 2",
+        "etcd_debugging_mvcc_watcher_total 1",
+        "etcd_cluster_version{cluster_version=\"3.5\"} 1",
     ] {
         let scrape = || request(metrics, "GET /metrics", "", "");
         wait_until(sample, async || scrape().lines().any(|line| line == sample)).await;

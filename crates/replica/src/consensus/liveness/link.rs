@@ -79,6 +79,7 @@ impl LivenessLink {
                 (pause, dial_timeout) = (PAUSE_MIN, self.first_dial_timeout());
                 continue;
             }
+            self.peer_table.record_failed_dial(self.peer.node);
             sleep(pause.mul_f64(0.5 + entropy::random_fraction())).await;
             pause = (pause * 2).min(PAUSE_MAX);
             dial_timeout = (dial_timeout * 2).min(DIAL_TIMEOUT);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_types::{BootId, NodeId};
+use quorate_types::{BootId, Histogram, NodeId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -17,6 +17,7 @@ use super::evidence::{CrashEvidence, LinkEvent, ProcessChange};
 use crate::consensus::transport::moves::Moves;
 use crate::consensus::transport::peer_ips::PeerIps;
 use crate::consensus::transport::stored_indexes::StoredIndexes;
+use crate::consensus::transport::traffic::PeerTraffic;
 
 /// The number of round-trip samples kept per peer. Their median adapts to a change within a minute.
 const ROUND_TRIP_SAMPLES: usize = 64;
@@ -30,6 +31,7 @@ pub(crate) struct PeerTable {
     pub(crate) moves: Arc<Moves>,
     /// The last committed index that each peer is known to have synced to disk.
     pub(crate) stored_indexes: Arc<StoredIndexes>,
+    pub(crate) traffic: PeerTraffic,
     state: Mutex<State>,
     version: watch::Sender<u64>,
     /// The peer that is probed more often than the others, and its interval.
@@ -49,6 +51,17 @@ struct Peer {
     round_trips: Vec<Duration>,
     last_response: Option<(BootId, Instant)>,
     feature_level_max: Option<u32>,
+    totals: LinkTotals,
+}
+
+/// What the link to one peer has measured since this replica started.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct LinkTotals {
+    /// The round trips of its probes.
+    pub round_trips: Histogram,
+    /// How often none of the peer's addresses could be reached.
+    pub failed_dials: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,6 +78,7 @@ impl PeerTable {
             peer_ips: Arc::default(),
             moves: Arc::default(),
             stored_indexes: Arc::default(),
+            traffic: PeerTraffic::default(),
             state: Mutex::default(),
             version: watch::Sender::new(0),
             fast_peer: watch::Sender::new(None),
@@ -110,6 +124,19 @@ impl PeerTable {
             samples.remove(0);
         }
         samples.push(took);
+        peer.totals.round_trips.record(took);
+    }
+
+    pub(crate) fn record_failed_dial(&self, peer: NodeId) {
+        self.state().peers.entry(peer).or_default().totals.failed_dials += 1;
+    }
+
+    pub(crate) fn totals(&self, peer: NodeId) -> LinkTotals {
+        self.state()
+            .peers
+            .get(&peer)
+            .map(|peer| peer.totals)
+            .unwrap_or_default()
     }
 
     /// When the process `boot` of `peer` last responded to a probe.

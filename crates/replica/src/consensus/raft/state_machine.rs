@@ -25,6 +25,7 @@ use super::types::{self, Entry, EntryResult, LogId, SnapshotMeta, StoredMembersh
 use crate::base::fault::{Fault, Faults};
 use crate::consensus::term::{LeaderTerm, LeaderTermChange};
 use crate::state::applied::{AppliedState, run_blocking};
+use crate::state::deletes::DeleteCount;
 use crate::state::digests::Digests;
 
 /// The most entries that are applied before readers see the new state. A restart applies many thousands;
@@ -105,7 +106,11 @@ impl StateMachine {
         io::Error::other(text)
     }
 
-    async fn apply_entry(&mut self, entry: Entry) -> Result<EntryResult, io::Error> {
+    async fn apply_entry(
+        &mut self,
+        entry: Entry,
+        deletes: &mut DeleteCount,
+    ) -> Result<EntryResult, io::Error> {
         let index = Index(entry.log_id.index);
         let fault = |cause| Fault::Machine { index, cause };
         self.log_growth.entries += 1;
@@ -137,6 +142,9 @@ impl StateMachine {
                 quorate_types::planted_bug!(ApplyTwice => if self.applied_term.borrow().is_none() {
                     self.applied_state.machine().apply_again(&command.0);
                 });
+                if !applied.replayed {
+                    deletes.add(&applied.outcome);
+                }
                 Some(applied.outcome)
             }
             EntryPayload::Blank => {
@@ -179,13 +187,14 @@ impl StateMachine {
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
         let mut responses: Vec<(ApplyResponder<TypeConfig>, EntryResult)> = Vec::with_capacity(batch.len());
+        let mut deletes = DeleteCount::default();
         for (entry, responder) in batch {
             if self.busy >= YIELD_AFTER {
                 self.busy = Duration::ZERO;
                 yield_now().await;
             }
             let began = Instant::now();
-            let applied = self.apply_entry(entry).await?;
+            let applied = self.apply_entry(entry, &mut deletes).await?;
             let took = began.elapsed();
             self.busy += took;
             self.applied_state.counters.record_apply(took);
@@ -195,7 +204,7 @@ impl StateMachine {
         for (responder, applied) in responses {
             responder.send(applied);
         }
-        self.applied_state.count_puts();
+        self.applied_state.count_writes(&deletes);
         self.applied_state.notify_watchers();
         Ok(())
     }

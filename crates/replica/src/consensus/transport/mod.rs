@@ -14,6 +14,7 @@ pub(crate) mod peer_ips;
 pub(crate) mod peers;
 pub(crate) mod snapshot;
 pub(crate) mod stored_indexes;
+pub(crate) mod traffic;
 
 /// Messages, client and server of package `quorate.peer.v1`.
 #[allow(dead_code, missing_docs, clippy::all, clippy::pedantic, unreachable_pub)]

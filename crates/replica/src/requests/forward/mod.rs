@@ -57,7 +57,7 @@ pub(crate) struct Forwarder {
     barrier: ReadBarrier,
     leadership: watch::Receiver<Leadership>,
     stop: CancellationToken,
-    admission: AdmissionControl,
+    pub(crate) admission: AdmissionControl,
     request_ids: Arc<RequestIds>,
     /// Held while registering a client, so that only one caller does so. If that caller gives up, the next
     /// takes over.
