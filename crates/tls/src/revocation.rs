@@ -4,13 +4,16 @@
 //! serial numbers count: the file is trusted like the CA file, so its issuer, signature and dates are not
 //! checked. webpki's revocation checks would accept certificates that etcd rejects, and cannot read the
 //! version 1 lists that `openssl ca` writes.
+//!
+//! A replica that was accepted before is exempt from an unusable file, and checked against the last valid
+//! one. etcd's members keep their connections in that case, whereas replicas open new ones after an election.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use der::asn1::AnyRef;
 use der::{Decode, Tag, Tagged};
 use rustls::pki_types::CertificateDer;
@@ -26,9 +29,13 @@ type Serials = BTreeSet<Vec<u8>>;
 pub(crate) struct RevocationList {
     kind: FileKind,
     path: PathBuf,
-    /// The revoked serial numbers, or why the file is unusable.
-    serials: ArcSwap<Result<Serials, String>>,
-    /// The content behind `serials`. Locked during a read, so a hung file system blocks only one thread.
+    /// The serial numbers in the last valid file.
+    serials: ArcSwap<Serials>,
+    /// Why the file is unusable now.
+    error: ArcSwapOption<String>,
+    /// The certificates of the replicas that were accepted.
+    known_peers: std::sync::Mutex<BTreeSet<Vec<u8>>>,
+    /// The last content. Locked during a read, so a hung file system blocks only one thread.
     content: Arc<Mutex<Option<PemFile>>>,
     reads_started: AtomicU64,
 }
@@ -45,7 +52,9 @@ impl RevocationList {
         Ok(Self {
             kind,
             path: path.to_owned(),
-            serials: ArcSwap::from_pointee(Ok(parse(&content)?)),
+            serials: ArcSwap::from_pointee(parse(&content)?),
+            error: ArcSwapOption::empty(),
+            known_peers: std::sync::Mutex::default(),
             content: Arc::new(Mutex::new(Some(content))),
             reads_started: AtomicU64::new(0),
         })
@@ -69,20 +78,40 @@ impl RevocationList {
             Ok(found) => parse(found).map_err(|error| error.line()),
             Err(error) => Err(error.line()),
         };
-        if let Ok(serials) = &serials {
-            tracing::info!(path = %self.path.display(), revoked = serials.len(), "loaded the revocation list");
-        }
         *content = found.ok();
-        self.serials.store(Arc::new(serials));
+        match serials {
+            Ok(serials) => {
+                tracing::info!(path = %self.path.display(), revoked = serials.len(), "loaded the revocation list");
+                self.serials.store(Arc::new(serials));
+                self.error.store(None);
+            }
+            Err(why) => {
+                if self.error.swap(Some(Arc::new(why.clone()))).is_none() {
+                    tracing::error!(why, "the revocation list is unusable");
+                }
+            }
+        }
     }
 
-    pub(crate) fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let serial = serial_number(certificate).ok_or(CertificateError::BadEncoding)?;
-        match &*self.serials.load_full() {
-            Ok(serials) if serials.contains(without_padding(serial)) => Err(CertificateError::Revoked.into()),
-            Ok(_) => Ok(()),
-            Err(why) => Err(Error::General(why.clone())),
+    pub(crate) fn check(&self, leaf: &CertificateDer<'_>, rest: &[CertificateDer<'_>]) -> Result<(), Error> {
+        // In the reverse order of `read`, so that a cleared error implies the new serial numbers.
+        let (error, serials) = (self.error.load_full(), self.serials.load_full());
+        for certificate in rest.iter().chain([leaf]) {
+            let serial = serial_number(certificate).ok_or(CertificateError::BadEncoding)?;
+            if serials.contains(without_padding(serial)) {
+                return Err(CertificateError::Revoked.into());
+            }
         }
+        let mut known_peers = self.known_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(why) = error
+            && !known_peers.contains(&leaf[..])
+        {
+            return Err(Error::General(why.to_string()));
+        }
+        if self.kind == FileKind::PeerCrl {
+            known_peers.insert(leaf.to_vec());
+        }
+        Ok(())
     }
 }
 

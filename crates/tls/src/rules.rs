@@ -27,7 +27,7 @@ pub struct CertificateRules {
 
 impl CertificateRules {
     /// Rejects a chain with a serial number that this file (PEM or DER) lists. The file is read for each new
-    /// connection. While it is missing or invalid, every new connection is rejected.
+    /// connection. While it is missing or invalid, only replicas that were accepted before can connect.
     #[must_use]
     pub fn revocation_list(mut self, path: impl Into<PathBuf>) -> Self {
         self.revocation_list = Some(path.into());
@@ -82,8 +82,7 @@ impl LoadedRules {
     /// Checks a chain whose signatures are verified.
     pub(crate) fn check(&self, leaf: &CertificateDer<'_>, rest: &[CertificateDer<'_>]) -> Result<(), Error> {
         if let Some(list) = &self.revoked {
-            list.check(leaf)?;
-            rest.iter().try_for_each(|certificate| list.check(certificate))?;
+            list.check(leaf, rest)?;
         }
         let has_name = |names: &[String]| common_name(leaf).is_some_and(|name| names.contains(&name));
         let has_host = |hosts: &[String]| {

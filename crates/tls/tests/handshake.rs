@@ -440,7 +440,7 @@ async fn accepts(tls: &ReplicaTls, other: &Paths) -> [bool; 3] {
 #[tokio::test]
 async fn a_changed_revocation_list_applies_to_the_next_connection() {
     let ca = TestCa::new("cluster");
-    let [own, other] = ["own", "other"].map(|name| {
+    let [own, other, new] = ["own", "other", "new"].map(|name| {
         ca.paths(&CertificateOptions {
             name,
             ..CertificateOptions::LOOPBACK
@@ -470,16 +470,23 @@ async fn a_changed_revocation_list_applies_to_the_next_connection() {
     ];
     for (case, (content, is_valid)) in rejecting.into_iter().enumerate() {
         fs::write(&path, content).unwrap();
-        assert_eq!(accepts(&tls, &other).await, [false; 3], "{case}");
+        // An invalid file does not lock out a replica that was accepted before.
+        assert_eq!(
+            accepts(&tls, &other).await,
+            [false, !is_valid, !is_valid],
+            "{case}"
+        );
         assert_eq!(restricted(&own, &rules).is_ok(), is_valid, "{case}");
         fs::write(&path, pem(&[&own.cert])).unwrap();
         assert_eq!(accepts(&tls, &other).await, [true; 3], "{case}");
     }
-    let moved = path.with_extension("moved");
-    fs::rename(&path, &moved).unwrap();
+    fs::write(&path, &der).unwrap();
     assert_eq!(accepts(&tls, &other).await, [false; 3]);
-    fs::rename(&moved, &path).unwrap();
-    assert_eq!(accepts(&tls, &other).await, [true; 3]);
+    fs::remove_file(&path).unwrap();
+    assert_eq!(accepts(&tls, &other).await, [false; 3], "still revoked");
+    assert_eq!(accepts(&tls, &new).await, [false; 3]);
+    fs::write(&path, &der).unwrap();
+    assert_eq!(accepts(&tls, &new).await, [true; 3]);
 }
 
 #[tokio::test]
