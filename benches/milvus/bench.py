@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
+import clones
 import faults
 import pauses
 from reload import last_reload
@@ -103,7 +104,7 @@ def started(name, given, directory):
     print(f"{name}: healthy in {healthy - began:.1f} s, smoke test passed in {time.monotonic() - healthy:.1f} s", flush=True)
     if given.collections:
         began = time.monotonic()
-        probes.create_empty_collections("smoke", given.collections)
+        clones.multiply(store.clients()[0], probes.create_empty_collection("smoke", clones.name(0)), given.collections)
         print(f"{name}: {given.collections} collections created in {time.monotonic() - began:.1f} s", flush=True)
     return store, milvus
 
@@ -146,6 +147,8 @@ def one_round(fault, name, store, milvus, given):
     if not fell and not unrecovered:
         if fault in faults.COORDINATOR_FAULTS:
             observed["reload_s"] = last_reload(milvus.directory / f"{milvus.active()}.log", given.collections + 1)
+            if given.collections:
+                probes.check_copy("smoke", clones.name(0), clones.name(given.collections - 1))
         store.mend()
         milvus.mend()
         probes.drop("smoke", name)

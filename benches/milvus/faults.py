@@ -81,13 +81,17 @@ def leases(store: Store, member: int) -> set[int]:
     return {key["lease"] for key in etcdctl(store, member, "get", "--prefix", SESSIONS)["kvs"] if "lease" in key}
 
 
+def varint(number: int) -> bytes:
+    encoded = bytearray()
+    while number > 0x7F:
+        encoded.append(number & 0x7F | 0x80)
+        number >>= 7
+    return bytes([*encoded, number])
+
+
 def keepalive_request(lease: int) -> str:
     """A LeaseKeepAliveRequest with its gRPC prefix, in hexadecimal."""
-    message = bytearray([0x08])
-    while lease > 0x7F:
-        message.append(lease & 0x7F | 0x80)
-        lease >>= 7
-    message.append(lease)
+    message = b"\x08" + varint(lease)
     return (len(message).to_bytes(5, "big") + message).hex()
 
 

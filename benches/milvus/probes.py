@@ -8,7 +8,6 @@ the ends of two successes in a row, or since the last one. Left out on purpose: 
 import random
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, utility
 
@@ -58,16 +57,19 @@ def collection(alias, name):
     return made
 
 
-def create_empty_collections(alias: str, count: int) -> None:
-    """Each has eight fields. Milvus creates one at a time, so a few callers keep its queue full."""
+def create_empty_collection(alias: str, name: str) -> int:
+    """Creates a collection of eight fields, and returns its id."""
     fields = [
         FieldSchema("id", DataType.INT64, is_primary=True),
         FieldSchema("vector", DataType.FLOAT_VECTOR, dim=DIMENSION),
         *(FieldSchema(f"field_{n}", DataType.INT64) for n in range(6)),
     ]
-    schema, direct = CollectionSchema(fields), connections._fetch_handler(alias)
-    with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda n: direct.create_collection(f"empty_{n}", schema, shards_num=1, timeout=60), range(count)))
+    return Collection(name, CollectionSchema(fields), using=alias).describe()["collection_id"]
+
+
+def check_copy(alias: str, original: str, copy: str) -> None:
+    if Collection(copy, using=alias).schema.fields != Collection(original, using=alias).schema.fields:
+        raise RuntimeError(f"Milvus has not loaded the fields of {copy}")
 
 
 def smoke(alias, name):
