@@ -45,6 +45,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
     (
         "quorate-replica",
         &[
+            "quorate-import",
             "quorate-types",
             "quorate-host",
             "quorate-format",
@@ -88,6 +89,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
     (
         "quorate-etcd",
         &[
+            "quorate-import",
             "quorate-types",
             "quorate-host",
             "quorate-api",
@@ -141,6 +143,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
     (
         "quorate",
         &[
+            "quorate-import",
             "quorate-client",
             "quorate-coordinator",
             "quorate-local",

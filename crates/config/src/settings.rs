@@ -74,6 +74,8 @@ pub struct Settings {
     pub txn_ops_max: usize,
     /// The size limit of an etcd write request.
     pub request_bytes_max: usize,
+    /// `etcdctl snapshot save` gets a file that etcd's tools can read too.
+    pub etcd_snapshots: bool,
     /// The time between progress notifications of an idle watch.
     pub watch_progress_interval: Duration,
     /// How long a client may be silent before it is pinged.
@@ -230,6 +232,7 @@ impl Settings {
             // As in etcd, 0 selects the default.
             kv_quota_bytes: Some(values.parse("quota-backend-bytes", value::bytes)?)
                 .filter(|&bytes| bytes > 0),
+            etcd_snapshots: values.parse("etcd-snapshots", boolean)?,
             txn_ops_max: values.parse("max-txn-ops", |text| number(text, 1..=TXN_OPS_CEILING))? as usize,
             request_bytes_max: values.parse("max-request-bytes", |text| {
                 match usize::try_from(value::bytes(text)?) {

@@ -127,6 +127,9 @@ pub const SETTINGS: &[Setting] = &[
     setting("quota-backend-bytes", "SIZE", Some("0"),
         "Memory limit for etcd keys and their history, such as `8GiB`; puts beyond it are rejected. 0 \
          means a third of what remains of the process's available memory after 256 MiB is subtracted"),
+    setting("etcd-snapshots", "BOOL", Some("false"),
+        "`etcdctl snapshot save` gets a file that etcdutl can verify and restore too, of about twice the \
+         size. With etcd's flags, the default is true"),
     setting("max-txn-ops", "N", Some("128"),
         "Maximum number of operations in an etcd transaction, up to 65536"),
     setting("max-request-bytes", "SIZE", Some("1572864"),

@@ -1,15 +1,18 @@
 //! The replica operations that the `Cluster` and `Maintenance` services need in addition to [`ReplicaApi`].
 
-use bytes::Bytes;
+use std::sync::Arc;
+
 use quorate_machine::{Command, Reply};
 use quorate_replica::{MemberChange, MemberError, Replica, Role, TransferError, Unavailable};
 use quorate_types::{Member, NodeId};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tonic::Status;
 
 use crate::convert::maintenance::RaftStatus;
 use crate::error;
 use crate::replica_api::{self, ReplicaApi};
+use crate::snapshot_file::SnapshotFile;
 
 /// The members, each with whether it is a voter.
 pub(crate) type Membership = Vec<(Member, bool)>;
@@ -39,7 +42,12 @@ pub(crate) trait AdminApi: ReplicaApi {
     fn defragment(&self) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
     /// A snapshot of the whole state that includes every write acknowledged before this call.
-    fn snapshot(&self, deadline: Instant) -> impl Future<Output = Result<SnapshotFile, Unavailable>> + Send;
+    fn snapshot(
+        &self,
+        etcd_format: bool,
+        permit: Arc<OwnedSemaphorePermit>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<SnapshotFile, Unavailable>> + Send;
 }
 
 /// Proposes a command, or rejects it if a member that runs an older version could not apply it. Call this
@@ -52,13 +60,6 @@ pub(crate) async fn propose_if_supported<R: ReplicaApi>(
     let supported = replica.local_image()?.supports(&command);
     supported.map_err(error::rejected)?;
     replica_api::propose(replica, command, deadline).await
-}
-
-/// A snapshot of the whole state, in chunks.
-pub(crate) struct SnapshotFile {
-    pub(crate) bytes: u64,
-    /// The contents. Each chunk takes time to encode, so yield to other tasks between chunks.
-    pub(crate) chunks: Box<dyn Iterator<Item = Bytes> + Send>,
 }
 
 impl AdminApi for Replica {
@@ -99,12 +100,17 @@ impl AdminApi for Replica {
         }
     }
 
-    async fn snapshot(&self, deadline: Instant) -> Result<SnapshotFile, Unavailable> {
-        // Any replica can make the backup. `sealed` computes its size, and appends etcd's checksum.
-        let sealed = self.backup_anywhere(deadline).await?.sealed().await;
-        Ok(SnapshotFile {
-            bytes: sealed.bytes(),
-            chunks: Box::new(sealed),
-        })
+    async fn snapshot(
+        &self,
+        etcd_format: bool,
+        permit: Arc<OwnedSemaphorePermit>,
+        deadline: Instant,
+    ) -> Result<SnapshotFile, Unavailable> {
+        let backup = self.backup_anywhere(deadline).await?;
+        if etcd_format {
+            SnapshotFile::combined(backup, permit).await
+        } else {
+            Ok(SnapshotFile::backup(backup).await)
+        }
     }
 }

@@ -14,7 +14,7 @@
 //! | Services built on other services | `lock` and `election`, and `concurrency`, the wait queue that they share |
 //! | Services | `kv`, `watch`, `lease`, `cluster`, `maintenance`, `proxy_calls` |
 //! | Shared by the services | `auth` (also a service), `large_response`, `standby`, and `gate`, which sends clients away from a cut-off replica |
-//! | Interface to the replica | `replica_api`, `admin_api` |
+//! | Interface to the replica | `replica_api`, `admin_api`, `snapshot_file` |
 //! | Messages and errors, without I/O | `convert`, `error`, `rejection` |
 //! | Request headers and limits | `deadline`, `require_leader`, `proxy`, `limits` |
 //!
@@ -43,6 +43,7 @@ mod replica_api;
 mod require_leader;
 mod routes;
 mod settings;
+mod snapshot_file;
 mod standby;
 #[cfg(test)]
 mod testing;

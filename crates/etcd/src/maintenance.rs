@@ -1,6 +1,6 @@
 //! The `Maintenance` service: status, alarms, hashes, snapshots and leadership transfer.
 //!
-//! Key hashes and snapshots are computed in short steps that yield to other tasks. Only a few run at once,
+//! Key hashes and snapshots are computed in short steps or on another thread. Only a few run at once,
 //! and more are rejected with "too many requests". At any replica, a snapshot includes every write that was
 //! acknowledged before the request. If the replica stops, the snapshot ends with its connection, and etcdctl
 //! discards the partial file.
@@ -8,7 +8,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt, stream};
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::maintenance_server;
 use quorate_api::etcdserverpb::{
@@ -26,19 +26,21 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use crate::admin_api::{self, AdminApi, SnapshotFile};
+use crate::admin_api::{self, AdminApi};
 use crate::auth::{AuthGuard, Credentials};
 use crate::convert::{alarm, maintenance as convert, to_i64, to_u64};
 use crate::deadline;
 use crate::error::{self, RpcResult};
 use crate::limits::{HASHES_MAX, SNAPSHOTS_MAX};
 use crate::rejection::{AdminError, Denied};
+use crate::snapshot_file::SnapshotFile;
 
 pub(crate) struct Maintenance<R> {
     replica: R,
     guard: AuthGuard,
     hash_permits: Arc<Semaphore>,
     snapshot_permits: Arc<Semaphore>,
+    etcd_snapshots: bool,
 }
 
 impl<R: AdminApi> Maintenance<R> {
@@ -48,7 +50,13 @@ impl<R: AdminApi> Maintenance<R> {
             guard,
             hash_permits: Arc::new(Semaphore::new(HASHES_MAX)),
             snapshot_permits: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
+            etcd_snapshots: false,
         }
+    }
+
+    pub(crate) fn with_etcd_snapshots(mut self, enabled: bool) -> Self {
+        self.etcd_snapshots = enabled;
+        self
     }
 
     /// Checks the caller's permission after a linearizable read. `require_local` skips that read.
@@ -194,8 +202,11 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
         let required = self.require(request.metadata(), KvRequirement::Root).await;
         required.map_err(snapshot_error)?;
         let permit = Arc::clone(&self.snapshot_permits).try_acquire_owned();
-        let permit = permit.map_err(|_| error::too_many_requests())?;
-        let file = self.replica.snapshot(deadline).await;
+        let permit = Arc::new(permit.map_err(|_| error::too_many_requests())?);
+        let file = self
+            .replica
+            .snapshot(self.etcd_snapshots, Arc::clone(&permit), deadline)
+            .await;
         let file = file.map_err(Denied::Unavailable).map_err(snapshot_error)?;
         // Authentication may have been enabled since the first check, and the file would then contain the
         // key that signs auth tokens.
@@ -208,7 +219,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
             },
             |mut transfer| async move {
                 let chunk = transfer.next().await?;
-                Some((Ok(chunk), transfer))
+                Some((chunk, transfer))
             },
         );
         Ok(Response::new(Box::pin(chunks)))
@@ -265,20 +276,27 @@ async fn compute_hash(mut hash: KvHash) -> u32 {
 
 struct SnapshotTransfer {
     file: SnapshotFile,
-    _permit: OwnedSemaphorePermit,
+    _permit: Arc<OwnedSemaphorePermit>,
 }
 
 impl SnapshotTransfer {
-    async fn next(&mut self) -> Option<SnapshotResponse> {
+    async fn next(&mut self) -> Option<Result<SnapshotResponse, Status>> {
         yield_now().await;
-        let blob = self.file.chunks.next()?;
+        let Some(blob) = self.file.chunks.next().await else {
+            let missing = std::mem::take(&mut self.file.bytes);
+            return (missing > 0).then(|| {
+                Err(Status::internal(
+                    "the snapshot ended early; see the replica's log",
+                ))
+            });
+        };
         let sent = u64::try_from(blob.len()).unwrap_or(u64::MAX);
         self.file.bytes = self.file.bytes.saturating_sub(sent);
-        Some(SnapshotResponse {
+        Some(Ok(SnapshotResponse {
             remaining_bytes: self.file.bytes,
             blob,
             ..SnapshotResponse::default()
-        })
+        }))
     }
 }
 

@@ -76,7 +76,8 @@ pub fn routes(
         scheme,
         list_access: cluster::MemberListAccess::new(settings.open_member_list),
     };
-    let maintenance = maintenance::Maintenance::new(replica.clone(), guard.clone());
+    let maintenance = maintenance::Maintenance::new(replica.clone(), guard.clone())
+        .with_etcd_snapshots(settings.etcd_snapshots);
     let auth = auth::Auth::new(replica.clone(), guard.clone(), tasks.clone(), hashing.clone());
     let lock = lock::Lock(Arc::clone(&queues));
     let election = election::Election(queues);

@@ -18,6 +18,8 @@ pub struct Settings {
     pub watch_progress_every: Duration,
     /// Whether `MemberList` is allowed without a login.
     pub open_member_list: bool,
+    /// Whether `Snapshot` sends a file that etcd's tools can read too.
+    pub etcd_snapshots: bool,
 }
 
 impl Settings {
@@ -40,6 +42,7 @@ impl Default for Settings {
             request_bytes_max: limits::REQUEST_BYTES_MAX,
             watch_progress_every: limits::WATCH_PROGRESS_EVERY,
             open_member_list: false,
+            etcd_snapshots: false,
         }
     }
 }

@@ -148,6 +148,16 @@ impl<R: Read + Seek> BoltReader<R> {
         })
     }
 
+    /// The id of the last transaction. Every commit increments it.
+    pub(crate) fn transaction(&self) -> u64 {
+        self.meta.transaction
+    }
+
+    /// The size of the pages in use. The file can be longer.
+    pub(crate) fn database_bytes(&self) -> u64 {
+        self.meta.pages * self.meta.page_bytes
+    }
+
     /// The top-level buckets by name.
     pub(crate) fn buckets(&mut self) -> Result<BTreeMap<Vec<u8>, Bucket>, ImportError> {
         let mut buckets = BTreeMap::new();

@@ -1,10 +1,12 @@
 //! Writes a bbolt file in one pass, from buckets whose keys arrive in ascending order.
 
-use std::io::{self, BufWriter, Seek, Write};
+use std::io::{self, BufWriter, Write};
 
 use crate::bolt::{BRANCH_PAGE, ELEMENT_BYTES, LEAF_PAGE, MAGIC, PAGE_HEADER_BYTES, VERSION, fnv1a};
 
-const PAGE_BYTES: usize = 4_096;
+pub(crate) const PAGE_BYTES: usize = 4_096;
+/// The id of a written file's last transaction. In bbolt's own files, it is that of a database without buckets.
+pub(crate) const LAST_TRANSACTION: u64 = 1;
 const META_PAGE: u16 = 4;
 const FREELIST_PAGE: u16 = 16;
 /// The id of the free list's page, which follows the two meta pages.
@@ -17,6 +19,24 @@ pub(crate) type Entry = (Vec<u8>, Vec<u8>);
 /// The first key in a page's subtree, and the page's id.
 type Child = (Vec<u8>, u64);
 
+/// What the meta pages at the start of the file record. It is known only after the last page.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Header {
+    root: u64,
+    pages: u64,
+}
+
+impl Header {
+    pub(crate) fn database_bytes(self) -> u64 {
+        self.pages * PAGE_BYTES as u64
+    }
+
+    /// Writes the first pages of the file.
+    pub(crate) fn write(self, file: impl Write) -> io::Result<()> {
+        BoltWriter::new(file, self)?.file.flush()
+    }
+}
+
 pub(crate) struct BoltWriter<W: Write> {
     file: BufWriter<W>,
     next_page: u64,
@@ -24,15 +44,27 @@ pub(crate) struct BoltWriter<W: Write> {
     buckets: Vec<Entry>,
 }
 
-impl<W: Write + Seek> BoltWriter<W> {
-    /// `file` must be empty. It is not a valid database until [`Self::finish`].
-    pub(crate) fn new(file: W) -> io::Result<Self> {
+impl<W: Write> BoltWriter<W> {
+    /// `file` must be empty. It is valid only with the header that [`Self::finish`] returns: pass that of an
+    /// identical earlier pass, or [write](Header::write) it afterwards.
+    pub(crate) fn new(file: W, header: Header) -> io::Result<Self> {
         let mut writer = Self {
             file: BufWriter::with_capacity(64 * PAGE_BYTES, file),
-            next_page: FREELIST_ID,
+            next_page: 0,
             buckets: Vec::new(),
         };
-        writer.file.write_all(&[0; 2 * PAGE_BYTES])?;
+        for transaction in [0, LAST_TRANSACTION] {
+            let mut meta = [MAGIC, VERSION, PAGE_BYTES as u32, 0]
+                .map(u32::to_le_bytes)
+                .concat();
+            meta.extend(
+                [header.root, 0, FREELIST_ID, header.pages, transaction]
+                    .map(u64::to_le_bytes)
+                    .concat(),
+            );
+            meta.extend(fnv1a(&meta).to_le_bytes());
+            writer.page(META_PAGE, 0, &meta)?;
+        }
         writer.page(FREELIST_PAGE, 0, &[])?;
         Ok(writer)
     }
@@ -44,27 +76,14 @@ impl<W: Write + Seek> BoltWriter<W> {
         Ok(())
     }
 
-    /// Writes the list of buckets and the meta pages. Returns the size of the file.
-    pub(crate) fn finish(mut self) -> io::Result<u64> {
+    /// Writes the list of buckets.
+    pub(crate) fn finish(mut self) -> io::Result<Header> {
         let mut buckets = std::mem::take(&mut self.buckets);
         buckets.sort_unstable();
         let root = self.tree(buckets, BUCKET_ELEMENT)?;
-        let pages = std::mem::take(&mut self.next_page);
-        self.file.rewind()?;
-        for transaction in [0, 1] {
-            let mut meta = [MAGIC, VERSION, PAGE_BYTES as u32, 0]
-                .map(u32::to_le_bytes)
-                .concat();
-            meta.extend(
-                [root, 0, FREELIST_ID, pages, transaction]
-                    .map(u64::to_le_bytes)
-                    .concat(),
-            );
-            meta.extend(fnv1a(&meta).to_le_bytes());
-            self.page(META_PAGE, 0, &meta)?;
-        }
         self.file.flush()?;
-        Ok(pages * PAGE_BYTES as u64)
+        let pages = self.next_page;
+        Ok(Header { root, pages })
     }
 
     /// Writes a B+tree from its leaves up, and returns its root page.

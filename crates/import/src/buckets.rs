@@ -6,10 +6,11 @@ use std::io::{Read, Seek};
 use quorate_kv::{KV_ROOT, KvImport};
 use quorate_machine::StateImage;
 use quorate_types::Revision;
+use sha2::{Digest, Sha256};
 
 use crate::bolt::{BoltReader, Bucket};
 use crate::error::{ImportError, damaged};
-use crate::records;
+use crate::{combined, records};
 
 /// What an etcd database contains, besides its state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,6 +26,11 @@ pub struct ImportSummary {
     /// Leases that keys refer to, but that do not exist. etcd keeps such keys forever, so the import creates
     /// these leases with the longest TTL.
     pub missing_leases: Vec<i64>,
+    /// The database began as a combined snapshot. Its backup is not imported.
+    pub had_backup: bool,
+    /// The hash of the member ids, if `etcdutl snapshot restore` wrote the database and etcd has not run on
+    /// it. Unlike the file, it is the same on every host. The ids depend on etcdutl's cluster token.
+    pub restored_members: Option<[u8; 32]>,
 }
 
 struct Database<R> {
@@ -52,13 +58,18 @@ pub(crate) fn read<R: Read + Seek>(
 ) -> Result<(StateImage, ImportSummary), ImportError> {
     let buckets = bolt.buckets()?;
     let mut database = Database { bolt, buckets };
-    let mut summary = ImportSummary::default();
+    let mut summary = ImportSummary {
+        had_backup: database.buckets.contains_key(combined::BUCKET.as_bytes()),
+        ..ImportSummary::default()
+    };
 
+    let mut is_before_first_election = false;
     let (mut scheduled, mut finished) = (Revision(0), Revision(0));
     database.walk("meta", |key, value| {
         match key {
             b"scheduledCompactRev" => scheduled = records::revision(value)?.0,
             b"finishedCompactRev" => finished = records::revision(value)?.0,
+            b"term" => is_before_first_election = value == 1_u64.to_be_bytes(),
             b"storageVersion" => {
                 summary.storage_version = Some(String::from_utf8_lossy(value).chars().take(32).collect());
             }
@@ -66,6 +77,14 @@ pub(crate) fn read<R: Read + Seek>(
         }
         Ok(())
     })?;
+    if is_before_first_election {
+        let mut ids = Sha256::new();
+        database.walk("members", |id, _| {
+            ids.update(id);
+            Ok(())
+        })?;
+        summary.restored_members = Some(ids.finalize().into());
+    }
 
     // A compaction that was only scheduled may have removed some revisions already.
     let compacted = scheduled.max(finished);

@@ -1,10 +1,41 @@
 //! Computes the SHA-256 checksum that ends an etcd snapshot file.
 
-use std::io::{self, Read, Seek};
+use std::io::{self, Read, Seek, Write};
 
 use sha2::{Digest, Sha256};
 
+pub(crate) const CHECKSUM_BYTES: u64 = 32;
 const CHUNK_BYTES: u64 = 256 * 1024;
+
+/// Hashes what it writes.
+pub(crate) struct HashingWriter<'a> {
+    out: &'a mut dyn Write,
+    hasher: Sha256,
+}
+
+impl<'a> HashingWriter<'a> {
+    pub(crate) fn new(out: &'a mut dyn Write) -> Self {
+        let hasher = Sha256::new();
+        Self { out, hasher }
+    }
+
+    /// Appends the checksum.
+    pub(crate) fn finish(self) -> io::Result<()> {
+        self.out.write_all(&self.hasher.finalize())
+    }
+}
+
+impl Write for HashingWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.hasher.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
 
 /// Hashes the first `total` bytes, reporting the count so far to `progress`. The file is left at `total`.
 pub(crate) fn hash(

@@ -4,12 +4,12 @@ use std::io::{self, Read, Seek, Write};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_kv::{KeyRow, KvAccess, KvPasswordKind, KvPermission, KvRange, KvUser};
+use quorate_kv::{KvAccess, KvPasswordKind, KvPermission, KvUser};
 use quorate_machine::StateImage;
 use quorate_state::Row;
 use quorate_types::Revision;
 
-use crate::bolt_writer::{BoltWriter, Entry};
+use crate::bolt_writer::{BoltWriter, Entry, Header};
 use crate::checksum::hash;
 use crate::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
 
@@ -31,8 +31,24 @@ pub fn export(
     mut file: impl Read + Write + Seek,
     progress: &mut dyn FnMut(u64),
 ) -> io::Result<ExportSummary> {
+    let mut bolt = BoltWriter::new(&mut file, Header::default())?;
+    let mut exported = write_buckets(image, &mut bolt, progress)?;
+    let header = bolt.finish()?;
+    file.rewind()?;
+    header.write(&mut file)?;
+    let sha256 = hash(&mut file, header.database_bytes(), &mut |_| {})?;
+    file.write_all(&sha256)?;
+    exported.bytes = header.database_bytes() + sha256.len() as u64;
+    Ok(exported)
+}
+
+/// Writes all of etcd's buckets. The result lacks the size of the file.
+pub(crate) fn write_buckets(
+    image: &StateImage,
+    bolt: &mut BoltWriter<impl Write>,
+    progress: &mut dyn FnMut(u64),
+) -> io::Result<ExportSummary> {
     let mut exported = ExportSummary::default();
-    let mut bolt = BoltWriter::new(&mut file)?;
     let versions = key_records(image)?.inspect(|_| {
         exported.versions += 1;
         progress(exported.versions);
@@ -63,10 +79,6 @@ pub fn export(
     for name in ["alarm", "cluster", "members", "members_removed"] {
         bolt.bucket(name, [])?;
     }
-    let bytes = bolt.finish()?;
-    let sha256 = hash(&mut file, bytes, &mut |_| {})?;
-    file.write_all(&sha256)?;
-    exported.bytes = bytes + sha256.len() as u64;
     Ok(exported)
 }
 
@@ -75,13 +87,17 @@ fn key_records(image: &StateImage) -> io::Result<impl Iterator<Item = Entry>> {
     // The history floor is the oldest revision whose changes are known. Include the compacted revision's
     // changes if possible, because a watch may start there.
     let from = image.kv_history_floor().max(image.kv_compacted());
-    let mut older = rows_at_compaction(image)?;
-    older.retain(|found| found.row.mod_revision < from);
-    older.sort_by_key(|found| found.row.mod_revision);
+    // A replica runs this too, so sort only references, and in place.
+    let mut older = Vec::from_iter(
+        image
+            .kv_rows_at_compaction()
+            .filter(|(_, row)| row.mod_revision < from),
+    );
+    older.sort_unstable_by_key(|(_, row)| row.mod_revision);
     // etcd's sub-revisions only have to ascend within a revision, so one counter serves all these rows.
     let older = (0..)
         .zip(older)
-        .map(|(index, found)| key_record(found.row.mod_revision, index, &found.key, Some(&found.row)));
+        .map(|(index, (key, row))| key_record(row.mod_revision, index, key, Some(&**row)));
     let history = image
         .kv_history(from)
         .map_err(|_| io::Error::other("the history is incomplete"))?;
@@ -91,19 +107,6 @@ fn key_records(image: &StateImage) -> io::Result<impl Iterator<Item = Entry>> {
             key_record(set.revision, index as u64, &change.key, change.after.as_deref())
         })
     })))
-}
-
-fn rows_at_compaction(image: &StateImage) -> io::Result<Vec<KeyRow>> {
-    let Revision(revision @ 1..) = image.kv_compacted() else {
-        return Ok(Vec::new());
-    };
-    let all = KvRange {
-        key: Bytes::from_static(&[0]),
-        range_end: Bytes::from_static(&[0]),
-        revision,
-        ..KvRange::default()
-    };
-    Ok(image.kv_range(&all).map_err(io::Error::other)?.rows)
 }
 
 /// Encodes one record of etcd's `key` bucket: a put, or a deletion if `row` is `None`.

@@ -1,14 +1,16 @@
 //! Converts an etcd 3.4 to 3.7 snapshot to Quorate's state: keys, history, leases, users, roles.
 //!
 //! The state depends only on the file, so replicas that import the same file agree. Members and alarms are
-//! not imported. [`export()`] writes such a snapshot from a state.
+//! not imported. [`export()`] writes such a snapshot from a state, and a [`CombinedSnapshot`] adds a backup.
 
 mod bolt;
 mod bolt_writer;
 mod buckets;
 mod checksum;
+mod combined;
 mod error;
 mod export;
+mod members;
 mod messages;
 mod records;
 
@@ -20,10 +22,12 @@ use quorate_machine::StateImage;
 
 use bolt::BoltReader;
 pub use buckets::ImportSummary;
+use checksum::CHECKSUM_BYTES;
+pub use combined::{CombinedSnapshot, find_backup};
 pub use error::ImportError;
 pub use export::{ExportSummary, export};
+pub use members::voters;
 
-const CHECKSUM_BYTES: u64 = 32;
 /// A database is a multiple of this size, so the remainder shows whether a checksum follows it.
 const SECTOR_BYTES: u64 = 512;
 
@@ -66,9 +70,24 @@ pub struct EtcdSnapshot {
     pub sha256: [u8; 32],
 }
 
-/// Whether the file has bbolt's magic number, as etcd's files do. False if it cannot be read.
+impl EtcdSnapshot {
+    /// A hash that, with the state, determines the id of a restored cluster.
+    #[must_use]
+    pub fn origin(&self) -> [u8; 32] {
+        self.summary.restored_members.unwrap_or(self.sha256)
+    }
+}
+
+/// Whether the file is an etcd database without a backup of Quorate. False if it cannot be read.
 #[must_use]
 pub fn is_etcd_file(path: &Path) -> bool {
+    let has_backup = |file: File| matches!(combined::locate_backup(file), Ok(Some(_)));
+    is_bbolt_file(path) && !File::open(path).is_ok_and(has_backup)
+}
+
+/// Whether the file has bbolt's magic number, as etcd's files do. False if it cannot be read.
+#[must_use]
+pub fn is_bbolt_file(path: &Path) -> bool {
     let mut start = [0; bolt::MAGIC_END];
     let read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
     read.is_ok() && bolt::has_magic(&start)
@@ -114,7 +133,9 @@ pub fn read(
         }
     }
     let bolt = BoltReader::open(file, database_bytes)?;
-    let (image, summary) = buckets::read(bolt, |versions| progress(Progress::Reading { versions }))?;
+    let (image, mut summary) = buckets::read(bolt, |versions| progress(Progress::Reading { versions }))?;
+    // etcdutl removes the checksum, so a file with one did not come straight from it.
+    summary.restored_members.take_if(|_| has_checksum);
     Ok(EtcdSnapshot {
         image,
         summary,

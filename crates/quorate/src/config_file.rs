@@ -43,6 +43,7 @@ impl Builder {
             .require_login(settings.require_login)
             .client_cert_user(settings.client_cert_user)
             .open_member_list(settings.open_member_list) // Allow `MemberList` without a login.
+            .etcd_snapshots(settings.etcd_snapshots)
             .auth_token_ttl(settings.token_ttl)
             .profile(settings.profile)
             .leader_silence_min(settings.leader_silence_min)

@@ -281,6 +281,13 @@ impl Builder {
         self
     }
 
+    /// If true, `etcdctl snapshot save` gets a file that etcdutl can verify and restore too, of about twice
+    /// the size. The default is false.
+    pub fn etcd_snapshots(mut self, enabled: bool) -> Self {
+        self.0.etcd.etcd_snapshots = enabled;
+        self
+    }
+
     /// Sets how long a token stays valid after its issue, or after its last use at this replica. The default
     /// is five minutes, and a value below one second is raised to that. Use the same value on every replica.
     pub fn auth_token_ttl(mut self, ttl: Duration) -> Self {

@@ -28,17 +28,23 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
         _ if directory.join("snap/db").exists() => directory.to_owned(),
         _ => return Ok(()),
     };
-    let (replicas, cluster_hint) = match &config.listed[..] {
-        [only_member] => (replicas_flag_value(only_member), ""),
-        _ => (
-            "NAME=HOST:CLIENTS/PEERS/LIVENESS,...".to_owned(),
-            " (use the same file and list for every member)",
-        ),
+    let database = member.join("snap/db");
+    let (list, is_alone) = list_flag(&database, config);
+    let cluster_hint = match is_alone {
+        true => "",
+        false => {
+            " on every member (with copies of one member's file, unless each directory comes straight from \
+             etcdutl)"
+        }
+    };
+    let (target, start) = match member == directory {
+        true => ("NEW_DIR".to_owned(), "with NEW_DIR"),
+        false => (shell_quote(&directory.to_string_lossy()), "again"),
     };
     let advice = format!(
         "it holds etcd's data; stop etcd, import the data with `quorate snapshot restore {} --skip-hash-check \
-         --data-dir NEW_DIR --name {} --replicas {replicas}`{cluster_hint}, and start with NEW_DIR",
-        shell_quote(&member.join("snap/db").to_string_lossy()),
+         --data-dir {target} --name {} {list}`{cluster_hint}, and start {start}; etcd's files are kept",
+        shell_quote(&database.to_string_lossy()),
         config.name,
     );
     Err(OpenError::Io {
@@ -48,18 +54,38 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
     })
 }
 
-/// Formats the replica for `--replicas`. That form has only one host, so it uses the client host: a single
-/// replica has no peers.
+/// The flag that lists the members of the restored cluster, and whether there is only one.
+fn list_flag(database: &Path, config: &ReplicaConfig) -> (String, bool) {
+    // etcd ignores its cluster flags once it has data, so they often omit the other members. If the database
+    // is damaged, the restore reports that.
+    let stored = quorate_import::voters(database).unwrap_or_default();
+    if config.etcd_membership && stored.len() > 1 {
+        let list = Vec::from_iter(stored.iter().map(|(name, url)| format!("{name}={url}")));
+        return (
+            format!("--initial-cluster {}", shell_quote(&list.join(","))),
+            false,
+        );
+    }
+    let is_alone = config.listed.len() == 1;
+    if !is_alone && (config.joins || config.etcd_membership) {
+        // The list may lack members or their client addresses.
+        return (
+            "--replicas NAME=HOST:CLIENTS/PEERS/LIVENESS,...".to_owned(),
+            false,
+        );
+    }
+    let list = Vec::from_iter(config.listed.iter().map(replicas_flag_value));
+    (format!("--replicas {}", shell_quote(&list.join(","))), is_alone)
+}
+
+/// Formats the replica for `--replicas`. That form has only one host, so it uses the client host.
 fn replicas_flag_value(member: &MemberConfig) -> String {
     let (peers, liveness) = (port(&member.peer_address), port(&member.liveness_address));
-    shell_quote(&format!(
-        "{}={}/{peers}/{liveness}",
-        member.name, member.client_address
-    ))
+    format!("{}={}/{peers}/{liveness}", member.name, member.client_address)
 }
 
 fn shell_quote(word: &str) -> String {
-    if word.chars().all(|c| c.is_alphanumeric() || "/._-=:".contains(c)) {
+    if word.chars().all(|c| c.is_alphanumeric() || "/._-=:,".contains(c)) {
         word.to_owned()
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))

@@ -67,6 +67,13 @@ fn warnings(snapshot: &EtcdSnapshot) -> Vec<String> {
             "the file has etcd's storage version {version}; what was added after 3.7 is not imported"
         ));
     }
+    if summary.had_backup {
+        warnings.push(
+            "this database began as a snapshot of Quorate, but etcd keeps only keys, leases, users and their \
+             roles; the catalog, role elections and passwords that are not bcrypt are only in the original file"
+                .to_owned(),
+        );
+    }
     if summary.alarms > 0 {
         warnings.push("etcd had an active alarm, which is not imported".to_owned());
     }

@@ -128,7 +128,7 @@ struct RestoreArguments {
     /// The backup, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The replica's data directory, which must be empty or missing. Without --replicas, the default is NAME.etcd
+    /// The replica's data directory, which must be missing, or empty except for etcd's data. Without --replicas, the default is NAME.etcd
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// The replica's name in the list. Without --replicas, the default is `default`
@@ -252,7 +252,8 @@ pub(crate) async fn restore(arguments: RestoreOptions) -> Result<(), Failure> {
     let is_import = is_etcd_file(source.path());
     let mut backup = if is_import {
         let snapshot = etcd::read(&source, arguments.skip_hash_check)?;
-        LoadedBackup::imported(snapshot.image, &snapshot.sha256)
+        let origin = snapshot.origin();
+        LoadedBackup::imported(snapshot.image, &origin)
     } else {
         LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))?
     };

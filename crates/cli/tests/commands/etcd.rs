@@ -3,6 +3,7 @@
 mod http;
 mod log;
 mod members;
+mod snapshot;
 mod tls;
 
 use std::fs::{self, File};
@@ -398,17 +399,22 @@ fn etcds_data_directory_is_never_treated_as_empty() {
     let serve =
         format!("serve --name a --replicas a=127.0.0.1:{clients}/{peers}/{liveness} --http off --log error");
     let cases = [
-        (run(host.etcd(&format!("{etcd} --data-dir data"))), peers),
+        (run(host.etcd(&format!("{etcd} --data-dir data"))), peers, "data"),
         (
             host.quorate(&format!("etcd {etcd} --data-dir data/member")),
             peers,
+            "NEW_DIR",
         ),
-        (host.quorate(&format!("{serve} --data-dir data")), liveness),
+        (
+            host.quorate(&format!("{serve} --data-dir data")),
+            liveness,
+            "data",
+        ),
     ];
-    for (output, liveness) in cases {
+    for (output, liveness, target) in cases {
         output.assert_failed(1, &[]);
         let command = format!(
-            "`quorate snapshot restore data/member/snap/db --skip-hash-check --data-dir NEW_DIR --name a \
+            "`quorate snapshot restore data/member/snap/db --skip-hash-check --data-dir {target} --name a \
              --replicas a=127.0.0.1:{clients}/{peers}/{liveness}`"
         );
         assert!(output.err.contains(&command), "{output:?}");

@@ -181,6 +181,7 @@ fn etcd_defaults(name: &str) -> RawSettings {
     let mut values = RawSettings::default();
     for (setting, value) in [
         ("data-dir", format!("{name}.etcd").as_str()),
+        ("etcd-snapshots", "true"),
         ("http", "off"),
         ("log-format", "json"),
         // In etcd, `auth enable` protects everything on the client port.

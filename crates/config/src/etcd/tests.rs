@@ -113,6 +113,7 @@ fn flags_become_the_settings_of_serve() {
     ];
     let defaults = [
         ("data-dir", "default.etcd"),
+        ("etcd-snapshots", "true"),
         ("http", "off"),
         ("log-format", "json"),
         ("require-login", "true"),

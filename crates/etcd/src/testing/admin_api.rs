@@ -1,13 +1,18 @@
 //! Implements `AdminApi` (membership, leadership and snapshots) for the in-memory test replica.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use futures_util::stream;
 use quorate_replica::{MemberChange, MemberError, TransferError, Unavailable};
 use quorate_types::{Incarnation, Index, Member, MemberName, NodeId};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::TestReplica;
-use crate::admin_api::{AdminApi, Membership, SnapshotFile};
+use crate::admin_api::{AdminApi, Membership};
 use crate::convert::maintenance::RaftStatus;
+use crate::snapshot_file::SnapshotFile;
 
 /// Builds a membership from node ids. Node 1 is named `r1`, and so on.
 pub(crate) fn membership(voters: &[u64], learners: &[u64]) -> Membership {
@@ -118,7 +123,12 @@ impl AdminApi for TestReplica {
         })
     }
 
-    async fn snapshot(&self, _: Instant) -> Result<SnapshotFile, Unavailable> {
+    async fn snapshot(
+        &self,
+        _: bool,
+        _: Arc<OwnedSemaphorePermit>,
+        _: Instant,
+    ) -> Result<SnapshotFile, Unavailable> {
         self.with_available(|inner| SnapshotFile {
             bytes: inner
                 .cluster
@@ -126,7 +136,7 @@ impl AdminApi for TestReplica {
                 .iter()
                 .map(|chunk| chunk.len() as u64)
                 .sum(),
-            chunks: Box::new(inner.cluster.snapshot_chunks.clone().into_iter()),
+            chunks: Box::pin(stream::iter(inner.cluster.snapshot_chunks.clone())),
         })
     }
 }

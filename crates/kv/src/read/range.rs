@@ -27,6 +27,11 @@ impl KvStore {
         Ok(build_result(range, self.rows_of(range)))
     }
 
+    /// All rows at the compacted revision, in key order.
+    pub fn rows_at_compaction(&self) -> impl Iterator<Item = (&SharedKey, &Arc<Row>)> {
+        self.rows_at(&[0], &[0], self.compacted())
+    }
+
     /// All rows that a range covers at its revision, which must be readable.
     pub(crate) fn rows_of<'a>(
         &'a self,

@@ -29,6 +29,12 @@ impl StateImage {
         self.state.kv.rows().between(bounds)
     }
 
+    /// All rows at [`Self::kv_compacted`], in key order.
+    #[doc(hidden)]
+    pub fn kv_rows_at_compaction(&self) -> impl Iterator<Item = (&SharedKey, &Arc<Row>)> {
+        self.state.kv.rows_at_compaction()
+    }
+
     /// Evaluates a transaction that [only reads](KvTxn::is_read_only). The caller checks permissions. It is
     /// rejected if a range's revision is compacted or in the future.
     pub fn kv_read_txn(&self, txn: &KvTxn) -> Result<KvTxnReply, Rejection> {

@@ -1,15 +1,18 @@
 //! Reads and verifies a backup. Verifying builds the whole state, so a verified backup can be restored.
 
-use std::fs;
+use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
+use std::{fs, io};
 
 use bytes::Bytes;
 use quorate_format::envelope;
 use quorate_format::raft::{Membership, RaftMetadata};
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::{BackupHeader, SnapshotRecord};
+use quorate_import::ImportError;
 use quorate_machine::{Counts, Machine, StateImage};
-use quorate_store::SnapshotFile;
+use quorate_store::{SnapshotError, SnapshotFile};
 use quorate_types::{ClusterId, LogTime, Member, Position, Revision};
 
 use super::error::BackupError;
@@ -45,9 +48,9 @@ pub struct BackupContents {
     pub content_digest: u128,
     /// The number of objects of each kind.
     pub counts: Counts,
-    /// The size of the file, without the checksum that etcd's tools append.
+    /// The size of the backup, without the database and checksum that the file has for etcd's tools.
     pub bytes: u64,
-    /// The CRC-32 of the file, without that checksum.
+    /// The CRC-32 of those bytes.
     pub crc: u32,
 }
 
@@ -108,6 +111,19 @@ pub(super) fn read(path: &Path) -> Result<(BackupContents, StateImage), BackupEr
     Ok((contents, image))
 }
 
+fn backup_in_combined_snapshot(path: &Path) -> Result<Option<Range<u64>>, SnapshotError> {
+    // A pipe can be read only once.
+    if !path.is_file() || !quorate_import::is_bbolt_file(path) {
+        return Ok(None);
+    }
+    let file = fs::File::open(path).map_err(ImportError::Io);
+    file.and_then(quorate_import::find_backup)
+        .map_err(|error| SnapshotError::Io {
+            path: path.to_owned(),
+            cause: Arc::new(io::Error::new(io::ErrorKind::InvalidData, error)),
+        })
+}
+
 fn open(path: &Path) -> Result<(BackupHeader, SnapshotFile), BackupError> {
     let not_a_backup = |what| BackupError::NoBackup {
         path: path.to_owned(),
@@ -120,7 +136,8 @@ fn open(path: &Path) -> Result<(BackupHeader, SnapshotFile), BackupError> {
         path: path.to_owned(),
         cause,
     };
-    let mut file = SnapshotFile::open(path).map_err(failed)?;
+    let part = backup_in_combined_snapshot(path).map_err(failed)?;
+    let mut file = SnapshotFile::open_part(path, part).map_err(failed)?;
     let first = file.next().transpose().map_err(failed)?;
     let read = |first: Bytes| envelope::decode::<SnapshotRecord>(&first).ok()?.record;
     match first.and_then(read) {

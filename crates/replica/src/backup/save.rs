@@ -101,7 +101,9 @@ impl Backup {
         }
     }
 
-    pub(super) fn rewound(&self) -> Self {
+    /// The same backup, from its first chunk.
+    #[must_use]
+    pub fn rewound(&self) -> Self {
         let (header_record, meta) = (self.header_record.clone(), self.meta.clone());
         Self::begin(self.cluster, header_record, meta, self.image.clone())
     }

@@ -11,8 +11,9 @@ use super::store::DiskStore;
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
 
-/// Entries that an empty directory may have: leftovers of an earlier attempt, and `lost+found`.
-const IGNORED_ENTRIES: [&str; 3] = ["LOCK", NEXT_TMP_DIR, "lost+found"];
+/// Entries that an empty directory may have: leftovers of an earlier attempt, `lost+found`, generated
+/// certificates, and etcd's data, which a replica leaves in place when it takes over etcd's directory.
+const IGNORED_ENTRIES: [&str; 5] = ["LOCK", NEXT_TMP_DIR, "lost+found", "fixtures", "member"];
 
 /// A data directory that is being built. If it is dropped before [`finish`](Self::finish), it is removed.
 #[derive(Debug)]
@@ -239,6 +240,7 @@ mod tests {
         for (name, is_empty) in [
             ("LOCK", true),
             ("lost+found", true),
+            ("member", true),
             ("IDENTITY", false),
             (".hidden", false),
             ("log", false),

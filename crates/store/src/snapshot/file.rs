@@ -4,7 +4,8 @@
 //! is verified too.
 
 use std::fs::File;
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Take};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -26,7 +27,7 @@ pub struct SnapshotFile {
     format: u16,
     meta: SnapshotMeta,
     /// `None` after the end, or after an error.
-    frames: Option<FrameReader<BufReader<File>>>,
+    frames: Option<FrameReader<BufReader<Take<File>>>>,
     buffered: std::vec::IntoIter<Bytes>,
     summary: Option<Snapshot>,
 }
@@ -35,11 +36,21 @@ impl SnapshotFile {
     /// Opens a file and reads its header. Opening and iterating both block. Fails with [`SnapshotError::Io`]
     /// if the file cannot be read, and with another error if it is not a snapshot in a supported format.
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
-        let opened = File::open(path).and_then(|file| {
+        Self::open_part(path, None)
+    }
+
+    /// Like [`Self::open`], for a snapshot that occupies `part` of the file. `None` means all of it.
+    pub fn open_part(path: &Path, part: Option<Range<u64>>) -> Result<Self, SnapshotError> {
+        let opened = File::open(path).and_then(|mut file| {
+            if let Some(part) = part {
+                file.seek(SeekFrom::Start(part.start))?;
+                let length = part.end - part.start;
+                return Ok((file.take(length), length));
+            }
             let found = file.metadata()?;
             match found.is_dir() {
                 true => Err(io::ErrorKind::IsADirectory.into()),
-                false => Ok((file, found.len())),
+                false => Ok((file.take(u64::MAX), found.len())),
             }
         });
         let (file, length) = opened.map_err(|error| SnapshotError::io(path, error))?;
