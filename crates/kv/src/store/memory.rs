@@ -6,9 +6,9 @@
 use quorate_state::{Change, Keyspace, SharedRows};
 
 /// A version without its value, under mimalloc: the row, its entry in the current rows or among the old
-/// versions, and its change in the history.
+/// versions, and its change in the history. It is an upper bound: large transactions need less.
 const VERSION_OVERHEAD_BYTES: u64 = 280;
-/// The reference counts of a key, which all its versions share.
+/// The reference count and length of a key, which all its versions share.
 const KEY_OVERHEAD_BYTES: u64 = 16;
 /// The change of a deletion in the history.
 const DELETION_OVERHEAD_BYTES: u64 = 80;

@@ -1,19 +1,21 @@
 //! The key of a stored row.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::ops::{Deref, RangeBounds};
-use std::sync::Arc;
 
 use bytes::Bytes;
+use triomphe::ThinArc;
 
 /// Up to this length, copying a key is cheaper than sharing it with a [`Bytes`].
 const COPIED_BYTES_MAX: usize = 256;
 
-/// A key that all versions of a row share. Unlike [`Bytes`], it takes two words and one allocation, and
+/// A key that all versions of a row share. Unlike [`Bytes`], it takes one word and one allocation, and
 /// cannot keep a larger buffer in memory.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SharedKey(Arc<[u8]>);
+#[derive(Clone)]
+pub struct SharedKey(ThinArc<(), u8>);
 
 impl SharedKey {
     /// The key, for a message.
@@ -21,7 +23,7 @@ impl SharedKey {
         if self.len() <= COPIED_BYTES_MAX {
             Bytes::copy_from_slice(self)
         } else {
-            Bytes::from_owner(Arc::clone(&self.0))
+            Bytes::from_owner(self.clone())
         }
     }
 
@@ -39,7 +41,7 @@ impl AsRef<[u8]> for SharedKey {
 
 impl<T: AsRef<[u8]> + ?Sized> From<&T> for SharedKey {
     fn from(key: &T) -> Self {
-        Self(key.as_ref().into())
+        Self(ThinArc::from_header_and_slice((), key.as_ref()))
     }
 }
 
@@ -48,7 +50,7 @@ impl Deref for SharedKey {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        &self.0
+        &self.0.slice
     }
 }
 
@@ -56,6 +58,36 @@ impl Borrow<[u8]> for SharedKey {
     #[inline]
     fn borrow(&self) -> &[u8] {
         self
+    }
+}
+
+// `Borrow` requires a key to compare and hash like its bytes, without `ThinArc`'s header.
+impl PartialEq for SharedKey {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl Eq for SharedKey {}
+
+impl PartialOrd for SharedKey {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for SharedKey {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        (**self).cmp(&**other)
+    }
+}
+
+impl Hash for SharedKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (**self).hash(state);
     }
 }
 
@@ -67,7 +99,23 @@ impl fmt::Debug for SharedKey {
 
 #[cfg(test)]
 mod tests {
+    use std::hash::{BuildHasher, RandomState};
+
     use super::*;
+
+    #[test]
+    fn a_key_compares_and_hashes_like_its_bytes() {
+        let samples: [&[u8]; 6] = [b"", b"\0", b"a", b"aa", b"b", b"\xff"];
+        let hasher = RandomState::new();
+        for left in samples {
+            let key = SharedKey::from(left);
+            assert_eq!(hasher.hash_one(&key), hasher.hash_one(left));
+            for right in samples {
+                let other = SharedKey::from(right);
+                assert_eq!((key.cmp(&other), key == other), (left.cmp(right), left == right));
+            }
+        }
+    }
 
     #[test]
     fn only_a_long_key_is_shared_with_its_message() {
