@@ -71,6 +71,14 @@ fn reported_memory_is_close_to_allocated_memory() {
         check_reported_memory(name, &machine, before);
 
         let before = ALLOCATED.load(Ordering::Relaxed);
+        machine.image().snapshot_records().for_each(drop);
+        let kept = ALLOCATED.load(Ordering::Relaxed).saturating_sub(before);
+        assert!(
+            kept < machine.image().kv_bytes() / 100,
+            "{name}: a snapshot left {kept} bytes allocated"
+        );
+
+        let before = ALLOCATED.load(Ordering::Relaxed);
         let records = machine.image().snapshot_records().map(Ok::<_, Infallible>);
         let restored = Machine::restore_trusted(records).expect("its own snapshot");
         check_reported_memory(&format!("{name}, restored"), &restored, before);
@@ -81,10 +89,10 @@ fn reported_memory_is_close_to_allocated_memory() {
 fn check_reported_memory(name: &str, machine: &Machine, before: u64) {
     let allocated = ALLOCATED.load(Ordering::Relaxed) - before;
     let reported = machine.image().kv_bytes();
-    // A real allocator rounds sizes up, so the reported figure is a little higher.
+    // The reported figure also covers a real allocator's rounding, and the reference count of a value that was read.
     let percent = reported * 100 / allocated;
     assert!(
-        (95..=140).contains(&percent),
+        (95..=160).contains(&percent),
         "{name}: {reported} bytes reported, {allocated} allocated ({percent} %)"
     );
 }

@@ -54,9 +54,25 @@ pub(crate) fn change_to_stored(
     v1::StoredChange {
         revision: revision.0,
         key: change.key.to_bytes(),
-        before: before.filter(|_| !omits_before).map(v1::Row::from),
-        after: after.map(v1::Row::from),
+        before: before.filter(|_| !omits_before).map(row_to_stored),
+        after: after.map(row_to_stored),
         follows: omits_before,
+    }
+}
+
+/// Copies a small value. The first clone of a [`Bytes`] allocates a reference count, which would stay with each
+/// row after the snapshot.
+pub(crate) fn row_to_stored(row: &Row) -> v1::Row {
+    const COPIED_BYTES_MAX: usize = 1_024;
+    if row.value.len() > COPIED_BYTES_MAX {
+        return row.into();
+    }
+    v1::Row {
+        value: Bytes::copy_from_slice(&row.value),
+        create_revision: row.create_revision.0,
+        mod_revision: row.mod_revision.0,
+        version: row.version,
+        lease: row.lease,
     }
 }
 

@@ -16,7 +16,7 @@ use quorate_state::{ChangeSet, HistoryIter, Keyspace, KeyspaceTag, Row, RowStora
 use quorate_types::{ClientId, Revision};
 
 use super::parts;
-use super::record::{StreamChecksum, change_to_stored};
+use super::record::{StreamChecksum, change_to_stored, row_to_stored};
 use crate::clients::Clients;
 use crate::digest;
 use crate::state::State;
@@ -198,7 +198,7 @@ impl Writer {
                 rows.next_if(|(key, row)| batch.try_reserve(key.len() + row.value.len()))
             {
                 self.checksum.rows += 1;
-                let row = Some(v1::Row::from(&*row));
+                let row = Some(row_to_stored(&row));
                 batch.items.push(v1::StoredRow { key, row });
             }
             if let Some(rows) = batch.finish() {
