@@ -42,7 +42,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "KEYS", value_delimiter = ',', conflicts_with_all = ["ops", "clients", "ordinary"])]
     pub(crate) bulk: Vec<usize>,
     /// Instead of --ops, measure idle memory and CPU, then memory and a follower's restart with this number of
-    /// keys (1000000 if omitted).
+    /// keys (1000000 if omitted), and again with half as many keys of two versions each.
     #[arg(long, value_name = "KEYS", num_args = 0..=1, default_missing_value = "1000000", conflicts_with_all = ["ops", "clients", "ordinary", "bulk"])]
     pub(crate) footprint: Option<usize>,
     /// Numbers of closed-loop clients; each client has one request in flight.

@@ -37,7 +37,8 @@ pub(crate) struct Row {
 #[derive(Debug, Default)]
 pub(crate) struct Environment {
     pub(crate) seconds: f64,
-    pub(crate) value_bytes: usize,
+    /// `None` if each table has its own size.
+    pub(crate) value_bytes: Option<usize>,
     pub(crate) cores: usize,
     pub(crate) load_before: Option<f64>, // The machine's load average.
     pub(crate) load_after: Option<f64>,
@@ -198,8 +199,9 @@ impl Environment {
             .iter()
             .map(|(kind, percent)| format!(", {} idle {percent:.1} % of a core", kind.name()));
         format!(
-            "{MEMBERS} members, {} B values, measurements of {} s; {} cores, load {} before and {} after{}; data on {}; commit {}",
-            self.value_bytes,
+            "{MEMBERS} members, {}measurements of {} s; {} cores, load {} before and {} after{}; data on {}; commit {}",
+            self.value_bytes
+                .map_or_else(String::new, |bytes| format!("{bytes} B values, ")),
             self.seconds,
             self.cores,
             format_load(self.load_before),
@@ -256,7 +258,7 @@ mod tests {
         Report {
             environment: Environment {
                 seconds: 5.0,
-                value_bytes: 256,
+                value_bytes: Some(256),
                 cores: 2,
                 load_before: Some(0.5),
                 file_system: Some("ext4".to_owned()),

@@ -136,11 +136,11 @@ fn environment(options: &Options, directory: &Path) -> Environment {
     Environment {
         seconds: options.seconds,
         value_bytes: if options.footprint.is_some() {
-            footprint::VALUE_BYTES
+            None
         } else if options.bulk.is_empty() {
-            VALUE_BYTES
+            Some(VALUE_BYTES)
         } else {
-            bulk::VALUE_BYTES
+            Some(bulk::VALUE_BYTES)
         },
         cores: cores(),
         load_before: load_average(),

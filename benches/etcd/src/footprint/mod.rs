@@ -1,8 +1,9 @@
 //! Measures the memory and processor use of an empty cluster, its memory once it holds many keys, and how
 //! long a killed follower then takes to restart.
 //!
-//! Each key has one version. Before each reading of memory, the cluster is left idle for `--seconds`.
+//! Each data set gets its own clusters. Before each reading of memory, the cluster is left idle for `--seconds`.
 
+mod data_set;
 mod report;
 
 use std::path::Path;
@@ -20,30 +21,34 @@ use crate::new_clusters::measure_rounds;
 use crate::options::Options;
 use crate::proc_status::resident_bytes;
 use crate::system::{MEMBERS, System, channel};
+use data_set::DataSet;
 pub(crate) use report::{Round, json_rows, table};
 
-pub(crate) const VALUE_BYTES: usize = 46;
-const VALUE: Bytes = Bytes::from_static(&[b'v'; VALUE_BYTES]);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 const READ_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(crate) async fn run(
     options: &Options,
     directory: &Path,
-    keys: usize,
+    versions: usize,
     rounds: &mut Vec<Round>,
 ) -> Result<(), BenchError> {
     let idle_time = Duration::from_secs_f64(options.seconds);
-    let measure = async |system: &System| measure(system, keys, idle_time).await;
-    measure_rounds(options, directory, "footprint", rounds, measure).await
+    for data in DataSet::all(versions) {
+        let measure = async |system: &System| measure(system, data, idle_time).await;
+        measure_rounds(options, directory, "footprint", rounds, measure).await?;
+    }
+    Ok(())
 }
 
-async fn measure(system: &System, keys: usize, idle_time: Duration) -> Result<Round, BenchError> {
+async fn measure(system: &System, data: DataSet, idle_time: Duration) -> Result<Round, BenchError> {
     sleep(idle_time).await;
     let empty_cpu_percent = cpu::percent_of_core(&system.pids(), idle_time).await;
     let empty_mb = resident_mb(system)?.into_iter().fold(0.0, f64::max);
 
-    fill(system, keys, key, VALUE).await?;
+    for version in 1..=data.versions_per_key {
+        fill(system, data.keys, key, data.value(version)).await?;
+    }
     system.wait_until_stable().await?;
     sleep(idle_time).await;
     let filled_mb = resident_mb(system)?.into_iter().fold(0.0, f64::max);
@@ -51,13 +56,14 @@ async fn measure(system: &System, keys: usize, idle_time: Duration) -> Result<Ro
     let follower = (system.wait_until_stable().await? + 1) % MEMBERS;
     system.kill(follower)?;
     system.restart(follower).await?;
+    let last_value = data.value(data.versions_per_key);
     let started = Instant::now();
-    wait_until_readable(&system.addresses()[follower], key(keys - 1)).await?;
+    wait_until_readable(&system.addresses()[follower], key(data.keys - 1), last_value).await?;
     let restart_ms = started.elapsed().as_secs_f64() * 1e3;
     sleep(idle_time).await;
     Ok(Round {
         kind: system.kind,
-        keys,
+        data,
         empty_mb,
         empty_cpu_percent,
         filled_mb,
@@ -81,7 +87,7 @@ fn resident_mb(system: &System) -> Result<[f64; MEMBERS], BenchError> {
 }
 
 /// Repeats a linearizable read of `key` until the member responds, and checks the value.
-async fn wait_until_readable(address: &str, key: Bytes) -> Result<(), BenchError> {
+async fn wait_until_readable(address: &str, key: Bytes, value: Bytes) -> Result<(), BenchError> {
     let mut client = KvClient::new(channel(address)?);
     let request = RangeRequest {
         key,
@@ -98,7 +104,7 @@ async fn wait_until_readable(address: &str, key: Bytes) -> Result<(), BenchError
         }
     };
     match timeout(RESTART_TIMEOUT, attempts).await {
-        Ok(found) if found.first().is_some_and(|found| found.value == VALUE) => Ok(()),
+        Ok(found) if found.first().is_some_and(|found| found.value == value) => Ok(()),
         Ok(_) => Err(BenchError::Etcd(
             "the restarted follower lacks the last key's value".to_owned(),
         )),

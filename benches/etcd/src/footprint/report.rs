@@ -4,6 +4,7 @@
 use quorate_bench::parts::text_table;
 use serde_json::{Value, json};
 
+use super::data_set::DataSet;
 use crate::figures::median;
 use crate::plan::SystemKind;
 
@@ -11,7 +12,7 @@ use crate::plan::SystemKind;
 #[derive(Debug)]
 pub(crate) struct Round {
     pub(super) kind: SystemKind,
-    pub(super) keys: usize,
+    pub(super) data: DataSet,
     /// The memory of the largest member, before any write.
     pub(super) empty_mb: f64,
     /// The processor use of all members together, before any write.
@@ -23,7 +24,15 @@ pub(crate) struct Round {
     pub(super) restarted_mb: f64,
 }
 
+/// One table for each data set.
 pub(crate) fn table(rounds: &[Round]) -> String {
+    let sets = rounds.chunk_by(|left, right| left.data == right.data);
+    sets.map(|rounds| data_set_table(rounds[0].data, rounds))
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+fn data_set_table(data: DataSet, rounds: &[Round]) -> String {
     let row = |name: &str, figure: fn(&Round) -> f64| {
         let [etcd, quorate] = [SystemKind::Etcd, SystemKind::Quorate].map(|kind| {
             let rounds = rounds.iter().filter(|round| round.kind == kind);
@@ -49,9 +58,11 @@ pub(crate) fn table(rounds: &[Round]) -> String {
         row("filled: restart of a follower, ms", |round| round.restart_ms),
         row("filled: memory of that follower, MB", |round| round.restarted_mb),
     ];
-    let keys = rounds.first().map_or(0, |round| round.keys);
     let table = text_table(&["median", "etcd", "quorate", "ratio"].map(str::to_owned), &rows);
-    format!("an idle cluster, empty and filled with {keys} keys\n{table}")
+    format!(
+        "an idle cluster, empty and filled with {} keys x {} versions x {} B\n{table}",
+        data.keys, data.versions_per_key, data.value_bytes
+    )
 }
 
 /// One JSON object for each round.
@@ -59,7 +70,9 @@ pub(crate) fn json_rows(rounds: &[Round], environment: &Value) -> Vec<Value> {
     let row = |round: &Round| {
         json!({
             "op": "footprint",
-            "keys": round.keys,
+            "keys": round.data.keys,
+            "versions_per_key": round.data.versions_per_key,
+            "value_bytes": round.data.value_bytes,
             "system": round.kind.name(),
             "empty_mb": round.empty_mb,
             "empty_cpu_percent": round.empty_cpu_percent,
@@ -80,7 +93,7 @@ mod tests {
     fn ratio_compares_the_medians_of_quorate_and_etcd() {
         let round = |kind, filled_mb| Round {
             kind,
-            keys: 10,
+            data: DataSet::all(10)[0],
             empty_mb: 1.0,
             empty_cpu_percent: 0.0,
             filled_mb,
@@ -89,9 +102,17 @@ mod tests {
         };
         let mut rounds = Vec::from([10.0, 900.0, 50.0].map(|mb| round(SystemKind::Quorate, mb)));
         rounds.push(round(SystemKind::Etcd, 200.0));
+        rounds.push(Round {
+            data: DataSet::all(10)[1],
+            ..round(SystemKind::Etcd, 7.0)
+        });
         let table = table(&rounds).split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(table.contains("largest member, MB 200.0 50.0 0.25x"), "{table}");
         assert!(table.contains("% of a core 0.0 0.0 -"), "{table}");
+        let (_, second) = table
+            .split_once("5 keys x 2 versions x 256 B")
+            .expect("a second table");
+        assert!(second.contains("largest member, MB 7.0 - -"), "{table}");
         assert_eq!(json_rows(&rounds, &Value::Null)[1]["filled_mb"], json!(900.0));
     }
 }
