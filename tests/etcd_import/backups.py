@@ -1,0 +1,198 @@
+"""Runs etcd's backup job against Quorate, and restores the file into etcd and into Quorate.
+
+    backups.py QUORATE ETCD_BIN
+
+The state has ten times QUORATE_IMPORT_KEYS keys, by default a million.
+"""
+
+import contextlib
+import hashlib
+import http.client
+import json
+import shlex
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from check import (
+    BATCH,
+    ETCD_BINS,
+    KEYS,
+    QUORATE,
+    SCALE,
+    TIMEOUT_S,
+    Server,
+    etcd,
+    free_ports,
+    running,
+    timed,
+)
+
+COUNT = KEYS * SCALE
+# A save sorts 16 bytes per key in a growing array, and has a few buffers. The file has over 200 bytes per key.
+SAVE_BYTES_MAX = 16 * 2**20 + 48 * COUNT
+
+
+def etcdutl(*arguments):
+    result = subprocess.run([f"{ETCD_BINS[0]}/etcdutl", "snapshot", *arguments], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def inspect(file, *flags):
+    return timed([QUORATE, "snapshot", "inspect", file, *flags])[0]
+
+
+def contents(server):
+    """A hash of all keys, with their values, revisions and leases."""
+    digest, count = hashlib.sha256(), 0
+    for digit in "0123456789abcdef":
+        rows = server.json("get", f"key/{digit}", "--prefix").get("kvs", [])
+        digest.update(json.dumps(rows).encode())
+        count += len(rows)
+    return count, digest.hexdigest()
+
+
+class Member(Server):
+    """A replica with etcd's flags. As in etcd's guide to restores, they do not list the other members."""
+
+    def __init__(self, work, name, port, peer_port):
+        super().__init__(port)
+        self.name, self.directory, self.peer = name, work / name, f"http://127.0.0.1:{peer_port}"
+        self.flags = [f"--name={name}", f"--data-dir={self.directory}", f"--initial-advertise-peer-urls={self.peer}"]
+        urls = [f"--listen-peer-urls={self.peer}", f"--listen-client-urls=http://127.0.0.1:{port}"]
+        self.start = [QUORATE, "etcd", *self.flags, *urls, f"--max-txn-ops={BATCH}"]
+        self.process = None
+
+    def databases(self, *arguments):
+        return subprocess.check_output([QUORATE, "catalog", "database", *arguments, f"--seeds=127.0.0.1:{self.port}"], text=True)
+
+    def memory(self, field):
+        return int(Path(f"/proc/{self.process.pid}/status").read_text().split(f"{field}:")[1].split()[0]) * 1024
+
+
+def members(work, *names):
+    ports = iter(free_ports(2 * len(names)))
+    return [Member(work, name, next(ports), next(ports)) for name in names]
+
+
+@contextlib.contextmanager
+def started(*cluster):
+    with contextlib.ExitStack() as stack:
+        for member in cluster:
+            log = stack.enter_context(open(f"{member.directory}.log", "a"))
+            member.process = stack.enter_context(running(member.start, stderr=log))
+        for member in cluster:
+            member.wait_until_serving(member.process)
+        yield
+
+
+@contextlib.contextmanager
+def stalled_download(server):
+    """Waits until the replica accepts a download, which it does only if earlier ones have freed their permits."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", server.port, timeout=TIMEOUT_S)) as connection:
+            connection.request("POST", "/v3/maintenance/snapshot", "{}")
+            with connection.getresponse() as response:
+                start = response.read(1000)
+                if b"too many requests" not in start:
+                    assert b"blob" in start, start
+                    yield
+                    return
+        assert time.monotonic() < deadline, "an interrupted download has kept its permit"
+        time.sleep(0.2)
+
+
+def save(work, file):
+    (source,) = members(work, "source")
+    with started(source):
+        source.run("snapshot", "save", work / "empty.db")
+        etcdutl("status", work / "empty.db")
+        source.databases("create", "shop")
+        source.put_all(range(COUNT), "first")
+        source.run("compact", source.revision(), "--physical")
+        source.put_all(range(0, COUNT, 10), "second", source.json("lease", "grant", 9000)["ID"])
+
+        # This resets the peak to the current size.
+        Path(f"/proc/{source.process.pid}/clear_refs").write_text("5")
+        before, began = source.memory("VmRSS"), time.monotonic()
+        source.run("snapshot", "save", file)
+        growth = source.memory("VmHWM") - before
+        print(f"saved {file.stat().st_size / 1e6:.0f} MB in {time.monotonic() - began:.1f} s; "
+              f"the replica grew from {before / 1e6:.0f} MB by {growth / 1e6:.0f} MB")
+        assert growth <= SAVE_BYTES_MAX
+        status = json.loads(etcdutl("status", file, "--write-out=json"))
+        assert status["revision"] == source.revision() and status["totalKey"] >= COUNT, status
+        want = contents(source)
+        assert want[0] == COUNT
+
+        for _ in range(2):
+            with stalled_download(source):
+                source.run("put", "during", "a download")
+        with stalled_download(source):
+            source.process.terminate()
+            assert source.process.wait(TIMEOUT_S) == 0
+    return want
+
+
+def into_quorate(work, file, want):
+    (member,) = members(work, "restored")
+    timed([QUORATE, "snapshot", "restore", file, *member.flags, f"--initial-cluster=restored={member.peer}"])
+    with started(member):
+        assert contents(member) == want and "shop" in member.databases("list")
+
+
+def through_etcd(work, file, want):
+    with etcd(ETCD_BINS[0], work, file) as server:
+        assert contents(server) == want
+        # A new role changes neither the keys nor the revision.
+        server.run("role", "add", "later")
+        server.run("snapshot", "save", work / "again.db")
+        server.run("put", "written", "in etcd")
+        server.run("defrag")
+    for later, keys in ((inspect(work / "again.db"), COUNT), (inspect(work / "etcd/member/snap/db", "--skip-hash-check"), COUNT + 1)):
+        assert (later["source"], later["roles"], later["keys"]) == ("etcd", 1, keys), later
+    assert (work / "again.db").stat().st_size < file.stat().st_size - inspect(file)["bytes"] / 2, "etcd has kept the backup"
+
+
+def take_over(work, file, want):
+    cluster = members(work, "a", "b", "c")
+    listed = ",".join(f"{member.name}={member.peer}" for member in cluster)
+
+    def etcd_files(member):
+        return {path: hashlib.sha256(path.read_bytes()).digest() for path in member.directory.glob("member/*/*")}
+
+    before = []
+    for member in cluster:
+        etcdutl("restore", file, *member.flags, f"--initial-cluster={listed}", "--bump-revision=1000000", "--mark-compacted")
+        before.append(etcd_files(member))
+        rejected = subprocess.run(member.start, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        command = shlex.split(rejected.stderr.splitlines()[-1].split("`")[1])
+        result = subprocess.run([QUORATE, *command[1:]], capture_output=True, text=True, check=False)
+        assert result.returncode == 0 and "only in the original file" in result.stderr, result
+    with started(*cluster):
+        cluster[0].run("put", "one", "cluster")
+        assert all("cluster" in member.run("get", "one") for member in cluster)
+        assert contents(cluster[1]) == want and cluster[2].revision() > 1_000_000
+    assert all(before) and before == [etcd_files(member) for member in cluster]
+
+
+def main():
+    with tempfile.TemporaryDirectory() as directory:
+        work = Path(directory)
+        try:
+            want = save(work, work / "saved.db")
+            for check in (into_quorate, through_etcd, take_over):
+                check(work, work / "saved.db", want)
+                print(f"{check.__name__}: {COUNT} keys are the same", flush=True)
+        except Exception:
+            for log in work.glob("*.log"):
+                print(f"--- {log.name}", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
+            raise
+
+
+if __name__ == "__main__":
+    main()
