@@ -69,6 +69,16 @@ class Member(Server):
     def databases(self, *arguments):
         return subprocess.check_output([QUORATE, "catalog", "database", *arguments, f"--seeds=127.0.0.1:{self.port}"], text=True)
 
+    def rejection(self):
+        result = subprocess.run(self.start, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        assert result.returncode == 1, result
+        return result.stderr.splitlines()[-1]
+
+    def run_printed_command(self):
+        command = shlex.split(self.rejection().split("`")[1])
+        result = subprocess.run([QUORATE, *command[1:]], capture_output=True, text=True, check=False)
+        assert result.returncode == 0 and "only in the original file" in result.stderr, result
+
     def memory(self, field):
         return int(Path(f"/proc/{self.process.pid}/status").read_text().split(f"{field}:")[1].split()[0]) * 1024
 
@@ -169,10 +179,7 @@ def take_over(work, file, want):
     for member in cluster:
         etcdutl("restore", file, *member.flags, f"--initial-cluster={listed}", "--bump-revision=1000000", "--mark-compacted")
         before.append(etcd_files(member))
-        rejected = subprocess.run(member.start, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
-        command = shlex.split(rejected.stderr.splitlines()[-1].split("`")[1])
-        result = subprocess.run([QUORATE, *command[1:]], capture_output=True, text=True, check=False)
-        assert result.returncode == 0 and "only in the original file" in result.stderr, result
+        member.run_printed_command()
     with started(*cluster):
         cluster[0].run("put", "one", "cluster")
         assert all("cluster" in member.run("get", "one") for member in cluster)
@@ -180,12 +187,26 @@ def take_over(work, file, want):
     assert all(before) and before == [etcd_files(member) for member in cluster]
 
 
+def replace_only_member(work, file, want):
+    """A runbook that swaps etcd's subdirectory must not leave the replica on its earlier data."""
+    (member,) = members(work, "source")
+    etcdutl("restore", file, f"--data-dir={work}/staged")
+    (work / "staged/member").rename(member.directory / "member")
+    assert "move everything else out" in member.rejection()
+    member.directory.rename(work / "earlier")
+    member.directory.mkdir()
+    (work / "earlier/member").rename(member.directory / "member")
+    member.run_printed_command()
+    with started(member):
+        assert contents(member) == want and member.run("get", "during") == ""
+
+
 def main():
     with tempfile.TemporaryDirectory() as directory:
         work = Path(directory)
         try:
             want = save(work, work / "saved.db")
-            for check in (into_quorate, through_etcd, take_over):
+            for check in (into_quorate, through_etcd, take_over, replace_only_member):
                 check(work, work / "saved.db", want)
                 print(f"{check.__name__}: {COUNT} keys are the same", flush=True)
         except Exception:

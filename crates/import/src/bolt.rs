@@ -4,7 +4,9 @@
 //! memory are bounded by the file size. The free list is not needed, and etcd does not write one.
 
 use std::collections::{BTreeMap, HashSet};
+use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
+use std::path::Path;
 
 use crate::error::{ImportError, damaged};
 
@@ -115,6 +117,14 @@ pub(crate) struct BoltReader<R> {
     file: R,
     meta: Meta,
     visited: HashSet<u64>,
+}
+
+impl BoltReader<File> {
+    pub(crate) fn open_path(path: &Path) -> Result<Self, ImportError> {
+        let file = File::open(path)?;
+        let bytes = file.metadata()?.len();
+        Self::open(file, bytes)
+    }
 }
 
 impl<R: Read + Seek> BoltReader<R> {

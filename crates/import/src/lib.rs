@@ -85,6 +85,13 @@ pub fn is_etcd_file(path: &Path) -> bool {
     is_bbolt_file(path) && !File::open(path).is_ok_and(has_backup)
 }
 
+/// Whether the database began as a [`CombinedSnapshot`]. False if it cannot be read.
+#[must_use]
+pub fn came_from_quorate(path: &Path) -> bool {
+    let buckets = BoltReader::open_path(path).and_then(|mut bolt| bolt.buckets());
+    buckets.is_ok_and(|buckets| buckets.contains_key(combined::BUCKET.as_bytes()))
+}
+
 /// Whether the file has bbolt's magic number, as etcd's files do. False if it cannot be read.
 #[must_use]
 pub fn is_bbolt_file(path: &Path) -> bool {

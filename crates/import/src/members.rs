@@ -1,6 +1,5 @@
 //! Reads the members that an etcd database records.
 
-use std::fs::File;
 use std::path::Path;
 
 use serde_json::Value;
@@ -10,9 +9,7 @@ use crate::error::{ImportError, damaged};
 
 /// The name and first peer URL of each voter that has started, sorted by name. Reads only a few pages.
 pub fn voters(path: &Path) -> Result<Vec<(String, String)>, ImportError> {
-    let file = File::open(path)?;
-    let bytes = file.metadata()?.len();
-    let mut bolt = BoltReader::open(file, bytes)?;
+    let mut bolt = BoltReader::open_path(path)?;
     let bucket = bolt.buckets()?.remove("members".as_bytes());
     let mut voters = Vec::new();
     bolt.walk(bucket.ok_or(ImportError::NoBucket("members"))?, |_, record| {

@@ -4,18 +4,18 @@ use std::io;
 use std::path::Path;
 
 use quorate_replica::{MemberConfig, ReplicaConfig};
-use quorate_store::OpenError;
+use quorate_store::{NewDirectory, OpenError};
 
 use crate::listen::port;
 
-/// Fails if `directory` holds etcd's data and no data of a Quorate replica.
+/// Fails if `directory` holds etcd's data that has not been imported.
 pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) -> Result<(), OpenError> {
-    // These files are Quorate's. Quorate 0.1.0 could store them beside etcd's, and that must still work.
+    // These files are Quorate's.
     if ["IDENTITY", "facts.sled"]
         .iter()
         .any(|name| directory.join(name).exists())
     {
-        return Ok(());
+        return reject_if_restored_beside(directory);
     }
     // A path that cannot be examined may hold data.
     let holds_data = |member: &Path| {
@@ -47,11 +47,34 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
         shell_quote(&database.to_string_lossy()),
         config.name,
     );
-    Err(OpenError::Io {
+    Err(rejection(directory, advice))
+}
+
+/// Some runbooks restore by replacing only `member`. The replica would then serve the data from before.
+fn reject_if_restored_beside(directory: &Path) -> Result<(), OpenError> {
+    let member = directory.join("member");
+    if !member.is_dir() || member.join(NewDirectory::ETCD_MARKER).exists() {
+        return Ok(());
+    }
+    let advice = format!(
+        "etcd's data in {} is not imported, and this replica has data of its own; to import it, move everything \
+         else out of the data directory and start again; otherwise move it away",
+        member.display()
+    );
+    if quorate_import::came_from_quorate(&member.join("snap/db")) {
+        return Err(rejection(directory, advice));
+    }
+    // Quorate 0.1.0 could store its files beside etcd's, and that must still work.
+    tracing::warn!("{advice}");
+    Ok(())
+}
+
+fn rejection(directory: &Path, advice: String) -> OpenError {
+    OpenError::Io {
         doing: "opening",
         path: directory.to_owned(),
         cause: io::Error::new(io::ErrorKind::InvalidData, advice),
-    })
+    }
 }
 
 /// The flag that lists the members of the restored cluster, and whether there is only one.
