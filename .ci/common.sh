@@ -77,6 +77,16 @@ conda_package() {
     PATH=$at/bin:$PATH
 }
 
+# Installs the one-node Kubernetes, and sets $kit to its scripts. tests/full reports status 77 as a skipped stage.
+need_kubernetes() {
+    if [[ ! -d /sys/fs/cgroup/memory ]]; then
+        echo "skipped: the test cluster needs cgroup v1; see tests/kubernetes/README.md"
+        exit 77
+    fi
+    kit=$PWD/tests/kubernetes/kit
+    "$kit/setup.sh"
+}
+
 # A Go that is new enough for tests/schedules. Without micromamba this needs Debian 13, whose Go fetches the version in go.mod.
 need_go() {
     export CGO_ENABLED=0

@@ -1,13 +1,12 @@
 # Sourced by `run` and `memory`, with $binary set. Installs the tools, and builds that binary's image.
-kit=$(realpath "${QUORATE_KUBE_KIT:?the directory of the scripts that start a cluster}")
 : "${QUORATE_ETCD_BIN:?the directory of etcd and etcdctl 3.5}"
 cd "$(dirname "$0")/../.."
 source .ci/common.sh
 
+need_kubernetes
 need openssl=openssl strip=binutils
 python_packages grpcio grpcio==1.86.0 grpcio-tools==1.86.0
 conda_package kubernetes-helm=4
-"$kit/setup.sh"
 
 # image BINARY NAME:TAG
 image() {
@@ -20,7 +19,7 @@ export QUORATE_IMAGE QUORATE_BINARY=$binary
 image "$binary" "$QUORATE_IMAGE"
 
 run_scenarios() {
-    KUBE_KIT_DNS_CACHE=30 "$kit/up.sh"
+    "$kit/up.sh"
     trap '"$kit/down.sh"' EXIT
     # No child process uses gRPC, so its fork handlers would only log.
     GRPC_ENABLE_FORK_SUPPORT=0 GRPC_VERBOSITY=none "$kit/in.sh" "$target/grpcio/bin/python" tests/kubernetes/main.py \
