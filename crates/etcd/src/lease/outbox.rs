@@ -199,9 +199,9 @@ mod tests {
     fn a_report_is_sent_when_due_and_retried_until_delivered() {
         let mut outbox = outbox(DISCONNECTED, 10_100);
         assert_eq!(outbox.next_due(), Some(ms(10_100)));
-        assert_eq!(take(&mut outbox, 10_099), []);
+        assert_eq!(take(&mut outbox, 10_099), [0_u64; 0]);
         assert_eq!(take(&mut outbox, 10_100), [0]);
-        assert_eq!(take(&mut outbox, 10_100), [], "the report is in flight");
+        assert_eq!(take(&mut outbox, 10_100), [0_u64; 0], "the report is in flight");
         outbox.record_result(0, false, ms(10_200));
         assert_eq!(outbox.next_due(), Some(ms(10_200) + RETRY_AFTER));
         assert_eq!(take(&mut outbox, 10_300), [0]);
@@ -234,11 +234,11 @@ mod tests {
         let mut outbox = outbox(DISCONNECTED, 100);
         assert_eq!(take(&mut outbox, 100), [0]);
         outbox.on_leader_change();
-        assert_eq!(take(&mut outbox, 150), []);
+        assert_eq!(take(&mut outbox, 150), [0_u64; 0]);
         outbox.record_result(0, true, ms(150));
         assert_eq!(take(&mut outbox, 150), [0]);
         outbox.record_result(0, true, ms(160));
-        assert_eq!(take(&mut outbox, 200), []);
+        assert_eq!(take(&mut outbox, 200), [0_u64; 0]);
     }
 
     #[test]
