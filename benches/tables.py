@@ -107,13 +107,28 @@ def throughput(records: list[Record]) -> None:
     print(f"Failed requests: {sum(one['failed'] for one in records)}.")
 
 
+def footprint(records: list[Record]) -> None:
+    def row(label: str, figure: str, rounds: list[Record], spec: str = ",.0f") -> list[str]:
+        ours, etcd = (statistics.median(one[figure] for one in rounds if one["system"] == name) for name in ("quorate", "etcd"))
+        return [label, f"{ours:{spec}}", f"{etcd:{spec}}", f"{ours / etcd:.2f}" if etcd else "-"]
+
+    rows = [
+        row("Empty: memory (MB)", "empty_mb", records),
+        row("Empty: CPU of all three members (% of a core)", "empty_cpu_percent", records, ".1f"),
+    ]
+    for versions, label in ((1, "Small values"), (2, "Two versions")):
+        rounds = [one for one in records if one["versions_per_key"] == versions]
+        rows += [row(f"{label}: memory (MB)", "filled_mb", rounds), row(f"{label}: restart (ms)", "restart_ms", rounds)]
+    table("Measure | Quorate | etcd | Ratio", rows, 1)
+
+
 def proxy(records: list[Record]) -> None:
     table("Measure | Result", [(name, str(value)) for name, value in records[0].items()], 1)
 
 
 TABLES: dict[str, Callable[[list[Record]], None]] = {
     **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
-    **{step.__name__: step for step in (distance, coordinator, elections, throughput, proxy)},
+    **{step.__name__: step for step in (distance, coordinator, elections, throughput, footprint, proxy)},
 }
 
 
