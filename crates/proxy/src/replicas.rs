@@ -110,6 +110,7 @@ impl ReplicaMonitor {
         let (mut state, now) = (self.state(), Instant::now());
         let selector = &mut state.selector;
         event(selector);
+        selector.set_clients(self.metrics.connections.get());
         let reason = selector.decide(now);
         let new = Selection {
             target: selector.target(),

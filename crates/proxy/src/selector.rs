@@ -26,6 +26,9 @@ const SWITCH_DELAY: Duration = Duration::from_secs(2);
 const RETURN_COOLDOWN: Duration = Duration::from_secs(30);
 /// A fault causes no switch to a replica that had one this recently, which limits the rate of switches.
 const FAULT_COOLDOWN: Duration = Duration::from_secs(2);
+/// A switch reconnects every client, which slows the new replica down. For this long per client, that causes no
+/// further switch, or the switches would never end.
+const SETTLE_TIME_PER_CLIENT: Duration = Duration::from_millis(10);
 
 /// A replica and the probe connection to it. Reconnecting creates a new `Endpoint`.
 #[derive(Debug)]
@@ -90,6 +93,7 @@ pub(crate) struct ReplicaSelector {
     last_failure: Instant,
     started: Instant,
     last_served: Option<Instant>,
+    settle_time: Duration,
 }
 
 impl ReplicaSelector {
@@ -106,11 +110,16 @@ impl ReplicaSelector {
             last_failure: now,
             started: now,
             last_served: None,
+            settle_time: Duration::ZERO,
         }
     }
 
     pub(crate) fn probe_interval(&self) -> Duration {
         self.detector.probe_interval()
+    }
+
+    pub(crate) fn set_clients(&mut self, clients: i64) {
+        self.settle_time = SETTLE_TIME_PER_CLIENT * u32::try_from(clients).unwrap_or(0);
     }
 
     pub(crate) fn on_connected(&mut self, target: Arc<Endpoint>) {
@@ -226,6 +235,12 @@ impl ReplicaSelector {
                 after_fault.or_else(|| self.pick_if_better(now))?
             }
         };
+        let settled_at = self.last_switch.map_or(now, |(_, at)| at + self.settle_time);
+        if now < settled_at && !matches!(reason, "disconnected" | "not_ready") {
+            // Another replica works, so the cluster is not lost.
+            self.last_served = Some(now);
+            return None;
+        }
         if let Some(old) = self.chosen.replace(next) {
             self.last_switch = Some((old.node, now));
             self.suspect = last_response

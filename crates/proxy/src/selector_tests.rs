@@ -139,3 +139,12 @@ fn a_congested_link_allows_a_longer_silence() {
     assert!(sim.run(1_000, [FROZEN, Some(300)]).is_empty());
     assert_eq!(sim.run(400, [FROZEN, Some(300)]), ["silent"]);
 }
+
+#[test]
+fn many_clients_get_time_to_reconnect_before_the_next_switch() {
+    let mut sim = Simulation::new();
+    sim.selector.set_clients(1_000);
+    assert_eq!(sim.run(2_000, [FROZEN, FAST]), ["silent"]);
+    assert!(sim.run(7_000, [FAST, FROZEN]).is_empty());
+    assert_eq!(sim.run(4_000, [FAST, FROZEN]), ["silent"]);
+}
