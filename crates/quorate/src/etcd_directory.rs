@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use quorate_replica::{MemberConfig, ReplicaConfig};
-use quorate_store::{NewDirectory, OpenError};
+use quorate_store::{EtcdData, OpenError};
 
 use crate::listen::port;
 
@@ -50,10 +50,12 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
     Err(rejection(directory, advice))
 }
 
-/// Some runbooks restore by replacing only `member`. The replica would then serve the data from before.
+/// Some runbooks restore by replacing only `member`, and a rollback runs etcd on it. The replica would then serve
+/// the data from before.
 fn reject_if_restored_beside(directory: &Path) -> Result<(), OpenError> {
     let member = directory.join("member");
-    if !member.is_dir() || member.join(NewDirectory::ETCD_MARKER).exists() {
+    let data = EtcdData::inspect(directory);
+    if !member.is_dir() || data == EtcdData::Superseded {
         return Ok(());
     }
     let advice = format!(
@@ -61,7 +63,7 @@ fn reject_if_restored_beside(directory: &Path) -> Result<(), OpenError> {
          else out of the data directory and start again; otherwise move it away",
         member.display()
     );
-    if quorate_import::came_from_quorate(&member.join("snap/db")) {
+    if data == EtcdData::Changed || quorate_import::came_from_quorate(&member.join("snap/db")) {
         return Err(rejection(directory, advice));
     }
     // Quorate 0.1.0 could store its files beside etcd's, and that must still work.

@@ -24,7 +24,7 @@ mod store;
 mod volume;
 
 pub use disk::{
-    DirectoryContents, DiskOptions, DiskStore, NewDirectory, OfflineDirectory, SalvageReport,
+    DirectoryContents, DiskOptions, DiskStore, EtcdData, NewDirectory, OfflineDirectory, SalvageReport,
     current_thread_catches_panics, data_directory_around,
 };
 pub use error::{OpenError, SnapshotError, StoreError, StoreFault};

@@ -3,6 +3,7 @@
 mod bad_blocks;
 mod chunks;
 mod directory;
+mod etcd_data;
 mod files;
 mod inspect;
 mod log;
@@ -26,6 +27,7 @@ mod threads;
 mod torn;
 mod volume;
 
+pub use etcd_data::EtcdData;
 pub use misplaced::data_directory_around;
 pub use offline::{DirectoryContents, OfflineDirectory};
 pub use options::DiskOptions;

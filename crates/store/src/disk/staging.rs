@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::directory::{DirectoryLock, DirectoryPaths, make_directory, replace_file, sync_directory};
+use super::etcd_data::EtcdData;
 use super::options::DiskOptions;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, remove_tree, replace};
 use super::store::DiskStore;
@@ -24,10 +25,6 @@ pub struct NewDirectory {
 }
 
 impl NewDirectory {
-    /// The file that a restore creates in etcd's subdirectory `member`. It distinguishes the data that the
-    /// restore has superseded from data that is put there later.
-    pub const ETCD_MARKER: &str = "SUPERSEDED";
-
     /// Starts a directory for the replica `identity` in `root`, which must be empty or not exist. Fails with
     /// [`OpenError::NotEmpty`], or the operating system's error.
     pub fn begin(root: &Path, identity: &Identity) -> Result<Self, OpenError> {
@@ -36,12 +33,7 @@ impl NewDirectory {
         let lock = DirectoryLock::acquire(root)?;
         // Another process may have filled it before the lock was taken.
         check_empty(root)?;
-        let etcd_data = root.join("member");
-        if etcd_data.is_dir() {
-            let marker = etcd_data.join(Self::ETCD_MARKER);
-            replace_file(&marker, b"Quorate keeps its data in the parent directory.\n")
-                .map_err(|error| OpenError::io("writing", &marker, error))?;
-        }
+        EtcdData::mark_superseded(root)?;
         let file = IdentityFile {
             incarnation: identity.incarnation,
             identity: Some(identity.clone()),
