@@ -1,6 +1,7 @@
 //! Remembers which etcd database lay in a data directory when a restore filled that directory.
 
 use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -39,7 +40,7 @@ impl EtcdData {
         let (database, marker) = (root.join(DATABASE), root.join(MARKER));
         let read_error = |error| OpenError::io("reading", &database, error);
         let file = match File::open(&database) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(()),
             opened => opened.map_err(read_error)?,
         };
         if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
