@@ -26,7 +26,9 @@ async def handle(item):
         await asyncio.Future()
     finally:
         if payload == "linger":
-            await asyncio.sleep(0.5)
+            # A run that has failed by itself can still be cancelled here.
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(0.5)
         print("stop", item.key, item.token, flush=True)
 
 
