@@ -289,6 +289,8 @@ impl Consensus {
         if !has_sent_append || self.observations.leader_is_dead(term) || term.leader == self.me {
             return None;
         }
+        // A membership from before this replica joined can have the addresses of the cluster before a fork.
+        self.member(self.me)?;
         Some(self.member(term.leader)?.peer_address)
     }
 
