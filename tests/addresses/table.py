@@ -77,7 +77,12 @@ def follow_advice(cluster, name):
         until(f"{name} after its update", lambda: cluster.serves(name))
         # The command may have changed another member, whose advice then changes too.
         stale = f"moved-{re.findall('update (.+?) ', command)[-1]}."
-        until("current advice", lambda: all(stale not in cluster.message(other, WAITING) for other in cluster.ips))
+
+        def is_current(other):
+            # A replica that serves again prints no new advice.
+            return stale not in cluster.message(other, WAITING) or cluster.serves(other)
+
+        until("current advice", lambda: all(map(is_current, cluster.ips)))
         return "member update"
     forks = {voter: cluster.command_in(voter, WAITING, "quorate fork --from") for voter in cluster.voters}
     if all(forks.values()):
