@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import os
 import signal
 import sys
+from pathlib import Path
 
 from quorate_worker import LeaderChannel, PoolWorker
 
@@ -23,6 +25,9 @@ async def handle(item):
             await asyncio.sleep(0.1)
         if payload != "silent":
             item.ready()
+        if "unstable" in sys.argv[5:] and not Path(os.environ["REPAIRED"]).exists():
+            await asyncio.sleep(2)
+            raise TimeoutError(f"cannot run {item.key}")
         await asyncio.Future()
     finally:
         if payload == "linger":

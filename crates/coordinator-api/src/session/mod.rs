@@ -5,6 +5,7 @@ mod notifier;
 mod pending_updates;
 mod pool_orders;
 pub(crate) mod pool_stream;
+mod probation;
 pub(crate) mod registry;
 pub(crate) mod stream;
 mod update_batch;

@@ -65,6 +65,8 @@ struct Stream {
     stream_id: u64,
     epoch: Epoch,
     session_ended: CancellationToken,
+    /// See [`super::probation`].
+    is_unstable: bool,
 }
 
 /// Registers a stream for its session until it is dropped.
@@ -94,6 +96,20 @@ impl StreamRegistry {
         sleep_until(self.started + KEEPALIVE_BATCH_INTERVAL.saturating_mul(batches.saturating_add(1))).await;
     }
 
+    pub(super) fn set_unstable(&self, session: LeaseId, is_unstable: bool) {
+        if let Some(stream) = self.lock().streams.get_mut(&session) {
+            stream.is_unstable = is_unstable;
+        }
+    }
+
+    /// Whether the session has a stream, and its runs do not fail early.
+    pub(super) fn is_stable(&self, session: LeaseId) -> bool {
+        self.lock()
+            .streams
+            .get(&session)
+            .is_some_and(|stream| !stream.is_unstable)
+    }
+
     /// Registers a session's stream, replacing its previous stream.
     pub(crate) fn register(self: &Arc<Self>, session: LeaseId, epoch: Epoch) -> Registration {
         let mut state = self.lock();
@@ -105,6 +121,7 @@ impl StreamRegistry {
                 stream_id,
                 epoch,
                 session_ended: session_ended.clone(),
+                is_unstable: false,
             },
         );
         Registration {
