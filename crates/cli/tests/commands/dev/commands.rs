@@ -4,7 +4,7 @@ use super::process::{DevProcess, parse_leader};
 
 #[test]
 fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
-    let mut dev = DevProcess::start_ready(&[]);
+    let mut dev = DevProcess::start_ready(&["--profile", "region"]);
     dev.wait_for("all 8 workers have their sessions");
     dev.send_line("kill leader");
     let killed = dev.wait_for("kill -9 ");

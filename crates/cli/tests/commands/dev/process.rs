@@ -28,6 +28,8 @@ impl DevProcess {
             .args(["dev", "--plain", "--port", "0"])
             .args(flags)
             .env("TMPDIR", temp_dir.path())
+            // On a busy machine, a killed leader is silent for a while before its connections close.
+            .env("QUORATE_LEADER_SILENCE_MIN_MS", "2000")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::inherit())

@@ -49,6 +49,8 @@ impl DevTerminal {
             .args(["dev", "--port", "0"])
             .args(flags)
             .env("TMPDIR", temp_dir.path())
+            // A second election on a busy machine would replace the failover on the screen.
+            .env("QUORATE_LEADER_SILENCE_MIN_MS", "2000")
             .env("TERM", "xterm-256color")
             .stdin(io())
             .stdout(io())
@@ -182,7 +184,7 @@ fn is_cooked_mode(terminal: &File) -> bool {
 
 #[test]
 fn key_presses_drive_the_screen_and_the_terminal_is_restored() {
-    let mut screen = DevTerminal::start(&["--workers", "4"]);
+    let mut screen = DevTerminal::start(&["--workers", "4", "--profile", "region"]);
     screen.wait_for("\u{1b}[?1049h"); // Enters the alternate screen.
     screen.wait_for("Ready 4");
     assert!(!is_cooked_mode(&screen.terminal));
