@@ -24,12 +24,17 @@ use crate::consensus::term::LeaderTerm;
 const GAP_FACTOR: u32 = 3;
 /// The remembered longest gap decays by half in this time.
 const GAP_HALF_LIFE: Duration = Duration::from_secs(60);
+/// A tick can be this late without any pause, which is a third of a short probe interval.
+const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// Measures the leader's silence and adapts the threshold. It has no clock of its own.
 #[derive(Debug)]
 pub struct SilenceDetector {
     timing: Timing,
     longest_gap: Duration,
+    /// The longest gap between appends, until the leader responds to a probe. After a partition the probes
+    /// resume later than the appends, whose longer gaps must not be remembered.
+    unprobed_gap: Option<Duration>,
     last_tick: Instant,
     last_heard: Option<Instant>,
     /// The time since `last_heard` in which this replica was running.
@@ -43,6 +48,7 @@ impl SilenceDetector {
         Self {
             timing,
             longest_gap: Duration::ZERO,
+            unprobed_gap: None,
             last_tick: now,
             last_heard: None,
             silence: Duration::ZERO,
@@ -56,13 +62,32 @@ impl SilenceDetector {
     }
 
     fn threshold(&self) -> Duration {
-        (self.longest_gap * GAP_FACTOR).clamp(self.timing.silence_floor(), self.timing.election_max)
+        // A low floor is shorter than the time between two heartbeats.
+        let unprobed = self
+            .unprobed_gap
+            .map(|gap| (gap * GAP_FACTOR).max(self.timing.suspicion_min()));
+        (self.longest_gap * GAP_FACTOR)
+            .max(unprobed.unwrap_or_default())
+            .clamp(self.timing.silence_floor(), self.timing.election_max)
+    }
+
+    /// Sets whether the leader has responded to a probe since this replica began or resumed following it.
+    fn set_probed(&mut self, is_probed: bool) {
+        if !is_probed {
+            self.unprobed_gap.get_or_insert_default();
+        } else if self.unprobed_gap.take().is_some() {
+            self.silence = Duration::ZERO;
+        }
+    }
+
+    /// A gap that is long enough for a Raft election was a failure, not an ordinary delay.
+    fn is_delay(&self, gap: Duration) -> bool {
+        gap < self.timing.election_max + self.timing.election_min
     }
 
     /// Records a silence that ended with a response.
     pub fn record_gap(&mut self, gap: Duration) {
-        // Ignore a gap long enough for a Raft election: it was a failure, not an ordinary delay.
-        if gap < self.timing.election_max + self.timing.election_min {
+        if self.is_delay(gap) {
             self.longest_gap = self.longest_gap.max(gap);
         }
     }
@@ -72,6 +97,7 @@ impl SilenceDetector {
         let elapsed = now - std::mem::replace(&mut self.last_tick, now);
         let weight = 0.5_f64.powf(elapsed.div_duration_f64(GAP_HALF_LIFE));
         self.longest_gap = self.longest_gap.mul_f64(weight);
+        self.unprobed_gap = self.unprobed_gap.map(|gap| gap.mul_f64(weight));
         elapsed
     }
 
@@ -82,7 +108,7 @@ impl SilenceDetector {
 
         // A late tick means that this replica was paused and could not have seen a response. The pause does
         // not count as the leader's silence, and it raises the threshold (Lifeguard, arXiv 1707.00788).
-        let running = elapsed.min(self.timing.probe_interval());
+        let running = elapsed.min(self.timing.probe_interval() + TIMER_RESOLUTION);
         self.record_gap(elapsed - running);
 
         let previous = std::mem::replace(&mut self.last_heard, heard_at);
@@ -90,7 +116,10 @@ impl SilenceDetector {
             None => self.silence = Duration::ZERO,
             Some(_) if heard_at == previous => self.silence += running,
             Some(heard_at) => {
-                self.record_gap(self.silence);
+                if self.is_delay(self.silence) {
+                    let longest = self.unprobed_gap.as_mut().unwrap_or(&mut self.longest_gap);
+                    *longest = self.silence.max(*longest);
+                }
                 self.silence = now.saturating_duration_since(heard_at).min(running);
             }
         }
@@ -104,6 +133,7 @@ struct LastResponse {
     leader_term: LeaderTerm,
     boot: BootId,
     at: Instant,
+    probed_at: Option<Instant>,
 }
 
 /// Runs the [`SilenceDetector`] on the leader that this replica follows.
@@ -120,7 +150,7 @@ impl FailureDetector {
         let mut detector = SilenceDetector::new(self.timing, Instant::now());
         let mut ticks = interval(self.timing.probe_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut followed = None;
+        let (mut followed, mut followed_since) = (None, Instant::now());
         let mut suspect: Option<LastResponse> = None;
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let leader = self.leader();
@@ -130,7 +160,9 @@ impl FailureDetector {
                 let probed =
                     leader_term.map(|leader_term| (leader_term.leader, self.timing.probe_interval()));
                 self.peer_table.set_fast_probing(probed);
+                followed_since = Instant::now();
             }
+            detector.set_probed(leader.is_some_and(|leader| leader.probed_at >= Some(followed_since)));
             // Reset the detector for a new leader: the silence before an election must not count as a gap.
             let heard_at = leader.filter(|_| !is_new).map(|leader| leader.at);
             let is_silent = detector.tick(Instant::now(), heard_at);
@@ -138,6 +170,13 @@ impl FailureDetector {
 
             if is_silent {
                 suspect = leader;
+            } else if let Some((old, leader)) = suspect.zip(leader)
+                && leader.leader_term == old.leader_term
+                && leader.at > old.at
+                && leader.probed_at <= Some(old.at)
+            {
+                // An append has ended the silence, so the time until the next probe's response is no gap.
+                (suspect, followed_since) = (None, Instant::now());
             } else if let Some(old) = suspect
                 && let Some(responded_at) = self.peer_table.last_response(old.leader_term.leader, old.boot)
                 && responded_at > old.at
@@ -171,6 +210,7 @@ impl FailureDetector {
             leader_term,
             boot,
             at,
+            probed_at: responded_at,
         })
     }
 }
@@ -264,6 +304,35 @@ mod tests {
                 "floor {floor}, gap {gap}"
             );
         }
+    }
+
+    fn with_low_floor() -> Follower {
+        let (mut follower, mut timing) = (Follower::new(), Profile::Zone.timing());
+        timing.silence_min = Some(ms(15));
+        follower.detector = SilenceDetector::new(timing, follower.now);
+        follower
+    }
+
+    #[test]
+    fn gaps_between_heartbeats_count_only_until_probes_resume() {
+        for (do_probes_resume, suspected_after) in [(true, 15), (false, 153)] {
+            let mut follower = with_low_floor();
+            follower.detector.set_probed(false);
+            for _ in 0..10 {
+                assert!((0..17).all(|_| !follower.tick(ms(3))));
+                follower.heard_at = follower.now;
+            }
+            follower.detector.set_probed(do_probes_resume);
+            let ticks = (1..1_000).find(|_| follower.tick(ms(3)));
+            assert_eq!(ticks, Some(suspected_after / 3));
+        }
+    }
+
+    #[test]
+    fn uneven_ticks_do_not_delay_the_detection() {
+        let mut follower = with_low_floor();
+        let suspected = [4, 2, 4, 2, 3].map(|after| follower.tick(ms(after)));
+        assert_eq!(suspected, [false, false, false, false, true]);
     }
 
     #[test]
