@@ -1,5 +1,6 @@
 """keepalived with `vrrp_track_process`, which learns of a crash from the kernel."""
 
+import asyncio
 import contextlib
 import os
 import signal
@@ -9,6 +10,8 @@ from pathlib import Path
 
 from hosts import MACHINE_NETWORK, ip
 from pair import CANDIDATES, KeepalivedPair
+
+PROGRAM_START_SECONDS = 1
 
 
 class TrackingPair(KeepalivedPair):
@@ -46,6 +49,8 @@ class TrackingPair(KeepalivedPair):
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(program.pid, signal.SIGKILL)
             self.start_program(host)
+        # keepalived can miscount processes that fork while it starts, and then misses their end.
+        await asyncio.sleep(PROGRAM_START_SECONDS)
         await super().restore()
 
     def start_program(self, host: int) -> None:
