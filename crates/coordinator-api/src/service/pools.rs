@@ -17,6 +17,7 @@ use crate::convert::selector::WorkerLookupError;
 use crate::convert::write::request_id;
 use crate::session::pool_stream::PoolStream;
 use crate::session::registry::StreamRegistry;
+use crate::session::requests::Requests;
 use crate::{deadline, status};
 
 pub(super) struct Pools {
@@ -52,7 +53,7 @@ impl v1::pools_server::Pools for Pools {
         self.context.require_user(request.metadata()).await?;
         let stream = PoolStream {
             connection: request.extensions().get::<Connection>().cloned(),
-            requests: request.into_inner(),
+            requests: Requests::new(request.into_inner()),
             context: self.context.clone(),
             registry: Arc::clone(&self.registry),
         };

@@ -7,5 +7,6 @@ mod pool_orders;
 pub(crate) mod pool_stream;
 mod probation;
 pub(crate) mod registry;
+pub(crate) mod requests;
 pub(crate) mod stream;
 mod update_batch;

@@ -16,22 +16,23 @@ use quorate_state::feature;
 use quorate_types::{Epoch, Revision};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until, timeout};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::lifecycle::{
-    ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, StreamEnd, close, closed, commit, leader_changed,
-    renew, shutdown_message,
+    ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, StreamEnd, close, closed, leader_changed, renew,
+    shutdown_message,
 };
 use super::pending_updates::Subscription;
 use super::pool_orders::PoolOrders;
 use super::registry::StreamRegistry;
+use super::requests::Requests;
 use crate::context::ServiceContext;
 use crate::convert::session::OpenRequest;
 use crate::convert::{Malformed, pool};
 use crate::status;
 
 pub(crate) struct PoolStream {
-    pub(crate) requests: Streaming<v1::JoinPoolRequest>,
+    pub(crate) requests: Requests<v1::JoinPoolRequest>,
     pub(crate) connection: Option<Connection>,
     pub(crate) context: ServiceContext,
     pub(crate) registry: Arc<StreamRegistry>,
@@ -145,8 +146,16 @@ impl PoolStream {
         let (id, epoch) = (joined.orders.session.id, joined.orders.session.epoch);
         loop {
             consume_budget().await;
+            if self.requests.is_committing() {
+                let is_keepalive =
+                    |request: &v1::JoinPoolRequest| matches!(request.kind, Some(RequestKind::KeepAlive(_)));
+                let Some(outcome) = self.requests.outcome_or_keepalive(is_keepalive).await else {
+                    return self.keep_alive(joined).await;
+                };
+                outcome?.map_err(|_| fenced())?;
+            }
             let review_at = joined.orders.probation.review_at;
-            // Requests come first, so that a keepalive never waits for more than one commit.
+            // Requests come first, so that a keepalive never waits for orders.
             let request = tokio::select! {
                 biased;
                 () = joined.guard.registration.session_ended.cancelled() => return Err(fenced()),
@@ -171,8 +180,7 @@ impl PoolStream {
                         epoch,
                         reports,
                     },
-                )
-                .await?;
+                )?;
                 None
             } else {
                 joined.orders.next(&self.pool(id)?)
@@ -217,21 +225,9 @@ impl PoolStream {
         let session = &joined.orders.session;
         let (id, epoch, worker) = (session.id, session.epoch, session.worker_or_session_id());
         match request {
-            // A delayed `open` of an abandoned stream has taken the updates, so the worker must reconnect.
-            RequestKind::KeepAlive(_) if !joined.guard.registration.is_current() => {
-                Err(Ok(leader_changed(None)))
-            }
             RequestKind::KeepAlive(_) => {
                 joined.orders.on_keepalive();
-                self.registry.next_keepalive_batch().await;
-                let grant = renew(&self.context, id, epoch, None)
-                    .await
-                    .map_err(Err)?
-                    .map_err(|_| fenced())?;
-                Ok(Some(ResponseKind::KeptAlive(v1::KeptAlive {
-                    ttl_ms: millis(grant.ttl),
-                    resume_within_ms: millis(grant.resume_within),
-                })))
+                self.keep_alive(joined).await.map(Some)
             }
             RequestKind::Report(report) => {
                 pool::check_report(&report).map_err(malformed)?;
@@ -248,8 +244,7 @@ impl PoolStream {
                         worker,
                         draining: true,
                     }),
-                )
-                .await?;
+                )?;
                 joined.orders.may_be_drained = true;
                 Ok(None)
             }
@@ -259,6 +254,23 @@ impl PoolStream {
                 "was already sent; open another stream for another session",
             ))),
         }
+    }
+
+    async fn keep_alive(&self, joined: &Joined) -> Result<ResponseKind, StreamEnd> {
+        // A delayed `open` of an abandoned stream has taken the updates, so the worker must reconnect.
+        if !joined.guard.registration.is_current() {
+            return Err(Ok(leader_changed(None)));
+        }
+        self.registry.next_keepalive_batch().await;
+        let session = &joined.orders.session;
+        let grant = renew(&self.context, session.id, session.epoch, None)
+            .await
+            .map_err(Err)?
+            .map_err(|_| fenced())?;
+        Ok(ResponseKind::KeptAlive(v1::KeptAlive {
+            ttl_ms: millis(grant.ttl),
+            resume_within_ms: millis(grant.resume_within),
+        }))
     }
 
     /// Cancel-safe.
@@ -272,13 +284,11 @@ impl PoolStream {
         }
     }
 
-    /// Commits a change that is rejected only if the session has ended.
-    async fn commit(&mut self, session: LeaseId, change: PoolChange) -> Result<(), StreamEnd> {
+    /// Begins to commit a change that is rejected only if the session has ended.
+    fn commit(&mut self, session: LeaseId, change: PoolChange) -> Result<(), StreamEnd> {
         let command = change.in_pool(self.pool(session)?.name()).into();
-        commit(&self.context, &command)
-            .await?
-            .map(drop)
-            .map_err(|_| fenced())
+        self.requests.begin_commit(self.context.clone(), command);
+        Ok(())
     }
 
     /// The current state of the pool, as long as the session is live in it.

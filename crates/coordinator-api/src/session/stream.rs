@@ -13,10 +13,11 @@ use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::attach_response::Kind as ResponseKind;
 use quorate_api::v1::session_closed::Why;
 use quorate_coordinator::{
-    CoordinatorRejection, CoordinatorReply, LeaseId, WorkCommand, WorkReply, WorkStatus as ReportKind,
+    CoordinatorRejection, CoordinatorReply, LeaseId, WorkCommand, WorkItemId, WorkReply,
+    WorkStatus as ReportKind,
 };
 use quorate_host::Connection;
-use quorate_machine::{Rejection, Reply};
+use quorate_machine::{Outcome, Rejection, Reply};
 use quorate_replica::SessionGrant;
 use quorate_server::status_message::millis;
 use quorate_state::feature;
@@ -28,11 +29,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
 use super::lifecycle::{
-    ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, close, closed, commit, leader_changed, renew,
+    ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, close, closed, leader_changed, renew,
     shutdown_message,
 };
 use super::notifier::Notifier;
 use super::registry::StreamRegistry;
+use super::requests::Requests;
 use crate::context::ServiceContext;
 use crate::convert::session::{OpenRequest, open_request};
 use crate::convert::{Malformed, assignment};
@@ -40,7 +42,8 @@ use crate::status;
 
 /// The server side of one `Sessions.Attach` call.
 pub(crate) struct AttachStream {
-    requests: Streaming<v1::AttachRequest>,
+    requests: Requests<v1::AttachRequest>,
+    committing: Option<Committing>,
     /// `None` if the request does not identify its connection.
     connection: Option<Connection>,
     context: ServiceContext,
@@ -56,6 +59,12 @@ enum Phase {
     Opening,
     Open(SessionGuard),
     Finished,
+}
+
+/// The request whose commit is in flight.
+enum Committing {
+    Report { number: u64, ended: Vec<WorkItemId> },
+    Drain { draining: bool },
 }
 
 enum Wakeup {
@@ -81,7 +90,8 @@ impl AttachStream {
         registry: Arc<StreamRegistry>,
     ) -> Self {
         Self {
-            requests,
+            requests: Requests::new(requests),
+            committing: None,
             connection,
             context,
             registry,
@@ -237,6 +247,9 @@ impl AttachStream {
             return Action::Disconnected;
         };
         let (session, epoch) = (guard.registration.session, guard.registration.epoch);
+        if self.requests.is_committing() {
+            return self.serve_during_commit(session_ended, session, epoch).await;
+        }
         let update = async {
             match &guard.notifier {
                 Some(notifier) => notifier.changed().await,
@@ -275,14 +288,8 @@ impl AttachStream {
             Some(RequestKind::Report(_)) if !guard.registration.is_current() => {
                 Action::End(leader_changed(None))
             }
-            Some(RequestKind::Report(report)) => {
-                self.unless_interrupted(session_ended, self.report(session, epoch, report))
-                    .await
-            }
-            Some(RequestKind::Drain(drain)) => {
-                self.unless_interrupted(session_ended, self.drain(drain.draining))
-                    .await
-            }
+            Some(RequestKind::Report(report)) => self.report(session, epoch, report),
+            Some(RequestKind::Drain(drain)) => self.drain(drain.draining),
             Some(RequestKind::Seen(seen)) => self.acknowledge_maps(seen.view),
             // The close itself ends the session, so ignore `session_ended`, which would report `Fenced`.
             Some(RequestKind::Close(_)) => tokio::select! {
@@ -295,6 +302,31 @@ impl AttachStream {
                 malformed(Malformed::new("open", why))
             }
             None => malformed(Malformed::missing("kind")),
+        }
+    }
+
+    async fn serve_during_commit(
+        &mut self,
+        session_ended: &CancellationToken,
+        session: LeaseId,
+        epoch: Epoch,
+    ) -> Action {
+        let is_keepalive =
+            |request: &v1::AttachRequest| matches!(request.kind, Some(RequestKind::KeepAlive(_)));
+        let outcome = tokio::select! {
+            biased;
+            () = session_ended.cancelled() => return Action::End(closed(Why::Fenced)),
+            hint = self.context.wait_for_other_leader() => return Action::End(leader_changed(Some(hint))),
+            () = self.context.shutdown_token().cancelled() => return Action::End(shutdown_message(&self.context)),
+            outcome = self.requests.outcome_or_keepalive(is_keepalive) => outcome,
+        };
+        match outcome {
+            Some(Ok(outcome)) => self.on_committed(outcome),
+            Some(Err(end)) => end.map_or_else(Action::Fail, Action::End),
+            None => {
+                self.unless_interrupted(session_ended, self.keep_alive(session, epoch))
+                    .await
+            }
         }
     }
 
@@ -362,17 +394,16 @@ impl AttachStream {
     }
 
     /// Commits the worker's reports. The response lists those that were stale.
-    async fn report(&self, session: LeaseId, epoch: Epoch, report: v1::ReportWork) -> Action {
-        let notifier = match self.notifier("report") {
-            Ok(notifier) => notifier,
-            Err(action) => return action,
-        };
+    fn report(&mut self, session: LeaseId, epoch: Epoch, report: v1::ReportWork) -> Action {
+        if let Err(action) = self.notifier("report") {
+            return action;
+        }
         let reports = match assignment::reports_from_proto(report.reports) {
             Ok(reports) => reports,
             Err(error) => return malformed(error.nested_in("report")),
         };
         let ends_assignment = |kind: &ReportKind| !matches!(kind, ReportKind::Held { .. });
-        let reported_done: Vec<_> = reports
+        let ended = reports
             .iter()
             .filter(|report| ends_assignment(&report.status))
             .map(|report| report.work)
@@ -382,51 +413,57 @@ impl AttachStream {
             epoch,
             reports,
         };
-        match self.commit(command).await {
-            Ok(Ok(WorkReply::Reported { stale })) => {
-                // The worker ignored updates to these items while it awaited this ack; resend them.
-                if let Ok(local) = self.context.replica().read_stale() {
-                    notifier.resend(reported_done, local.image.revision());
-                }
-                let number = report.number;
-                Action::Send(ResponseKind::Reported(v1::WorkReported { number, stale }))
-            }
-            Ok(Err(Rejection::Coordinator(CoordinatorRejection::SessionFenced { .. }))) => {
-                Action::End(closed(Why::Fenced))
-            }
-            Ok(Err(rejection)) => Action::Fail(status::rejected(rejection)),
-            Ok(Ok(_)) => Action::Wait,
-            Err(action) => action,
-        }
+        let number = report.number;
+        self.commit(command, Committing::Report { number, ended })
     }
 
     /// Starts or stops draining the worker. The worker learns the result through a regular update.
-    async fn drain(&self, draining: bool) -> Action {
+    fn drain(&mut self, draining: bool) -> Action {
         let worker = match self.notifier("drain") {
             Ok(notifier) => notifier.worker(),
             Err(action) => return action,
         };
-        match self.commit(WorkCommand::Drain { worker, draining }).await {
-            Ok(Ok(_)) => Action::Wait,
-            // Rejected: this kind of worker, or this cluster version, has no assignments to drain.
-            Ok(Err(_)) => Action::Send(ResponseKind::Assignments(v1::Assignments {
-                anew: true, // The (empty) list replaces all assignments.
-                revision: 1,
-                draining,
-                ..Default::default()
-            })),
-            Err(action) => action,
-        }
+        self.commit(
+            WorkCommand::Drain { worker, draining },
+            Committing::Drain { draining },
+        )
     }
 
-    async fn commit(&self, command: WorkCommand) -> Result<Result<WorkReply, Rejection>, Action> {
-        let outcome = commit(&self.context, &command.into())
-            .await
-            .map_err(|end| end.map_or_else(Action::Fail, Action::End))?;
-        Ok(outcome.map(|reply| match reply {
-            Reply::Coordinator(CoordinatorReply::Work(reply)) => reply,
-            other => unreachable!("unexpected reply to a work command: {other:?}"),
-        }))
+    fn commit(&mut self, command: WorkCommand, request: Committing) -> Action {
+        self.requests.begin_commit(self.context.clone(), command.into());
+        self.committing = Some(request);
+        Action::Wait
+    }
+
+    fn on_committed(&mut self, outcome: Outcome) -> Action {
+        match (self.committing.take(), outcome) {
+            (
+                Some(Committing::Report { number, ended }),
+                Ok(Reply::Coordinator(CoordinatorReply::Work(WorkReply::Reported { stale }))),
+            ) => {
+                // The worker ignored updates to these items while it awaited this ack; resend them.
+                if let (Ok(notifier), Ok(local)) =
+                    (self.notifier("report"), self.context.replica().read_stale())
+                {
+                    notifier.resend(ended, local.image.revision());
+                }
+                Action::Send(ResponseKind::Reported(v1::WorkReported { number, stale }))
+            }
+            (_, Ok(_)) => Action::Wait,
+            // Rejected: this kind of worker, or this cluster version, has no assignments to drain.
+            (Some(Committing::Drain { draining }), Err(_)) => {
+                Action::Send(ResponseKind::Assignments(v1::Assignments {
+                    anew: true, // The (empty) list replaces all assignments.
+                    revision: 1,
+                    draining,
+                    ..Default::default()
+                }))
+            }
+            (_, Err(Rejection::Coordinator(CoordinatorRejection::SessionFenced { .. }))) => {
+                Action::End(closed(Why::Fenced))
+            }
+            (_, Err(rejection)) => Action::Fail(status::rejected(rejection)),
+        }
     }
 }
 

@@ -29,6 +29,7 @@ mod request_ids;
 mod roles;
 mod sessions;
 mod shard_views;
+mod slow_disks;
 mod slow_links;
 mod snapshots;
 mod stale_dns;

@@ -1,0 +1,85 @@
+//! A worker's keepalives must not wait for the commits of its other requests.
+
+use quorate_api::v1;
+use quorate_api::v1::pools_client::PoolsClient;
+
+use crate::cluster::{Cluster, request_stream, rpc, with_timeout};
+use crate::sessions::{SessionStream, new_session};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_keepalive_overtakes_reports_which_keep_their_order() {
+    use v1::attach_request::Kind as Request;
+    use v1::attach_response::Kind as Response;
+
+    let cluster = Cluster::start(1).await;
+    cluster.wait_until_idle().await;
+    let mut open = new_session("q1");
+    open.takes_work = Some(v1::TakeWork { revision: 0 });
+    let mut stream = SessionStream::open(&cluster, 0, open).await;
+    stream.expect_opened().await;
+    assert!(matches!(stream.next().await, Ok(Some(Response::Assignments(_)))));
+
+    cluster.disks[0].stall(true);
+    for number in 1..=3 {
+        stream
+            .send(Request::Report(v1::ReportWork {
+                number,
+                reports: Vec::new(),
+            }))
+            .await;
+        stream.keep_alive().await;
+    }
+    stream.send(Request::Close(v1::CloseSession {})).await;
+    cluster.disks[0].stall(false);
+    for number in 1..=3 {
+        let reported = v1::WorkReported {
+            number,
+            stale: Vec::new(),
+        };
+        assert_eq!(stream.next().await.unwrap(), Some(Response::Reported(reported)));
+    }
+    assert_eq!(
+        stream.expect_closed().await.why(),
+        v1::session_closed::Why::Closed
+    );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pool_workers_keepalive_overtakes_its_drain() {
+    use v1::join_pool_request::Kind as Request;
+    use v1::join_pool_response::Kind as Response;
+
+    let cluster = Cluster::start(1).await;
+    cluster.wait_until_idle().await;
+    let (requests, outgoing) = request_stream(8);
+    let mut responses = rpc(PoolsClient::new(cluster.channel(0)).join_pool(outgoing)).await;
+    let send = |kind| {
+        requests
+            .try_send(v1::JoinPoolRequest { kind: Some(kind) })
+            .unwrap()
+    };
+    let mut next = async || {
+        with_timeout(responses.message())
+            .await
+            .unwrap()
+            .unwrap()
+            .kind
+            .unwrap()
+    };
+    send(Request::Open(v1::OpenPoolSession {
+        pool: "p".to_owned(),
+        name: "w".to_owned(),
+        ttl_ms: 600_000,
+        ..Default::default()
+    }));
+    assert!(matches!(next().await, Response::Opened(_)));
+
+    cluster.disks[0].stall(true);
+    send(Request::Drain(v1::DrainPoolSession {}));
+    send(Request::KeepAlive(v1::KeepAlive {}));
+    assert!(matches!(next().await, Response::KeptAlive(_)));
+    cluster.disks[0].stall(false);
+    assert!(matches!(next().await, Response::Drained(_)));
+    cluster.stop().await;
+}
