@@ -81,6 +81,7 @@ impl DurableSled {
         if !path.exists() {
             permissions::create_directory(path).map_err(MetadataError::Io)?;
         }
+        remove_unfinished_checkpoints(path).map_err(MetadataError::Io)?;
         let config = sled::Config::new().path(path).cache_capacity(8 << 20);
         // A damaged sled may panic instead of returning an error.
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
@@ -174,6 +175,29 @@ impl DurableSled {
         sync_directory(path)?;
         sync_directory(path.parent().unwrap_or(Path::new(".")))
     }
+}
+
+/// sled writes a checkpoint under a temporary name while it opens. After a kill at that moment, it would take the
+/// file for its newest checkpoint, and fail to open. A complete one stays, because sled may have used it since.
+fn remove_unfinished_checkpoints(directory: &Path) -> io::Result<()> {
+    for file in fs::read_dir(directory)? {
+        let path = file?.path();
+        if path
+            .extension()
+            .is_some_and(|extension| extension == "generating")
+        {
+            // The format is: body | length u64 | crc u32 of the body.
+            let is_complete = fs::read(&path)?
+                .split_last_chunk::<12>()
+                .is_some_and(|(body, trailer)| {
+                    !body.is_empty() && trailer[8..] == crc32fast::hash(body).to_le_bytes()
+                });
+            if !is_complete {
+                fs::remove_file(path)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Runs `wait` on this thread. Until it returns, calls `wake` on another thread after each `interval`.
@@ -345,6 +369,26 @@ mod tests {
         assert_eq!(stored.identity.unwrap().boots, 7);
         assert_eq!(stored.snapshot, Some(id));
         assert_eq!(stored.memberships, after);
+    }
+
+    #[test]
+    fn a_kill_while_sled_writes_its_checkpoint_loses_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || DurableSled::open(dir.path()).unwrap();
+        let history = [record(1, 10)];
+        open().write(encode_memberships(&[], &history)).unwrap();
+        drop(open());
+        let mut files = fs::read_dir(dir.path()).unwrap().map(Result::unwrap);
+        let checkpoint = files.find(|file| file.file_name().to_string_lossy().starts_with("snap."));
+        let bytes = fs::read(checkpoint.unwrap().path()).unwrap();
+        let temporary = dir.path().join("snap.7FFFFFFFFFFFFFFF.generating");
+        for length in [0, bytes.len() - 12, bytes.len() - 4] {
+            fs::write(&temporary, &bytes[..length]).unwrap();
+            assert_eq!(open().load().unwrap().memberships, history, "{length} bytes");
+        }
+        fs::write(&temporary, &bytes).unwrap();
+        remove_unfinished_checkpoints(dir.path()).unwrap();
+        assert!(temporary.exists());
     }
 
     /// Waking sled itself cannot be tested deterministically: the disk must fail between two writes a few
