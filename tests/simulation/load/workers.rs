@@ -160,7 +160,8 @@ impl WorkerProcess {
             self.oracle.invariants(|checks| checks.holders.take(work, holder));
         }
         sleep(random_ms(1, 60)).await;
-        let fails = entropy::random_u64().is_multiple_of(FAIL_ONE_IN);
+        // A failure is a fault too: the backoff of a move that fails twice outlasts the rest of the run.
+        let fails = entropy::random_u64().is_multiple_of(FAIL_ONE_IN) && now() < phases::faults_end();
         if work.kind() == v1::WorkKind::DataChannel && !fails {
             self.consumers.begin(ChannelConsumer {
                 client: self.client.clone(),
