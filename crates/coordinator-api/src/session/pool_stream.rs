@@ -150,6 +150,7 @@ impl PoolStream {
                 let is_keepalive =
                     |request: &v1::JoinPoolRequest| matches!(request.kind, Some(RequestKind::KeepAlive(_)));
                 let Some(outcome) = self.requests.outcome_or_keepalive(is_keepalive).await else {
+                    // Reports may be waiting, so this does not show that the worker has sent them all.
                     return self.keep_alive(joined).await;
                 };
                 outcome?.map_err(|_| fenced())?;

@@ -248,6 +248,9 @@ impl AttachStream {
         };
         let (session, epoch) = (guard.registration.session, guard.registration.epoch);
         if self.requests.is_committing() {
+            if !guard.registration.is_current() {
+                return Action::End(leader_changed(None));
+            }
             return self.serve_during_commit(session_ended, session, epoch).await;
         }
         let update = async {
@@ -285,7 +288,7 @@ impl AttachStream {
                     .await
             }
             // The worker repeats the report on its newer stream. A late copy could end a later assignment of the item.
-            Some(RequestKind::Report(_)) if !guard.registration.is_current() => {
+            Some(RequestKind::Report(_) | RequestKind::Drain(_)) if !guard.registration.is_current() => {
                 Action::End(leader_changed(None))
             }
             Some(RequestKind::Report(report)) => self.report(session, epoch, report),

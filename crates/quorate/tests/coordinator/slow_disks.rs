@@ -1,4 +1,4 @@
-//! A worker's keepalives must not wait for the commits of its other requests.
+//! A worker's keepalives must not wait for the commits of its reports and drains.
 
 use quorate_api::v1;
 use quorate_api::v1::pools_client::PoolsClient;
