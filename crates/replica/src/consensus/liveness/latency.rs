@@ -21,25 +21,20 @@ pub(crate) async fn max_round_trip(network: &dyn Network, addresses: impl Iterat
     round_trips.into_iter().flatten().max().unwrap_or_default()
 }
 
+/// The result sets the timeouts for the life of the process, so a host counts only if it responds to every dial.
 async fn round_trip(network: &dyn Network, address: &str) -> Option<Duration> {
-    let mut shortest = None;
-    // Measurements from before a timeout or an error still count.
-    let _ = timeout(DIAL_TIMEOUT, async {
-        let addresses = network.resolve(address).await?;
-        for resolved in addresses.first().into_iter().cycle().take(DIALS) {
-            let began = Instant::now();
-            // `knock` only checks whether the port accepts a connection.
-            match network.knock(*resolved).await {
-                Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => return Err(error),
-                _ => {}
-            }
-            let took = began.elapsed();
-            shortest = Some(shortest.map_or(took, |shortest: Duration| shortest.min(took)));
+    let addresses = timeout(DIAL_TIMEOUT, network.resolve(address)).await.ok()?.ok()?;
+    let resolved = *addresses.first()?;
+    let mut shortest = DIAL_TIMEOUT;
+    for _ in 0..DIALS {
+        let began = Instant::now();
+        // `knock` only checks whether the port accepts a connection.
+        match timeout(DIAL_TIMEOUT, network.knock(resolved)).await.ok()? {
+            Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => return None,
+            _ => shortest = shortest.min(began.elapsed()),
         }
-        Ok(())
-    })
-    .await;
-    shortest
+    }
+    Some(shortest)
 }
 
 #[cfg(test)]
@@ -120,10 +115,22 @@ mod tests {
                 250,
             ),
             (
-                "so far that only one dial completes in time",
-                &[("127.0.0.1:1", &[150, 150], None)],
+                "a distant host",
+                &[("127.0.0.1:1", &[150, 150, 150], None)],
                 150,
-                250,
+                450,
+            ),
+            (
+                "a pause during the first dial",
+                &[("127.0.0.1:1", &[2, 2, 249], None)],
+                2,
+                253,
+            ),
+            (
+                "one slow dial, and then silence",
+                &[("127.0.0.1:1", &[200], None)],
+                0,
+                450,
             ),
             ("unreachable", &[("127.0.0.1:1", &[7, 7, 7], unreachable)], 0, 7),
             ("an unknown name", &[("nobody", &[], None)], 0, 0),
