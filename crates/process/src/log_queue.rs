@@ -49,24 +49,9 @@ impl NonBlockingLog {
             queue,
             dropped: Arc::clone(&dropped),
         };
-        let write_lines = move || {
-            // Ignore write errors, because standard error is the only place to report them.
-            for message in messages {
-                if let count @ 1.. = dropped.swap(0, Ordering::Relaxed) {
-                    let _ = io::stderr().write_all(dropped_line(count, json).as_bytes());
-                }
-                match message {
-                    Message::Line(line) => drop(io::stderr().write_all(&line)),
-                    Message::Drain(line, done) => {
-                        let _ = io::stderr().write_all(line.as_bytes());
-                        let _ = done.send(());
-                    }
-                }
-            }
-        };
         let started = thread::Builder::new()
             .name("stderr".to_owned())
-            .spawn(write_lines);
+            .spawn(move || write_messages(messages, &dropped, json, io::stderr()));
         started.map_err(|error| Failure::Failed(format!("cannot start logging: {error}")))?;
         Ok(STARTED.get_or_init(|| log).clone())
     }
@@ -117,6 +102,31 @@ pub fn write_line(line: &str) {
     };
 }
 
+/// Ignores write errors, because `output` is the only place to report them.
+fn write_messages(
+    messages: impl IntoIterator<Item = Message>,
+    dropped: &AtomicU64,
+    json: bool,
+    mut output: impl Write,
+) {
+    for message in messages {
+        if let count @ 1.. = dropped.swap(0, Ordering::Relaxed) {
+            let _ = output.write_all(dropped_line(count, json).as_bytes());
+        }
+        match message {
+            Message::Line(line) => drop(output.write_all(&line)),
+            Message::Drain(line, done) => {
+                let _ = output.write_all(line.as_bytes());
+                let _ = done.send(());
+                // Other threads log until the process has exited, and must not bury its error.
+                if !line.is_empty() {
+                    return;
+                }
+            }
+        }
+    }
+}
+
 fn dropped_line(count: u64, json: bool) -> String {
     let message = format!("dropped {count} lines while the log was blocked");
     if json {
@@ -137,5 +147,25 @@ impl Write for NonBlockingLog {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_stays_the_last_line() {
+        let (done, is_done) = mpsc::channel();
+        let messages = [
+            Message::Drain(String::new(), done.clone()),
+            Message::Line("before\n".into()),
+            Message::Drain("error\n".into(), done),
+            Message::Line("after\n".into()),
+        ];
+        let mut output = Vec::new();
+        write_messages(messages, &AtomicU64::new(0), false, &mut output);
+        assert_eq!(output, b"before\nerror\n");
+        assert_eq!(is_done.iter().count(), 2);
     }
 }

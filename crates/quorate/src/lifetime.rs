@@ -75,7 +75,10 @@ async fn stop_replica(mut running: RunningReplica, is_graceful: bool) {
         running.server.drain().await;
         running.server.close().await;
     } else {
-        tracing::warn!(%name, "the Coordinator was dropped; stopping the replica without a leadership transfer");
+        // After a fault, the program is meant to exit at once.
+        if running.replica.fault().borrow().is_none() {
+            tracing::warn!(%name, "the Coordinator was dropped; stopping the replica without a leadership transfer");
+        }
         drop(running.server);
     }
     running.replica.stop().await;
