@@ -6,7 +6,9 @@
 //! soon; an orderly end does not. `Why::Fenced` tells the worker that its session has ended for good. A
 //! worker's reports on its assignments are acknowledged once committed.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind as RequestKind;
@@ -248,9 +250,6 @@ impl AttachStream {
         };
         let (session, epoch) = (guard.registration.session, guard.registration.epoch);
         if self.requests.is_committing() {
-            if !guard.registration.is_current() {
-                return Action::End(leader_changed(None));
-            }
             return self.serve_during_commit(session_ended, session, epoch).await;
         }
         let update = async {
@@ -316,11 +315,17 @@ impl AttachStream {
     ) -> Action {
         let is_keepalive =
             |request: &v1::AttachRequest| matches!(request.kind, Some(RequestKind::KeepAlive(_)));
+        // Needs no waker: it only has to be polled before the commit, which must not retry on a replaced stream.
+        let replaced = poll_fn(|_| match &self.phase {
+            Phase::Open(guard) if guard.registration.is_current() => Poll::Pending,
+            _ => Poll::Ready(()),
+        });
         let outcome = tokio::select! {
             biased;
             () = session_ended.cancelled() => return Action::End(closed(Why::Fenced)),
             hint = self.context.wait_for_other_leader() => return Action::End(leader_changed(Some(hint))),
             () = self.context.shutdown_token().cancelled() => return Action::End(shutdown_message(&self.context)),
+            () = replaced => return Action::End(leader_changed(None)),
             outcome = self.requests.outcome_or_keepalive(is_keepalive) => outcome,
         };
         match outcome {

@@ -4,7 +4,7 @@ use quorate_api::v1;
 use quorate_api::v1::pools_client::PoolsClient;
 
 use crate::cluster::{Cluster, request_stream, rpc, with_timeout};
-use crate::sessions::{SessionStream, new_session};
+use crate::sessions::{SessionStream, new_session, resume};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_keepalive_overtakes_reports_which_keep_their_order() {
@@ -81,5 +81,37 @@ async fn a_pool_workers_keepalive_overtakes_its_drain() {
     assert!(matches!(next().await, Response::KeptAlive(_)));
     cluster.disks[0].stall(false);
     assert!(matches!(next().await, Response::Drained(_)));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_stream_abandons_its_commit() {
+    use v1::attach_request::Kind as Request;
+    use v1::attach_response::Kind as Response;
+
+    let cluster = Cluster::start(1).await;
+    cluster.wait_until_idle().await;
+    let mut open = new_session("q1");
+    open.takes_work = Some(v1::TakeWork { revision: 0 });
+    let mut old = SessionStream::open(&cluster, 0, open).await;
+    let opened = old.expect_opened().await;
+    assert!(matches!(old.next().await, Ok(Some(Response::Assignments(_)))));
+
+    cluster.disks[0].stall(true);
+    old.send(Request::Report(v1::ReportWork {
+        number: 1,
+        reports: Vec::new(),
+    }))
+    .await;
+    // The response shows that the commit has begun.
+    old.keep_alive().await;
+    let mut new = SessionStream::open(&cluster, 0, resume(&opened)).await;
+    new.expect_opened().await;
+    cluster.disks[0].stall(false);
+    assert_eq!(
+        old.expect_closed().await.why(),
+        v1::session_closed::Why::LeaderChanged
+    );
+    new.keep_alive().await;
     cluster.stop().await;
 }
