@@ -142,11 +142,16 @@ def run_cell(style, size, learner, move, order):
         return ", ".join(followed) or "unaided"
 
 
-def warned_of_wrong_update(moves_there):
+def warned_of_wrong_update(moves_there, misses_update=False):
     with Cluster("ips", 3) as cluster:
         cluster.form()
         ip = next(cluster.free_ips)
+        if misses_update:
+            cluster.stop("n3")
+            until("n1 to serve", lambda: cluster.serves("n1"))
         cluster.run(f"etcdctl --endpoints {cluster.ips['n1']}:2379 member update 3 --peer-urls http://{ip}:2380")
+        if misses_update:
+            cluster.start("n3")
         command = until("the warning", lambda: cluster.command_in("n3", WARNING, "etcdctl"))
         if moves_there:
             cluster.stop("n3")
@@ -237,6 +242,8 @@ def main(pattern=""):
     tests["even-size"] = partial(run_cell, "etcd", 2, "voters", "all", "together")
     tests["warning/update-undone"] = partial(warned_of_wrong_update, False)
     tests["warning/update-followed"] = partial(warned_of_wrong_update, True)
+    tests["warning/missed-update-undone"] = partial(warned_of_wrong_update, False, misses_update=True)
+    tests["warning/missed-update-followed"] = partial(warned_of_wrong_update, True, misses_update=True)
     tests["warning/grown"] = warned_of_growing_after_a_move
     names = [name for name in tests if re.search(pattern, name)]
     with ThreadPoolExecutor(CELLS_AT_ONCE) as pool:

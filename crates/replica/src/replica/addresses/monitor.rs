@@ -121,6 +121,7 @@ impl AddressMonitor {
     /// Repeats the address check of a start. Open connections prove nothing, because they outlive an address.
     async fn why_restart_would_wait(&self) -> Option<String> {
         let (own, peers) = self.own_and_peers()?;
+        let own = self.own_entry_if_cut_off(&peers).await.unwrap_or(own);
         let is_linked = |peer: &&Member| self.consensus.peer_table.peer(peer.node).connected_boot.is_some();
         let via = peers.iter().find(is_linked).or(peers.first())?;
         let (address, configured) = (&own.peer_address, &self.locator.own.peer_address);
@@ -140,6 +141,17 @@ impl AddressMonitor {
              peer reaches it at {address}, its address in the membership; configure it with that address, or run `{}`",
             update_command(&own, configured, endpoint, &peers)
         ))
+    }
+
+    /// This replica as a peer with a leader knows it. The leader may send a change of address only to the new address.
+    async fn own_entry_if_cut_off(&self, peers: &[Member]) -> Option<Member> {
+        if !*self.leader_lost.borrow() {
+            return None;
+        }
+        let me = self.consensus.peers.me;
+        let responses = join_all(peers.iter().map(|peer| self.locator.at_member_address(me, peer))).await;
+        let mut members = responses.into_iter().flatten().flat_map(|found| found.members);
+        members.find(|member| member.node == self.consensus.me)
     }
 
     async fn calls_back(&self, member: &Member) -> bool {
