@@ -21,20 +21,23 @@ pub(crate) async fn max_round_trip(network: &dyn Network, addresses: impl Iterat
     round_trips.into_iter().flatten().max().unwrap_or_default()
 }
 
-/// The result sets the timeouts for the life of the process, so a host counts only if it responds to every dial.
+/// The result sets the timeouts for the life of the process, so a single response is not enough.
 async fn round_trip(network: &dyn Network, address: &str) -> Option<Duration> {
     let addresses = timeout(DIAL_TIMEOUT, network.resolve(address)).await.ok()?.ok()?;
     let resolved = *addresses.first()?;
-    let mut shortest = DIAL_TIMEOUT;
+    let mut samples = Vec::new();
     for _ in 0..DIALS {
         let began = Instant::now();
         // `knock` only checks whether the port accepts a connection.
-        match timeout(DIAL_TIMEOUT, network.knock(resolved)).await.ok()? {
-            Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => return None,
-            _ => shortest = shortest.min(began.elapsed()),
+        match timeout(DIAL_TIMEOUT, network.knock(resolved)).await {
+            Ok(Err(error)) if error.kind() != io::ErrorKind::ConnectionRefused => break,
+            Ok(_) => samples.push(began.elapsed()),
+            // A host that is down must delay the start by only one timeout.
+            Err(_) if samples.is_empty() => break,
+            Err(_) => {}
         }
     }
-    Some(shortest)
+    samples.iter().copied().min().filter(|_| samples.len() > 1)
 }
 
 #[cfg(test)]
@@ -130,8 +133,9 @@ mod tests {
                 "one slow dial, and then silence",
                 &[("127.0.0.1:1", &[200], None)],
                 0,
-                450,
+                700,
             ),
+            ("a lost dial", &[("127.0.0.1:1", &[80, 1_000, 80], None)], 80, 410),
             ("unreachable", &[("127.0.0.1:1", &[7, 7, 7], unreachable)], 0, 7),
             ("an unknown name", &[("nobody", &[], None)], 0, 0),
         ];
