@@ -24,8 +24,12 @@ pub use settings::{Check, ClientFactory, Error, Restart, Service, Settings, Sett
 
 /// Always fails, because supervision needs Linux.
 #[cfg(not(target_os = "linux"))]
-pub async fn run(_: Settings, _: ClientFactory, _: Option<SettingsLoader<Settings>>) -> Result<u8, Error> {
-    Err(Error::Setup("`quorate run` works only on Linux".to_owned()))
+pub fn run(
+    _: Settings,
+    _: ClientFactory,
+    _: Option<SettingsLoader<Settings>>,
+) -> std::pin::Pin<Box<dyn Future<Output = Result<u8, Error>>>> {
+    Box::pin(async { Err(Error::Setup("`quorate run` works only on Linux".to_owned())) })
 }
 
 /// Always fails, because supervision needs Linux.
