@@ -145,7 +145,11 @@ impl AddressMonitor {
 
     /// This replica as a peer with a leader knows it. The leader may send a change of address only to the new address.
     async fn own_entry_if_cut_off(&self, peers: &[Member]) -> Option<Member> {
-        if !*self.leader_lost.borrow() {
+        // `leader_lost` stays false while this replica can still call the leader.
+        let silence = self.consensus.observations.time_since_append();
+        if self.consensus.raft_role() == Role::Leader
+            || silence.is_some_and(|ago| ago < RESTART_CHECK_INTERVAL)
+        {
             return None;
         }
         let me = self.consensus.peers.me;
