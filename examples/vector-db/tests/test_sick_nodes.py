@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from checks import check_each_row_once, check_exact
 from probe import Probe
-from pymilvus import connections
+from pymilvus import connections, utility
 from test_drill import INDEX, TIMEOUT, Faults, Workload
 
 from vector_db.local import HOST, free_ports
@@ -168,6 +168,9 @@ def test_a_slow_data_node_passes_its_first_trial(cluster, request, tmp_path):
     if not request.config.getoption("full"):
         pytest.skip("outlasts the deadline of a trial")
     connections.connect(host=HOST, port=cluster.port)
+    # The trial may get any channel, and one of the drill has too many files for such a slow node.
+    for name in utility.list_collections():
+        utility.drop_collection(name, timeout=TIMEOUT)
     workload = Workload(rows=4000, name="slow", shards=3)
     start_node(cluster, "data-4", tmp_path / "hangs", "--seeds", cluster.seeds, "--storage", cluster.storage, delay=4)
     try:
