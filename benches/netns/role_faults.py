@@ -45,6 +45,8 @@ OUTAGE_SECONDS_MAX = 20
 FAULT_SECONDS_MAX = 5
 SECOND_FAULT_SHARE = 0.25
 PARTITION_SECONDS = 8
+# After `kill-both`, only the kernel removes the address: after the TTL of 3 s, with a timer that is rounded to seconds.
+ADDRESS_EXPIRY_SECONDS_MAX = 5
 
 
 def interleaved_writes(pair: Pair) -> tuple[int, int]:
@@ -61,10 +63,11 @@ def tokens_rise(pair: Pair) -> bool:
 
 
 class AddressMonitor:
-    """Counts the samples in which both hosts have the virtual IP."""
+    """Counts the samples in which both hosts have the virtual IP: as `expiring` shortly after `kill-both`, or else as `doubled`."""
 
     def __init__(self, pair: Pair) -> None:
-        self.samples = self.doubled = 0
+        self.samples = self.doubled = self.expiring = 0
+        self.expiry_deadlines: dict[int, float] = {}
         self.entry = f"-- {pair.hosts.virtual_ip}\n".encode()
         self.tables = [self.open_routes(pair, host) for host in CANDIDATES]
         self.task = asyncio.create_task(self.run())
@@ -83,7 +86,12 @@ class AddressMonitor:
             # The first host is read twice, so that a move between two reads does not count.
             held = [self.entry in os.pread(table, 4096, 0) for table in (*self.tables, self.tables[0])]
             self.samples += any(held)
-            self.doubled += all(held)
+            now = time.monotonic()
+            self.expiry_deadlines = {host: end for host, end in self.expiry_deadlines.items() if held[host] and now < end}
+            if all(held) and self.expiry_deadlines:
+                self.expiring += 1
+            elif all(held):
+                self.doubled += 1
             await asyncio.sleep(0.01)
 
 
@@ -180,7 +188,7 @@ async def leader_changes_keep_the_role(pair: QuoratePair) -> bool:
     return (await first_response(pair))[0] == before
 
 
-async def random_faults(pair: QuoratePair, count: int) -> tuple[Counter[str], float]:
+async def random_faults(pair: QuoratePair, count: int, monitor: AddressMonitor) -> tuple[Counter[str], float]:
     """Deals the faults from shuffled decks, so that a short run has every kind. Also returns the longest outage."""
     deck = itertools.chain.from_iterable(random.sample(FAULTS, len(FAULTS)) for _ in itertools.count())
     done: Counter[str] = Counter()
@@ -200,6 +208,8 @@ async def random_faults(pair: QuoratePair, count: int) -> tuple[Counter[str], fl
         async with contextlib.AsyncExitStack() as faults:
             for fault in dealt:
                 print(f"{time.strftime('%T')} {fault} with {active}", file=sys.stderr, flush=True)
+                if fault == "kill-both":
+                    monitor.expiry_deadlines[active.host] = time.monotonic() + ADDRESS_EXPIRY_SECONDS_MAX
                 await faults.enter_async_context(injected(fault, pair, active, leader))
                 if len(dealt) == 1 and random.random() < LASTING_FAULT_SHARE:
                     await wait_for_service(None if fault in HARMLESS_FAULTS else active)
@@ -223,10 +233,10 @@ async def check(binary: Path, directory: Path, count: int) -> bool:
     for host in CANDIDATES:
         keepalived.hosts.power_off(host)
     role_stayed = await leader_changes_keep_the_role(pair)
-    done, outage = await random_faults(pair, count)
+    done, outage = await random_faults(pair, count, monitor)
     runs, interleaved = interleaved_writes(pair)
     figures = {"faults": done, "runs": runs, "interleaved": interleaved, "address_samples": monitor.samples, "doubled": monitor.doubled}
-    print(json.dumps({"system": pair.system, "outage_max_s": round(outage, 1)} | figures), flush=True)
+    print(json.dumps({"system": pair.system, "outage_max_s": round(outage, 1), "expiring": monitor.expiring} | figures), flush=True)
     problems = {
         "the writes of two programs are interleaved": interleaved,
         "both hosts had the virtual IP": monitor.doubled,
