@@ -151,6 +151,10 @@ async def injected(fault: str, pair: QuoratePair, active: Instance, leader: int)
         with (pair.directory / "transfer.log").open("ab") as file:
             transfer = await asyncio.create_subprocess_exec(*pair.command("role", "transfer", ROLE), stdout=file, stderr=file)
     yield
+    # After a very short fault, `restore` would take a dying process for a live one.
+    for process in (pair.cluster.processes[leader], pair.supervisors[active.host]):
+        if process.pid in killed.get(fault, []):
+            process.wait()
     send(log.collector.pid, signal.SIGCONT)
     pair.hosts.set_client_carrier(active.host, is_up=True)
     sick.unlink(missing_ok=True)
