@@ -18,6 +18,7 @@ type process struct {
 	endpoint string
 	command  []string
 	logPath  string
+	limit    cpuLimit
 	running  *exec.Cmd
 }
 
@@ -40,12 +41,12 @@ func newCluster(server []string, proxies int, dir string) (c cluster) {
 			"--listen-client-urls", "http://" + endpoint, "--advertise-client-urls", "http://" + endpoint,
 			"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
 		})
-		c.replicas = append(c.replicas, &process{endpoint, command, filepath.Join(dir, name+".log"), nil})
+		c.replicas = append(c.replicas, &process{endpoint: endpoint, command: command, logPath: filepath.Join(dir, name+".log")})
 	}
 	for i := range proxies {
 		endpoint := host(3+i) + ":2379"
 		command := []string{server[0], "proxy", "--listen", endpoint, "--seeds", strings.Join(endpoints(c.replicas), ",")}
-		c.proxies = append(c.proxies, &process{endpoint, command, filepath.Join(dir, fmt.Sprint("proxy", i, ".log")), nil})
+		c.proxies = append(c.proxies, &process{endpoint: endpoint, command: command, logPath: filepath.Join(dir, fmt.Sprint("proxy", i, ".log"))})
 	}
 	return c
 }
@@ -59,6 +60,23 @@ func (c cluster) endpointsOf(client int) []string {
 		return endpoints(c.replicas)
 	}
 	return []string{c.proxies[client%len(c.proxies)].endpoint}
+}
+
+// limitCPU takes effect when a replica next starts.
+func (c cluster) limitCPU(cores float64) (err error) {
+	for _, p := range c.replicas {
+		if p.limit, err = newCPULimit(cores); err != nil {
+			return fmt.Errorf("-cpu needs root and the cgroup CPU controller: %w", err)
+		}
+	}
+	return nil
+}
+
+func (c cluster) close() {
+	stop(syscall.SIGKILL, c.all()...)
+	for _, p := range c.replicas {
+		p.limit.remove()
+	}
 }
 
 func endpoints(processes []*process) (all []string) {
@@ -83,6 +101,9 @@ func start(processes ...*process) error {
 			return err
 		}
 		p.running = command
+		if err := p.limit.add(command.Process.Pid); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -19,7 +19,8 @@ var (
 	quorate     = flag.String("quorate", "quorate", "the binary")
 	reference   = flag.String("etcd", "", "run this etcd binary instead, without proxies")
 	clientCount = flag.Int("clients", 2000, "the number of clients, each of which needs three open files")
-	userCount   = flag.Int("users", 20, "the number of users that the clients share")
+	userCount   = flag.Int("users", 20, "the number of users that the clients share; 0 leaves authentication off")
+	cores       = flag.Float64("cpu", 0, "limit each replica to this many cores from its first restart on")
 	isProxied   = flag.Bool("proxies", false, "connect the clients through proxies")
 )
 
@@ -49,8 +50,8 @@ var restarts = []struct {
 
 func main() {
 	flag.Parse()
-	if *clientCount < 1 || *userCount < 1 || *isProxied && *reference != "" {
-		log.Fatal("-clients and -users must be positive, and -proxies excludes -etcd")
+	if *clientCount < 1 || *userCount < 0 || *cores < 0 || *isProxied && *reference != "" {
+		log.Fatal("-clients must be positive, -users and -cpu must not be negative, and -proxies excludes -etcd")
 	}
 	dir, err := os.MkdirTemp("", "quorate-reconnect-")
 	if err != nil {
@@ -75,7 +76,7 @@ func run(c cluster) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	time.AfterFunc(15*time.Minute, cancel)
 	defer cancel()
-	defer stop(syscall.SIGKILL, c.all()...)
+	defer c.close()
 	if err := start(c.all()...); err != nil {
 		return err
 	}
@@ -86,9 +87,14 @@ func run(c cluster) error {
 		return fmt.Errorf("adding users: %w", err)
 	}
 	clients := make([]client, *clientCount)
-	err := inParallel(len(clients), func(i int) error { return clients[i].start(ctx, c.endpointsOf(i), user(i%*userCount)) })
+	err := inParallel(len(clients), func(i int) error { return clients[i].start(ctx, c.endpointsOf(i), user(i)) })
 	if err != nil {
 		return fmt.Errorf("starting clients: %w", err)
+	}
+	if *cores > 0 {
+		if err := c.limitCPU(*cores); err != nil {
+			return err
+		}
 	}
 	for _, restart := range restarts {
 		log.Print(restart.name)
@@ -133,14 +139,21 @@ func watchWithoutQuorum(ctx context.Context, c cluster) error {
 	return expect("new")
 }
 
-func user(index int) string {
-	if index == 0 {
+// user returns the name under which a client logs in, if it does.
+func user(client int) string {
+	switch {
+	case *userCount == 0:
+		return ""
+	case client%*userCount == 0:
 		return "root"
 	}
-	return fmt.Sprint("user", index)
+	return fmt.Sprint("user", client%*userCount)
 }
 
 func enableAuth(ctx context.Context, c cluster) error {
+	if *userCount == 0 {
+		return nil
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	etcd, err := connect(ctx, endpoints(c.replicas), "")
@@ -164,11 +177,17 @@ func check(ctx context.Context, c cluster, clients []client) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	began := time.Now()
-	etcd, err := connect(ctx, endpoints(c.replicas), "root")
+	etcd, err := connect(ctx, endpoints(c.replicas), user(0))
 	if err != nil {
 		return fmt.Errorf("a new login: %w", err)
 	}
 	put, err := etcd.Put(ctx, watchedKey, "")
+	// Only etcd may fail writes, so that there are sessions to compare with.
+	for *reference != "" && err != nil && time.Since(began) < 2*leaseTTL {
+		log.Printf("  a new write failed: %v", err)
+		time.Sleep(time.Second)
+		put, err = etcd.Put(ctx, watchedKey, "")
+	}
 	if err != nil {
 		return fmt.Errorf("a new write: %w", err)
 	}
