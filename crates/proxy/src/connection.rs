@@ -212,17 +212,15 @@ impl Http2Connection {
         check: impl Fn() -> F,
     ) -> F::Output {
         loop {
-            let is_idle = timeout(
-                idle_interval(PING_AFTER_IDLE, clients()),
-                self.activity.expects_response(),
-            )
-            .await
-            .is_err();
+            let is_idle = timeout(PING_AFTER_IDLE, self.activity.expects_response())
+                .await
+                .is_err();
             if is_idle && !is_in_use() {
                 self.activity.expects_response().await;
             }
             let bytes_read = self.activity.bytes_read();
-            sleep(PING_AFTER_WRITE).await;
+            // An idle connection writes too, when it acknowledges a ping of the replica.
+            sleep(idle_interval(PING_AFTER_WRITE, clients())).await;
             if self.activity.bytes_read() > bytes_read {
                 continue;
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -14,6 +15,8 @@ use crate::selector::Endpoint;
 
 /// A dial is late after this time, plus the round trips of the TCP, TLS and HTTP/2 handshakes.
 const LATE_AFTER: Duration = Duration::from_millis(200);
+/// The probe connection must also complete this many round trips. Otherwise it is no faster than the dial.
+const LATE_ROUND_TRIPS: u32 = 6;
 /// The time in which a probe notices that a dial failed because its replica has died.
 const REPORT_DELAY: Duration = Duration::from_millis(50);
 const REDIAL_DELAY: Duration = Duration::from_millis(500);
@@ -33,17 +36,35 @@ pub(crate) struct Dialer {
     pub(crate) target: Arc<Endpoint>,
     pub(crate) disconnect: DisconnectSignal,
     pub(crate) state: watch::Sender<DialState>,
+    /// The proxy's own dial never waits behind those of clients, because it renews the fenced leases.
+    pub(crate) is_for_client: bool,
 }
 
 impl Dialer {
     /// Opens the connection, and returns when it has stalled.
     pub(crate) async fn run(&self) {
         let (replicas, target) = (&self.replicas, &self.target);
+        let slot = if self.is_for_client {
+            Some(replicas.dial_slot().await)
+        } else {
+            None
+        };
         let probe = replicas.probe_connection(target);
         let round_trip = probe.map_or(Duration::ZERO, |probe| probe.activity.round_trip_max());
         let report_late = async {
-            sleep(LATE_AFTER + round_trip * 3).await;
-            self.state.send_replace(DialState::Late);
+            let mut state = self.state.subscribe();
+            let delay = join(
+                sleep(LATE_AFTER + round_trip * 3),
+                replicas.round_trips(LATE_ROUND_TRIPS),
+            );
+            tokio::select! {
+                biased;
+                // The first attempt has failed.
+                _ = state.changed() => {}
+                _ = delay => drop(self.state.send_replace(DialState::Late)),
+            }
+            // The next client must get to the probe connection too.
+            drop(slot);
             std::future::pending().await
         };
         let http2 = tokio::select! {

@@ -6,6 +6,9 @@ use quorate_etcd::limits::{MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_CEILING};
 
 /// Further client connections are closed immediately. The limit is reduced if RLIMIT_NOFILE is low.
 pub(crate) const CONNECTIONS_MAX: usize = 1_024;
+/// Further clients wait before their connection to a replica is dialled. A slow replica would otherwise fail its
+/// probes under the dials, and the next switch would repeat them all.
+pub(crate) const DIALS_MAX: usize = 64;
 /// The maximum number of connections to the HTTP port for health probes and metrics.
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
 /// The maximum number of open calls and streams. Further ones fail with "too many requests".
@@ -34,7 +37,7 @@ pub(crate) const RENEWED_CHILD_LEASES_MAX: usize = 256;
 pub(crate) const CHILD_LEASES_MAX: usize = 65_536;
 
 /// The interval of a request that the proxy sends for each idle client. It grows with the number of clients, so that
-/// all of them together cause at most 200 such requests a second.
+/// all of them together cause at most 100 such requests a second.
 pub(crate) fn idle_interval(shortest: Duration, clients: i64) -> Duration {
-    shortest.max(Duration::from_millis(5 * clients.unsigned_abs()))
+    shortest.max(Duration::from_millis(10 * clients.unsigned_abs()))
 }

@@ -3,15 +3,17 @@
 //! The *generation* counts the changes of the cluster id. Clients and calls stay within their generation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_host::Network;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::connection::{Http2Connection, ReplicaReport};
+use crate::limits::DIALS_MAX;
 use crate::metrics::Metrics;
 use crate::selector::{Endpoint, ReplicaSelector};
 
@@ -44,6 +46,10 @@ pub(crate) struct ReplicaMonitor {
     state: Mutex<State>,
     selection: watch::Sender<Selection>,
     generation: watch::Sender<u64>,
+    dial_slots: Semaphore,
+    completed_round_trips: watch::Sender<u64>,
+    /// One caller of `round_trips` pings for all, or a slow replica would get more pings the slower it is.
+    pinger: tokio::sync::Mutex<()>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -72,6 +78,9 @@ impl ReplicaMonitor {
             state: Mutex::new(state),
             selection: watch::Sender::default(),
             generation: watch::Sender::new(0),
+            dial_slots: Semaphore::new(DIALS_MAX),
+            completed_round_trips: watch::Sender::new(0),
+            pinger: tokio::sync::Mutex::new(()),
             metrics,
         }
     }
@@ -111,6 +120,9 @@ impl ReplicaMonitor {
         let selector = &mut state.selector;
         event(selector);
         selector.set_clients(self.metrics.connections.get());
+        if self.dial_slots.available_permits() == 0 {
+            selector.on_dials_queued(now);
+        }
         let reason = selector.decide(now);
         let new = Selection {
             target: selector.target(),
@@ -275,17 +287,35 @@ impl ReplicaMonitor {
 
     /// Waits for `count` round trips to the replica in use. As a timeout, this grows with congestion, and does
     /// not run while the network is down or either side is paused.
-    pub(crate) async fn round_trips(&self, mut count: u32) {
-        while count > 0 {
+    pub(crate) async fn round_trips(&self, count: u32) {
+        let mut completed = self.completed_round_trips.subscribe();
+        let goal = *completed.borrow() + u64::from(count);
+        tokio::select! {
+            biased;
+            _ = completed.wait_for(|completed| *completed >= goal) => {}
+            never = self.count_round_trips() => match never {},
+        }
+    }
+
+    async fn count_round_trips(&self) -> Infallible {
+        let _pinger = self.pinger.lock().await;
+        loop {
             sleep(ROUND_TRIP_PAUSE).await;
             let target = self.target().await;
             if let Some(probe) = self.probe_connection(&target) {
                 tokio::select! {
                     biased;
-                    response = probe.ping() => count -= u32::from(response.is_ok()),
+                    response = probe.ping() => if response.is_ok() {
+                        self.completed_round_trips.send_modify(|completed| *completed += 1);
+                    },
                     () = self.wait_for_switch(&target) => {}
                 }
             }
         }
+    }
+
+    pub(crate) async fn dial_slot(&self) -> SemaphorePermit<'_> {
+        let slot = self.dial_slots.acquire().await;
+        slot.expect("the semaphore is never closed")
     }
 }

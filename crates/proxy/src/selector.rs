@@ -94,6 +94,8 @@ pub(crate) struct ReplicaSelector {
     started: Instant,
     last_served: Option<Instant>,
     settle_time: Duration,
+    /// The time of the last switch, or the last time at which clients waited for their turn to connect.
+    settling_since: Option<Instant>,
 }
 
 impl ReplicaSelector {
@@ -111,6 +113,7 @@ impl ReplicaSelector {
             started: now,
             last_served: None,
             settle_time: Duration::ZERO,
+            settling_since: None,
         }
     }
 
@@ -120,6 +123,17 @@ impl ReplicaSelector {
 
     pub(crate) fn set_clients(&mut self, clients: i64) {
         self.settle_time = SETTLE_TIME_PER_CLIENT * u32::try_from(clients).unwrap_or(0);
+    }
+
+    /// Extends the settle time, but never starts it: dials also queue behind a frozen replica.
+    pub(crate) fn on_dials_queued(&mut self, now: Instant) {
+        if self.is_settling(now) {
+            self.settling_since = Some(now);
+        }
+    }
+
+    fn is_settling(&self, now: Instant) -> bool {
+        self.settling_since.is_some_and(|at| now < at + self.settle_time)
     }
 
     pub(crate) fn on_connected(&mut self, target: Arc<Endpoint>) {
@@ -235,11 +249,14 @@ impl ReplicaSelector {
                 after_fault.or_else(|| self.pick_if_better(now))?
             }
         };
-        let settled_at = self.last_switch.map_or(now, |(_, at)| at + self.settle_time);
-        if now < settled_at && !matches!(reason, "disconnected" | "not_ready") {
+        if self.is_settling(now) && !matches!(reason, "disconnected" | "not_ready") {
             // Another replica works, so the cluster is not lost.
             self.last_served = Some(now);
             return None;
+        }
+        // The first choice causes load only if clients already wait for it.
+        if self.chosen.is_some() || self.settle_time > Duration::ZERO {
+            self.settling_since = Some(now);
         }
         if let Some(old) = self.chosen.replace(next) {
             self.last_switch = Some((old.node, now));

@@ -148,3 +148,17 @@ fn many_clients_get_time_to_reconnect_before_the_next_switch() {
     assert!(sim.run(7_000, [FAST, FROZEN]).is_empty());
     assert_eq!(sim.run(4_000, [FAST, FROZEN]), ["silent"]);
 }
+
+#[test]
+fn queued_dials_extend_the_settle_time_but_do_not_start_it() {
+    let mut sim = Simulation::new();
+    sim.selector.set_clients(1_000);
+    sim.selector.on_dials_queued(sim.now);
+    assert_eq!(sim.run(200, [FROZEN, FAST]), ["silent"]);
+    for _ in 0..30 {
+        assert!(sim.run(1_000, [FAST, Some(60)]).is_empty());
+        sim.selector.on_dials_queued(sim.now);
+    }
+    assert!(sim.run(9_000, [FAST, Some(60)]).is_empty());
+    assert_eq!(sim.run(2_000, [FAST, Some(60)]), ["slow"]);
+}

@@ -36,6 +36,7 @@ use crate::fence::Fence;
 use crate::leases::ChildLeases;
 use crate::limits::{
     CALLS_MAX, CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES,
+    idle_interval,
 };
 use crate::metrics::Metrics;
 use crate::replicas::ReplicaMonitor;
@@ -44,7 +45,7 @@ use crate::tokens::TokenRenewer;
 use crate::upstream::{Cluster, Upstream};
 use crate::{probe, routes, seeds};
 
-/// The HTTP/2 ping interval, and the ping timeout for a client under the lease policy, as at a replica.
+/// The shortest HTTP/2 ping interval, and the ping timeout for a client under the lease policy, as at a replica.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The ping timeout for all other clients. It matches etcd's default keepalive interval.
 const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
@@ -275,11 +276,14 @@ async fn serve_client(shared: Arc<ProxyState>, stream: Stream) {
             false
         }
         Protocol::Http2 => {
+            let clients = shared.metrics.connections.get();
             // `KeepaliveStream` enforces the ping timeout instead of hyper, and adds at least 400 ms to it.
             let ping_every = shared
                 .fence
                 .as_ref()
-                .map_or(PING_INTERVAL, |fence| fence.ping_interval());
+                .map_or(idle_interval(PING_INTERVAL, clients), |fence| {
+                    fence.ping_interval()
+                });
             let counted = Arc::clone(&activity);
             let stream = InspectReader::new(stream, move |_| counted.count_read());
             let ping_timeout = move || {

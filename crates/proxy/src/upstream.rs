@@ -144,6 +144,7 @@ impl Upstream {
             target: Arc::clone(&target),
             disconnect: self.disconnect.clone(),
             state: watch::Sender::new(DialState::Pending),
+            is_for_client: self.generation.is_some(),
         };
         let abandoned = CancellationToken::new();
         let dial = Dial {

@@ -9,6 +9,7 @@ mod leases;
 mod limits;
 mod locks;
 mod log;
+mod many_clients;
 mod memory_network;
 mod paths;
 mod process;
