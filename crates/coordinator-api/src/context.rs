@@ -148,8 +148,14 @@ impl ServiceContext {
         }
     }
 
+    pub(crate) async fn wait_for_start(&self, deadline: Instant) -> Result<(), Status> {
+        let started = self.replica.wait_for_start(deadline).await;
+        started.map_err(status::unavailable)
+    }
+
     /// Fails on a follower, and below a feature level: an older replica would stop at a command of that level.
     pub(crate) async fn require_feature_level(&self, level: u32, deadline: Instant) -> Result<(), Status> {
+        self.wait_for_start(deadline).await?;
         self.check_leader()?;
         let sessions = self.replica.sessions().map_err(status::unavailable)?;
         let checked = sessions.require_feature_level(level, deadline).await;

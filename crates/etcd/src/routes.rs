@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::middleware::{self, Next};
+use http::HeaderValue;
 use quorate_api::etcdserverpb::auth_server::AuthServer;
 use quorate_api::etcdserverpb::cluster_server::ClusterServer;
 use quorate_api::etcdserverpb::kv_server::KvServer;
@@ -14,7 +15,6 @@ use quorate_api::v3electionpb::election_server::ElectionServer;
 use quorate_api::v3lockpb::lock_server::LockServer;
 use quorate_replica::Replica;
 use tokio::runtime::Handle;
-use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
@@ -24,12 +24,16 @@ use tonic::service::Routes;
 use crate::auth::TokenChecker;
 use crate::convert::member::Scheme;
 use crate::go_client::GoLogin;
+use crate::proxy::HELLO_PATH;
 use crate::replica_api::ReplicaApi;
 use crate::settings::Settings;
 use crate::{
     auth, cluster, concurrency, convert, deadline, election, error, gate, kv, large_response, lease, lock,
     maintenance, proxy_calls, watch,
 };
+
+/// The calls that ask about this replica, and so do not wait for a cluster to form.
+const PROBES: [&str; 2] = ["/etcdserverpb.Maintenance/Status", HELLO_PATH];
 
 /// Builds the routes of all etcd services on `replica`. Member URLs are listed with `scheme`. Background
 /// tasks are spawned on `tasks`; they and all streams end when `shutdown` is cancelled. Passwords are hashed
@@ -97,12 +101,12 @@ pub fn routes(
     );
     // The gate rejects calls while this replica has lost contact with the leader.
     let contact = replica.contact();
-    let shared = Arc::new((replica, shutdown.clone(), contact));
-    let call_layer = middleware::from_fn(move |request: Request, next: Next| {
+    let shared = Arc::new((replica, contact));
+    let call_layer = middleware::from_fn(move |mut request: Request, next: Next| {
         let shared = Arc::clone(&shared);
         async move {
-            let (replica, shutdown, contact) = &*shared;
-            wait_until_loaded(replica, shutdown, request.headers()).await;
+            let (replica, contact) = &*shared;
+            wait_for_start(replica, &mut request).await;
             let login = GoLogin::of(request.uri().path(), request.headers());
             match gate::intercept(contact, request, |request| next.run(request)).await {
                 Ok(response) => {
@@ -121,16 +125,16 @@ pub fn routes(
     Routes::from(routes.into_axum_router().layer(call_layer))
 }
 
-/// Delays a call while a restarted replica loads its state. The client port is already open, so gRPC clients
-/// send calls to this replica, and they would not retry a write that failed.
-///
-/// Returns early at the call's deadline or at shutdown. The call's handler then reports the error.
-async fn wait_until_loaded(replica: &Replica, shutdown: &CancellationToken, headers: &http::HeaderMap) {
-    if replica.is_loading() {
-        let deadline = deadline::of(&MetadataMap::from_headers(headers.clone()));
-        // `kv_revisions` returns only once the state is loaded.
-        let loaded = timeout_at(deadline, replica.kv_revisions());
-        // Boxed, to keep every other call's future small.
-        Box::pin(shutdown.run_until_cancelled(loaded)).await;
+/// Delays a call while the replica forms its cluster or loads its state. The client port is already open, so
+/// gRPC clients send calls to this replica, and they would not retry a write that failed.
+async fn wait_for_start(replica: &Replica, request: &mut Request) {
+    if replica.identity().is_some() || (PROBES.contains(&request.uri().path()) && !replica.is_loading()) {
+        return;
+    }
+    let deadline = deadline::of(&MetadataMap::from_headers(request.headers().clone()));
+    if replica.wait_for_start(deadline).await.is_err() {
+        // The handler reports the error in the form that its client needs, and must not wait again.
+        let expired = HeaderValue::from_static("0n");
+        request.headers_mut().insert("grpc-timeout", expired);
     }
 }

@@ -35,6 +35,7 @@ impl v1::roles_server::Roles for Roles {
         let deadline = deadline::for_call(request.metadata()).min(Instant::now() + WAIT_MAX);
         let last_seen = request.into_inner();
         let name = role::role_name(last_seen.role).map_err(status::malformed)?;
+        self.0.wait_for_start(deadline).await?;
         let elections = self.elections_if_leader()?;
         tokio::select! {
             _ = timeout_at(deadline, elections.changed(&name, last_seen.token, last_seen.stop_requested)) => {
@@ -78,6 +79,7 @@ impl Roles {
     }
 
     async fn propose(&self, command: Command, deadline: Instant) -> Result<RoleStatus, Status> {
+        self.0.wait_for_start(deadline).await?;
         let elections = self.elections_if_leader()?;
         match elections.propose(command, deadline).await {
             Ok(Ok(Reply::Coordinator(CoordinatorReply::Role(status)))) => Ok(status),

@@ -11,7 +11,7 @@ use quorate_machine::{Command, Outcome, Rejection, RequestId, StateImage};
 use quorate_types::limits::COMMAND_BYTES_MAX;
 use quorate_types::{ClusterId, Index, LogTime, Member, NodeId, Revision, Term, Timestamp};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::components::Components;
 use super::inner::ReplicaInner;
@@ -26,6 +26,9 @@ use crate::services::roles::RoleElections;
 use crate::services::timestamps::TimestampError;
 use crate::state::quota::KvSpace;
 use crate::state::watch::Watcher;
+
+/// The longest that a call waits for this replica to start. It is etcd's request timeout.
+const START_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// A handle to a running replica. Cheap to clone.
 #[derive(Clone)]
@@ -53,6 +56,37 @@ impl Replica {
         self.inner.bootstrap.components().ok_or_else(not_yet)
     }
 
+    /// Waits while this replica forms a cluster or loads its state, until `deadline` or for seven seconds.
+    /// A replica that could not join an existing cluster fails at once, so that clients try another one.
+    #[doc(hidden)]
+    pub async fn wait_for_start(&self, deadline: Instant) -> Result<(), Unavailable> {
+        self.started_components(deadline).await.map(drop)
+    }
+
+    pub(crate) async fn started_components(
+        &self,
+        deadline: Instant,
+    ) -> Result<&Arc<Components>, Unavailable> {
+        if matches!(self.components(), Err(Unavailable::NotLeader { .. })) {
+            self.start_ended(deadline).await;
+        }
+        self.components()
+    }
+
+    /// Boxed, to keep the future of every call small.
+    fn start_ended(&self, deadline: Instant) -> BoxFuture<'static, ()> {
+        let mut is_starting = self.inner.bootstrap.is_starting();
+        let (mut is_stopping, mut fault) = (self.inner.stopping.subscribe(), self.fault());
+        Box::pin(async move {
+            tokio::select! {
+                _ = is_starting.wait_for(|is_starting| !is_starting) => {}
+                _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
+                _ = fault.wait_for(Option::is_some) => {}
+                () = sleep_until(deadline.min(Instant::now() + START_WAIT_MAX)) => {}
+            }
+        })
+    }
+
     /// Proposes a command on the leader and waits for its outcome, until `deadline`. A command with a request
     /// id is executed at most once. Fails with [`Unavailable`], which tells whether the command may have been
     /// executed. A command that the state machine rejects is not an error here: the rejection is its outcome.
@@ -62,7 +96,7 @@ impl Replica {
         request: Option<RequestId>,
         deadline: Instant,
     ) -> Result<ProposalResult, Unavailable> {
-        let proposer = &self.components()?.proposer;
+        let proposer = &self.started_components(deadline).await?.proposer;
         let entry = command.encode(proposer.now_ms(), request);
         // The log accepts larger entries, but only for etcd requests under a raised `max_request_bytes`.
         if entry.len() > COMMAND_BYTES_MAX {
@@ -74,7 +108,7 @@ impl Replica {
     /// Linearizable read on the leader: returns a state that includes every write acknowledged before this
     /// call. Fails with [`Unavailable`] if this replica is not the leader or cannot confirm that it is.
     pub async fn read(&self, deadline: Instant) -> Result<StateImage, Unavailable> {
-        let components = self.components()?;
+        let components = self.started_components(deadline).await?;
         // Tests can enable a deliberate bug here that skips the ReadIndex round.
         quorate_types::planted_bug!(NoReadBarrier => return Ok(components.applied_state.image()););
         let confirmed = components.read_barrier.wait(deadline).await?;
@@ -92,7 +126,7 @@ impl Replica {
         command: Command,
         deadline: Instant,
     ) -> Result<(Outcome, Index), Unavailable> {
-        let components = self.components()?;
+        let components = self.started_components(deadline).await?;
         let (outcome, index) = components.forwarder.propose(&command, deadline).await?;
         // Holding an `StateImage` forces copy-on-write, so take one only if key-value pairs were omitted.
         if !matches!(&outcome, Ok(quorate_machine::Reply::Kv(KvReply::Txn(reply))) if reply.rows_omitted) {
@@ -110,7 +144,11 @@ impl Replica {
         command: Command,
         deadline: Instant,
     ) -> Result<(Outcome, Index), Unavailable> {
-        self.components()?.forwarder.propose(&command, deadline).await
+        self.started_components(deadline)
+            .await?
+            .forwarder
+            .propose(&command, deadline)
+            .await
     }
 
     /// Like [`Self::propose_anywhere_bounded`], under the request id of a proxy, which may send the command
@@ -123,7 +161,7 @@ impl Replica {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Outcome, Unavailable>> {
         Box::pin(async move {
-            let forwarder = &self.components()?.forwarder;
+            let forwarder = &self.started_components(deadline).await?.forwarder;
             forwarder.propose_proxied(command, request, deadline).await
         })
     }
@@ -132,7 +170,11 @@ impl Replica {
     /// call. If there is no leader, waits for one until `deadline`. Fails with [`Unavailable`] if the read
     /// cannot be confirmed in time.
     pub async fn read_anywhere(&self, deadline: Instant) -> Result<StateImage, Unavailable> {
-        self.components()?.forwarder.read(deadline).await
+        self.started_components(deadline)
+            .await?
+            .forwarder
+            .read(deadline)
+            .await
     }
 
     /// Returns the approximate memory use of etcd keys on this replica, and the quota. Cheap.
@@ -153,7 +195,13 @@ impl Replica {
     /// returns the term. Fails with [`Unavailable`] if this replica is not the leader, or no majority
     /// responded before `deadline`.
     pub async fn confirm_leadership(&self, deadline: Instant) -> Result<Term, Unavailable> {
-        Ok(self.components()?.read_barrier.wait(deadline).await?.term)
+        Ok(self
+            .started_components(deadline)
+            .await?
+            .read_barrier
+            .wait(deadline)
+            .await?
+            .term)
     }
 
     /// Returns this replica's local state, which may be stale, without contacting the leader. Fails with
@@ -301,7 +349,11 @@ impl Replica {
         counts: &[u32],
         deadline: Instant,
     ) -> Result<Result<Vec<Timestamp>, TimestampError>, Unavailable> {
-        self.components()?.timestamps.take(counts, deadline).await
+        self.started_components(deadline)
+            .await?
+            .timestamps
+            .take(counts, deadline)
+            .await
     }
 
     /// Allocates `count` (1 to [`IDS_PER_REQUEST_MAX`](quorate_types::limits::IDS_PER_REQUEST_MAX))
@@ -312,7 +364,11 @@ impl Replica {
         count: u64,
         deadline: Instant,
     ) -> Result<Result<u64, Rejection>, Unavailable> {
-        self.components()?.ids.take(count, deadline).await
+        self.started_components(deadline)
+            .await?
+            .ids
+            .take(count, deadline)
+            .await
     }
 
     /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica is the
@@ -344,7 +400,7 @@ impl Replica {
         change: &MemberChange,
         deadline: Instant,
     ) -> Result<Vec<(Member, bool)>, MemberError> {
-        let components = self.components().map_err(to_member_error)?;
+        let components = self.started_components(deadline).await.map_err(to_member_error)?;
         components.member_changes.change(change, deadline).await
     }
 

@@ -81,6 +81,8 @@ pub(crate) struct Bootstrap {
     components: OnceLock<Arc<Components>>,
     /// What this replica is waiting for. Empty once it is part of a cluster.
     wait_reason: watch::Sender<String>,
+    /// True until this replica is part of a cluster, or an attempt to join an existing one has failed.
+    is_starting: watch::Sender<bool>,
     /// A vote request arrived before this replica was part of a cluster, so the others have formed one.
     got_vote_request: AtomicBool,
     /// Ends the pause between two rounds of asking the peers.
@@ -109,6 +111,7 @@ impl Bootstrap {
             cluster: directory.map_or_else(OnceLock::new, |directory| directory.cluster.into()),
             components: OnceLock::new(),
             wait_reason: watch::Sender::new("starting".to_owned()),
+            is_starting: watch::Sender::new(true),
             got_vote_request: AtomicBool::new(false),
             vote_request_arrived: Notify::new(),
             early_call: watch::Sender::new(None),
@@ -155,6 +158,10 @@ impl Bootstrap {
         self.wait_reason.subscribe()
     }
 
+    pub(crate) fn is_starting(&self) -> watch::Receiver<bool> {
+        self.is_starting.subscribe()
+    }
+
     pub(crate) fn set_cluster(&self, cluster: ClusterId) {
         // Set once: a directory never changes its cluster.
         let _ = self.cluster.set(cluster);
@@ -163,6 +170,7 @@ impl Bootstrap {
     pub(crate) fn set_components(&self, components: Arc<Components>) {
         let _ = self.components.set(components);
         self.wait_reason.send_replace(String::new());
+        self.is_starting.send_replace(false);
     }
 
     /// Records a peer's call that arrives before Raft runs. The [`copy_gate`] uses it in its check.
@@ -291,7 +299,9 @@ impl Bootstrap {
                 _ => PodScan::default(),
             };
             self.record_responses(&scan, &mut responses);
-            let why = match decide(&me, &self.listed, &responses, &missing) {
+            let decision = decide(&me, &self.listed, &responses, &missing);
+            let is_joining = self.join_only || matches!(decision, Decision::Join(_));
+            let why = match decision {
                 Decision::Start(plan) => match self.reason_to_wait(&plan, &responses, &scan, all_empty_for) {
                     Some(why) => why,
                     None => return Ok(plan),
@@ -303,6 +313,9 @@ impl Bootstrap {
                     Err(NotJoined::NotAdded) => return Err(self.not_added()),
                 },
             };
+            if is_joining {
+                self.is_starting.send_replace(false);
+            }
             if Instant::now() >= log_at {
                 tracing::info!("{why}");
                 log_at = Instant::now() + LOG_EVERY;
