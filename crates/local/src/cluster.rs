@@ -44,7 +44,7 @@ impl Cluster {
             "a local cluster has at most {} replicas",
             NAMES.len()
         );
-        let ports = cluster_ports(&config.directory, config.replicas, config.client_port)?;
+        let ports = cluster_ports(&config.directory, config.replicas)?;
         let list: Vec<String> = NAMES
             .iter()
             .zip(&ports)
@@ -71,7 +71,7 @@ impl Cluster {
             .get(self.processes.len())
             .expect("a local cluster has at most five replicas");
         let directory = self.config.directory.join(name);
-        let ports = cluster_ports(&directory, 1, None)?[0];
+        let ports = cluster_ports(&directory, 1)?[0];
         let others = self
             .processes
             .iter()
@@ -85,6 +85,10 @@ impl Cluster {
         process.start()?;
         self.processes.push(process);
         Ok(&self.processes[self.processes.len() - 1])
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        &self.config.directory
     }
 
     /// All replicas, in the order of their names.
@@ -255,8 +259,8 @@ fn replica_spec(name: &str, ports: &Ports) -> String {
     )
 }
 
-/// Loads the ports saved in `directory`, or picks and saves free ones. `first` is then the first client port.
-fn cluster_ports(directory: &Path, replicas: usize, first: Option<u16>) -> Result<Vec<Ports>, LocalError> {
+/// Loads the ports saved in `directory`, or picks and saves free ones.
+fn cluster_ports(directory: &Path, replicas: usize) -> Result<Vec<Ports>, LocalError> {
     let path = directory.join("ports");
     let numbers = match std::fs::read_to_string(&path)
         .ok()
@@ -264,12 +268,7 @@ fn cluster_ports(directory: &Path, replicas: usize, first: Option<u16>) -> Resul
     {
         Some(numbers) => numbers,
         None => {
-            let mut numbers = ports::free(replicas * 4)?;
-            if let Some(first) = first {
-                numbers.retain(|&port| port != first);
-                numbers.insert(0, first);
-                numbers.truncate(replicas * 4);
-            }
+            let numbers = ports::free(replicas * 4)?;
             let text: Vec<String> = numbers.iter().map(u16::to_string).collect();
             let written = std::fs::create_dir_all(directory)
                 .and_then(|()| std::fs::write(&path, text.join(" ") + "\n"));
@@ -301,9 +300,9 @@ mod tests {
     #[test]
     fn a_directory_keeps_its_ports() {
         let directory = tempfile::tempdir().expect("a directory");
-        let first = cluster_ports(directory.path(), 3, Some(2379)).expect("ports");
-        assert_eq!((first.len(), first[0].client), (3, 2379));
-        let again = cluster_ports(directory.path(), 3, None).expect("ports");
+        let first = cluster_ports(directory.path(), 3).expect("ports");
+        assert_eq!(first.len(), 3);
+        let again = cluster_ports(directory.path(), 3).expect("ports");
         let clients = |ports: &[Ports]| ports.iter().map(|ports| ports.client).collect::<Vec<_>>();
         assert_eq!(clients(&first), clients(&again));
         let cases = [

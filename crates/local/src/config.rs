@@ -10,7 +10,6 @@ pub struct ClusterConfig {
     pub(crate) directory: PathBuf,
     pub(crate) replicas: usize,
     pub(crate) arguments: Vec<String>,
-    pub(crate) client_port: Option<u16>,
 }
 
 impl ClusterConfig {
@@ -21,20 +20,12 @@ impl ClusterConfig {
             directory: directory.as_ref().to_owned(),
             replicas: 3,
             arguments: Vec::new(),
-            client_port: None,
         }
     }
 
     /// How many replicas: one, three or five.
     pub fn replicas(mut self, replicas: usize) -> Self {
         self.replicas = replicas;
-        self
-    }
-
-    /// The client port of the first replica, instead of a random one. A directory that already holds a
-    /// cluster keeps its ports.
-    pub fn client_port(mut self, port: Option<u16>) -> Self {
-        self.client_port = port;
         self
     }
 

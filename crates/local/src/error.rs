@@ -6,6 +6,15 @@ use std::path::PathBuf;
 /// Why an operation on a local cluster failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
+    /// A port of the balancer cannot be opened.
+    #[error("cannot listen on port {port}")]
+    Listen {
+        /// The port.
+        port: u16,
+        /// The error of the operating system.
+        #[source]
+        cause: std::io::Error,
+    },
     /// The program could not be started.
     #[error("{} cannot be started", .program.display())]
     Spawn {

@@ -9,12 +9,14 @@
 //! The replicas get the flags in [`ClusterConfig`]. They also inherit the owner's `QUORATE_*` variables,
 //! except the four that name TLS files. Checking their behaviour is up to the caller.
 
+mod balancer;
 mod cluster;
 mod config;
 mod error;
 mod ports;
 mod process;
 
+pub use balancer::Balancer;
 pub use cluster::Cluster;
 pub use config::ClusterConfig;
 pub use error::LocalError;

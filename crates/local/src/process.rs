@@ -150,6 +150,10 @@ impl Process {
         self.state.borrow().clone()
     }
 
+    pub(crate) fn state_changes(&self) -> watch::Receiver<ProcessState> {
+        self.state.subscribe()
+    }
+
     /// Starts the replica, with the same ports and data as before. Fails if it is already running.
     ///
     /// Linux sends the parent-death signal when the parent *thread* exits, so the process dies with the

@@ -19,8 +19,8 @@ pub(crate) struct Arguments {
     /// How many replicas: 1, 3 or 5
     #[arg(long, value_name = "N", default_value = "3", value_parser = replicas)]
     pub(super) replicas: usize,
-    /// Client port of the first replica, or 0 for a random one. By default 2379 if it is free. A cluster that is resumed
-    /// from --dir keeps its ports
+    /// The port at which clients reach a running replica, or 0 for a random one. By default 2379 if it is free. A cluster
+    /// that is resumed from --dir keeps its ports
     #[arg(long, value_name = "PORT")]
     pub(super) port: Option<u16>,
     /// Keep data and logs in this directory, and resume the cluster in it. By default a temporary directory is used

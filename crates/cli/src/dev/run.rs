@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_config::address::CLIENT_PORT;
-use quorate_local::{Cluster, ClusterConfig, LocalError};
+use quorate_local::{Balancer, Cluster, ClusterConfig, LocalError};
 use quorate_types::NodeId;
 use quorate_types::format_error_chain;
 use tokio::sync::{mpsc, watch};
@@ -69,7 +69,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
     result.and(removed)
 }
 
-/// Chooses the first replica's client port. `None` means a random port.
+/// Chooses the balancer's client port. `None` means a random port.
 fn client_port(requested: Option<u16>, default: u16) -> Result<Option<u16>, Failure> {
     let probe = |port| TcpListener::bind(("127.0.0.1", port)).map(|_| port);
     match requested {
@@ -106,12 +106,13 @@ async fn run_cluster(
         .map_err(|error| Failure::Failed(format!("cannot find this program's executable: {error}")))?;
     let config = ClusterConfig::new(program, dir.path())
         .replicas(replicas)
-        .client_port(port)
         .profile(&arguments.profile.to_string());
     let cluster = Cluster::start(config)
         .await
         .map_err(|error| local_failure(&error))?;
-    let result = Runner::new(&cluster, usize::from(arguments.workers), ui, state)
+    let result = Balancer::start(&cluster, port)
+        .await
+        .and_then(|balancer| Runner::new(&cluster, balancer, usize::from(arguments.workers), ui, state))
         .map_err(|error| local_failure(&error));
     let result = match result {
         Ok(runner) => runner.run(signals, !dir.is_temporary()).await,
@@ -146,6 +147,7 @@ fn kill(cluster: &Cluster) {
 /// Drives a running cluster: its pollers, its load and the user's commands.
 struct Runner<'a> {
     cluster: &'a Cluster,
+    balancer: Balancer,
     client: Client,
     load_client: Client,
     ui: &'a mut Ui,
@@ -162,6 +164,7 @@ struct Runner<'a> {
 impl<'a> Runner<'a> {
     fn new(
         cluster: &'a Cluster,
+        balancer: Balancer,
         worker_count: usize,
         ui: &'a mut Ui,
         state: &'a mut State,
@@ -172,6 +175,7 @@ impl<'a> Runner<'a> {
             // The load has its own client, as an application would.
             load_client: cluster.client()?,
             cluster,
+            balancer,
             ui,
             state,
             processes: ProcessControl::default(),
@@ -219,10 +223,10 @@ impl<'a> Runner<'a> {
             node: process.node().0,
             name: process.name().to_owned(),
             client_address: process.client_address(),
-            http_address: process.http_address(),
             log_path: process.log_path().display().to_string(),
         });
         self.state.set_replicas(replicas);
+        self.state.console_address = self.balancer.console_address().to_owned();
         for process in self.cluster.processes() {
             let text = format!(
                 "replica {}: clients {}, console http://{}/, log {}",
@@ -305,9 +309,9 @@ impl<'a> Runner<'a> {
                 .spawn(rows::run(self.load_client.clone(), self.events.clone()));
         }
         let seeds = self.cluster.seeds().join(",");
-        if let Some(first) = self.cluster.processes().first() {
-            self.add_message(Style::Plain, format!("console http://{}/", first.http_address()));
-        }
+        let (clients, console) = (self.balancer.client_address(), self.balancer.console_address());
+        let text = format!("any running replica: clients {clients}, console http://{console}/");
+        self.add_message(Style::Plain, text);
         self.add_message(Style::Plain, format!("etcd endpoints {seeds}"));
         self.add_message(Style::Plain, format!("seeds {seeds}"));
         self.add_message(

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_client::Client;
-use quorate_local::{Cluster, ClusterConfig, ProcessState};
+use quorate_local::{Balancer, Cluster, ClusterConfig, ProcessState};
 use tempfile::TempDir;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,12 +24,8 @@ pub struct LocalCluster {
 impl LocalCluster {
     /// Starts the replicas, and waits until all of them know the leader.
     pub async fn start(program: impl AsRef<Path>) -> io::Result<Self> {
-        Self::start_at(program.as_ref(), None).await
-    }
-
-    pub(super) async fn start_at(program: &Path, client_port: Option<u16>) -> io::Result<Self> {
         let directory = TempDir::with_prefix("quorate-")?;
-        let config = ClusterConfig::new(program, directory.path()).client_port(client_port);
+        let config = ClusterConfig::new(program, directory.path());
         let cluster = Cluster::start(config).await.map_err(io::Error::other)?;
         cluster.ready(READY_TIMEOUT).await.map_err(io::Error::other)?;
         let client = cluster.client().map_err(io::Error::other)?;
@@ -73,6 +69,12 @@ impl LocalCluster {
             .ready(READY_TIMEOUT)
             .await
             .map(drop)
+            .map_err(io::Error::other)
+    }
+
+    pub(super) async fn balancer(&self, port: u16) -> io::Result<Balancer> {
+        Balancer::start(&self.cluster, Some(port))
+            .await
             .map_err(io::Error::other)
     }
 

@@ -27,7 +27,7 @@ pub enum Program {
     /// Run three replicas on this machine, with temporary data, until Ctrl-C
     #[non_exhaustive]
     Dev {
-        /// The client port of the first replica
+        /// The port at which clients reach a running replica
         #[arg(long, default_value_t = 2379, value_parser = clap::value_parser!(u16).range(1..))]
         port: u16,
     },
@@ -55,11 +55,14 @@ impl Program {
 async fn dev(port: u16) -> Result<(), TaskError> {
     let (mut signals, program) = (Signals::new()?, std::env::current_exe()?);
     let cluster = tokio::select! {
-        cluster = LocalCluster::start_at(&program, Some(port)) => cluster?,
+        cluster = LocalCluster::start(&program) => cluster?,
         _ = signals.next() => return Ok(()),
     };
+    let balancer = cluster.balancer(port).await?;
     let mut out = std::io::stdout();
     cluster.describe(&mut out)?;
+    let (clients, console) = (balancer.client_address(), balancer.console_address());
+    writeln!(out, "any running replica: {clients}, console http://{console}/")?;
     writeln!(out, "export QUORATE_SEEDS={}", cluster.seeds().join(","))?;
     signals.next().await;
     Ok(())

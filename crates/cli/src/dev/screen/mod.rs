@@ -141,8 +141,8 @@ fn endpoints(state: &State, width: usize) -> Line {
 fn selected(state: &State) -> Option<Line> {
     let info = &state.replicas.get(state.selected_index)?.info;
     let text = format!(
-        "    {}: console http://{}  log {}",
-        info.name, info.http_address, info.log_path
+        "    console http://{}  log of {}: {}",
+        state.console_address, info.name, info.log_path
     );
     Some(Line::new(Style::Dim, text))
 }

@@ -14,12 +14,12 @@ fn state(replicas: usize) -> State {
         directory: "/tmp/quorate-dev-Abc123".to_owned(),
         workers: 4,
     });
+    state.console_address = "127.0.0.1:15007".to_owned();
     let names = ["a", "b", "c", "d", "e"];
     state.set_replicas((1..).zip(&names[..replicas]).map(|(node, name)| ReplicaInfo {
         node,
         name: (*name).to_owned(),
         client_address: format!("127.0.0.1:{}", 15_000 + 4 * node),
-        http_address: format!("127.0.0.1:{}", 15_003 + 4 * node),
         log_path: format!("/tmp/quorate-dev-Abc123/{name}/log"),
     }));
     state
@@ -128,7 +128,7 @@ fn a_screen_of_three_replicas_at_80_columns() {
         "> 1 a        signal 9    -            11900     11899    11899    10000      1.2",
         "  2 b        pid 4001    leader       12345     12344    12344    10000      1.2",
         "  3 c        paused      silent       12340     12339    12339    10000      1.2",
-        "    a: console http://127.0.0.1:15007  log /tmp/quorate-dev-Abc123/a/log",
+        "    console http://127.0.0.1:15007  log of a: /tmp/quorate-dev-Abc123/a/log",
         "",
         "SESSIONS Ready 3 of 4  Jeopardy 1  Fenced 0  Connecting 0  (fenced so far 0)",
         "WRITES   acknowledged 202  failed 0  waiting 0  100/s  last 987 ms ago",

@@ -50,6 +50,8 @@ pub(super) struct Settings {
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) settings: Settings,
+    /// `host:port` of the console of any running replica.
+    pub(super) console_address: String,
     /// The replicas, in the order of their names.
     pub(super) replicas: Vec<Replica>,
     /// The leader, and when it became known.
@@ -78,6 +80,7 @@ impl State {
             now: settings.started_at,
             workers: Workers::new(settings.workers),
             settings,
+            console_address: String::new(),
             replicas: Vec::new(),
             leader: None,
             leaderless_since: None,

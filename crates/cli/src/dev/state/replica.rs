@@ -15,8 +15,6 @@ pub(in crate::dev) struct ReplicaInfo {
     pub(in crate::dev) node: u64,
     pub(in crate::dev) name: String,
     pub(in crate::dev) client_address: String,
-    /// `host:port` of its web console.
-    pub(in crate::dev) http_address: String,
     pub(in crate::dev) log_path: String,
 }
 
@@ -105,7 +103,6 @@ mod tests {
             node: 1,
             name: "a".to_owned(),
             client_address: String::new(),
-            http_address: String::new(),
             log_path: String::new(),
         };
         let exited = |status: &str| RunState::Exited(status.to_owned());

@@ -8,7 +8,6 @@ fn replica_info(node: u64) -> ReplicaInfo {
         node,
         name: char::from(b'a' + u8::try_from(node).expect("the node id is small") - 1).to_string(),
         client_address: format!("127.0.0.1:{}", 20_000 + node * 4),
-        http_address: format!("127.0.0.1:{}", 20_003 + node * 4),
         log_path: "/tmp/x/log".to_owned(),
     }
 }

@@ -1,5 +1,9 @@
 //! Tests of the commands that a user types into `quorate dev`, and of the messages that they cause.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+
 use super::process::{DevProcess, parse_leader};
 
 #[test]
@@ -103,6 +107,48 @@ fn invalid_commands_are_reported_and_do_not_stop_the_cluster() {
     dev.wait_for("there is no leader right now");
     dev.send_line("resume a");
     dev.wait_for("replica a is not running");
+    dev.send_line("quit");
+    dev.assert_clean_exit();
+}
+
+#[test]
+fn the_printed_addresses_outlive_each_replica() {
+    let mut dev = DevProcess::start(&["--workers", "0"]);
+    let line = dev.wait_for("any running replica: clients ");
+    let (_, addresses) = line.split_once("clients ").unwrap();
+    let (clients, console) = addresses
+        .trim_end_matches('/')
+        .split_once(", console http://")
+        .unwrap();
+    dev.wait_for("running; try");
+    let run = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let output = command
+            .args(arguments)
+            .args(["--seeds", clients])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    let assert_reachable = || {
+        run(&["status"]);
+        let (mut stream, mut page) = (TcpStream::connect(console).unwrap(), String::new());
+        stream.write_all(b"GET /console.json HTTP/1.0\r\n\r\n").unwrap();
+        stream.read_to_string(&mut page).unwrap();
+        assert!(page.contains(r#""console_url":"http://127.0.0.1:"#), "{page}");
+    };
+    for name in ["a", "b", "c"] {
+        dev.send_line(&format!("kill {name}"));
+        dev.wait_for(&format!("replica {name} exited"));
+        // `status` reports an election that is in progress, and `member list` waits for its end.
+        run(&["member", "list"]);
+        assert_reachable();
+        dev.send_line(&format!("start {name}"));
+        dev.wait_for(&format!("replica {name} is back"));
+    }
+    dev.send_line("pause leader");
+    dev.wait_for("timeout: clients waited ");
+    assert_reachable();
     dev.send_line("quit");
     dev.assert_clean_exit();
 }

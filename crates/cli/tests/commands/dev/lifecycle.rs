@@ -99,12 +99,13 @@ fn a_cluster_in_a_named_directory_is_kept_and_can_be_restarted() {
     );
 
     let mut restarted = DevProcess::start_ready(&flags);
-    let seeds = |dev: &DevProcess| {
-        dev.output
-            .iter()
-            .find_map(|line| line.split_once("seeds ").map(|(_, s)| s.to_owned()))
-    };
-    assert_eq!(seeds(&dev), seeds(&restarted));
+    for label in ["seeds ", "any running replica: "] {
+        let addresses = |dev: &DevProcess| {
+            let found = dev.output.iter().find_map(|line| line.split_once(label));
+            found.unwrap().1.to_owned()
+        };
+        assert_eq!(addresses(&dev), addresses(&restarted));
+    }
     restarted.wait_for("all 2 workers have their sessions");
     restarted.send_line("quit");
     restarted.assert_clean_exit();
