@@ -133,6 +133,7 @@ impl Server {
             routes: routes.clone(),
             session_stream_lookup: services.session_stream_lookup,
             environment: Arc::clone(&environment),
+            listener: listeners.http.as_ref().and_then(|http| http.local_address().ok()),
         });
         tasks.spawn(abort.clone().run_until_cancelled_owned(console_task));
         let routers = http::routers(replica, routes.clone(), environment, console);

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::collect::ClusterReports;
 use super::history::Sample;
+use super::link::console_url;
 use super::{elected_roles, pools, warnings, workers};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
 
@@ -75,6 +76,7 @@ fn member(collected: &ClusterReports, replica: &MemberStatus, now_ms: u64) -> Va
     let report = collected.report(replica).map(|report| {
         json!({
             "not_ready_because": report.not_ready_because,
+            "console_url": console_url(&report.console_listener, &replica.member.client_address),
             "version": report.status.version,
             "uptime_ms": report.status.uptime_ms,
             "applied_index": report.status.applied_index,

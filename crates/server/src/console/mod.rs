@@ -8,6 +8,7 @@ mod collect;
 mod document;
 mod elected_roles;
 mod history;
+mod link;
 mod pools;
 mod report;
 mod warnings;
@@ -36,6 +37,8 @@ pub(crate) struct ConsoleSources {
     pub(crate) routes: MeteredRoutes,
     pub(crate) session_stream_lookup: SessionStreamLookup,
     pub(crate) environment: Arc<Environment>,
+    /// The socket address of the HTTP port.
+    pub(crate) listener: Option<String>,
 }
 
 /// A handle for fetching the console's document. Cheap to clone.
@@ -64,6 +67,7 @@ impl Console {
                 replica: sources.replica.clone(),
                 session_stream_lookup: &sources.session_stream_lookup,
                 history: Mutex::default(),
+                listener: sources.listener.as_deref(),
             };
             tokio::join!(
                 sample(&sources, &reporter),

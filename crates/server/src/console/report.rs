@@ -31,12 +31,16 @@ pub(super) struct Report {
     /// The ids of the displayed worker sessions that have no open stream. Only the leader reports them.
     #[prost(uint64, repeated, tag = "7")]
     pub(super) disconnected_sessions: Vec<u64>,
+    /// The socket address on which the replica serves its console. Empty if it serves none.
+    #[prost(string, tag = "15")]
+    pub(super) console_listener: String,
 }
 
 pub(super) struct Reporter<'a> {
     pub(super) replica: Replica,
     pub(super) session_stream_lookup: &'a SessionStreamLookup,
     pub(super) history: Mutex<History>,
+    pub(super) listener: Option<&'a str>,
 }
 
 impl Reporter<'_> {
@@ -66,6 +70,7 @@ impl Reporter<'_> {
             },
             kv_bytes: space.taken_bytes,
             kv_quota_bytes: space.quota_bytes,
+            console_listener: self.listener.unwrap_or_default().to_owned(),
             samples: history.samples(Instant::now()),
             leader_changes: history.leader_changes(),
             disconnected_sessions: disconnected.map(|session| session.id.0).collect(),

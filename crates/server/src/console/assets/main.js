@@ -33,6 +33,12 @@ function showCluster(cluster) {
   show("cluster", cluster.cluster_id && `Cluster ${cluster.cluster_id}`);
 }
 
+function otherConsoles(cluster) {
+  const others = cluster?.members.filter(({ node_id, report }) => node_id !== cluster.served_by && report?.console_url);
+  if (!others?.length) return "one of them";
+  return others.map(({ name, report }, index) => [index > 0 && " or ", html("a", { href: report.console_url }, name)]);
+}
+
 function showFailure(last, why) {
   const replica = last ? `replica ${ownName(last)}` : "the replica";
   document.body.classList.add("stale");
@@ -45,7 +51,9 @@ function showFailure(last, why) {
       {},
       html("strong", {}, why ? `No data from ${replica}: ${why}. ` : `Cannot reach ${replica}, which serves this page. `),
       last && `You see the cluster as it was at ${clock(last.now_unix_ms)}. `,
-      "The other replicas may be working: open the console of one of them. This page keeps trying.",
+      "The other replicas may be working: open the console of ",
+      otherConsoles(last),
+      ". This page keeps trying.",
     ),
   );
 }
