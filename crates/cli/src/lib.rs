@@ -14,6 +14,7 @@ mod dev;
 mod etcd;
 mod flag_rules;
 mod fork;
+mod help;
 mod index;
 mod kubernetes;
 mod leader;
@@ -64,7 +65,8 @@ Exit codes:
   3  The cluster did not respond before the deadline
   4  A fault stopped the replica (serve)";
 
-/// Quorate is a Raft coordinator cluster that serves etcd's API and replaces etcd under Milvus.
+/// Quorate is a Raft coordinator cluster: it keeps metadata, assigns work to workers, and replaces
+/// a dead leader in milliseconds. It also serves etcd's API, for Milvus and other etcd users.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, after_help = AFTER_HELP, max_term_width = 100, verbatim_doc_comment)]
 struct CommandLine {
@@ -117,11 +119,11 @@ enum Command {
     Index(index::Arguments),
     /// Show worker sessions
     Sessions(sessions::Arguments),
-    /// Run simulated workers
+    /// Simulate workers, to try out a cluster that has no real ones
     Worker(simulated_workers::Arguments),
-    /// Show workers and their assignments, or drain a worker
+    /// Show the cluster's workers and their assignments, or drain a worker
     Workers(workers::Arguments),
-    /// Explain where channels, segments and index tasks are placed, or why they are waiting
+    /// Explain where channels, segments and index tasks are placed, or why they wait
     Explain(placement::Explain),
     /// Move a channel, a segment or an index task to another worker
     Move(placement::Move),
@@ -146,7 +148,7 @@ enum Command {
 }
 
 fn command(environment: &Environment) -> clap::Command {
-    flag_rules::normalize_flags(CommandLine::command(), environment)
+    flag_rules::normalize_flags(help::with_grouped_commands(CommandLine::command()), environment)
 }
 
 /// Runs the program.
@@ -271,5 +273,20 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         command(&Environment::default()).debug_assert();
+    }
+
+    #[test]
+    fn the_help_lists_each_command_once_in_lines_that_fit() {
+        let mut root = command(&Environment::default());
+        let help = root.render_help().to_string();
+        for command in root.get_subcommands() {
+            let name = command.get_name();
+            assert_eq!(
+                help.matches(&format!("\n  {name}  ")).count(),
+                1,
+                "{name}:\n{help}"
+            );
+        }
+        assert!(help.lines().all(|line| line.len() <= 100), "{help}");
     }
 }

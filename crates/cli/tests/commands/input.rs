@@ -99,7 +99,7 @@ fn config_check_rejects_what_serve_rejects() {
 #[test]
 fn help_version_completions_and_man_pages() {
     let cases = [
-        ("--help", "replaces etcd under Milvus"),
+        ("--help", "assigns work to workers"),
         ("help", "serves etcd's API"),
         ("help snapshot save", "Usage: quorate snapshot save"),
         (
