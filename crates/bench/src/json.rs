@@ -43,6 +43,7 @@ fn line(result: &FaultResult, environment: &RunEnvironment) -> Value {
         "profile": environment.profile,
         "objects": environment.objects,
         "ballast_mb": environment.ballast_mb,
+        "write_interval_ms": environment.write_interval_ms,
         "load": { "before": environment.load_before, "after": environment.load_after, "cores": environment.cores },
         "file_system": environment.file_system,
         "commit": environment.commit,

@@ -1,7 +1,7 @@
 //! The benchmarks behind `quorate bench`. The command line itself is in the CLI crate.
 //!
 //! [`failover`] measures failover as a client sees it. The client is this process, at normal priority, and
-//! the replicas are separate processes. One write is due every millisecond, whether or not earlier ones have
+//! the replicas are separate processes. By default, one write is due every millisecond, whether or not earlier ones have
 //! completed. The *outage* is the time that the client goes without an acknowledgement; how it is measured
 //! depends on the [`LeaderFault`], so that no wait is hidden. After each round, every acknowledged write is
 //! verified. The same faults can be injected into a real etcd, in alternating rounds, with a client that

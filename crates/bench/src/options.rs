@@ -28,6 +28,8 @@ pub struct FailoverOptions {
     pub objects: u64,
     /// Megabytes of filler data to create before the first round, to make the state large.
     pub ballast_mb: u64,
+    /// The time between two writes, which is also the precision of an outage.
+    pub write_interval_ms: u64,
     /// An etcd binary to run the same faults against.
     pub compare_etcd: Option<PathBuf>,
     /// Also measure how long a replica takes from its start until it is ready.
@@ -62,6 +64,12 @@ impl FailoverOptions {
         }
         if !(1..=ROUNDS_MAX).contains(&self.rounds) {
             return reject(format!("--rounds is {}; use 1 to {ROUNDS_MAX}", self.rounds));
+        }
+        if !(1..=1_000).contains(&self.write_interval_ms) {
+            return reject(format!(
+                "--write-interval-ms is {}; use 1 to 1000",
+                self.write_interval_ms
+            ));
         }
         if self.faults.is_empty() && !self.restart_time {
             return reject(
@@ -105,6 +113,7 @@ mod tests {
             directory: None,
             objects: 100_000,
             ballast_mb: 0,
+            write_interval_ms: 1,
             compare_etcd: None,
             restart_time: false,
             commit: "unknown".to_owned(),

@@ -33,6 +33,8 @@ pub struct RunEnvironment {
     pub objects: u64,
     /// Megabytes of filler data (ballast) that were loaded to enlarge the state.
     pub ballast_mb: u64,
+    /// The time between two writes.
+    pub write_interval_ms: u64,
     /// The commit of the source.
     pub commit: String,
     /// The number of processor cores.

@@ -18,7 +18,8 @@ use crate::stall_monitor::StallMonitor;
 use crate::system::SystemUnderTest;
 
 pub(crate) const WRITE_INTERVAL: Duration = Duration::from_millis(1);
-const WARM_UP_WRITES: usize = 200;
+/// The fault waits until the writes that were due in this time have been acknowledged.
+const WARM_UP: Duration = Duration::from_millis(200);
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum random delay before the fault, so that faults are not synchronized with heartbeats.
 const JITTER: Duration = Duration::from_millis(120);
@@ -55,13 +56,15 @@ pub(crate) struct RoundResult {
 pub(crate) async fn run(
     system: &dyn SystemUnderTest,
     fault: LeaderFault,
+    write_interval: Duration,
     max_wait: Duration,
     monitor: &StallMonitor,
 ) -> Result<RoundResult, BenchError> {
     system.wait_until_stable(max_wait).await?;
     let target = system.start_round().await?;
-    let load = OpenLoop::start(target, WRITE_INTERVAL)?;
-    let warmed_up = load.wait_for(|records| (records.acked().count() >= WARM_UP_WRITES).then_some(()));
+    let load = OpenLoop::start(target, write_interval)?;
+    let warm_up_writes = WARM_UP.div_duration_f64(write_interval).ceil() as usize;
+    let warmed_up = load.wait_for(|records| (records.acked().count() >= warm_up_writes).then_some(()));
     if timeout(WARM_UP_TIMEOUT, warmed_up).await.ok().flatten().is_none() {
         return Err(BenchError::not_ready(
             system.name(),

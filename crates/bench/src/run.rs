@@ -47,6 +47,7 @@ async fn measure_failover(
             profile: options.profile.clone(),
             objects: options.objects,
             ballast_mb: options.ballast_mb,
+            write_interval_ms: options.write_interval_ms,
             commit: options.commit.clone(),
             cores: host_stats::cores(),
             load_before: host_stats::load_average(),
@@ -107,6 +108,7 @@ async fn measure(
     report: &mut FailoverReport,
 ) -> Result<(), BenchError> {
     let max_wait = stable_timeout(options.ballast_mb);
+    let write_interval = Duration::from_millis(options.write_interval_ms);
     let systems: Vec<&dyn SystemUnderTest> = std::iter::once(cluster as &dyn SystemUnderTest)
         .chain(etcd_clusters.iter().map(|etcd| &**etcd))
         .collect();
@@ -117,7 +119,7 @@ async fn measure(
     let mut run_rounds = async || {
         for number in 1..=options.rounds {
             for (fault, system, rounds) in &mut series {
-                let round = Box::pin(round::run(*system, *fault, max_wait, monitor)).await?;
+                let round = Box::pin(round::run(*system, *fault, write_interval, max_wait, monitor)).await?;
                 report_round(*system, fault.name(), number, options.rounds, &round, progress);
                 rounds.push(round);
             }

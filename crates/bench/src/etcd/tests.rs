@@ -26,9 +26,15 @@ async fn etcd_recovers_from_each_fault() {
         .expect("etcd starts");
     let monitor = StallMonitor::start(directory.path()).expect("starts");
     for fault in LeaderFault::ALL {
-        let round = round::run(&cluster, fault, Duration::from_secs(60), &monitor)
-            .await
-            .expect("a round");
+        let round = round::run(
+            &cluster,
+            fault,
+            round::WRITE_INTERVAL,
+            Duration::from_secs(60),
+            &monitor,
+        )
+        .await
+        .expect("a round");
         eprintln!("{fault}: {round:?}");
         assert!(round.outage.is_some(), "{fault}: no recovery: {round:?}");
         assert_eq!((round.failed, round.anomalies.lost), (0, 0), "{fault}: {round:?}");

@@ -146,7 +146,14 @@ async fn kill_rounds(
     let (mut done, idle_cpu) = (Vec::new(), IdleCpu::measure(cluster, pool).await);
     for number in 1..=rounds {
         idle_cpu.wait_until_idle(cluster, pool, STABLE_TIMEOUT).await?;
-        let round = Box::pin(round::run(cluster, LeaderFault::Sigkill, STABLE_TIMEOUT, monitor)).await?;
+        let round = Box::pin(round::run(
+            cluster,
+            LeaderFault::Sigkill,
+            round::WRITE_INTERVAL,
+            STABLE_TIMEOUT,
+            monitor,
+        ))
+        .await?;
         let outage = round.outage_ns().map_or(0.0, milliseconds);
         let phases = round.phases.iter();
         let phases: Vec<String> = phases

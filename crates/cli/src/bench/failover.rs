@@ -41,6 +41,10 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "MB", default_value_t = 0)]
     ballast_mb: u64,
 
+    /// Milliseconds between two writes, which is also the precision of an outage. Raise it if the machine cannot keep up
+    #[arg(long, value_name = "MS", default_value_t = 1)]
+    write_interval_ms: u64,
+
     /// Also measure how long a restarted replica takes to become ready
     #[arg(long)]
     restart_time: bool,
@@ -85,6 +89,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         directory: arguments.dir,
         objects: arguments.objects,
         ballast_mb: arguments.ballast_mb,
+        write_interval_ms: arguments.write_interval_ms,
         compare_etcd: arguments.compare_etcd,
         restart_time: arguments.restart_time,
         commit: arguments.result.commit.clone(),

@@ -40,6 +40,8 @@ fn one_round_of_each_fault_loses_no_writes() {
         "100",
         "--ballast-mb",
         "1",
+        "--write-interval-ms",
+        "50",
         "--restart-time",
         "--commit",
         "abc",
@@ -72,18 +74,10 @@ fn one_round_of_each_fault_loses_no_writes() {
     }
     let kill = &lines[0];
     assert_eq!(kill["rounds"], 1);
-    assert!(
-        kill["writes"].as_u64().is_some_and(|writes| writes > 200),
-        "{kill}"
-    );
-    for phase in [
-        "detected",
-        "witnessed",
-        "candidate",
-        "elected",
-        "first_commit",
-        "client",
-    ] {
+    assert!(kill["writes"].as_u64().is_some_and(|writes| writes > 4), "{kill}");
+    // On a slow machine, silence or a timeout can start the election, and the earlier phases are then absent.
+    // The tests of `quorate-replica` check every phase on a paused clock.
+    for phase in ["elected", "first_commit", "client"] {
         assert!(
             kill["phases_ms"][phase]["p50"]
                 .as_f64()

@@ -7,6 +7,7 @@ mod cluster_basics;
 mod commit_delay;
 mod congested_link;
 mod copied_data_dirs;
+mod crashed_leader;
 mod deposed_leader;
 mod etcd_membership;
 mod forward;

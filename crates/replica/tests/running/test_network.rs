@@ -50,6 +50,7 @@ pub(crate) struct TestNetwork {
     /// By address: the listening host and its backlog.
     listeners: Mutex<BTreeMap<String, (usize, mpsc::UnboundedSender<DuplexStream>)>>,
     is_blocked: watch::Sender<IsBlocked>,
+    crashed: watch::Sender<Option<usize>>,
     uplink: Arc<Mutex<Option<Uplink>>>,
     breaks_after: Arc<Mutex<Duration>>,
 }
@@ -59,6 +60,7 @@ impl TestNetwork {
         Arc::new(Self {
             listeners: Mutex::default(),
             is_blocked: watch::Sender::new(Box::new(|_| false)),
+            crashed: watch::Sender::new(None),
             uplink: Arc::default(),
             breaks_after: Arc::new(Mutex::new(Duration::MAX)),
         })
@@ -71,6 +73,11 @@ impl TestNetwork {
     /// Delays the bytes of the matching flows until a later call unblocks them. Replaces the previous rule.
     pub(crate) fn block(&self, is_blocked: impl Fn(Flow) -> bool + Send + Sync + 'static) {
         drop(self.is_blocked.send_replace(Box::new(is_blocked)));
+    }
+
+    /// Closes the connections of `host` and refuses new ones, as the kernel does for a process that has died.
+    pub(crate) fn crash(&self, host: usize) {
+        self.crashed.send_replace(Some(host));
     }
 
     /// From now on, a connection breaks when its bytes have been blocked for this long.
@@ -94,6 +101,10 @@ impl TestNetwork {
 
     fn connect(&self, caller: usize, address: &str) -> Option<DuplexStream> {
         let (callee, backlog) = self.listeners.lock().unwrap().get(address)?.clone();
+        let is_down = move |crashed: &Option<usize>| [Some(caller), Some(callee)].contains(crashed);
+        if is_down(&self.crashed.borrow()) {
+            return None;
+        }
         let ((dialled, near), (far, accepted)) = (duplex(BUFFER_BYTES), duplex(BUFFER_BYTES));
         backlog.send(accepted).ok()?;
         let ((from_caller, to_caller), (from_callee, to_callee)) = (split(near), split(far));
@@ -103,14 +114,22 @@ impl TestNetwork {
                 callee,
                 is_response,
             };
-            tokio::spawn(deliver(
+            let delivery = deliver(
                 from,
                 to,
                 flow,
                 self.is_blocked.subscribe(),
                 Arc::clone(&self.uplink),
                 Arc::clone(&self.breaks_after),
-            ));
+            );
+            let mut crashed = self.crashed.subscribe();
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    Ok(_) = crashed.wait_for(is_down) => {}
+                    _ = delivery => {}
+                }
+            });
         }
         Some(dialled)
     }
