@@ -31,7 +31,7 @@ pub use error::{OpenError, SnapshotError, StoreError, StoreFault};
 pub use identity::Identity;
 pub use memory::{MemoryDamage, MemoryDisk, MemoryLatency, MemoryStore};
 pub use metadata::{MembershipRecord, StoreMetadata};
-pub use repair::{Damage, Findings, Repair, Scrub, TornWrite};
+pub use repair::{DIRECTORY_DISPLACED, Damage, Findings, Repair, Scrub, TornWrite};
 pub use repairable::RepairableStore;
 pub use snapshot::{
     Encoder as SnapshotEncoder, EtcdTrailer, RECORDS_PER_WRITE, Snapshot, SnapshotFile, SnapshotId,

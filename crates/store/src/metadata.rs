@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_types::{Incarnation, Position};
 
 use crate::error::StoreError;
-use crate::identity::Identity;
+use crate::identity::{Identity, IdentityFile};
 use crate::limits::{MEMBERSHIP_BYTES_MAX, MEMBERSHIPS_KEPT};
 
 /// A Raft membership configuration and its position in the log.
@@ -28,6 +28,16 @@ pub struct StoreMetadata {
     /// The last [`MEMBERSHIPS_KEPT`] memberships, oldest first. The list is lost when damaged metadata is
     /// rebuilt, so safety must not depend on it.
     pub memberships: Vec<MembershipRecord>,
+}
+
+impl From<&StoreMetadata> for IdentityFile {
+    fn from(metadata: &StoreMetadata) -> Self {
+        Self {
+            incarnation: metadata.incarnation,
+            identity: metadata.identity.clone(),
+            boots: metadata.boots,
+        }
+    }
 }
 
 impl StoreMetadata {

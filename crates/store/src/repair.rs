@@ -54,6 +54,11 @@ pub trait Repair: Send + Sync {
     fn missing_space(&self) -> BoxFuture<'_, u64>;
 }
 
+/// What a replica reports while [`Scrub::is_displaced`].
+pub const DIRECTORY_DISPLACED: &str = "the data directory was emptied, moved or replaced, so this replica writes and \
+    acknowledges nothing. Move the directory back, or restart the replica to use what is there now. If no other replica \
+    has the data, first save it from memory with `etcdctl snapshot save FILE`";
+
 /// The damage that one background check has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Findings {
@@ -70,6 +75,12 @@ pub trait Scrub: Send + Sync {
 
     /// Reads the log and the newest snapshot back, slowly, and verifies their checksums.
     fn check(&self) -> BoxFuture<'_, Findings>;
+
+    /// Whether the last write or check found that the directory is no longer the one that the store has locked.
+    /// Writes then wait, as on a stalled disk. Cheap.
+    fn is_displaced(&self) -> bool {
+        false
+    }
 
     /// Continues the log in a new chunk, so that a purge can remove all earlier ones.
     fn begin_chunk(&self) -> BoxFuture<'_, ()>;

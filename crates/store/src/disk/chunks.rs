@@ -104,6 +104,8 @@ pub(super) struct ChunkFiles {
     /// The records that follow `written`.
     buffer: Vec<u8>,
     pub(super) shared: Arc<SharedChunks>,
+    /// Returns once `directory` is the one that the store has locked.
+    pub(super) wait_for_directory: Box<dyn Fn() -> io::Result<()> + Send>,
 }
 
 impl ChunkFiles {
@@ -124,6 +126,7 @@ impl ChunkFiles {
             files,
             written: chunks.last().map_or(0, |last| last.start + last.bytes),
             buffer: Vec::new(),
+            wait_for_directory: Box::new(|| Ok(())),
             shared: Arc::new(SharedChunks {
                 durable: Mutex::new(chunks),
                 wants_new_chunk: AtomicBool::new(false),
@@ -159,8 +162,11 @@ impl ChunkFiles {
         let Some((start, file)) = self.files.last_key_value() else {
             return Ok(());
         };
+        (self.wait_for_directory)()?;
         file.write_all_at(&self.buffer, self.written - start)?;
         file.sync_data()?;
+        // A sync also succeeds on a deleted file. An acknowledgement or a new chunk follows it.
+        (self.wait_for_directory)()?;
         self.written = self.end_offset();
         if let Some(last) = self.shared.durable().last_mut() {
             last.bytes = self.written - last.start;
@@ -206,6 +212,7 @@ impl ChunkFiles {
     /// kept only a later one would leave a gap in the log.
     pub(super) fn remove(&mut self, starts: impl Iterator<Item = u64>) -> io::Result<()> {
         for start in starts {
+            (self.wait_for_directory)()?;
             self.shared.durable().retain(|chunk| chunk.start != start);
             match fs::remove_file(self.directory.join(file_name(start))) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

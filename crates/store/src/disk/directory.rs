@@ -12,8 +12,9 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FlockOperation, flock};
@@ -23,6 +24,7 @@ use rustix::process::{Pid, test_kill_process};
 use super::permissions;
 use crate::error::OpenError;
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile, IdentityFileError};
+use crate::repair::DIRECTORY_DISPLACED;
 
 #[derive(Debug, Clone)]
 pub(super) struct DirectoryPaths {
@@ -35,7 +37,13 @@ pub(super) struct DirectoryPaths {
 
 /// An exclusive lock on the directory, held until it is dropped.
 #[derive(Debug)]
-pub(super) struct DirectoryLock(File);
+pub(super) struct DirectoryLock {
+    file: File,
+    path: PathBuf,
+    /// The device and inode of `file`. No other file can get them while it is open.
+    file_id: (u64, u64),
+    was_displaced: AtomicBool,
+}
 
 /// How long to wait for the lock of an exited process. A killed replica holds its lock until the kernel has
 /// freed its memory, and the restart may come before that.
@@ -104,14 +112,63 @@ impl DirectoryLock {
             pause();
         }
         file.set_len(0).map_err(io_error)?;
-        let lock = Self(file);
+        let lock = Self {
+            file,
+            file_id: file_id(&path).map_err(io_error)?,
+            path,
+            was_displaced: AtomicBool::new(false),
+        };
         lock.write_pid().map_err(io_error)?;
         Ok(lock)
     }
 
+    /// Whether the directory's path no longer leads to this lock: the directory was emptied, moved or replaced.
+    /// An error that shows neither, such as a failed read, leaves the last result.
+    pub(super) fn is_displaced(&self) -> bool {
+        let is_displaced = match file_id(&self.path) {
+            Ok(id) => id != self.file_id,
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) =>
+            {
+                true
+            }
+            Err(_) => return self.was_displaced(),
+        };
+        let path = self.path.display();
+        match (
+            self.was_displaced.swap(is_displaced, Ordering::Relaxed),
+            is_displaced,
+        ) {
+            (false, true) => tracing::error!(%path, "{DIRECTORY_DISPLACED}"),
+            (true, false) => tracing::info!(%path, "the data directory is back; writing again"),
+            _ => {}
+        }
+        is_displaced
+    }
+
+    /// The last result of [`Self::is_displaced`], without a system call.
+    pub(super) fn was_displaced(&self) -> bool {
+        self.was_displaced.load(Ordering::Relaxed)
+    }
+
+    /// Blocks while the directory is displaced, as a stalled disk would. A fault would end the process instead,
+    /// whose memory may hold the only copy of the data. Fails once `is_closing`.
+    pub(super) fn wait_until_in_place(&self, is_closing: &dyn Fn() -> bool) -> io::Result<()> {
+        while self.is_displaced() {
+            if is_closing() {
+                return Err(displaced_error());
+            }
+            std::thread::sleep(LOCK_RETRY_INTERVAL);
+        }
+        Ok(())
+    }
+
     fn write_pid(&self) -> io::Result<()> {
         let pid = format!("{}\n", std::process::id());
-        self.0.write_all_at(pid.as_bytes(), 0)
+        self.file.write_all_at(pid.as_bytes(), 0)
     }
 
     /// Times a few small synced writes, so that the replica can choose its timeouts.
@@ -119,11 +176,19 @@ impl DirectoryLock {
         let write = |_| {
             let began = Instant::now();
             self.write_pid()?;
-            self.0.sync_data()?;
+            self.file.sync_data()?;
             Ok(began.elapsed())
         };
         (0..PROBE_WRITES).map(write).collect()
     }
+}
+
+pub(super) fn displaced_error() -> io::Error {
+    io::Error::other("the directory was emptied, moved or replaced while this process had it locked")
+}
+
+fn file_id(path: &Path) -> io::Result<(u64, u64)> {
+    fs::metadata(path).map(|found| (found.dev(), found.ino()))
 }
 
 /// The pid in the lock file. It is only informational, so invalid contents are not an error.
@@ -196,6 +261,25 @@ mod tests {
         };
         assert!(DirectoryLock::acquire_with_retry(dir.path(), pause).is_ok());
         assert_eq!(pauses, 3);
+    }
+
+    #[test]
+    fn only_a_missing_or_different_lock_file_counts_as_displaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, moved) = (dir.path().join("data"), dir.path().join("moved"));
+        fs::create_dir(&root).unwrap();
+        let lock = DirectoryLock::acquire(&root).unwrap();
+        fs::rename(&root, &moved).unwrap();
+        // A link to itself stands for any error that shows nothing about the file.
+        std::os::unix::fs::symlink(&root, &root).unwrap();
+        assert!(!lock.is_displaced());
+        fs::remove_file(&root).unwrap();
+        assert!(lock.is_displaced());
+        std::os::unix::fs::symlink(&moved, &root).unwrap();
+        assert!(!lock.is_displaced());
+        fs::remove_file(root.join("LOCK")).unwrap();
+        let _other = DirectoryLock::acquire(&root).unwrap();
+        assert!(lock.is_displaced());
     }
 
     #[test]

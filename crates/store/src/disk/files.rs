@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{mpsc, oneshot};
 
+use super::directory::DirectoryLock;
 use super::metadata_db::DurableSled;
 use super::snapshot_dir::SnapshotFiles;
 use crate::error::{StoreError, StoreFault};
@@ -132,11 +133,22 @@ impl FilesThread {
 }
 
 /// The files thread's main loop. It runs at a low priority, because a large snapshot takes seconds.
-pub(super) fn run(mut files_state: FilesState, mut jobs: mpsc::Receiver<Option<Job>>, log_queue: &LogQueue) {
+pub(super) fn run(
+    mut files_state: FilesState,
+    mut jobs: mpsc::Receiver<Option<Job>>,
+    log_queue: &LogQueue,
+    lock: &DirectoryLock,
+) {
     if let Err(error) = quorate_host::lower_thread_priority() {
         tracing::debug!(%error, "could not lower the priority of the files thread");
     }
     while let Some(Some(job)) = jobs.blocking_recv() {
+        if lock
+            .wait_until_in_place(&|| log_queue.check_open().is_err())
+            .is_err()
+        {
+            return;
+        }
         if catch_unwind(AssertUnwindSafe(|| job(&mut files_state))).is_err() {
             log_queue.fail(StoreFault::invariant(
                 "the thread for snapshots and metadata panicked",

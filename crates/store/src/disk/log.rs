@@ -13,6 +13,7 @@ use quorate_types::Position;
 use tokio::time::Instant;
 
 use super::chunks::{ChunkFiles, SharedChunks, list_chunks};
+use super::directory::DirectoryLock;
 use super::log_index::LogIndex;
 use super::record::Record;
 use crate::error::{OpenError, StoreError, StoreFault};
@@ -54,7 +55,10 @@ impl DiskLog {
     }
 
     /// Executes batches from `log_queue` until the store is closed or fails.
-    pub(super) fn run(mut self, log_queue: &LogQueue) {
+    pub(super) fn run(mut self, log_queue: &Arc<LogQueue>, lock: Arc<DirectoryLock>) {
+        let queue = Arc::clone(log_queue);
+        self.files.wait_for_directory =
+            Box::new(move || lock.wait_until_in_place(&|| queue.check_open().is_err()));
         loop {
             match log_queue.next_action_blocking() {
                 WriterAction::Stop => return,

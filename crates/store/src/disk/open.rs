@@ -314,11 +314,7 @@ pub(super) fn write_identity<'a>(
     sled: &'a DurableSled,
     metadata: &StoreMetadata,
 ) -> Result<(), (&'a Path, io::Error)> {
-    let file = IdentityFile {
-        incarnation: metadata.incarnation,
-        identity: metadata.identity.clone(),
-        boots: metadata.boots,
-    };
+    let file = IdentityFile::from(metadata);
     replace_file(path, file.encode().as_bytes()).map_err(|error| (path, error))?;
     sled.write(encode_metadata(metadata))
         .map_err(|error| (sled.path.as_path(), error))

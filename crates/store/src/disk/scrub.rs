@@ -1,10 +1,10 @@
 //! The background check of a running store. It opens each file by its name, as a restart would.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -12,11 +12,13 @@ use quorate_host::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::chunks::{Chunk, SharedChunks};
+use super::directory::{DirectoryLock, replace_file};
 use super::files::FilesThread;
 use super::record::Record;
 use super::snapshot_dir::READ_BUFFER_BYTES;
 use super::threads::on_own_thread;
 use crate::error::is_device_error;
+use crate::identity::IdentityFile;
 use crate::log_queue::LogQueue;
 use crate::repair::{Findings, Scrub};
 use crate::snapshot::{ReadError, verify};
@@ -25,12 +27,30 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const BYTES_PER_SECOND: u32 = 32 * 1024 * 1024;
 
 pub(super) struct DiskScrub {
+    /// Weak, because a closed store must release the lock.
+    pub(super) lock: Weak<DirectoryLock>,
     pub(super) chunks: Arc<SharedChunks>,
     pub(super) files: FilesThread,
     pub(super) log_queue: Arc<LogQueue>,
 }
 
 impl DiskScrub {
+    /// Rewrites a lost `IDENTITY`, without which a restart may not open the other files. Returns why it could not.
+    async fn restore_identity(&self) -> Option<String> {
+        let restored = self.files.run(|state| {
+            let (path, want) = (&state.identity_path, IdentityFile::from(&state.metadata).encode());
+            let verified = fs::read(path).and_then(|found| match found == want.as_bytes() {
+                true => Ok(()),
+                false => Err(io::ErrorKind::InvalidData.into()),
+            });
+            Ok(finding(path, verified).filter(|what| {
+                tracing::warn!("{what}; writing it again");
+                replace_file(path, want.as_bytes()).is_err()
+            }))
+        });
+        restored.await.ok()?
+    }
+
     async fn check_snapshot(&self) -> Option<String> {
         let newest = || self.files.run(|state| Ok(state.snapshots.newest.clone()));
         let path = newest().await.ok()??;
@@ -68,10 +88,14 @@ impl Scrub for DiskScrub {
     fn check(&self) -> BoxFuture<'_, Findings> {
         Box::pin(async {
             Findings {
-                snapshot: self.check_snapshot().await,
+                snapshot: self.check_snapshot().await.or(self.restore_identity().await),
                 log: self.check_log().await,
             }
         })
+    }
+
+    fn is_displaced(&self) -> bool {
+        self.lock.upgrade().is_some_and(|lock| lock.was_displaced())
     }
 
     fn begin_chunk(&self) -> BoxFuture<'_, ()> {

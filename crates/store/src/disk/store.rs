@@ -106,13 +106,14 @@ fn run_log_thread(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Op
     let spawned = thread::Builder::new()
         .name(FILES_THREAD.to_owned())
         .spawn(move || {
-            files::run(files_state, jobs, &files_log_queue);
+            files::run(files_state, jobs, &files_log_queue, &files_guards.0);
             drop(files_guards);
         });
     let caller_has_store = match spawned {
         Ok(thread) => send_opened(Ok((
             DiskStore {
                 scrub: DiskScrub {
+                    lock: Arc::downgrade(&lock),
                     chunks: log.shared_chunks(),
                     files: files.clone(),
                     log_queue: Arc::clone(&log_queue),
@@ -131,7 +132,8 @@ fn run_log_thread(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Op
             false
         }
     };
-    if caller_has_store && catch_unwind(AssertUnwindSafe(|| log.run(&log_queue))).is_err() {
+    if caller_has_store && catch_unwind(AssertUnwindSafe(|| log.run(&log_queue, Arc::clone(&lock)))).is_err()
+    {
         log_queue.fail(StoreFault::invariant("the log's thread panicked"));
     }
     // Release the lock first, so that the directory is free when `close` returns.

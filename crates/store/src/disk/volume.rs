@@ -8,7 +8,7 @@ use quorate_host::BoxFuture;
 use quorate_types::format_error_chain;
 
 use super::chunks::write_log;
-use super::directory::{DirectoryLock, DirectoryPaths, make_directory, replace_file};
+use super::directory::{DirectoryLock, DirectoryPaths, displaced_error, make_directory, replace_file};
 use super::open::{check_snapshots, surviving_metadata};
 use super::options::DiskOptions;
 use super::record::Record;
@@ -74,6 +74,7 @@ impl Volume for DiskVolume {
         let damaged = self.damaged().take();
         Box::pin(self.run(move |directory| {
             let replaced = match damaged {
+                Some(damaged) if damaged.lock.is_displaced() => Err(displaced_error()),
                 Some(LockedDamage {
                     lock: _lock,
                     torn: Some(torn),
@@ -88,6 +89,9 @@ impl Volume for DiskVolume {
         let lock = self.damaged().take().map(|damaged| damaged.lock);
         Box::pin(self.run(move |directory| {
             let lock = lock.map_or_else(|| DirectoryLock::acquire(&directory.root), Ok)?;
+            if lock.is_displaced() {
+                return Err(OpenError::io("repairing", &directory.root, displaced_error()));
+            }
             let file = IdentityFile {
                 incarnation: identity.incarnation,
                 identity: Some(identity),

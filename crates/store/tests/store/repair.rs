@@ -181,3 +181,53 @@ async fn salvage_does_not_join_the_logs_of_two_leaders_across_a_lost_truncation(
         Some(pos(1, 39))
     );
 }
+
+#[tokio::test]
+async fn a_repair_leaves_a_directory_alone_that_was_swapped_in_after_the_diagnosis() {
+    let (dir, restored) = (populated_dir(None).await, populated_dir(None).await);
+    flip(&files(&dir.path().join("log"), ".wal")[1], 200);
+    let store = repairable(dir.path()).await;
+    fs::remove_dir_all(dir.path()).unwrap();
+    fs::rename(restored.path(), dir.path()).unwrap();
+    let before = content(dir.path());
+    store
+        .set_aside(store.damage().unwrap().identity)
+        .await
+        .unwrap_err();
+    assert!(content(dir.path()) == before);
+}
+
+#[tokio::test]
+async fn a_running_store_writes_nothing_into_a_directory_that_was_swapped_in() {
+    let (dir, restored) = (populated_dir(None).await, populated_dir(None).await);
+    let store = open(dir.path()).await.unwrap();
+    fs::remove_dir_all(dir.path()).unwrap();
+    fs::rename(restored.path(), dir.path()).unwrap();
+    let (before, scrub, records) = (content(dir.path()), store.scrub().unwrap(), records(5));
+    let (appended, written, ..) = tokio::join!(
+        append(&store, entries(1, 40..41)),
+        write_snapshot(&store, Some(pos(1, 39)), &records),
+        scrub.begin_chunk(),
+        scrub.check(),
+        async {
+            while !scrub.is_displaced() {
+                tokio::task::yield_now().await;
+            }
+            store.close().await;
+        },
+    );
+    assert!(appended.is_err() && written.is_err());
+    assert!(content(dir.path()) == before);
+}
+
+#[tokio::test]
+async fn a_store_without_findings_opens_again_after_it_has_lost_its_identity() {
+    let dir = populated_dir(None).await;
+    let store = open(dir.path()).await.unwrap();
+    let identity = store.facts().identity;
+    fs::remove_file(dir.path().join("IDENTITY")).unwrap();
+    fs::remove_dir_all(dir.path().join("facts.sled")).unwrap();
+    assert_eq!(store.scrub().unwrap().check().await, Findings::default());
+    store.close().await;
+    assert_eq!(open(dir.path()).await.unwrap().facts().identity, identity);
+}
