@@ -199,7 +199,10 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> RpcResult<Self::SnapshotStream> {
         let deadline = deadline::of(request.metadata());
-        let required = self.require(request.metadata(), KvRequirement::Root).await;
+        let required = match self.replica.has_lost_directory() {
+            true => self.require_local(request.metadata(), KvRequirement::Root).await,
+            false => self.require(request.metadata(), KvRequirement::Root).await,
+        };
         required.map_err(snapshot_error)?;
         let permit = Arc::clone(&self.snapshot_permits).try_acquire_owned();
         let permit = Arc::new(permit.map_err(|_| error::too_many_requests())?);

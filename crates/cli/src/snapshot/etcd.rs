@@ -70,7 +70,7 @@ fn warnings(snapshot: &EtcdSnapshot) -> Vec<String> {
     if summary.had_backup {
         warnings.push(
             "this database began as a snapshot of Quorate, but etcd keeps only keys, leases, users and their \
-             roles; the catalog, role elections and passwords that are not bcrypt are only in the original file"
+             roles; the catalog, pools, role elections and passwords that are not bcrypt are only in the original file"
                 .to_owned(),
         );
     }

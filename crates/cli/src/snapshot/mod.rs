@@ -220,8 +220,8 @@ fn run_inspect(arguments: &Inspect) -> Result<(), Failure> {
         let view = EtcdSnapshotView::of(&arguments.file, &snapshot, !arguments.skip_hash_check);
         return output.print(&view, || view.show());
     }
-    let contents = inspect(source.path()).map_err(|error| source.failure(&error))?;
-    let view = BackupView::of(&arguments.file, &contents);
+    let backup = LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))?;
+    let view = BackupView::of(&arguments.file, &backup);
     output.print(&view, || view.show())
 }
 

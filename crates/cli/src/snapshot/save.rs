@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate::backup::{BackupContents, inspect};
+use quorate::backup::{BackupContents, LoadedBackup};
 use quorate_client::{Client, SnapshotDownload, v1};
 use quorate_types::format_error_chain;
 use tokio::time::Instant;
@@ -55,7 +55,7 @@ pub(super) async fn run_in_directory(
         .map_err(|error| io_failure("delete old backups in", directory, &error))
 }
 
-async fn save(client: &Client, path: &Path, force: bool) -> Result<BackupContents, Failure> {
+async fn save(client: &Client, path: &Path, force: bool) -> Result<LoadedBackup, Failure> {
     // Connect first, so that no file is touched if the cluster is unreachable.
     let mut download = client.snapshots().save().await?;
     let temporary = TempFile::for_target(path)?;
@@ -63,15 +63,17 @@ async fn save(client: &Client, path: &Path, force: bool) -> Result<BackupContent
     let mut file = temporary.create().map_err(failed)?;
     let written = receive(&mut download, &mut file, failed).await?;
     file.sync_all().map_err(failed)?;
-    let contents = inspect(&temporary.path).map_err(|error| Failure::Failed(format_error_chain(&error)))?;
-    if !matches_summary(&contents, download.summary()) || contents.bytes != written {
+    let backup =
+        LoadedBackup::read(&temporary.path).map_err(|error| Failure::Failed(format_error_chain(&error)))?;
+    let contents = backup.contents();
+    if !matches_summary(contents, download.summary()) || contents.bytes != written {
         return Err(Failure::Failed(
             "the received backup does not match the leader's summary; run the command again".to_owned(),
         ));
     }
     check_writable(path, force)?;
     temporary.persist(path)?;
-    Ok(contents)
+    Ok(backup)
 }
 
 /// Streams the backup without a temporary copy, so that this works in a pod with little memory and no writable directory.
@@ -81,7 +83,7 @@ async fn stream(client: &Client) -> Result<(), Failure> {
     let failed = |error| Failure::Failed(format!("cannot write the backup to standard output: {error}"));
     let written = receive(&mut download, &mut io::stdout(), failed).await?;
     print_note(&format!(
-        "saved {} at revision {}",
+        "saved {} at catalog revision {}",
         format_size(written),
         download.summary().revision
     ));

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytesize::ByteSize;
-use quorate::backup::{BackupContents, Restored};
+use quorate::backup::{BackupContents, LoadedBackup, Restored};
 use quorate::{MemberName, Revision};
 use serde::Serialize;
 
@@ -38,6 +38,20 @@ pub(super) struct BackupView {
     rows: u64,
     row_bytes: u64,
     history_changes: u64,
+    #[serde(flatten)]
+    overview: Overview,
+}
+
+/// What a person checks before a restore, beyond [`BackupContents`].
+#[derive(Debug, Serialize)]
+struct Overview {
+    taken_unix_ms: Option<u64>,
+    etcd_revision: u64,
+    /// The rows of an embedding program's tables are keys too.
+    keys: u64,
+    leases: u64,
+    pools: u64,
+    pool_items: u64,
 }
 
 json_view! {
@@ -49,7 +63,20 @@ json_view! {
 }
 
 impl BackupView {
-    pub(super) fn of(path: &Path, contents: &BackupContents) -> Self {
+    pub(super) fn of(path: &Path, backup: &LoadedBackup) -> Self {
+        let image = backup.image();
+        let overview = Overview {
+            taken_unix_ms: backup.taken_unix_ms(),
+            etcd_revision: image.kv_revision().0,
+            keys: image.kv_key_count(),
+            leases: image.kv_leases().count(),
+            pools: image.pools().count() as u64,
+            pool_items: image.pools().map(|pool| pool.summary().items).sum(),
+        };
+        Self::new(path, backup.contents(), overview)
+    }
+
+    fn new(path: &Path, contents: &BackupContents, overview: Overview) -> Self {
         let counts = contents.counts;
         Self {
             file: path.display().to_string(),
@@ -75,13 +102,38 @@ impl BackupView {
             rows: counts.rows,
             row_bytes: counts.row_bytes,
             history_changes: counts.history_changes,
+            overview,
         }
     }
 
     pub(super) fn show(&self) -> String {
         let members: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
+        let Overview {
+            taken_unix_ms,
+            etcd_revision,
+            keys,
+            leases,
+            pools,
+            pool_items,
+        } = self.overview;
+        let taken =
+            taken_unix_ms.map_or_else(|| "not recorded by this file's release".to_owned(), format_utc);
         let lines = [
             ("file", format!("{}, {}", self.file, format_size(self.bytes))),
+            ("taken", taken),
+            ("last write", format_utc(self.log_time_unix_ms)),
+            (
+                "etcd",
+                format!("{keys} keys, {leases} leases, at revision {etcd_revision}"),
+            ),
+            (
+                "catalog",
+                format!(
+                    "{} databases, {} collections, {} partitions, {} aliases, at catalog revision {}",
+                    self.databases, self.collections, self.partitions, self.aliases, self.revision
+                ),
+            ),
+            ("pools", format!("{pools} pools, {pool_items} items")),
             (
                 "checksums",
                 format!("valid (format {}, crc32 {})", self.format, self.crc32),
@@ -92,18 +144,9 @@ impl BackupView {
             ),
             ("release", self.release.clone()),
             ("log", format!("up to index {} of term {}", self.index, self.term)),
-            ("last proposal", format_utc(self.log_time_unix_ms)),
-            ("revision", self.revision.to_string()),
             ("feature level", self.feature_level.to_string()),
             ("state digest", self.state_digest.clone()),
             ("content digest", self.content_digest.clone()),
-            (
-                "catalog",
-                format!(
-                    "{} databases, {} collections, {} partitions, {} aliases",
-                    self.databases, self.collections, self.partitions, self.aliases
-                ),
-            ),
             (
                 "workers",
                 format!("{} sessions, {} registered clients", self.sessions, self.clients),
@@ -178,6 +221,15 @@ mod tests {
     use super::*;
     use crate::output::json_line;
 
+    const OVERVIEW: Overview = Overview {
+        taken_unix_ms: Some(1_795_244_682_123),
+        etcd_revision: 27,
+        keys: 12,
+        leases: 13,
+        pools: 14,
+        pool_items: 15,
+    };
+
     fn contents() -> BackupContents {
         let member = |node: u64, name: &str| Member {
             node: NodeId(node),
@@ -222,20 +274,22 @@ mod tests {
     fn a_backup_as_text() {
         let want = "\
 file            x\\u{1b}.snap, 12.3 MB
+taken           2026-11-21 07:04:42Z
+last write      2026-11-21 07:03:42Z
+etcd            12 keys, 13 leases, at revision 27
+catalog         1 databases, 2 collections, 3 partitions, 4 aliases, at catalog revision 21
+pools           14 pools, 15 items
 checksums       valid (format 1, crc32 0000000f)
 cluster         0000000000000000000000000000000c of a, b
 release         0.1.0\\u{1b}
 log             up to index 57 of term 3
-last proposal   2026-11-21 07:03:42Z
-revision        21
 feature level   1
 state digest    0000000000000000000000000000000d
 content digest  0000000000000000000000000000000e
-catalog         1 databases, 2 collections, 3 partitions, 4 aliases
 workers         5 sessions, 6 registered clients
 rows            8 (9.0 kB), 10 changes in history
 ";
-        let view = BackupView::of(Path::new("x\u{1b}.snap"), &contents());
+        let view = BackupView::new(Path::new("x\u{1b}.snap"), &contents(), OVERVIEW);
         assert_eq!(view.show(), want);
     }
 
@@ -249,10 +303,11 @@ rows            8 (9.0 kB), 10 changes in history
             r#""log_time_unix_ms":1795244622123,"feature_level":1,"#,
             r#""state_digest":"0000000000000000000000000000000d","#,
             r#""content_digest":"0000000000000000000000000000000e","databases":1,"collections":2,"partitions":3,"#,
-            r#""aliases":4,"sessions":5,"clients":6,"rows":8,"row_bytes":9000,"history_changes":10}"#,
+            r#""aliases":4,"sessions":5,"clients":6,"rows":8,"row_bytes":9000,"history_changes":10,"#,
+            r#""taken_unix_ms":1795244682123,"etcd_revision":27,"keys":12,"leases":13,"pools":14,"pool_items":15}"#,
             "\n"
         );
-        let view = BackupView::of(Path::new("x.snap"), &contents());
+        let view = BackupView::new(Path::new("x.snap"), &contents(), OVERVIEW);
         assert_eq!(json_line(&view).unwrap(), want);
     }
 }

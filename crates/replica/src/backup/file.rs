@@ -57,10 +57,10 @@ pub struct BackupContents {
 /// Reads and verifies a whole backup. Blocks the calling thread, and needs as much memory as the state. Fails
 /// with [`BackupError`] if the file cannot be restored.
 pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
-    read(path).map(|(contents, _)| contents)
+    read(path).map(|(contents, ..)| contents)
 }
 
-pub(super) fn read(path: &Path) -> Result<(BackupContents, StateImage), BackupError> {
+pub(super) fn read(path: &Path) -> Result<(BackupContents, StateImage, BackupHeader), BackupError> {
     let (header, mut file) = open(path)?;
     let invalid_records = |cause| BackupError::Records {
         path: path.to_owned(),
@@ -108,7 +108,7 @@ pub(super) fn read(path: &Path) -> Result<(BackupContents, StateImage), BackupEr
         bytes: end.id.bytes,
         crc: end.id.crc,
     };
-    Ok((contents, image))
+    Ok((contents, image, header))
 }
 
 fn backup_in_combined_snapshot(path: &Path) -> Result<Option<Range<u64>>, SnapshotError> {

@@ -13,13 +13,19 @@ use super::file::{self, BackupContents};
 pub struct LoadedBackup {
     contents: BackupContents,
     image: StateImage,
+    taken_unix_ms: Option<u64>,
 }
 
 impl LoadedBackup {
     /// Reads and verifies a backup. Blocks the calling thread.
     pub fn read(path: &Path) -> Result<Self, BackupError> {
-        let (contents, image) = file::read(path)?;
-        Ok(Self { contents, image })
+        let (contents, image, header) = file::read(path)?;
+        let taken_unix_ms = Some(header.taken_unix_ms).filter(|ms| *ms > 0);
+        Ok(Self {
+            contents,
+            image,
+            taken_unix_ms,
+        })
     }
 
     /// Wraps a state that was imported from the file with this SHA-256. Different files give different
@@ -45,7 +51,11 @@ impl LoadedBackup {
             bytes: 0,
             crc: 0,
         };
-        Self { contents, image }
+        Self {
+            contents,
+            image,
+            taken_unix_ms: None,
+        }
     }
 
     /// Adds `amount` to the revisions and compacts up to the new revision, so that the old cluster's watchers
@@ -62,13 +72,23 @@ impl LoadedBackup {
             counts: image.counts(),
             ..self.contents
         };
-        Some(Self { contents, image })
+        Some(Self {
+            contents,
+            image,
+            taken_unix_ms: self.taken_unix_ms,
+        })
     }
 
     /// A summary of the state.
     #[must_use]
     pub fn contents(&self) -> &BackupContents {
         &self.contents
+    }
+
+    /// When the backup was taken. `None` for etcd's files, and for backups of releases before 0.5.0.
+    #[must_use]
+    pub fn taken_unix_ms(&self) -> Option<u64> {
+        self.taken_unix_ms
     }
 
     /// The state.

@@ -69,17 +69,25 @@ impl Backup {
         image: StateImage,
         cluster: ClusterId,
         release: &str,
+        taken_unix_ms: u64,
         store: &dyn Store,
     ) -> Result<Option<Self>, Unavailable> {
         let index = image.applied_index().ok_or(Unavailable::Stopped)?;
         let last = find_position(store, index).await?;
-        Ok(last.map(|last| Self::new(cluster, release, meta(store, last), image)))
+        Ok(last.map(|last| Self::new(cluster, release, taken_unix_ms, meta(store, last), image)))
     }
 
-    pub(super) fn new(cluster: ClusterId, release: &str, meta: SnapshotMeta, image: StateImage) -> Self {
+    pub(super) fn new(
+        cluster: ClusterId,
+        release: &str,
+        taken_unix_ms: u64,
+        meta: SnapshotMeta,
+        image: StateImage,
+    ) -> Self {
         let header = BackupHeader {
             cluster_id: Bytes::copy_from_slice(&cluster.to_bytes()),
             release: release.to_owned(),
+            taken_unix_ms,
         };
         let header_record = envelope::encode(&SnapshotRecord {
             record: Some(Record::Backup(header)),

@@ -44,7 +44,7 @@ fn meta_at(last: Option<Position>) -> SnapshotMeta {
 }
 
 fn backup() -> Vec<u8> {
-    let backup = Backup::new(ClusterId(7), "1.2.3", meta_at(Some(at(9))), image(9));
+    let backup = Backup::new(ClusterId(7), "1.2.3", 0, meta_at(Some(at(9))), image(9));
     backup.flatten().collect()
 }
 
@@ -61,7 +61,7 @@ fn file_of(meta: SnapshotMeta, records: impl IntoIterator<Item = Bytes>) -> Vec<
 fn id_record(cluster_id: &[u8]) -> Bytes {
     let header = BackupHeader {
         cluster_id: Bytes::copy_from_slice(cluster_id),
-        release: String::new(),
+        ..BackupHeader::default()
     };
     envelope::encode(&SnapshotRecord {
         record: Some(Record::Backup(header)),
@@ -236,7 +236,7 @@ fn a_large_state_comes_in_bounded_chunks() {
     }
     let image = machine.image();
     assert!(image.counts().row_bytes > 2_000_000);
-    let backup = Backup::new(ClusterId(7), "", meta_at(Some(at(9))), image.clone());
+    let backup = Backup::new(ClusterId(7), "", 0, meta_at(Some(at(9))), image.clone());
     let chunks: Vec<Bytes> = backup.collect();
     let (last, full) = chunks.split_last().unwrap();
     assert!(full.len() > 8 && full.iter().all(|chunk| chunk.len() == CHUNK_BYTES));
@@ -251,7 +251,7 @@ fn a_large_state_comes_in_bounded_chunks() {
 #[tokio::test]
 async fn a_backup_for_etcd_clients_is_the_backup_followed_by_a_checksum() {
     let plain = backup();
-    let new_backup = || Backup::new(ClusterId(7), "1.2.3", meta_at(Some(at(9))), image(9));
+    let new_backup = || Backup::new(ClusterId(7), "1.2.3", 0, meta_at(Some(at(9))), image(9));
     let mut partly_read = new_backup();
     partly_read.next().unwrap();
     for from in [new_backup(), partly_read] {

@@ -35,12 +35,12 @@ impl DamageStatus {
         finding.chain(repaired).chain(kept)
     }
 
-    pub(crate) fn gauges(&self) -> [Gauge; 3] {
+    pub(crate) fn gauges(&self, has_lost_directory: bool) -> [Gauge; 3] {
         [
             Gauge::single(
                 "storage_damaged",
                 "1 while the data directory is known to be damaged or outdated",
-                f64::from(self.is_waiting || self.finding.is_some()),
+                f64::from(has_lost_directory || self.is_waiting || self.finding.is_some()),
             ),
             Gauge::single(
                 "storage_repairs",

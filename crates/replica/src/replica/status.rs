@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_coordinator::WorkKind;
 use quorate_machine::StateImage;
+use quorate_store::DIRECTORY_DISPLACED;
 use quorate_types::{ClusterId, Index, Member, MemberName, NodeId, Revision};
 
 use super::components::Components;
@@ -165,6 +166,9 @@ impl Replica {
             let wait_reason = Some(self.waiting().borrow().clone()).filter(|why| !why.is_empty());
             status.warnings.extend(wait_reason);
         }
+        status
+            .warnings
+            .extend(self.has_lost_directory().then(|| DIRECTORY_DISPLACED.to_owned()));
         status.warnings.extend(self.rejected_put_warnings());
         status.warnings.extend(self.memory_warnings());
         add_warnings(&mut status);
@@ -251,6 +255,9 @@ impl Replica {
         if *inner.stopping.borrow() {
             return not_ready("stopping".to_owned());
         }
+        if self.has_lost_directory() {
+            return not_ready(DIRECTORY_DISPLACED.to_owned());
+        }
         let Some(components) = inner.bootstrap.components() else {
             return not_ready(self.waiting().borrow().clone());
         };
@@ -334,7 +341,7 @@ impl Replica {
             let help = "Number of etcd watches on this replica, including those of locks and elections";
             gauges.push(Gauge::single("kv_watches", help, count() as f64));
         }
-        gauges.extend(self.inner().damage.borrow().gauges());
+        gauges.extend(self.inner().damage.borrow().gauges(self.has_lost_directory()));
         self.inner().metrics.render(&gauges)
     }
 }

@@ -113,11 +113,17 @@ fn snapshot_records() {
     let backup = BackupHeader {
         cluster_id: vec![0xbb; 16].into(),
         release: "0.1".into(),
+        taken_unix_ms: 0,
     };
     pin(
         Record::Backup(backup),
         "0142170a10bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb1203302e31",
     );
+    let dated = BackupHeader {
+        taken_unix_ms: 5,
+        ..BackupHeader::default()
+    };
+    pin(Record::Backup(dated), "0142021805");
     let record_fragment = SnapshotPart {
         data: vec![0xee].into(),
         is_last: true,
