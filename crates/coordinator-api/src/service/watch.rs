@@ -51,7 +51,7 @@ impl v1::watch_server::Watch for Watch {
 impl Watch {
     fn begin(&self, options: WatchOptions) -> Result<ChangeWatch, Unavailable> {
         let replica = self.0.replica();
-        let image = replica.read_stale()?.image;
+        let image = replica.read_stale()?.image.coordinator_only();
         // A deliberate bug that tests can enable, to prove that they detect a gap in a watch.
         quorate_types::planted_bug!(WatchGap => if matches!(options.start, WatchStart::At(from) if from.0 > 1) {
             let start = WatchStart::NextChange;

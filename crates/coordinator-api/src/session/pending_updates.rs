@@ -158,7 +158,7 @@ impl PendingUpdates {
         state.tracked = Some(TrackedRevisions {
             start: history.start,
             latest,
-            image: image.without_history(),
+            image: image.coordinator_only().without_history(),
             last_change: history.last_change,
             all_notified_at: latest,
         });
@@ -185,7 +185,7 @@ impl PendingUpdates {
             return;
         };
         let oldest_retained = image.history_floor();
-        (tracked.latest, tracked.image) = (latest, image.without_history());
+        (tracked.latest, tracked.image) = (latest, image.coordinator_only().without_history());
         for (revision, worker, change) in changes {
             tracked.last_change.insert(worker, revision);
             if let Some(backlog) = subscriptions.get_mut(&worker) {

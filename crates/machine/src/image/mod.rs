@@ -167,6 +167,22 @@ impl StateImage {
         self
     }
 
+    /// Drops the etcd store and the clients. An image that is renewed only when the coordinator's state changes
+    /// would otherwise keep every value that has been overwritten since.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn coordinator_only(self) -> Self {
+        let state = State {
+            coordinator: self.state.coordinator.clone(),
+            kv: Default::default(),
+            clients: Default::default(),
+            applied_index: self.state.applied_index,
+        };
+        Self {
+            state: Arc::new(state),
+        }
+    }
+
     /// The whole state as records for [`Machine::restore`](crate::Machine::restore). Each record is an
     /// envelope with one protobuf message, of bounded size unless a single row is larger. The caller frames
     /// the records to store or send them. The iterator does not borrow the image.

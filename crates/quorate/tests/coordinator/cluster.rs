@@ -94,19 +94,10 @@ impl Cluster {
         tls: Option<TlsFiles>,
         configure: fn(usize, Builder) -> Builder,
     ) -> Self {
-        let network = Arc::new(ReservedPorts::default());
-        let mut members = Vec::new();
-        for number in 0..size {
-            members.push(network.member(&format!("r{number}")).await);
-        }
-        let disks = (0..size).map(|_| MemoryDisk::default()).collect();
         let mut cluster = Self {
-            members,
-            disks,
-            network,
             tls,
             configure,
-            running: (0..size).map(|_| None).collect(),
+            ..Self::unstarted(size).await
         };
         for number in 0..size {
             cluster.start_replica(number).await;
@@ -115,6 +106,23 @@ impl Cluster {
             with_timeout(coordinator.ready()).await.unwrap();
         }
         cluster
+    }
+
+    pub(crate) async fn unstarted(size: usize) -> Self {
+        let network = Arc::new(ReservedPorts::default());
+        let mut members = Vec::new();
+        for number in 0..size {
+            members.push(network.member(&format!("r{number}")).await);
+        }
+        let disks = (0..size).map(|_| MemoryDisk::default()).collect();
+        Self {
+            members,
+            disks,
+            network,
+            tls: None,
+            configure: |_, builder| builder,
+            running: (0..size).map(|_| None).collect(),
+        }
     }
 
     pub(crate) fn builder(&self, number: usize) -> Builder {

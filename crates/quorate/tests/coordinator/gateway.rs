@@ -20,7 +20,7 @@ async fn post_raw(address: &str, path: &str, headers: &str, body: &str) -> (u16,
     (reply.code, serde_json::from_str(&reply.body).expect(&reply.body))
 }
 
-async fn post(address: &str, path: &str, body: Value) -> Value {
+pub(crate) async fn post(address: &str, path: &str, body: Value) -> Value {
     let (code, response) = post_raw(address, path, "", &body.to_string()).await;
     assert_eq!(code, 200, "{path}: {response}");
     response
