@@ -69,7 +69,9 @@ struct Holder {
 
 #[derive(Default)]
 pub(crate) struct ChildLeases {
-    granted: Mutex<LeaseMap<()>>,
+    /// When each lease was last granted or renewed. Its TTL does not say when it ends, because a lease outlives
+    /// a pause of the store.
+    granted: Mutex<BTreeMap<i64, Instant>>,
     /// Those of `granted` that a client keeps alive.
     kept: Mutex<LeaseMap<Holder>>,
 }
@@ -79,30 +81,35 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl ChildLeases {
-    pub(crate) fn on_granted(&self, lease: i64, ttl_s: i64) {
+    pub(crate) fn on_granted(&self, lease: i64) {
         let mut leases = lock(&self.granted);
-        if leases.entries.len() < CHILD_LEASES_MAX {
-            leases.set(lease, ttl_s, ());
+        if leases.len() >= CHILD_LEASES_MAX {
+            let mut times: Vec<Instant> = leases.values().copied().collect();
+            let (_, median, _) = times.select_nth_unstable(CHILD_LEASES_MAX / 2);
+            leases.retain(|_, used| *used > *median);
         }
+        leases.insert(lease, Instant::now());
     }
 
     pub(crate) fn on_renewed(&self, lease: i64, ttl_s: i64, caller: &Caller, disconnect: &DisconnectSignal) {
         let mut leases = lock(&self.granted);
-        if leases.entries.contains_key(&lease) {
+        if leases.remove(&lease).is_some() {
             let (caller, disconnect) = (caller.clone(), disconnect.clone());
             let ttl_s = if is_fenced(lease) {
                 ttl_s.saturating_mul(FENCED_TTLS_MAX)
             } else {
                 ttl_s
             };
-            leases.set(lease, ttl_s, ());
+            if ttl_s > 0 {
+                leases.insert(lease, Instant::now());
+            }
             lock(&self.kept).set(lease, ttl_s, Holder { caller, disconnect });
         }
     }
 
     /// Removes a lease, because another client may be granted the same id afterwards.
     pub(crate) fn on_revoked(&self, lease: i64) {
-        lock(&self.granted).entries.remove(&lease);
+        lock(&self.granted).remove(&lease);
         lock(&self.kept).entries.remove(&lease);
     }
 
@@ -146,5 +153,41 @@ impl ChildLeases {
         stream::iter(held)
             .for_each_concurrent(REVOCATIONS_IN_FLIGHT_MAX, revoke)
             .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    fn renew(leases: &ChildLeases, lease: i64) {
+        leases.on_renewed(
+            lease,
+            8,
+            &Caller::new(http::HeaderMap::new()),
+            &DisconnectSignal::default(),
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn leases_that_survive_a_long_pause_still_belong_to_the_program() {
+        let leases = ChildLeases::default();
+        leases.on_granted(1);
+        leases.on_granted(2);
+        advance(Duration::from_secs(3_600)).await;
+        (1..=3).for_each(|lease| renew(&leases, lease));
+        assert_eq!(leases.required_leases(), [1, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn abandoned_leases_make_room_for_new_ones() {
+        let (leases, last) = (ChildLeases::default(), CHILD_LEASES_MAX as i64 + 1);
+        (1..last).for_each(|lease| leases.on_granted(lease));
+        advance(Duration::from_secs(1)).await;
+        renew(&leases, 1);
+        leases.on_granted(last);
+        assert_eq!(lock(&leases.granted).keys().collect::<Vec<_>>(), [&1, &last]);
     }
 }

@@ -33,7 +33,7 @@ pub(crate) const TOKEN_BYTES_MAX: usize = 2_048;
 /// The proxy can run its client as a child process. With `--fence-ttl`, it renews at most this many of the
 /// child's leases itself, and suspends the child before one of them can expire.
 pub(crate) const RENEWED_CHILD_LEASES_MAX: usize = 256;
-/// The maximum number of the child process's leases to revoke when it exits. Others are left to expire.
+/// The maximum number of the child process's leases to remember. Those unused for longest are left to expire.
 pub(crate) const CHILD_LEASES_MAX: usize = 65_536;
 
 /// The interval of a request that the proxy sends for each idle client. It grows with the number of clients, so that

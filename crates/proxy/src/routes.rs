@@ -220,7 +220,7 @@ async fn grant(client: &Client, caller: &Caller, request: &Bytes) -> Result<Mess
             .await?
     };
     if let Some(leases) = &client.shared.child_leases {
-        leases.on_granted(response.id, response.ttl);
+        leases.on_granted(response.id);
     }
     Ok(grpc::single_message(&response))
 }

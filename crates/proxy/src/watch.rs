@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use quorate_api::etcdserverpb::WatchRequest;
+use quorate_api::etcdserverpb::{WatchRequest, WatchResponse};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;
 
@@ -14,6 +14,7 @@ use crate::replica_stream::{ReplicaStream, StreamEnd};
 use crate::watches::{WatchAction, WatchTracker};
 
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const INVALID_TOKEN: &str = "invalid auth token";
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> Result<(), Status> {
@@ -22,8 +23,10 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // As in etcd, watches go on after the client has closed its side.
     let mut is_half_closed = false;
+    let newest_token = || downstream.caller.renewed_token.as_ref().map(|token| token.get());
     loop {
         let connection = downstream.client.upstream.connection().await;
+        let opened_with = newest_token();
         let mut stream = ReplicaStream::open(connection.clone(), WATCH, downstream.caller.headers());
         watches.resume();
         let ended = loop {
@@ -33,8 +36,15 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
                 });
             }
             tokio::select! {
-                response = stream.next() => match response {
-                    Ok(response) => match watches.on_response(grpc::decode(&response)?)? {
+                response = stream.next() => {
+                    let response: WatchResponse = match response {
+                        Ok(response) => grpc::decode(&response)?,
+                        Err(ended) => break ended,
+                    };
+                    // A replica checks each new watch against the token that its stream was opened with.
+                    let is_outdated = response.cancel_reason.contains(INVALID_TOKEN) && newest_token() != opened_with;
+                    let action = if is_outdated { WatchAction::Reopen } else { watches.on_response(response)? };
+                    match action {
                         WatchAction::Deliver(responses) => {
                             for response in responses {
                                 downstream.send(grpc::encode(&response)).await?;
@@ -42,9 +52,8 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
                         }
                         // Reopen without delay, as after a replica switch.
                         WatchAction::Reopen => break StreamEnd::ReplicaSwitched,
-                    },
-                    Err(ended) => break ended,
-                },
+                    }
+                }
                 request = requests.next(), if !is_half_closed && watches.accepts_request() => match request {
                     Some(request) => {
                         if let Some(request) = grpc::decode::<WatchRequest>(&request?)?.request_union {

@@ -9,9 +9,12 @@ use quorate_api::authpb::permission::Type;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::request_op::Request as Op;
+use quorate_api::etcdserverpb::watch_client::WatchClient;
+use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
-    AuthUserGrantRoleRequest, AuthenticateRequest, PutRequest, RequestOp, TxnRequest,
+    AuthUserDeleteRequest, AuthUserGrantRoleRequest, AuthenticateRequest, PutRequest, RequestOp, TxnRequest,
+    WatchCreateRequest, WatchRequest,
 };
 use quorate_api::v1;
 use quorate_host::{Tcp, channel_endpoint, connect_lazy};
@@ -225,4 +228,64 @@ async fn no_client_becomes_the_user_of_the_proxys_certificate() {
     kv.put(with_headers(put("open"), &[("token", &token)]))
         .await
         .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_that_is_older_than_its_token_takes_the_watches_that_its_user_may_open() {
+    let cluster = TestCluster::start_with(1, |config| config.argument("--auth-token-ttl=3")).await;
+    let proxy = Proxy::start(&cluster.seeds()).await;
+    enable_auth(proxy.channel()).await;
+    let token = login(proxy.channel(), "limited").await;
+    let (requests, mut queued) = tokio::sync::mpsc::unbounded_channel();
+    let create = |key: &'static str| {
+        let request = WatchCreateRequest {
+            key: key.into(),
+            ..Default::default()
+        };
+        let request_union = Some(RequestUnion::CreateRequest(request));
+        requests.send(WatchRequest { request_union }).unwrap();
+    };
+    create("open");
+    let stream = futures_util::stream::poll_fn(move |context| queued.poll_recv(context));
+    let opened = WatchClient::new(proxy.channel())
+        .watch(with_headers(stream, &[("token", &token)]))
+        .await;
+    let mut responses = opened.unwrap().into_inner();
+    assert!(!receive(&mut responses).await.canceled);
+    sleep(Duration::from_secs(7)).await;
+
+    create("open");
+    assert_eq!(receive(&mut responses).await.cancel_reason, "");
+    create("secret");
+    assert!(
+        receive(&mut responses)
+            .await
+            .cancel_reason
+            .contains("permission denied")
+    );
+    let root = login(proxy.channel(), "root").await;
+    KvClient::new(proxy.channel())
+        .put(with_headers(put("open"), &[("token", &root)]))
+        .await
+        .unwrap();
+    for _ in 0..2 {
+        assert_eq!(receive(&mut responses).await.events.len(), 1);
+    }
+
+    let deletion = with_headers(
+        AuthUserDeleteRequest {
+            name: "limited".to_owned(),
+        },
+        &[("token", &root)],
+    );
+    AuthClient::new(proxy.channel())
+        .user_delete(deletion)
+        .await
+        .unwrap();
+    create("open");
+    let response = responses.message().await;
+    assert!(
+        !matches!(&response, Ok(Some(created)) if !created.canceled),
+        "{response:?}"
+    );
 }
