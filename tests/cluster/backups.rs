@@ -15,11 +15,12 @@ use quorate_client::v1;
 use serde_json::Value;
 
 use crate::disaster::{kill_all, path_text, replica_list, restore, run_for_json};
+use crate::pool_and_table;
 use crate::support::{LONG_TIMEOUT, TestCluster, channel, create_collection};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_from_each_release_restores_completely() {
-    for version in ["0.1.0", "0.2.0", "0.3.0"] {
+    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0"] {
         check_backup_of_version(version).await;
     }
 }
@@ -35,6 +36,11 @@ async fn check_backup_of_version(version: &str) {
         .filter(|(key, _)| *key != "file")
     {
         assert_eq!(&inspected[key], value, "{key}");
+    }
+
+    if version == "0.4.0" {
+        let counts = ["keys", "leases", "pools", "pool_items", "etcd_revision"].map(|name| &inspected[name]);
+        assert_eq!(counts, [32, 1, 1, 1, 36]);
     }
 
     let cluster = TestCluster::start(3).await;
@@ -54,6 +60,7 @@ async fn check_backup_of_version(version: &str) {
     };
     let described = client.root().describe_collection(by_alias).await.unwrap();
     assert_eq!(described.collection.unwrap().name, "books");
+    pool_and_table::assert_kept(version, &cluster, &client).await;
     create_collection(&client, "written_by_a_later_build", 1).await;
     client.close().await;
     cluster.assert_converged().await;

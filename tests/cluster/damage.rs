@@ -42,7 +42,7 @@ fn tear(process: &Process) {
     fs::write(path, bytes).unwrap();
 }
 
-async fn wait_for_http(process: &Process, path: &str, want: &str) {
+pub(crate) async fn wait_for_http(process: &Process, path: &str, want: &str) {
     let get = async || {
         let (mut stream, mut response) = (TcpStream::connect(process.http_address()).await?, String::new());
         stream

@@ -23,6 +23,7 @@ use quorate_api::etcdserverpb::{
 use quorate_client::{Client, v1};
 use quorate_local::ClusterConfig;
 
+use crate::pool_and_table;
 use crate::support::{
     QUORATE_BIN, TestCluster, channel, content_digest, create_collection, create_index, terminate, test_dir,
 };
@@ -85,6 +86,7 @@ async fn create_sample_state(cluster: &TestCluster, client: &Client) {
         };
         kv.put(put).await.unwrap();
     }
+    pool_and_table::create(cluster, client).await;
     let unstarted = MemberAddRequest {
         peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
         is_learner: true,
@@ -169,6 +171,7 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
             .await
             .unwrap();
         assert_eq!(found.into_inner().count, KEY_COUNT as i64);
+        pool_and_table::assert_kept(archive.file_name().unwrap().to_str().unwrap(), &cluster, &client).await;
         create_collection(&client, "written_by_a_later_build", 1).await;
         cluster.assert_converged().await;
         client.close().await;
