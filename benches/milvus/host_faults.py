@@ -28,8 +28,12 @@ def firewall(rules: list[str]) -> Iterator[None]:
 
 def descendants(pid: int) -> list[int]:
     """The process, its children, their children and so on."""
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return [pid, *(descendant for child in children for descendant in descendants(int(child)))]
+    found = [pid]
+    for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+        # A child can exit after it has been listed.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            found += descendants(int(child))
+    return found
 
 
 def state_of(pid: int) -> str:

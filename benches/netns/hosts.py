@@ -66,6 +66,14 @@ def pids_in(namespace: str) -> list[int]:
     return [int(pid) for pid in subprocess.check_output(["ip", "netns", "pids", namespace]).split()]
 
 
+def runs(pid: int, executable: str) -> bool:
+    """A listed process can exit at any time. The kernel then reports ENOENT, ESRCH or EACCES, depending on how far it is."""
+    try:
+        return os.path.samefile(f"/proc/{pid}/exe", executable)
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return False
+
+
 def kill_processes(namespace: str) -> None:
     while pids := pids_in(namespace):
         for number, pid in itertools.product((signal.SIGSTOP, signal.SIGKILL), pids):

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from hosts import COUNT
+from hosts import COUNT, runs
 from pair import CANDIDATES, CHECK, ROLE, KeepalivedPair, Pair, QuoratePair
 from service import WRITES
 from service_client import Instance, first_response
@@ -103,14 +103,10 @@ def send(pid: int, number: signal.Signals) -> None:
 
 def watchdogs(supervisor: int) -> list[int]:
     """Empty if an earlier fault has ended the supervisor."""
-    found = []
     with contextlib.suppress(OSError):
-        for pid in Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split():
-            # Another child, such as a check, may have exited.
-            with contextlib.suppress(OSError):
-                if os.path.samefile(f"/proc/{pid}/exe", f"/proc/{supervisor}/exe"):
-                    found.append(int(pid))
-    return found
+        children = map(int, Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split())
+        return [pid for pid in children if runs(pid, f"/proc/{supervisor}/exe")]
+    return []
 
 
 @contextlib.asynccontextmanager

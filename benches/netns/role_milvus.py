@@ -10,6 +10,7 @@ import socket
 import time
 from pathlib import Path
 
+from hosts import runs
 from pair import CANDIDATES, QuoratePair
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections  # type: ignore
 
@@ -46,8 +47,8 @@ class MilvusPair(QuoratePair):
 
     def running(self) -> list[tuple[int, int]]:
         """The host and PID of each Milvus."""
-        milvus = os.path.realpath(self.installation / "bin/milvus")
-        return [(host, pid) for host in CANDIDATES for pid in self.hosts.pids(host) if os.path.realpath(f"/proc/{pid}/exe") == milvus]
+        milvus = str(self.installation / "bin/milvus")
+        return [(host, pid) for host in CANDIDATES for pid in self.hosts.pids(host) if runs(pid, milvus)]
 
     def connect(self) -> None:
         """Waits until Milvus listens at the virtual IP, and makes a new connection to it."""
