@@ -23,8 +23,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: tests/schedules/go.mod
-          cache-dependency-path: tests/schedules/go.sum
+          go-version-file: tests/go.mod
+          cache-dependency-path: "**/go.sum"
       - name: Let git read a checkout that another user owns
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

@@ -28,14 +28,14 @@ require (
 	google.golang.org/protobuf v1.36.11 // indirect
 	quorate/clients/go v0.0.0
 	quorate/examples/scheduler/go v0.0.0
-	quorate/tests/scheduler v0.0.0
-	quorate/tests/schedules v0.0.0
+	quorate/tests v0.0.0
+	quorate/tests/launcher v0.0.0
 )
 
 replace quorate/clients/go => ../../clients/go
 
 replace quorate/examples/scheduler/go => ../../examples/scheduler/go
 
-replace quorate/tests/schedules => ../../tests/schedules
+replace quorate/tests/launcher => ../../tests/launcher
 
-replace quorate/tests/scheduler => ../../tests/scheduler
+replace quorate/tests => ../../tests

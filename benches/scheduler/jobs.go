@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
+	"quorate/tests/launcher"
 	"quorate/tests/scheduler/testbed"
 )
 
@@ -40,8 +41,8 @@ func putJob(key string, job testbed.Job) clientv3.Op {
 // fill writes waiting jobs through the etcd API, once the store has a leader.
 func fill(members []*testbed.Node, jobs int, key func(id string) string) error {
 	var leader *testbed.Node
-	if err := testbed.Await(roundTimeout, func() (err error) {
-		leader, err = testbed.Leader(members)
+	if err := launcher.Await(roundTimeout, func() (err error) {
+		leader, err = launcher.Leader(members)
 		return err
 	}); err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	pb "quorate/examples/scheduler/go/schedulerpb"
+	"quorate/tests/launcher"
 	"quorate/tests/scheduler/testbed"
 	"quorate/tests/schedules/hosts"
 )
@@ -158,7 +159,7 @@ func (b *bench) round(f fault) (gap time.Duration, err error) {
 // awaitIdle keeps the loading of jobs, and the last round's restart, out of the measurement. It returns the active node.
 func (b *bench) awaitIdle() (active *testbed.Node, err error) {
 	const interval = 200 * time.Millisecond
-	err = testbed.Await(setupTimeout, func() error {
+	err = launcher.Await(setupTimeout, func() error {
 		if active, err = b.active(); err != nil {
 			return err
 		}
@@ -176,7 +177,7 @@ func (b *bench) awaitIdle() (active *testbed.Node, err error) {
 func (b *bench) prepare(f fault, victim *testbed.Node) (inject, heal func() error, err error) {
 	switch f {
 	case kill:
-		return victim.Kill, victim.Restart, nil
+		return victim.Kill, victim.Start, nil
 	case freeze:
 		return victim.Freeze, func() error { return b.resume(victim) }, nil
 	case powerOff:
@@ -185,7 +186,7 @@ func (b *bench) prepare(f fault, victim *testbed.Node) (inject, heal func() erro
 		inject = func() error { return errors.Join(links.Inject(), victim.Kill()) }
 		heal = func() error {
 			_, err := links.Heal()
-			return errors.Join(err, victim.Restart())
+			return errors.Join(err, victim.Start())
 		}
 		return inject, heal, err
 	}

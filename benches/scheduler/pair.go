@@ -3,13 +3,12 @@ package main
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"quorate/tests/launcher"
 	"quorate/tests/scheduler/testbed"
 )
 
@@ -24,14 +23,14 @@ func startPair(bed *testbed.Testbed, s setup) (system, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := startEtcd(members, s); err != nil {
+	if err := testbed.StartReplicas(members, s.data(), []string{s.Binary, "--snapshot-count=10000"}, storeFlags...); err != nil {
 		return nil, err
 	}
 	if err := fill(members, s.Jobs, bucketKey); err != nil {
 		return nil, err
 	}
 	var p pair
-	if p.etcd, err = testbed.EtcdClient(testbed.Endpoints(members)); err != nil {
+	if p.etcd, err = testbed.EtcdClient(launcher.Endpoints(members)); err != nil {
 		return nil, err
 	}
 	if p.schedulers, err = bed.Add("scheduler", 2); err != nil {
@@ -39,22 +38,6 @@ func startPair(bed *testbed.Testbed, s setup) (system, error) {
 	}
 	return p, testbed.Each(p.schedulers, func(n *testbed.Node) error {
 		n.Command = testbed.Command("standby", standbyConfig{Listen: n.Endpoint(), Etcd: p.etcd.Endpoints()})
-		return n.Start()
-	})
-}
-
-func startEtcd(members []*testbed.Node, s setup) error {
-	var cluster []string
-	for _, n := range members {
-		cluster = append(cluster, n.Name+"=http://"+n.Address+":2380")
-	}
-	return testbed.Each(members, func(n *testbed.Node) error {
-		clients, peers := "http://"+n.Endpoint(), "http://"+n.Address+":2380"
-		n.Command = append([]string{
-			s.Binary, "--name", n.Name, "--data-dir", filepath.Join(s.data(), n.Name), "--initial-cluster", strings.Join(cluster, ","),
-			"--listen-client-urls", clients, "--advertise-client-urls", clients,
-			"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--snapshot-count", "10000",
-		}, storeFlags...)
 		return n.Start()
 	})
 }
@@ -69,14 +52,14 @@ func (p pair) active() (*testbed.Node, error) {
 	if candidates.Count != 2 {
 		return nil, errors.New("no standby waits")
 	}
-	return p.schedulers[slices.Index(testbed.Endpoints(p.schedulers), string(candidates.Kvs[0].Value))], nil
+	return p.schedulers[slices.Index(launcher.Endpoints(p.schedulers), string(candidates.Kvs[0].Value))], nil
 }
 
 func (p pair) connect(dialer grpc.DialOption) (connection, error) {
-	return connectToPair(p.etcd, testbed.Endpoints(p.schedulers), dialer)
+	return connectToPair(p.etcd, launcher.Endpoints(p.schedulers), dialer)
 }
 
 // resume restarts the scheduler, which has lost its lease.
 func (p pair) resume(n *testbed.Node) error {
-	return errors.Join(n.Kill(), n.Cgroup.Thaw(), n.Restart())
+	return errors.Join(n.Kill(), n.Cgroup.Thaw(), n.Start())
 }

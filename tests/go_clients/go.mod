@@ -13,6 +13,7 @@ require (
 	k8s.io/apiserver v0.36.8
 	k8s.io/component-base v0.36.8
 	k8s.io/utils v0.0.0-20260210185600-b8788abfbbc2
+	quorate/tests/launcher v0.0.0
 )
 
 require (
@@ -172,6 +173,8 @@ require (
 	sigs.k8s.io/structured-merge-diff/v6 v6.3.3 // indirect
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
+
+replace quorate/tests/launcher => ../launcher
 
 // Woodpecker uses interceptors that the version required by Kubernetes no longer has.
 replace go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc => go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc v0.49.0

@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"quorate/tests/launcher"
 	"quorate/tests/scheduler/check"
 	"quorate/tests/scheduler/testbed"
 )
@@ -24,7 +25,7 @@ const endKey = testbed.TablesPrefix + "end/"
 func (d *drill) finalCommits() (commits []check.Commit, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*recoveryTimeout)
 	defer cancel()
-	etcd, err := testbed.EtcdClient(testbed.Endpoints(d.replicas))
+	etcd, err := testbed.EtcdClient(launcher.Endpoints(d.replicas))
 	if err != nil {
 		return nil, err
 	}

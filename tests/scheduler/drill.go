@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	quorate "quorate/clients/go"
+	"quorate/tests/launcher"
 	"quorate/tests/scheduler/check"
 	"quorate/tests/scheduler/testbed"
 	"quorate/tests/schedules/hosts"
@@ -93,7 +94,7 @@ func (d *drill) startReplicas() (err error) {
 		n.Disk.Slow(syncDelay)
 	}
 	// Some replicas catch up from a snapshot, and must rebuild their queues. The checks need the whole history.
-	return testbed.StartReplicas(d.replicas, d.Scheduler, data, "--snapshot-every=500", "--snapshot-keep=10",
+	return testbed.StartReplicas(d.replicas, data, []string{d.Scheduler, "serve"}, "--snapshot-every=500", "--snapshot-keep=10",
 		"--auto-compaction-retention=1000h")
 }
 
@@ -110,7 +111,7 @@ func (d *drill) startWorkers() (err error) {
 	}
 	return testbed.Each(d.workers, func(n *testbed.Node) error {
 		n.Command = testbed.Command("worker", workerConfig{
-			Name: n.Name, Journal: d.journal.file.Name(), Store: storeAddress, Seeds: testbed.Endpoints(d.replicas), Control: d.Control,
+			Name: n.Name, Journal: d.journal.file.Name(), Store: storeAddress, Seeds: launcher.Endpoints(d.replicas), Control: d.Control,
 		})
 		return n.Start()
 	})
@@ -124,7 +125,7 @@ func (d *drill) startSubmitters(ctx context.Context) error {
 	d.submitters.journal = d.journal
 	dialer := []grpc.DialOption{grpc.WithContextDialer(clients[0].Dial)}
 	return errors.Join(
-		d.submitters.followLeader(ctx, quorate.Config{Seeds: testbed.Endpoints(d.replicas), RequestIDs: !d.Control, DialOptions: dialer}),
+		d.submitters.followLeader(ctx, quorate.Config{Seeds: launcher.Endpoints(d.replicas), RequestIDs: !d.Control, DialOptions: dialer}),
 		testbed.Each(d.replicas, func(n *testbed.Node) error { return d.submitters.stayWith(ctx, n) }))
 }
 
@@ -167,7 +168,7 @@ func (d *drill) injectFaultsUnderLoad() error {
 func (d *drill) awaitRecovery() error {
 	// Until then, a write can come from a run that is already cancelled.
 	accepted, since := d.submitters.accepted.Load(), record.Now()+cleanup+writeInterval
-	return testbed.Await(recoveryTimeout, func() (err error) {
+	return launcher.Await(recoveryTimeout, func() (err error) {
 		if err := testbed.Each(slices.Concat(d.replicas, d.workers), (*testbed.Node).CheckAlive); err != nil {
 			return err
 		}
@@ -181,10 +182,10 @@ func (d *drill) awaitRecovery() error {
 			}
 			d.owners[shard] = d.workers[slices.IndexFunc(d.workers, func(n *testbed.Node) bool { return n.Name == write.Run.Worker })]
 		}
-		if err := testbed.Each(d.replicas, testbed.CheckReady); err != nil {
+		if err := testbed.Each(d.replicas, (*testbed.Node).CheckReady); err != nil {
 			return err
 		}
-		d.leader, err = testbed.Leader(d.replicas)
+		d.leader, err = launcher.Leader(d.replicas)
 		return err
 	})
 }

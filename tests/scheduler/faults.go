@@ -97,7 +97,7 @@ func (d *drill) inject(f fault, targets []*testbed.Node, duration time.Duration)
 		err := testbed.Each(targets, (*testbed.Node).Kill)
 		d.recordFault(check.Killed, targets)
 		time.Sleep(duration)
-		return errors.Join(err, testbed.Each(targets, (*testbed.Node).Restart))
+		return errors.Join(err, testbed.Each(targets, (*testbed.Node).Start))
 	case freeze:
 		d.recordFault(check.Frozen, targets)
 		err := testbed.Each(targets, (*testbed.Node).Freeze)

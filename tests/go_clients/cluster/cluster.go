@@ -4,19 +4,16 @@
 package cluster
 
 import (
-	"context"
-	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
+
+	"quorate/tests/launcher"
 )
 
 // Timeout bounds every wait. Only a hang reaches it.
@@ -24,7 +21,7 @@ const Timeout = time.Minute
 
 // Cluster is a running store.
 type Cluster struct {
-	Replicas []*Process
+	launcher.Cluster
 	// Endpoints are the addresses for clients: those of all replicas, or the proxy's.
 	Endpoints []string
 
@@ -32,112 +29,53 @@ type Cluster struct {
 }
 
 // Quorate starts an empty cluster of QUORATE_BINARY.
-func Quorate(t *testing.T) *Cluster {
-	members := []member{newMember(t), newMember(t), newMember(t)}
-	var list []string
-	for _, m := range members {
-		list = append(list, fmt.Sprintf("%s=%s/%d/%d", m.name, m.endpoint(), m.peerPort, m.livenessPort))
-	}
-	return start(t, members, func(m member) []string {
-		return []string{
-			variable(t, "QUORATE_BINARY"), "serve", "--replicas", strings.Join(list, ","), "--bind", m.host, "--http", "off",
-			"--watch-progress-notify-interval", "1s",
-		}
-	})
-}
+func Quorate(t *testing.T) *Cluster { return quorate(t, 0) }
 
 // Proxy starts an empty cluster of QUORATE_BINARY behind `quorate proxy`.
-func Proxy(t *testing.T) *Cluster {
-	c := Quorate(t)
-	endpoint := newMember(t).endpoint()
-	startProcess(t, endpoint, variable(t, "QUORATE_BINARY"), "proxy", "--listen", endpoint, "--seeds", strings.Join(c.Endpoints, ","))
-	c.Endpoints = []string{endpoint}
-	c.awaitReady(endpoint)
-	return c
+func Proxy(t *testing.T) *Cluster { return quorate(t, 1) }
+
+func quorate(t *testing.T, proxies int) *Cluster {
+	return start(t, proxies, variable(t, "QUORATE_BINARY"), "serve", "--watch-progress-notify-interval=1s")
 }
 
 // Etcd starts an empty cluster of the etcd in QUORATE_ETCD_BIN.
 func Etcd(t *testing.T) *Cluster {
-	members := []member{newMember(t), newMember(t), newMember(t)}
-	peerURL := func(m member) string { return fmt.Sprintf("http://%s:%d", m.host, m.peerPort) }
-	var list []string
-	for _, m := range members {
-		list = append(list, m.name+"="+peerURL(m))
-	}
-	return start(t, members, func(m member) []string {
-		return []string{
-			filepath.Join(variable(t, "QUORATE_ETCD_BIN"), "etcd"), "--initial-cluster", strings.Join(list, ","),
-			"--listen-client-urls", "http://" + m.endpoint(), "--advertise-client-urls", "http://" + m.endpoint(),
-			"--listen-peer-urls", peerURL(m), "--initial-advertise-peer-urls", peerURL(m),
-			"--experimental-watch-progress-notify-interval", "1s", "--log-level", "error",
-		}
-	})
+	return start(t, 0, filepath.Join(variable(t, "QUORATE_ETCD_BIN"), "etcd"), "--experimental-watch-progress-notify-interval=1s", "--log-level=error")
 }
 
-func start(t *testing.T, members []member, command func(member) []string) *Cluster {
-	c := &Cluster{t: t}
-	for _, m := range members {
-		args := append(command(m), "--name", m.name, "--data-dir", filepath.Join(t.TempDir(), "data"))
-		c.Replicas = append(c.Replicas, startProcess(t, m.endpoint(), args...))
-		c.Endpoints = append(c.Endpoints, m.endpoint())
-	}
+// The processes are killed when the test ends, and a failed test prints their logs.
+func start(t *testing.T, proxies int, server ...string) *Cluster {
+	directory := t.TempDir()
+	local, err := launcher.OnLoopback(directory, proxies, server...)
+	require.NoError(t, err)
+	c := &Cluster{local, local.EndpointsOf(0), t}
+	t.Cleanup(func() {
+		if err := launcher.Stop(syscall.SIGKILL, c.All()...); err != nil {
+			t.Error(err)
+		}
+		if t.Failed() {
+			for _, p := range c.All() {
+				text, _ := os.ReadFile(filepath.Join(directory, p.Name+".log"))
+				t.Logf("%v:\n%s", p.Command, text)
+			}
+		}
+	})
+	require.NoError(t, launcher.Start(c.All()...))
 	c.AwaitLeader()
 	return c
 }
 
-// AwaitLeader waits until every replica serves reads, and returns the leader's index in Replicas.
-func (c *Cluster) AwaitLeader() int {
-	leader := -1
-	for deadline := time.Now().Add(Timeout); leader < 0; {
-		require.True(c.t, time.Now().Before(deadline), "no replica is the leader")
-		for i, replica := range c.Replicas {
-			if status := c.awaitReady(replica.Endpoint); status.Leader == status.Header.MemberId {
-				leader = i
-			}
-		}
+// AwaitLeader waits until every process is ready, and returns the leader's index in Replicas.
+func (c *Cluster) AwaitLeader() (index int) {
+	for _, p := range c.All() {
+		require.NoError(c.t, launcher.Await(Timeout, p.CheckReady))
 	}
-	return leader
-}
-
-func (c *Cluster) awaitReady(endpoint string) *clientv3.StatusResponse {
-	// gRPC would wait for a second after a refused connection.
-	require.Eventually(c.t, func() bool {
-		connection, err := net.Dial("tcp", endpoint)
-		return err == nil && connection.Close() == nil
-	}, Timeout, 20*time.Millisecond, "%s does not listen", endpoint)
-
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()})
-	require.NoError(c.t, err)
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(c.t.Context(), Timeout)
-	defer cancel()
-	_, err = client.Get(ctx, "health")
-	require.NoError(c.t, err, endpoint)
-	status, err := client.Status(ctx, endpoint)
-	require.NoError(c.t, err, endpoint)
-	return status
-}
-
-type member struct {
-	name, host                         string
-	clientPort, peerPort, livenessPort int
-}
-
-// Each member has its own loopback address, where no outgoing connection can take a port while the member is down.
-func newMember(t *testing.T) member {
-	host := fmt.Sprintf("127.%d.%d.%d", 1+rand.N(254), rand.N(256), rand.N(256))
-	m := member{name: "m" + strings.ReplaceAll(host, ".", "-"), host: host}
-	for _, port := range []*int{&m.clientPort, &m.peerPort, &m.livenessPort} {
-		listener, err := net.Listen("tcp", host+":0")
-		require.NoError(t, err)
-		defer listener.Close()
-		*port = listener.Addr().(*net.TCPAddr).Port
-	}
-	return m
-}
-
-func (m member) endpoint() string {
-	return fmt.Sprintf("%s:%d", m.host, m.clientPort)
+	require.NoError(c.t, launcher.Await(Timeout, func() error {
+		leader, err := launcher.Leader(c.Replicas)
+		index = slices.Index(c.Replicas, leader)
+		return err
+	}))
+	return index
 }
 
 func variable(t *testing.T, name string) string {

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/tests/go_clients/cluster"
+	"quorate/tests/launcher"
 )
 
 const (
@@ -54,7 +55,7 @@ func TestNoEntryIsLostWhileReplicasFail(t *testing.T) {
 	// After these restarts, the segments can be found only through what the replicas have stored.
 	require.NoError(t, client.Close(t.Context()))
 	require.NoError(t, woodpecker.StopEmbedLogStore())
-	restartAll(c)
+	restartAll(t, c)
 	client = connect(t, c, dir)
 	for n, ids := range written {
 		reader := openReader(t, client, n)
@@ -123,7 +124,7 @@ func writeDuringFaults(t *testing.T, c *cluster.Cluster, client woodpecker.Clien
 		time.Sleep(segmentPause / logs)
 	}
 
-	faults := injectFaults(c, func() {
+	faults := injectFaults(t, c, func() {
 		goal := w.segmentsWritten.Load() + segmentsPerStep
 		require.Eventually(t, func() bool { return w.segmentsRead.Load() >= goal || ctx.Err() != nil },
 			cluster.Timeout, 10*time.Millisecond, "the logs have stalled")
@@ -136,7 +137,7 @@ func writeDuringFaults(t *testing.T, c *cluster.Cluster, client woodpecker.Clien
 }
 
 // injectFaults returns their number. The logs must advance while one replica is down, and after each restart of all.
-func injectFaults(c *cluster.Cluster, awaitProgress func()) (faults int) {
+func injectFaults(t *testing.T, c *cluster.Cluster, awaitProgress func()) (faults int) {
 	awaitProgress()
 	for round, began := 0, time.Now(); round < minRounds || time.Since(began) < minDuration; round++ {
 		for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM, syscall.SIGSTOP} {
@@ -144,31 +145,27 @@ func injectFaults(c *cluster.Cluster, awaitProgress func()) (faults int) {
 			for _, offset := range []int{0, 1 + rand.N(2)} {
 				replica := c.Replicas[(c.AwaitLeader()+offset)%len(c.Replicas)]
 				if signal == syscall.SIGSTOP {
-					replica.Signal(signal)
+					require.NoError(t, replica.Signal(signal))
 					awaitProgress()
-					replica.Signal(syscall.SIGCONT)
+					require.NoError(t, replica.Signal(syscall.SIGCONT))
 				} else {
-					replica.Stop(signal)
+					require.NoError(t, launcher.Stop(signal, replica))
 					awaitProgress()
-					replica.Start()
+					require.NoError(t, launcher.Start(replica))
 				}
 				faults++
 			}
 		}
-		restartAll(c)
+		restartAll(t, c)
 		awaitProgress()
 		faults++
 	}
 	return faults
 }
 
-func restartAll(c *cluster.Cluster) {
-	for _, replica := range c.Replicas {
-		replica.Stop(syscall.SIGKILL)
-	}
-	for _, replica := range c.Replicas {
-		replica.Start()
-	}
+func restartAll(t *testing.T, c *cluster.Cluster) {
+	require.NoError(t, launcher.Stop(syscall.SIGKILL, c.Replicas...))
+	require.NoError(t, launcher.Start(c.Replicas...))
 }
 
 func connect(t *testing.T, c *cluster.Cluster, dir string) woodpecker.Client {

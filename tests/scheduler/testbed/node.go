@@ -3,52 +3,26 @@ package testbed
 import (
 	"errors"
 	"fmt"
-	"os/exec"
+	"syscall"
 
+	"quorate/tests/launcher"
 	"quorate/tests/schedules/hosts"
 )
 
 // Node is a host with one program.
 type Node struct {
 	*hosts.Host
-	Command []string
-
-	running *exec.Cmd
-	exited  chan struct{}
+	*launcher.Process
 }
 
-func (n *Node) Start() error {
-	running, err := n.Host.Start(n.Command)
-	if err != nil {
-		return err
-	}
-	exited := make(chan struct{})
-	n.running, n.exited = running, exited
-	go func() {
-		running.Wait()
-		close(exited)
-	}()
-	return nil
-}
+// Start may follow Kill at once.
+func (n *Node) Start() error { return launcher.Start(n.Process) }
 
-// CheckAlive fails if the program has exited.
-func (n *Node) CheckAlive() error {
-	select {
-	case <-n.exited:
-		return fmt.Errorf("ended with %v", n.running.ProcessState)
-	default:
-		return nil
-	}
-}
+// Kill fails if the program has exited by itself.
+func (n *Node) Kill() error { return n.Signal(syscall.SIGKILL) }
 
-// Kill sends SIGKILL. It fails if the program has exited by itself.
-func (n *Node) Kill() error { return n.running.Process.Kill() }
-
-// Restart follows Kill.
-func (n *Node) Restart() error {
-	<-n.exited
-	return n.Start()
-}
+// CheckReady fails unless the replica has caught up.
+func (n *Node) CheckReady() error { return n.CheckReadyAt(9091) }
 
 func (n *Node) Freeze() error { return n.Cgroup.Freeze() }
 
@@ -57,16 +31,6 @@ func (n *Node) Thaw() error {
 		return errors.New("the host was not frozen")
 	}
 	return n.Cgroup.Thaw()
-}
-
-// Endpoint is the program's port for clients.
-func (n *Node) Endpoint() string { return n.Address + ":2379" }
-
-func Endpoints(nodes []*Node) (endpoints []string) {
-	for _, n := range nodes {
-		endpoints = append(endpoints, n.Endpoint())
-	}
-	return endpoints
 }
 
 func Hosts(nodes ...*Node) (all []*hosts.Host) {

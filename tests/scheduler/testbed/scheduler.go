@@ -1,20 +1,15 @@
 package testbed
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"net/http"
-	"path/filepath"
-	"strings"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"quorate/tests/launcher"
 )
 
 // These mirror examples/scheduler/src/state.rs.
@@ -33,16 +28,10 @@ type Job struct {
 	Leader  uint64 `json:"leader"`
 }
 
-// StartReplicas runs `scheduler serve` on each node.
-func StartReplicas(nodes []*Node, binary, directory string, flags ...string) error {
-	var members []string
-	for _, n := range nodes {
-		members = append(members, n.Name+"="+n.Address)
-	}
+// StartReplicas runs the server, as launcher.Command describes it, on each node.
+func StartReplicas(nodes []*Node, directory string, server []string, flags ...string) error {
 	return Each(nodes, func(n *Node) error {
-		n.Command = append([]string{
-			binary, "serve", "--name", n.Name, "--replicas", strings.Join(members, ","), "--data-dir", filepath.Join(directory, n.Name),
-		}, flags...)
+		n.Command = append(launcher.Command(n, nodes, directory, server...), flags...)
 		return n.Start()
 	})
 }
@@ -57,45 +46,4 @@ func Connect(endpoint string, options ...grpc.DialOption) (*grpc.ClientConn, err
 
 func EtcdClient(endpoints []string, options ...grpc.DialOption) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{Endpoints: endpoints, DialOptions: options, Logger: zap.NewNop()})
-}
-
-// Leader returns the replica that all replicas name as the leader. It also works for etcd.
-func Leader(replicas []*Node) (leader *Node, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	named := map[uint64]bool{}
-	err = Each(replicas, func(n *Node) error {
-		conn, err := Connect(n.Endpoint())
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
-		if err != nil {
-			return err
-		}
-		named[status.Leader] = true
-		if status.Leader != 0 && status.Leader == status.Header.MemberId {
-			leader = n
-		}
-		return nil
-	})
-	if err == nil && (leader == nil || len(named) > 1) {
-		err = errors.New("the replicas do not agree on a leader")
-	}
-	return leader, err
-}
-
-// CheckReady fails unless the replica has caught up.
-func CheckReady(replica *Node) error {
-	client := http.Client{Timeout: 5 * time.Second}
-	response, err := client.Get("http://" + replica.Address + ":9091/readyz")
-	if err != nil {
-		return errors.Join(err, replica.CheckAlive())
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("/readyz: %s", response.Status)
-	}
-	return nil
 }

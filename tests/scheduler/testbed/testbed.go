@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"quorate/tests/launcher"
 	"quorate/tests/schedules/hosts"
 )
 
@@ -86,7 +87,7 @@ func (t *Testbed) Add(prefix string, count int) (added []*Node, err error) {
 		if err != nil {
 			return nil, err
 		}
-		node := &Node{Host: host}
+		node := &Node{host, &launcher.Process{Member: launcher.At(host.Name, host.Address), Spawn: host.Start}}
 		t.Nodes, added = append(t.Nodes, node), append(added, node)
 	}
 	return added, nil
@@ -94,13 +95,4 @@ func (t *Testbed) Add(prefix string, count int) (added []*Node, err error) {
 
 func (t *Testbed) SaveLogs(directory string) error {
 	return Each(t.Nodes, func(n *Node) error { return n.Log.Save(filepath.Join(directory, n.Name+".log")) })
-}
-
-// Await returns the condition's last error if it does not hold in time.
-func Await(timeout time.Duration, condition func() error) error {
-	for deadline := time.Now().Add(timeout); ; time.Sleep(100 * time.Millisecond) {
-		if err := condition(); err == nil || time.Now().After(deadline) {
-			return err
-		}
-	}
 }

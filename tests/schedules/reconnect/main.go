@@ -13,6 +13,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/tests/launcher"
 )
 
 var (
@@ -24,27 +26,28 @@ var (
 	isProxied   = flag.Bool("proxies", false, "connect the clients through proxies")
 )
 
+// A proxy accepts 1,024 connections.
+const clientsPerProxy = 1000
+
 // Longer than a replica or a proxy holds a request.
 const outage = 12 * time.Second
 
 var restarts = []struct {
 	name string
-	run  func(cluster) error
+	run  func(launcher.Cluster) error
 }{
-	{"all replicas are killed", func(c cluster) error {
-		stop(syscall.SIGKILL, c.replicas...)
-		return start(c.replicas...)
+	{"all replicas are killed", func(c launcher.Cluster) error {
+		return errors.Join(launcher.Stop(syscall.SIGKILL, c.Replicas...), launcher.Start(c.Replicas...))
 	}},
-	{"everything is stopped, and the quorum returns late", func(c cluster) error {
-		stop(syscall.SIGTERM, c.all()...)
-		// Meanwhile the clients reach a replica without a leader, or a proxy without replicas.
-		early, late := c.replicas[:1], c.replicas[1:]
-		if len(c.proxies) > 0 {
-			early, late = c.proxies, c.replicas
+	{"everything is stopped, and the quorum returns late", func(c launcher.Cluster) error {
+		// During the outage the clients reach a replica without a leader, or a proxy without replicas.
+		early, late := c.Replicas[:1], c.Replicas[1:]
+		if len(c.Proxies) > 0 {
+			early, late = c.Proxies, c.Replicas
 		}
-		err := start(early...)
+		err := errors.Join(launcher.Stop(syscall.SIGTERM, c.All()...), launcher.Start(early...))
 		time.Sleep(outage)
-		return errors.Join(err, start(late...))
+		return errors.Join(err, launcher.Start(late...))
 	}},
 }
 
@@ -65,19 +68,25 @@ func main() {
 		proxies = (*clientCount + clientsPerProxy - 1) / clientsPerProxy
 	}
 	log.Printf("%d clients, %d users, %d proxies", *clientCount, *userCount, proxies)
-	if err := run(newCluster(server, proxies, dir)); err != nil {
+	c, err := launcher.OnLoopback(dir, proxies, server...)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := run(c); err != nil {
 		log.Fatalf("FAILED: %v\nThe logs are in %s", err, dir)
 	}
 	os.RemoveAll(dir)
 }
 
-func run(c cluster) error {
+func run(c launcher.Cluster) error {
 	// This is no deadline, which the clients would send with their calls.
 	ctx, cancel := context.WithCancel(context.Background())
 	time.AfterFunc(15*time.Minute, cancel)
 	defer cancel()
-	defer c.close()
-	if err := start(c.all()...); err != nil {
+	var limits cpuLimits
+	defer limits.remove()
+	defer launcher.Stop(syscall.SIGKILL, c.All()...)
+	if err := launcher.Start(c.All()...); err != nil {
 		return err
 	}
 	if err := watchWithoutQuorum(ctx, c); err != nil {
@@ -87,13 +96,13 @@ func run(c cluster) error {
 		return fmt.Errorf("adding users: %w", err)
 	}
 	clients := make([]client, *clientCount)
-	err := inParallel(len(clients), func(i int) error { return clients[i].start(ctx, c.endpointsOf(i), user(i)) })
+	err := inParallel(len(clients), func(i int) error { return clients[i].start(ctx, c.EndpointsOf(i), user(i)) })
 	if err != nil {
 		return fmt.Errorf("starting clients: %w", err)
 	}
 	if *cores > 0 {
-		if err := c.limitCPU(*cores); err != nil {
-			return err
+		if err := limits.add(c.Replicas, *cores); err != nil {
+			return fmt.Errorf("-cpu needs root and the cgroup CPU controller: %w", err)
 		}
 	}
 	for _, restart := range restarts {
@@ -109,10 +118,10 @@ func run(c cluster) error {
 }
 
 // watchWithoutQuorum expects a stored event from the only replica that runs, and a new event once the others are back.
-func watchWithoutQuorum(ctx context.Context, c cluster) error {
+func watchWithoutQuorum(ctx context.Context, c launcher.Cluster) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	etcd, err := connect(ctx, endpoints(c.replicas[:1]), "")
+	etcd, err := connect(ctx, launcher.Endpoints(c.Replicas[:1]), "")
 	if err != nil {
 		return err
 	}
@@ -121,7 +130,9 @@ func watchWithoutQuorum(ctx context.Context, c cluster) error {
 	if _, err := etcd.Put(ctx, "key", "stored"); err != nil {
 		return err
 	}
-	stop(syscall.SIGKILL, c.replicas[1:]...)
+	if err := launcher.Stop(syscall.SIGKILL, c.Replicas[1:]...); err != nil {
+		return err
+	}
 	time.Sleep(4 * time.Second)
 	watch := etcd.Watch(ctx, "key", clientv3.WithRev(1))
 	expect := func(value string) error {
@@ -130,7 +141,7 @@ func watchWithoutQuorum(ctx context.Context, c cluster) error {
 		}
 		return nil
 	}
-	if err := errors.Join(expect("stored"), start(c.replicas[1:]...)); err != nil {
+	if err := errors.Join(expect("stored"), launcher.Start(c.Replicas[1:]...)); err != nil {
 		return err
 	}
 	if _, err := etcd.Put(ctx, "key", "new"); err != nil {
@@ -150,13 +161,13 @@ func user(client int) string {
 	return fmt.Sprint("user", client%*userCount)
 }
 
-func enableAuth(ctx context.Context, c cluster) error {
+func enableAuth(ctx context.Context, c launcher.Cluster) error {
 	if *userCount == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	etcd, err := connect(ctx, endpoints(c.replicas), "")
+	etcd, err := connect(ctx, launcher.Endpoints(c.Replicas), "")
 	if err != nil {
 		return err
 	}
@@ -173,11 +184,11 @@ func enableAuth(ctx context.Context, c cluster) error {
 }
 
 // check writes the watched key. Every client must then get the event, and renew its lease.
-func check(ctx context.Context, c cluster, clients []client) error {
+func check(ctx context.Context, c launcher.Cluster, clients []client) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	began := time.Now()
-	etcd, err := connect(ctx, endpoints(c.replicas), user(0))
+	etcd, err := connect(ctx, launcher.Endpoints(c.Replicas), user(0))
 	if err != nil {
 		return fmt.Errorf("a new login: %w", err)
 	}

@@ -2,43 +2,21 @@ package run
 
 import (
 	"encoding/json"
-	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
+	"quorate/tests/launcher"
 	"quorate/tests/schedules/client"
 	"quorate/tests/schedules/record"
 	"quorate/tests/schedules/schedule"
 )
 
-func (r *runner) endpoints() (endpoints []string) {
-	for _, replica := range r.replicas {
-		endpoints = append(endpoints, replica.Address+":2379")
-	}
-	return endpoints
-}
-
-func (r *runner) members(format string) string {
-	var members []string
-	for _, replica := range r.replicas {
-		members = append(members, fmt.Sprintf(format, replica.Name, replica.Address))
-	}
-	return strings.Join(members, ",")
-}
-
-func (r *runner) replicaCommand(n *node) []string {
-	common := []string{"--name", n.Name, "--data-dir", filepath.Join(r.memory(), n.Name)}
+func (r *runner) replicaCommand(member launcher.Member) []string {
 	if r.Setup != record.Etcd {
-		return append([]string{r.Store, "serve", "--replicas", r.members("%s=%s")}, common...)
+		return launcher.Command(member, r.members, r.memory(), r.Store, "serve")
 	}
 	// etcd's default timeouts elect a leader sooner than those of Milvus' chart.
-	clients, peers := "http://"+n.Address+":2379", "http://"+n.Address+":2380"
-	return append([]string{
-		r.Store, "--pre-vote", "--initial-cluster", r.members("%s=http://%s:2380"),
-		"--listen-client-urls", clients, "--advertise-client-urls", clients,
-		"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
-	}, common...)
+	return launcher.Command(member, r.members, r.memory(), r.Store, "--pre-vote")
 }
 
 func (r *runner) clientCommand(n *node, process record.Process) (command []string) {
@@ -46,12 +24,12 @@ func (r *runner) clientCommand(n *node, process record.Process) (command []strin
 		Process:   process,
 		Candidate: slices.Contains(schedule.Candidates, schedule.Role(n.Name)),
 		Style:     r.Schedule.Style,
-		Endpoints: r.endpoints(),
+		Endpoints: launcher.Endpoints(r.members),
 		Journal:   r.journalPath(),
 	}
 	if r.Setup != record.Etcd {
 		config.Endpoints = []string{"127.0.0.1:2379"}
-		command = []string{r.Store, "proxy", "--seeds", strings.Join(r.endpoints(), ",")}
+		command = []string{r.Store, "proxy", "--seeds", strings.Join(launcher.Endpoints(r.members), ",")}
 		if r.Setup == record.Fenced && config.Candidate {
 			command = append(command, "--fence-ttl", schedule.FenceTTL.String())
 		}

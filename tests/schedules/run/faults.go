@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"quorate/tests/launcher"
 	"quorate/tests/schedules/client"
 	"quorate/tests/schedules/hosts"
 	"quorate/tests/schedules/record"
@@ -129,7 +130,7 @@ func (r *runner) hit(n *node, fault schedule.Fault) (heal func() error, err erro
 		return func() error { n.Log.Resume(); return nil }, n.Log.Stall()
 	case schedule.Reconnect:
 		return func() error {
-			return await(tolerance, func() error { return r.reported(record.Disconnected, n) })
+			return launcher.Await(tolerance, func() error { return r.reported(record.Disconnected, n) })
 		}, n.signal(client.ReconnectSignal)
 	case schedule.Sigcont:
 		r.journal.Add(resumed)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"quorate/tests/launcher"
 	"quorate/tests/schedules/client"
 	"quorate/tests/schedules/hosts"
 	"quorate/tests/schedules/record"
@@ -40,6 +41,7 @@ type runner struct {
 	Config
 	events
 	replicas, clients []*node
+	members           []launcher.Member
 	roles             map[schedule.Role]*node
 	result            record.Run
 }
@@ -82,11 +84,12 @@ func (r *runner) createHosts() (err error) {
 			return err
 		}
 		if n.isReplica {
-			n.executable, n.command = r.Store, func(record.Process) []string { return r.replicaCommand(n) }
+			member := launcher.At(n.Name, n.Address)
+			n.executable, n.command = r.Store, func(record.Process) []string { return r.replicaCommand(member) }
 			if slices.ContainsFunc(r.Schedule.Faults, func(f schedule.Fault) bool { return f.Kind == schedule.SlowDisk }) {
 				n.Disk = new(hosts.Disk)
 			}
-			r.replicas = append(r.replicas, n)
+			r.replicas, r.members = append(r.replicas, n), append(r.members, member)
 		} else {
 			n.executable, n.command = os.Args[0], func(process record.Process) []string { return r.clientCommand(n, process) }
 			r.clients, r.roles[role] = append(r.clients, n), n
@@ -110,7 +113,7 @@ func (r *runner) run() (err error) {
 	r.result.Start = renewed + r.Schedule.Phase
 	// The leader can have changed since the start.
 	time.Sleep(r.result.Start - tolerance - record.Now())
-	if err := await(tolerance, r.assignRoles); err != nil {
+	if err := launcher.Await(tolerance, r.assignRoles); err != nil {
 		return err
 	}
 	for _, role := range schedule.Replicas {
@@ -134,16 +137,16 @@ func startAll(nodes []*node, ready func() error) error {
 			return err
 		}
 	}
-	return await(startTimeout, ready)
+	return launcher.Await(startTimeout, ready)
 }
 
 func (r *runner) assignRoles() error {
-	leader, err := r.findLeader()
+	leader, err := launcher.Leader(r.members)
 	if err != nil {
 		return err
 	}
 	for i, role := range schedule.Replicas {
-		r.roles[role] = r.replicas[(leader+i)%len(r.replicas)]
+		r.roles[role] = r.replicas[(slices.Index(r.members, leader)+i)%len(r.replicas)]
 	}
 	return nil
 }
@@ -155,7 +158,7 @@ func (r *runner) startSessions() (time.Duration, error) {
 			return 0, err
 		}
 	}
-	if err := await(startTimeout, func() error {
+	if err := launcher.Await(startTimeout, func() error {
 		return errors.Join(
 			r.reported(record.Renewed, r.clients...),
 			r.reported(record.Wrote, r.roles[schedule.Active]),
@@ -171,13 +174,4 @@ func (r *runner) startSessions() (time.Duration, error) {
 		return 0, fmt.Errorf("the first renewals are %v apart", spread.Round(time.Millisecond))
 	}
 	return slices.Min(renewals), nil
-}
-
-// await returns the condition's last error if it does not hold in time.
-func await(timeout time.Duration, condition func() error) error {
-	for deadline := record.Now() + timeout; ; time.Sleep(pollInterval) {
-		if err := condition(); err == nil || record.Now() > deadline {
-			return err
-		}
-	}
 }

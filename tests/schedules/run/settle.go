@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"quorate/tests/launcher"
 	"quorate/tests/schedules/client"
 	"quorate/tests/schedules/record"
 	"quorate/tests/schedules/schedule"
@@ -18,11 +19,11 @@ func (r *runner) settle() (err error) {
 	healed := record.Now()
 	// A deadline that a fault has set can still pass.
 	time.Sleep(schedule.FenceTTL)
-	unsettled := await(settleTimeout, func() error {
+	unsettled := launcher.Await(settleTimeout, func() error {
 		if err := r.clientsWork(healed); err != nil {
 			return err
 		}
-		if _, err := r.findLeader(); err != nil {
+		if _, err := launcher.Leader(r.members); err != nil {
 			return err
 		}
 		return r.readSessions()

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -28,30 +27,6 @@ func query[T any](replica *node, request func(context.Context, *clientv3.Client)
 		err = fmt.Errorf("%s: %w", replica.Name, err)
 	}
 	return result, err
-}
-
-func status(ctx context.Context, etcd *clientv3.Client) (*pb.StatusResponse, error) {
-	// Unlike the client's own method, this fails at once while the port is closed.
-	return pb.NewMaintenanceClient(etcd.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
-}
-
-// findLeader returns the index of the replica that all replicas name as the leader.
-func (r *runner) findLeader() (int, error) {
-	leader, named := -1, map[uint64]bool{}
-	for i, replica := range r.replicas {
-		response, err := query(replica, status)
-		if err != nil {
-			return 0, err
-		}
-		named[response.Leader] = true
-		if response.Leader != 0 && response.Leader == response.Header.MemberId {
-			leader = i
-		}
-	}
-	if leader < 0 || len(named) > 1 {
-		return 0, errors.New("the replicas do not agree on a leader")
-	}
-	return leader, nil
 }
 
 func sessionKeys(ctx context.Context, etcd *clientv3.Client) (map[string]string, error) {

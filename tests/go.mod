@@ -1,4 +1,5 @@
-module quorate/tests/scheduler
+// The module of scheduler/ and schedules/.
+module quorate/tests
 
 go 1.26.0
 
@@ -6,10 +7,9 @@ require (
 	go.etcd.io/etcd/api/v3 v3.7.5
 	go.etcd.io/etcd/client/v3 v3.7.5
 	go.uber.org/zap v1.27.1
+	golang.org/x/sys v0.50.0
 	google.golang.org/grpc v1.83.2
 )
-
-require golang.org/x/sys v0.50.0 // indirect
 
 require (
 	github.com/coreos/go-semver v0.3.1 // indirect
@@ -25,11 +25,11 @@ require (
 	google.golang.org/protobuf v1.36.11 // indirect
 	quorate/clients/go v0.0.0
 	quorate/examples/scheduler/go v0.0.0
-	quorate/tests/schedules v0.0.0
+	quorate/tests/launcher v0.0.0
 )
 
-replace quorate/clients/go => ../../clients/go
+replace quorate/clients/go => ../clients/go
 
-replace quorate/examples/scheduler/go => ../../examples/scheduler/go
+replace quorate/examples/scheduler/go => ../examples/scheduler/go
 
-replace quorate/tests/schedules => ../../tests/schedules
+replace quorate/tests/launcher => ./launcher

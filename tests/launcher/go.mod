@@ -1,0 +1,3 @@
+module quorate/tests/launcher
+
+go 1.26.0
