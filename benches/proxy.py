@@ -8,13 +8,13 @@ import socket
 import statistics
 import struct
 import subprocess
-import tempfile
+import sys
 import time
-import urllib.request
-from contextlib import ExitStack
 from pathlib import Path
 
-HOST = "127.0.0.1"
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/launcher"))
+from launcher import HOST, Cluster, fetch, free_port, on_loopback, wait_for
+
 DATA, HEADERS, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 4, 6, 8
 END_STREAM = ACK = 1
 END_HEADERS = 4
@@ -63,58 +63,26 @@ class Client:
                 return time.perf_counter() - began
 
 
-def free_ports(count: int) -> list[int]:
-    with ExitStack() as stack:
-        return [stack.enter_context(socket.create_server((HOST, 0))).getsockname()[1] for _ in range(count)]
-
-
-def page(port: int, path: str) -> str:
-    """Waits until the page can be read."""
-    deadline = time.monotonic() + 30
-    while True:
-        try:
-            with urllib.request.urlopen(f"http://{HOST}:{port}{path}", timeout=2) as response:
-                return str(response.read().decode())
-        except OSError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.1)
-
-
 def resident_mb(pid: int) -> float:
     (kib,) = re.findall(r"VmRSS:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
     return round(int(kib) * 1024 / 1e6, 1)
 
 
-def measure(quorate: str, etcd: Path, directory: str, stack: ExitStack) -> dict[str, float]:
-    def start(*command: str) -> subprocess.Popen[bytes]:
-        process = stack.enter_context(subprocess.Popen(command, cwd=directory, stderr=subprocess.DEVNULL))
-        stack.callback(process.kill)
-        return process
-
+def measure(cluster: Cluster, etcd: Path) -> dict[str, float]:
     def etcdctl(*arguments: str) -> str:
-        return subprocess.check_output([etcd / "etcdctl", "--endpoints", seeds, *arguments], text=True)
+        return subprocess.check_output([etcd / "etcdctl", "--endpoints", cluster.seeds, *arguments], text=True)
 
-    *ports, proxy_port, etcd_port, etcd_peer_port = free_ports(12)
-    clients = ports[::3]
-    seeds = ",".join(f"{HOST}:{port}" for port in clients)
-    replicas = ",".join(f"r{n}={HOST}:{'/'.join(map(str, ports[3 * n : 3 * n + 3]))}" for n in range(3))
-    for n in range(3):
-        start(quorate, "serve", f"--name=r{n}", f"--data-dir=r{n}", f"--replicas={replicas}", f"--bind={HOST}", "--http=off")
-    for port in clients:
-        page(port, "/readyz")
-    proxy = start(quorate, "proxy", f"--listen={HOST}:{proxy_port}", f"--seeds={seeds}")
-    url, peer_url = f"http://{HOST}:{etcd_port}", f"http://{HOST}:{etcd_peer_port}"
-    urls = f"--listen-client-urls={url}", f"--advertise-client-urls={url}", f"--listen-peer-urls={peer_url}"
-    single = start(str(etcd / "etcd"), *urls, "--snapshot-count=10000")
-    page(proxy_port, "/readyz")
-    page(etcd_port, "/health")
-    time.sleep(IDLE_SECONDS)
-    memory = {"idle_proxy_mb": resident_mb(proxy.pid), "idle_etcd_mb": resident_mb(single.pid)}
-    single.kill()
+    cluster.form()
+    clients, proxy_port = [member.client_port for member in cluster.members.values()], free_port()
+    proxy = cluster.spawn("proxy", [cluster.server[0], "proxy", f"--listen={HOST}:{proxy_port}", f"--seeds={cluster.seeds}"])
+    with Cluster([etcd / "etcd"], on_loopback(["etcd"]), snapshot_count=10000) as single:
+        single.form()
+        wait_for("the proxy", lambda: fetch(f"http://{HOST}:{proxy_port}/readyz"), OSError)
+        time.sleep(IDLE_SECONDS)
+        memory = {"idle_proxy_mb": resident_mb(proxy.pid), "idle_etcd_mb": resident_mb(single.processes["etcd"].pid)}
 
     def in_use() -> int:
-        (node,) = re.findall(r"^quorate_proxy_replica (\d+)$", page(proxy_port, "/metrics"), re.MULTILINE)
+        (node,) = re.findall(r"^quorate_proxy_replica (\d+)$", fetch(f"http://{HOST}:{proxy_port}/metrics"), re.MULTILINE)
         return int(node)
 
     # Both paths go to the same follower.
@@ -137,8 +105,8 @@ def main() -> None:
     parser.add_argument("--quorate", required=True, type=Path, help="the binary")
     parser.add_argument("--etcd", required=True, type=Path, help="the directory of etcd and etcdctl")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
-        print(json.dumps(measure(str(arguments.quorate.resolve()), arguments.etcd.resolve(), directory, stack)))
+    with Cluster([arguments.quorate.resolve(), "serve"], on_loopback("abc")) as cluster:
+        print(json.dumps(measure(cluster, arguments.etcd.resolve())))
 
 
 if __name__ == "__main__":

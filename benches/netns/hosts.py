@@ -66,7 +66,7 @@ def pids_in(namespace: str) -> list[int]:
     return [int(pid) for pid in subprocess.check_output(["ip", "netns", "pids", namespace]).split()]
 
 
-def runs(pid: int, executable: str) -> bool:
+def executes(pid: int, executable: str) -> bool:
     """A listed process can exit at any time. The kernel then reports ENOENT, ESRCH or EACCES, depending on how far it is."""
     try:
         return os.path.samefile(f"/proc/{pid}/exe", executable)

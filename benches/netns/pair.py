@@ -87,10 +87,10 @@ class QuoratePair(Pair):
         return [*self.command("run", *candidate, *address, *self.options), "--", *self.program(host)]
 
     async def restore(self) -> None:
-        for host, replica in enumerate(self.cluster.processes):
+        for host, name in enumerate(self.hosts.names):
             self.cluster.gateways[host].close()
-            if replica.poll() is not None:
-                self.cluster.processes[host] = self.cluster.start(host)
+            if self.cluster.processes[name].poll() is not None:
+                self.cluster.start(name)
         await self.cluster.settle()
         await super().restore()
 

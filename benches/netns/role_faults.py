@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from hosts import COUNT, runs
+from hosts import COUNT, executes
 from pair import CANDIDATES, CHECK, ROLE, KeepalivedPair, Pair, QuoratePair
 from service import WRITES
 from service_client import Instance, first_response
@@ -105,7 +105,7 @@ def watchdogs(supervisor: int) -> list[int]:
     """Empty if an earlier fault has ended the supervisor."""
     with contextlib.suppress(OSError):
         children = map(int, Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split())
-        return [pid for pid in children if runs(pid, f"/proc/{supervisor}/exe")]
+        return [pid for pid in children if executes(pid, f"/proc/{supervisor}/exe")]
     return []
 
 
@@ -148,7 +148,7 @@ async def injected(fault: str, pair: QuoratePair, active: Instance, leader: int)
             transfer = await asyncio.create_subprocess_exec(*pair.command("role", "transfer", ROLE), stdout=file, stderr=file)
     yield
     # After a very short fault, `restore` would take a dying process for a live one.
-    for process in (pair.cluster.processes[leader], pair.supervisors[active.host]):
+    for process in (pair.cluster.processes[pair.hosts.names[leader]], pair.supervisors[active.host]):
         if process.pid in killed.get(fault, []):
             process.wait()
     send(log.collector.pid, signal.SIGCONT)

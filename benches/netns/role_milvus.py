@@ -10,7 +10,7 @@ import socket
 import time
 from pathlib import Path
 
-from hosts import runs
+from hosts import executes
 from pair import CANDIDATES, QuoratePair
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections  # type: ignore
 
@@ -48,7 +48,7 @@ class MilvusPair(QuoratePair):
     def running(self) -> list[tuple[int, int]]:
         """The host and PID of each Milvus."""
         milvus = str(self.installation / "bin/milvus")
-        return [(host, pid) for host in CANDIDATES for pid in self.hosts.pids(host) if runs(pid, milvus)]
+        return [(host, pid) for host in CANDIDATES for pid in self.hosts.pids(host) if executes(pid, milvus)]
 
     def connect(self) -> None:
         """Waits until Milvus listens at the virtual IP, and makes a new connection to it."""

@@ -8,12 +8,14 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import helm_chart
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/launcher"))
+from launcher import Cluster, Member
 
 DIRECTORY = Path("deploy/milvus")
 UNIT = Path("deploy/systemd/milvus@.service")
@@ -128,24 +130,14 @@ def commands(binary: str) -> Iterator[str]:
     network = f"127.{random.randint(64, 254)}.{random.randint(0, 254)}"
     seed, listen = f"{network}.1", f"{network}.2:2379"
     environment = {"QUORATE_SEEDS": seed, "ETCD_ENDPOINTS": listen}
-    with tempfile.TemporaryDirectory() as directory:
-        serve = [binary, "serve", f"--replicas=a={seed}", "--name=a", f"--bind={seed}", f"--http={seed}:9091"]
-        serve += [f"--data-dir={directory}/data", f"--stop-with-parent={os.getpid()}"]
-        replica = subprocess.Popen(serve, env={}, stderr=subprocess.DEVNULL)
-        try:
-            ready = [binary, "member", "list", f"--seeds={seed}", f"--deadline-ms={TIMEOUT_S}s"]
-            subprocess.run(ready, env={}, stdout=subprocess.DEVNULL, check=True)
-            for name, arguments in proxy_arguments(listen).items():
-                for extra in ({}, fence_variables()):
-                    command = [binary, *arguments, sys.executable, "-c", PROGRAM]
-                    done = subprocess.run(
-                        command, env=environment | extra, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
-                    )
-                    if done.returncode != 0:
-                        yield f"the command of {name} fails with {extra}: {done.stderr.strip()}"
-        finally:
-            replica.kill()
-            replica.wait()
+    with Cluster([binary, "serve"], {"a": Member(seed)}, http=f"{seed}:9091", stop_with_parent=os.getpid()) as cluster:
+        cluster.form()
+        for name, arguments in proxy_arguments(listen).items():
+            for extra in ({}, fence_variables()):
+                command = [binary, *arguments, sys.executable, "-c", PROGRAM]
+                done = subprocess.run(command, env=environment | extra, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+                if done.returncode != 0:
+                    yield f"the command of {name} fails with {extra}: {done.stderr.strip()}"
 
 
 def checks(binary: str) -> dict[str, Iterator[str]]:

@@ -59,7 +59,7 @@ def fork(cluster, commands):
         cluster.run(command.replace("DIR", name))
     learner_ip = cluster.ips.pop("learner", None)
     cluster.form()
-    until("all voters", lambda: sum(not member.get("isLearner") for member in cluster.members()) == len(commands))
+    until("all voters", lambda: sum(not member.get("isLearner") for member in cluster.member_list()) == len(commands))
     if has_learner:
         # An operator may read the learner's log only now. It waits, or exits if its list leads to the new cluster.
         cluster.ips["learner"] = learner_ip
@@ -110,7 +110,7 @@ def repair(cluster, followed):
     cluster.wait_until_all_serve()
     if len(cluster.ips) > 1:
         want = {name: [f"http://{cluster.host(name)}:2380"] for name in cluster.ips}
-        until("the new addresses", lambda: {member["name"]: member["peerURLs"] for member in cluster.members()} == want)
+        until("the new addresses", lambda: {member["name"]: member["peerURLs"] for member in cluster.member_list()} == want)
 
 
 def restart_unaided(cluster):
@@ -194,7 +194,7 @@ def reverted_disks():
         cluster.stop("n3")
         cluster.start("n3")
         assert not until("a read", lambda: cluster.call("n3", "kv/range", key=lost)).get("kvs")
-        assert list(cluster.work.glob("n3/before-repair-*"))
+        assert list(cluster.directory.glob("n3/before-repair-*"))
         return "rejoined"
 
 
@@ -202,25 +202,25 @@ def renamed_while_damaged():
     with Cluster("bare", 3) as cluster:
 
         def rename(old, new):
-            (cluster.work / old).rename(cluster.work / new)
+            (cluster.directory / old).rename(cluster.directory / new)
             cluster.ips[new], cluster.voters[-1] = cluster.ips.pop(old), new
             cluster.start(new)
 
         cluster.form()
         cluster.lists_members = False
         cluster.stop("n3")
-        [chunk] = [path for path in cluster.work.glob("n3/log/*.wal") if b"key 0" in path.read_bytes()]
+        [chunk] = [path for path in cluster.directory.glob("n3/log/*.wal") if b"key 0" in path.read_bytes()]
         damaged = chunk.read_bytes().replace(b"key 0", b"key ?")
         chunk.write_bytes(damaged)
         rename("n3", "other")
         advice = until("the advice", lambda: cluster.message("other", "cannot be renamed"))
         cluster.stop("other")
         rename("other", re.search(r"start it with the name (\w+)", advice)[1])
-        until("the repair", lambda: cluster.serves("n3") and [m.get("isLearner") for m in cluster.members()] == [None] * 3)
-        assert [path.read_bytes() for path in cluster.work.glob(f"n3/before-repair-*/log/{chunk.name}")] == [damaged]
+        until("the repair", lambda: cluster.serves("n3") and [m.get("isLearner") for m in cluster.member_list()] == [None] * 3)
+        assert [path.read_bytes() for path in cluster.directory.glob(f"n3/before-repair-*/log/{chunk.name}")] == [damaged]
         cluster.stop("n3")
         rename("n3", "other")
-        until("the new name", lambda: {member["name"] for member in cluster.members()} == set(cluster.voters))
+        until("the new name", lambda: {member["name"] for member in cluster.member_list()} == set(cluster.voters))
         restart_unaided(cluster)
         return "rejoined, renamed"
 

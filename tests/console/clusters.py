@@ -1,15 +1,15 @@
 """Real clusters for the browser test. Each stops its processes when its ExitStack closes."""
 
 import base64
-import json
 import queue
 import re
-import socket
 import subprocess
-import tempfile
+import sys
 import threading
-import urllib.request
-from contextlib import ExitStack
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "launcher"))
+from launcher import HOST, Cluster, fetch, free_port, on_loopback
 
 TIMEOUT_S = 90
 
@@ -53,25 +53,16 @@ class Dev:
 
     def put(self, key, value):
         body = {"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value.encode()).decode()}
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        opener.open(f"http://{self.clients['a']}/v3/kv/put", json.dumps(body).encode(), TIMEOUT_S).close()
-
-
-def free_ports(count):
-    with ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+        fetch(f"http://{self.clients['a']}/v3/kv/put", body)
 
 
 class Mixed:
     """Three replicas, each with its own binary. `binaries` is by name."""
 
     def __init__(self, stack, binaries):
-        directory = stack.enter_context(tempfile.TemporaryDirectory())
-        free = free_ports(4 * len(binaries))
-        ports = {name: [free.pop() for _ in range(4)] for name in binaries}
-        replicas = ",".join(f"{name}=127.0.0.1:{client}/{peer}/{liveness}" for name, (client, peer, liveness, _) in ports.items())
+        cluster = stack.enter_context(Cluster([], on_loopback(binaries)))
+        self.seeds, self.consoles = cluster.seeds, {}
         for name, binary in binaries.items():
-            place = ["--data-dir", f"{directory}/{name}", "--bind", "127.0.0.1", "--http", f"127.0.0.1:{ports[name][3]}"]
-            spawn(stack, binary, "serve", "--name", name, "--replicas", replicas, "--log", "error", *place)
-        self.seeds = ",".join(f"127.0.0.1:{four[0]}" for four in ports.values())
-        self.consoles = {name: f"http://127.0.0.1:{four[3]}/" for name, four in ports.items()}
+            cluster.server, http = [binary, "serve"], f"{HOST}:{free_port()}"
+            cluster.start(name, http=http)
+            self.consoles[name] = f"http://{http}/"

@@ -3,11 +3,16 @@
 import json
 import subprocess
 
-from support import free_ports, wait_for
+from launcher import Cluster, on_loopback, wait_for
 
 
-def run(cluster, processes):
-    directory = processes.directory
+def run(cluster):
+    with Cluster(cluster.server, on_loopback(["tls"])) as secured:
+        check(secured)
+
+
+def check(cluster):
+    directory = cluster.directory
 
     def certificate(name, *options):
         command = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
@@ -17,15 +22,12 @@ def run(cluster, processes):
     certificate("ca")
     extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
     certificate("own", "-CA", "ca.crt", "-CAkey", "ca.key", *extensions)
-    port, peers, liveness = free_ports(3)
-    command = [cluster.binary, "serve", "--name", "tls", "--replicas", f"tls=127.0.0.1:{port}/{peers}/{liveness}"]
-    command += ["--bind", "127.0.0.1", "--http", "off", "--data-dir", "tls"]
-    command += ["--tls-cert", "own.crt", "--tls-key", "own.key", "--tls-ca", "ca.crt", "--tls-client-ca", "ca.crt"]
-    processes.start("quorate-tls", command, cwd=directory)
+    ca = directory / "ca.crt"
+    cluster.start("tls", tls_cert=directory / "own.crt", tls_key=directory / "own.key", tls_ca=ca, tls_client_ca=ca)
 
     def curl(path, *options, identity=("--cert", "own.crt", "--key", "own.key")):
         command = ["curl", "--disable", "--fail", "--silent", "--noproxy", "*", "--cacert", "ca.crt", *identity]
-        command += [*options, f"https://127.0.0.1:{port}{path}"]
+        command += [*options, f"https://{cluster.seeds}{path}"]
         return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False).stdout
 
     wait_for("the replica", lambda: curl("/readyz"))

@@ -14,7 +14,7 @@ def check(cluster, name):
     return "\n".join(verdicts)
 
 
-def run(cluster, _processes):
+def run(cluster):
     assert "Throughput" in check(cluster, "perf")
     before = cluster.calls("Put")
     assert "PASS: Approximate system memory used" in check(cluster, "datascale")

@@ -1,14 +1,14 @@
 """grpcio with a list of addresses, which it also sends as `:authority`."""
 
 import grpc
-from support import TIMEOUT_SECONDS
+from launcher import TIMEOUT_SECONDS
 
 CALLS = 300
 
 
-def run(cluster, _processes):
+def run(cluster):
     options = [("grpc.lb_policy_name", "round_robin")]
-    with grpc.insecure_channel("ipv4:" + ",".join(cluster.replicas), options) as channel:
+    with grpc.insecure_channel(f"ipv4:{cluster.seeds}", options) as channel:
         put = channel.unary_unary("/etcdserverpb.KV/Put")
         for number in range(CALLS):
             # A PutRequest with the key "k".

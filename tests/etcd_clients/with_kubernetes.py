@@ -6,13 +6,13 @@ import ssl
 import subprocess
 import urllib.request
 
-from support import TIMEOUT_SECONDS, free_ports, wait_for
+from launcher import TIMEOUT_SECONDS, free_port, wait_for
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 
 
-def run(cluster, processes):
-    directory, [port], token = processes.directory, free_ports(1), secrets.token_hex()
+def run(cluster):
+    directory, port, token = cluster.directory, free_port(), secrets.token_hex()
     (directory / "tokens").write_text(f"{token},admin,admin,system:masters\n")
     key = directory / "key"
     subprocess.run(["openssl", "genrsa", "-out", key], check=True, capture_output=True)
@@ -30,7 +30,7 @@ def run(cluster, processes):
         "service-account-key-file": key,
         "service-account-signing-key-file": key,
     }
-    processes.start("kube-apiserver", ["kube-apiserver", *(f"--{name}={value}" for name, value in flags.items())])
+    cluster.spawn("kube-apiserver", ["kube-apiserver", *(f"--{name}={value}" for name, value in flags.items())])
 
     def call(path, body=None):
         https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=directory / "apiserver.crt"))
@@ -40,8 +40,8 @@ def run(cluster, processes):
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
         return opener.open(request, timeout=TIMEOUT_SECONDS)
 
-    wait_for("kube-apiserver", lambda: call("/readyz").read())
-    wait_for("the default namespace", lambda: call("/api/v1/namespaces/default").read())
+    wait_for("kube-apiserver", lambda: call("/readyz").read(), OSError)
+    wait_for("the default namespace", lambda: call("/api/v1/namespaces/default").read(), OSError)
     version = json.load(call(CONFIG_MAPS))["metadata"]["resourceVersion"]
     watch = call(f"{CONFIG_MAPS}?watch=true&resourceVersion={version}")
     for number in range(20):

@@ -8,24 +8,23 @@ import sys
 from pathlib import Path
 
 import psycopg
-from support import fetch, free_ports, wait_for
+from launcher import fetch, free_port, wait_for
 
 # Patroni's minimum.
 TTL_SECONDS = 20
 
 
 class Node:
-    def __init__(self, name, cluster, processes):
-        self.processes = processes
-        self.data = processes.directory / name
-        api, self.port = free_ports(2)
+    def __init__(self, name, cluster):
+        self.data = cluster.directory / name
+        api, self.port = free_port(), free_port()
         self.api = f"127.0.0.1:{api}"
         postgres = f"127.0.0.1:{self.port}"
         config = {
             "scope": "test",
             "name": name,
             "restapi": {"listen": self.api, "connect_address": self.api},
-            "etcd3": {"hosts": list(cluster.replicas)},
+            "etcd3": {"hosts": cluster.seeds.split(",")},
             "watchdog": {"mode": "off"},
             "bootstrap": {"dcs": {"ttl": TTL_SECONDS, "loop_wait": 2, "retry_timeout": 9}, "initdb": ["no-sync"]},
             "postgresql": {
@@ -39,9 +38,9 @@ class Node:
             },
         }
         # JSON is valid YAML.
-        path = processes.directory / f"{name}.yaml"
+        path = cluster.directory / f"{name}.yaml"
         path.write_text(json.dumps(config))
-        self.process = processes.start(name, [sys.executable, "-m", "patroni", path])
+        self.process = cluster.spawn(name, [sys.executable, "-m", "patroni", path], start_new_session=True)
 
     def status(self):
         return json.loads(fetch(f"http://{self.api}/patroni"))
@@ -55,7 +54,9 @@ class Node:
         wait_for(f"the rows {rows}", lambda: self.sql("select n from t order by n") == rows, psycopg.Error)
 
     def kill(self):
-        self.processes.kill(self.process)
+        if self.process.poll() is None:
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait()
         # PostgreSQL has a session of its own. SIGQUIT is its immediate shutdown, which also frees its shared memory.
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             os.kill(int(Path(self.data, "postmaster.pid").read_text().split()[0]), signal.SIGQUIT)
@@ -67,15 +68,15 @@ def leader_key(cluster):
     return json.loads(fetch(f"{cluster.urls()[0]}/v3/kv/range", request))["kvs"]
 
 
-def run(cluster, processes):
+def run(cluster):
     with contextlib.ExitStack() as cleanup:
         nodes = []
         for name in ("one", "two"):
-            nodes.append(Node(name, cluster, processes))
+            nodes.append(Node(name, cluster))
             cleanup.callback(nodes[-1].kill)
-        primary = wait_for("a primary", lambda: next((n for n in nodes if n.status().get("role") == "primary"), None))
+        primary = wait_for("a primary", lambda: next((n for n in nodes if n.status().get("role") == "primary"), None), OSError)
         [standby] = [node for node in nodes if node is not primary]
-        wait_for("a standby", lambda: standby.status().get("replication_state") == "streaming")
+        wait_for("a standby", lambda: standby.status().get("replication_state") == "streaming", OSError)
         primary.sql("create table t as select 1 as n")
         standby.wait_for_rows([(1,)])
 
@@ -84,7 +85,7 @@ def run(cluster, processes):
         # By then the lease would have expired if Patroni could not renew it.
         after_ttl = before["dcs_last_seen"] + TTL_SECONDS + 5
         for node in nodes:
-            wait_for("Patroni to reach Quorate", lambda node=node: node.status()["dcs_last_seen"] > after_ttl)
+            wait_for("Patroni to reach Quorate", lambda node=node: node.status()["dcs_last_seen"] > after_ttl, OSError)
         assert leader_key(cluster) == key, "the leader key changed"
         for field in ("role", "timeline", "postmaster_start_time"):
             assert primary.status()[field] == before[field], f"the primary's {field} changed"

@@ -3,7 +3,7 @@
 from tooz import coordination
 
 
-def run(cluster, _processes):
+def run(cluster):
     members = [b"one", b"two"]
     one, two = (coordination.get_coordinator(f"etcd3+{url}", member) for url, member in zip(cluster.urls(), members))
     one.start(start_heart=True)

@@ -25,10 +25,12 @@ from check import (
     TIMEOUT_S,
     Server,
     etcd,
-    free_ports,
-    running,
+    started,
     timed,
 )
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "launcher"))
+from launcher import Cluster, on_loopback
 
 COUNT = KEYS * SCALE
 # A save sorts 16 bytes per key in a growing array, and has a few buffers. The file has over 200 bytes per key.
@@ -56,21 +58,20 @@ def contents(server):
 
 
 class Member(Server):
-    """A replica with etcd's flags. As in etcd's guide to restores, they do not list the other members."""
-
-    def __init__(self, work, name, port, peer_port):
-        super().__init__(port)
-        self.name, self.directory, self.peer = name, work / name, f"http://127.0.0.1:{peer_port}"
+    def __init__(self, cluster, name):
+        super().__init__(cluster.members[name].client_port)
+        self.cluster, self.name, self.directory, self.peer = cluster, name, cluster.directory / name, cluster.members[name].peer_url
         self.flags = [f"--name={name}", f"--data-dir={self.directory}", f"--initial-advertise-peer-urls={self.peer}"]
-        urls = [f"--listen-peer-urls={self.peer}", f"--listen-client-urls=http://127.0.0.1:{port}"]
-        self.start = [QUORATE, "etcd", *self.flags, *urls, f"--max-txn-ops={BATCH}"]
-        self.process = None
+
+    @property
+    def process(self):
+        return self.cluster.processes[self.name]
 
     def databases(self, *arguments):
         return subprocess.check_output([QUORATE, "catalog", "database", *arguments, f"--seeds=127.0.0.1:{self.port}"], text=True)
 
     def rejection(self):
-        result = subprocess.run(self.start, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        result = subprocess.run(self.cluster.command(self.name), capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
         assert result.returncode == 1, result
         return result.stderr.splitlines()[-1]
 
@@ -84,19 +85,9 @@ class Member(Server):
 
 
 def members(work, *names):
-    ports = iter(free_ports(2 * len(names)))
-    return [Member(work, name, next(ports), next(ports)) for name in names]
-
-
-@contextlib.contextmanager
-def started(*cluster):
-    with contextlib.ExitStack() as stack:
-        for member in cluster:
-            log = stack.enter_context(open(f"{member.directory}.log", "a"))
-            member.process = stack.enter_context(running(member.start, stderr=log))
-        for member in cluster:
-            member.wait_until_serving(member.process)
-        yield
+    """Replicas with etcd's flags. As in etcd's guide to restores, these do not list the other members."""
+    cluster = Cluster([QUORATE, "etcd"], on_loopback(names), work, max_txn_ops=BATCH, initial_cluster=None, advertise_client_urls=None)
+    return [Member(cluster, name) for name in names]
 
 
 @contextlib.contextmanager
@@ -118,7 +109,7 @@ def stalled_download(server):
 
 def save(work, file):
     (source,) = members(work, "source")
-    with started(source):
+    with started(source.cluster):
         source.run("snapshot", "save", work / "empty.db")
         etcdutl("status", work / "empty.db")
         source.databases("create", "shop")
@@ -151,7 +142,7 @@ def save(work, file):
 def into_quorate(work, file, want):
     (member,) = members(work, "restored")
     timed([QUORATE, "snapshot", "restore", file, *member.flags, f"--initial-cluster=restored={member.peer}"])
-    with started(member):
+    with started(member.cluster):
         assert contents(member) == want and "shop" in member.databases("list")
 
 
@@ -180,7 +171,7 @@ def take_over(work, file, want):
         etcdutl("restore", file, *member.flags, f"--initial-cluster={listed}", "--bump-revision=1000000", "--mark-compacted")
         before.append(etcd_files(member))
         member.run_printed_command()
-    with started(*cluster):
+    with started(cluster[0].cluster):
         cluster[0].run("put", "one", "cluster")
         assert all("cluster" in member.run("get", "one") for member in cluster)
         assert contents(cluster[1]) == want and cluster[2].revision() > 1_000_000
@@ -197,22 +188,17 @@ def replace_only_member(work, file, want):
     member.directory.mkdir()
     (work / "earlier/member").rename(member.directory / "member")
     member.run_printed_command()
-    with started(member):
+    with started(member.cluster):
         assert contents(member) == want and member.run("get", "during") == ""
 
 
 def main():
     with tempfile.TemporaryDirectory() as directory:
         work = Path(directory)
-        try:
-            want = save(work, work / "saved.db")
-            for check in (into_quorate, through_etcd, take_over, replace_only_member):
-                check(work, work / "saved.db", want)
-                print(f"{check.__name__}: {COUNT} keys are the same", flush=True)
-        except Exception:
-            for log in work.glob("*.log"):
-                print(f"--- {log.name}", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
-            raise
+        want = save(work, work / "saved.db")
+        for check in (into_quorate, through_etcd, take_over, replace_only_member):
+            check(work, work / "saved.db", want)
+            print(f"{check.__name__}: {COUNT} keys are the same", flush=True)
 
 
 if __name__ == "__main__":

@@ -10,14 +10,15 @@ import base64
 import contextlib
 import json
 import os
-import socket
+import signal
 import subprocess
 import sys
 import tempfile
 import threading
-import time
-import urllib.request
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "launcher"))
+from launcher import Cluster, fetch, on_loopback, wait_for
 
 QUORATE, *ETCD_BINS = sys.argv[1:]
 KEYS = int(os.environ.get("QUORATE_IMPORT_KEYS", "100000"))
@@ -27,11 +28,6 @@ CPU_PER_KEY_GROWTH_MAX = 2.5
 BATCH = KEYS // 20
 TIMEOUT_S = 300
 ROOT, READER = "root:root-secret", "reader:" + "long-" * 14
-
-
-def free_ports(count):
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
 
 
 @contextlib.contextmanager
@@ -73,18 +69,17 @@ class Server:
         return self.json("get", "none")["header"]["revision"]
 
     def wait_until_serving(self, process):
-        deadline = time.monotonic() + TIMEOUT_S
-        while self.attempt("get", "none", "--dial-timeout=2s", "--command-timeout=2s").returncode != 0:
-            assert process.poll() is None and time.monotonic() < deadline, "the server did not start"
-            time.sleep(0.2)
+        def serves():
+            assert process.poll() is None, "the server has exited"
+            return self.attempt("get", "none", "--dial-timeout=2s", "--command-timeout=2s").returncode == 0
+
+        wait_for("the server", serves, timeout=TIMEOUT_S)
 
     def put_all(self, numbers, value, lease=0):
         """Writes through etcd's JSON gateway, in large transactions."""
         for start in range(0, len(numbers), BATCH):
             puts = [{"key": encode(key(n)), "value": encode(f"{value}-{n:040}"), "lease": lease} for n in numbers[start:start + BATCH]]
-            body = json.dumps({"success": [{"request_put": put} for put in puts]}).encode()
-            opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            opener.open(f"http://127.0.0.1:{self.port}/v3/kv/txn", body, timeout=TIMEOUT_S).close()
+            fetch(f"http://127.0.0.1:{self.port}/v3/kv/txn", {"success": [{"request_put": put} for put in puts]}, TIMEOUT_S)
 
     def events(self, start, end):
         """The events of a watch from `start`, until one of revision `end` has arrived."""
@@ -112,20 +107,25 @@ def key(number):
 
 
 @contextlib.contextmanager
+def started(cluster, user=None):
+    """Yields the members once they serve, and then shuts them down, so that their files are complete."""
+    with cluster:
+        cluster.start(*cluster.members)
+        servers = [Server(member.client_port, user) for member in cluster.members.values()]
+        for server, process in zip(servers, cluster.processes.values(), strict=True):
+            server.wait_until_serving(process)
+        yield servers
+        cluster.stop(*cluster.members, by=signal.SIGTERM)
+
+
+@contextlib.contextmanager
 def etcd(directory, work, snapshot=None, user=None):
-    port, peer_port = free_ports(2)
-    client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
+    cluster = Cluster([f"{directory}/etcd"], on_loopback(["etcd"]), work, max_txn_ops=BATCH)
     if snapshot:
-        flags = [f"--data-dir={work}/etcd", f"--initial-cluster=default={peer}", f"--initial-advertise-peer-urls={peer}"]
+        peer = cluster.members["etcd"].peer_url
+        flags = ["--name=etcd", f"--data-dir={work}/etcd", f"--initial-cluster=etcd={peer}", f"--initial-advertise-peer-urls={peer}"]
         subprocess.run([f"{ETCD_BINS[0]}/etcdutl", "snapshot", "restore", snapshot, *flags], check=True, capture_output=True)
-    command = [
-        f"{directory}/etcd", f"--data-dir={work}/etcd", f"--max-txn-ops={BATCH}", f"--initial-cluster=default={peer}",
-        f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
-        f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
-    ]
-    with open(work / "etcd.log", "w") as log, running(command, stderr=log) as process:
-        server = Server(port, user)
-        server.wait_until_serving(process)
+    with started(cluster, user) as (server,):
         yield server
 
 
@@ -143,22 +143,12 @@ def timed(command):
     return json.loads(result.stdout), cpu_s
 
 
-@contextlib.contextmanager
 def quorate(snapshot, work, names, *flags, user=None):
-    """Restores and starts a cluster, and yields its replicas."""
-    free = iter(free_ports(3 * len(names)))
-    ports = {name: (next(free), next(free), next(free)) for name in names}
-    replicas = ",".join(f"{name}=127.0.0.1:{client}/{peer}/{liveness}" for name, (client, peer, liveness) in ports.items())
-    results = [restore(snapshot, work / name, name, replicas, *flags)[0] for name in names]
+    """Restores and starts a cluster."""
+    cluster = Cluster([QUORATE, "serve"], on_loopback(names), work)
+    results = [restore(snapshot, work / name, name, cluster.replicas(), *flags)[0] for name in names]
     assert len({(result["cluster_id"], result["state_digest"]) for result in results}) == 1, results
-    with contextlib.ExitStack() as stack:
-        log = stack.enter_context(open(work / "quorate.log", "a"))
-        serve = [QUORATE, "serve", "--http=off", "--bind=127.0.0.1", f"--replicas={replicas}"]
-        processes = [stack.enter_context(running([*serve, f"--name={name}", f"--data-dir={work / name}"], stderr=log)) for name in names]
-        servers = [Server(ports[name][0], user) for name in names]
-        for server, process in zip(servers, processes, strict=True):
-            server.wait_until_serving(process)
-        yield servers
+    return started(cluster, user)
 
 
 def fill(source):
@@ -298,12 +288,7 @@ def main():
         version = subprocess.check_output([f"{directory}/etcd", "--version"], text=True).splitlines()[0]
         print(f"{check.__name__}: {version}", flush=True)
         with tempfile.TemporaryDirectory() as work:
-            try:
-                check(directory, Path(work))
-            except Exception:
-                for log in Path(work).rglob("*.log"):
-                    print(f"--- {log.name}", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
-                raise
+            check(directory, Path(work))
 
 
 if __name__ == "__main__":

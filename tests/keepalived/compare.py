@@ -16,6 +16,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "launcher"))
+from launcher import Cluster, Member, wait_for
+
 QUORATE = Path(sys.argv[1]).resolve()
 SEED = "198.51.100.1"
 # Longer than either program takes to react to a step.
@@ -131,10 +134,7 @@ class Host:
         """Starts beside that address, by following the error's advice."""
         self.start()
         if self.is_translated:
-            log, end = self.directory / "log", time.monotonic() + TIMEOUT_S
-            while not (advice := re.search("`(ip address .*)`", log.read_text())):
-                assert time.monotonic() < end, log.read_text()
-                time.sleep(1)
+            advice = wait_for("the advice", lambda: re.search("`(ip address .*)`", (self.directory / "log").read_text()), timeout=TIMEOUT_S)
             self.stop()
             assert self.observe()[0], "the address was removed unasked"
             shell(advice[1], *self.enter)
@@ -199,8 +199,7 @@ def main():
     shell(f"ip link set lo up; ip link add back up address 02:00:00:00:00:01 type bridge; ip address add {SEED}/24 dev back")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory, ThreadPoolExecutor(8) as pool:
         root = Path(directory)
-        flags = ["--name", "n", "--replicas", f"n={SEED}", "--http", "off", "--data-dir", root / "data"]
-        subprocess.Popen([QUORATE, "serve", *flags], stderr=subprocess.DEVNULL)
+        Cluster([QUORATE, "serve"], {"n": Member(SEED)}, root).form()
         runs = [[pool.submit(history, 2 * n + side, CASES[name], side, root) for side in range(2)] for n, name in enumerate(names)]
         for name, pair in zip(names, runs, strict=True):
             if error := pair[0].exception() or pair[1].exception():

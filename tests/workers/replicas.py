@@ -2,31 +2,22 @@
 
 import asyncio
 import contextlib
-import os
-import random
-import socket
-import subprocess
 import threading
-import time
 
 import grpc
+import launcher
 from quorate.v1.cluster_pb2 import WatchTopologyRequest
 from quorate.v1.cluster_pb2_grpc import ClusterStub
 from quorate_worker import LeaderChannel
 
-HOST = "127.0.0.1"
+HOST, ENVIRONMENT = launcher.HOST, launcher.ENVIRONMENT
 WAIT_SECONDS = 60
-ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("QUORATE_", "ETCD"))}
 LOOP = asyncio.new_event_loop()
 threading.Thread(target=LOOP.run_forever, daemon=True).start()
 
 
 def wait_for(condition):
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.05)
-    return result
+    return launcher.wait_for("a condition", condition, timeout=WAIT_SECONDS, pause=0.05)
 
 
 def block_on(start):
@@ -36,46 +27,21 @@ def block_on(start):
     return asyncio.run_coroutine_threadsafe(run(), LOOP).result()
 
 
-def free_ports():
-    """Ports below the ephemeral range, so that no outgoing connection takes one while its server restarts."""
-    for port in random.sample(range(10_000, 30_000), 1000):
-        try:
-            socket.create_server((HOST, port)).close()
-        except OSError:
-            continue
-        yield port
-
-
-class Cluster:
+class Cluster(launcher.Cluster):
     def __init__(self, program, directory, names="abc", flags=(), advertised=HOST, **client):
-        free = free_ports()
-        ports = {name: [str(next(free)) for _ in range(3)] for name in names}
-        replicas = ",".join(f"{name}={advertised}:{'/'.join(ports[name])}" for name in names)
-        self.addresses = {name: f"{HOST}:{ports[name][0]}" for name in names}
-        self.seeds = ",".join(self.addresses.values())
-        self.processes = {}
-        self._command = [program, "serve", "--replicas", replicas, "--bind", HOST, "--http", "off", *flags]
-        self._directory = directory
+        super().__init__([program, "serve", *flags], launcher.on_loopback(names, advertised), directory)
+        self.addresses = {name: member.address for name, member in self.members.items()}
         self.channel = block_on(lambda: LeaderChannel(self.seeds, **client).__aenter__())
 
     def __enter__(self):
-        for name in self.addresses:
-            self.start(name)
+        self.start(*self.members)
         return self
 
-    def __exit__(self, *_):
-        for name in list(self.processes):
-            self.kill(name)
+    def __exit__(self, *error):
+        super().__exit__(*error)
         block_on(self.channel.close)
 
-    def start(self, name):
-        command = [*self._command, "--name", name, "--data-dir", self._directory / name]
-        with (self._directory / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log, env=ENVIRONMENT)
-
-    def kill(self, name):
-        self.processes[name].kill()
-        self.processes.pop(name).wait()
+    kill = launcher.Cluster.stop
 
     def wait_until_whole(self):
         """Waits until every replica knows a leader, so that the next fault leaves a majority."""
