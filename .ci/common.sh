@@ -38,6 +38,11 @@ python_packages() {
     echo "$*" >"$at/installed"
 }
 
+# The linters, and the libraries of tests/api/interfaces.
+install_python_lint() {
+    python_packages python-lint ruff==0.17.8 mypy==2.5.0 griffe==2.4.1 protobuf==7.37.1 types-protobuf==7.37.0.20261223
+}
+
 # Builds the example database as its README does, into $target/vector-db, with pinned libraries and its test tools.
 install_vector_db() {
     python_packages vector-db faiss-cpu==1.16.1 grpcio==1.86.1 numpy==2.4.6 protobuf==7.37.1 pyarrow==27.0.0 pymilvus==3.0.5 \
@@ -87,6 +92,11 @@ need_kubernetes() {
     "$kit/setup.sh"
 }
 
+need_protoc() {
+    need protoc=protobuf-compiler
+    [[ -f /usr/include/google/protobuf/descriptor.proto ]] || install_packages libprotobuf-dev
+}
+
 # A Go that is new enough for tests/schedules. Without micromamba this needs Debian 13, whose Go fetches the version in go.mod.
 need_go() {
     export CGO_ENABLED=0
@@ -110,8 +120,9 @@ rust_toolchain() {
 # What the build needs, and a real etcd to compare with.
 tools() {
     rust_toolchain
-    need cc=gcc protoc=protobuf-compiler python3=python3 setpriv=util-linux
-    [[ -f /usr/include/stdlib.h && -f /usr/include/google/protobuf/descriptor.proto ]] || install_packages libc6-dev libprotobuf-dev
+    need cc=gcc python3=python3 setpriv=util-linux
+    [[ -f /usr/include/stdlib.h ]] || install_packages libc6-dev
+    need_protoc
     python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
     [[ -x $target/etcd-debian/usr/bin/3.4/etcdctl ]] || tests/etcd/install "$target/etcd-debian"
     export QUORATE_ETCD_BIN=$target/etcd-debian/usr/bin QUORATE_REQUIRE_ETCD=1
