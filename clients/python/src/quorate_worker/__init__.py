@@ -1,15 +1,16 @@
 """Quorate's client for asyncio. See docs/clients.md.
 
-`LeaderChannel` makes any generated stub follow the leader, and `PoolWorker` runs the items of a pool. `Coordinator` and
-`Session` are for the workers of a vector database.
+`LeaderChannel` makes any generated stub follow the leader. `Pool` changes and lists the items of a pool, and `PoolWorker`
+runs them. `Coordinator` and `Session` are for the workers of a vector database.
 """
 
 from .assignments import Handler, Job
 from .channel import LeaderChannel
 from .config import Login, Tls
 from .coordinator import CHANNEL_OPTIONS, Coordinator
-from .errors import Rejected
-from .pool import PoolWorker
+from .errors import Rejected, StopTimeout
+from .pool import PoolWorker, WorkerState
+from .pool_items import Pool
 from .runs import Item
 from .session import Session
 from .view import View
@@ -22,9 +23,12 @@ __all__ = [
     "Job",
     "LeaderChannel",
     "Login",
+    "Pool",
     "PoolWorker",
     "Rejected",
     "Session",
+    "StopTimeout",
     "Tls",
     "View",
+    "WorkerState",
 ]

@@ -22,6 +22,7 @@ from .view import View
 
 log = logging.getLogger(__name__)
 REPORTS_PER_MESSAGE = 512
+STOP_WARNING_SECONDS = 30
 
 
 class Job:
@@ -122,8 +123,12 @@ class AssignmentTable:
     async def stop_all(self) -> None:
         for key in list(self._jobs):
             self._stop(key)
-        if self._stopping:
-            await asyncio.wait([task for tasks in self._stopping.values() for task in tasks])
+        jobs = {task: job for tasks in self._stopping.values() for task, job in tasks.items()}
+        running = set(jobs)
+        while running:
+            _, running = await asyncio.wait(running, timeout=STOP_WARNING_SECONDS)
+            for task in running:
+                log.error("still waiting for the cancelled handler of %s", describe(jobs[task].work))
 
     def take_progress(self) -> list[Work]:
         """The assignments that have advanced since the last call."""

@@ -9,7 +9,7 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError
 from quorate.v1.error_pb2 import LeaderHint
 
-from .errors import Rejected, outcome_of, reason_of, rpc_error, trailer
+from .errors import Rejected, is_too_large, outcome_of, reason_of, rpc_error, trailer
 from .login import Token
 from .topology import Route, Topology, wait_at_most
 
@@ -73,7 +73,7 @@ class Attempts:
                     return await attempt(route, headers)
             except AioRpcError as error:
                 reason = reason_of(error)
-                if not self._is_temporary(error) and (reason or error.code() in FINAL_CODES):
+                if is_too_large(error) or (not self._is_temporary(error) and (reason or error.code() in FINAL_CODES)):
                     raise Rejected(reason or error.code().name, error.details() or "") from None
                 await self._back_off(route, error)
             except (ConnectionError, TimeoutError):

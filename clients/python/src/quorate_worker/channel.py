@@ -9,9 +9,12 @@ import grpc
 from .attempts import Attempt, Attempts, Headers, Result
 from .call import Accepted, Call, time_until
 from .config import Login, Tls, parse_seeds, read_environment
+from .dial import Options
+from .fork import warn_of_forks
 from .login import Token
 from .request_ids import BUILT_IN, HEADER, Slots
-from .topology import Options, Route, Topology
+from .topology import Route, Topology
+from .writes import Writes
 
 
 class LeaderChannel(grpc.aio.Channel):
@@ -36,6 +39,8 @@ class LeaderChannel(grpc.aio.Channel):
         self._topology = Topology(parse_seeds(seeds), tls, options)
         self._token = Token(login) if login else None
         self._slots = Slots() if request_ids else None
+        self._writes = Writes(self._topology, self._token)
+        warn_of_forks()
 
     @classmethod
     def from_env(cls, *, request_ids: bool = False, options: Options = ()) -> Self:

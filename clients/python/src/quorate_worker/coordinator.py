@@ -1,16 +1,11 @@
 """Calls the coordinator API, and applies each write at most once. See docs/clients.md."""
 
-import asyncio
-import itertools
-import os
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 import grpc
-from quorate.v1.client_pb2 import RegisterRequest
 from quorate.v1.client_pb2_grpc import ClientsStub
 from quorate.v1.cluster_pb2_grpc import ClusterStub
-from quorate.v1.common_pb2 import RequestId
 from quorate.v1.data_pb2_grpc import DataStub
 from quorate.v1.id_pb2_grpc import IdsStub
 from quorate.v1.index_pb2_grpc import IndexStub, SegmentIndexesStub
@@ -20,25 +15,15 @@ from quorate.v1.session_pb2_grpc import SessionsStub
 from quorate.v1.timestamp_pb2_grpc import TimestampsStub
 from quorate.v1.worker_health_pb2_grpc import WorkerHealthStub
 
-from .attempts import Headers
 from .channel import LeaderChannel
 from .config import Login, Tls
-from .errors import Rejected, outcome_of
-from .topology import Options, Route
+from .dial import Options
+from .topology import Route
+from .writes import ATTEMPT_SECONDS, Response, Write
 
 # For channels between workers. By default, gRPC waits up to two minutes before it redials a server that was down.
 CHANNEL_OPTIONS = [("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 500)]
-ATTEMPT_SECONDS = 10
-
-
-class WriteRequest(Protocol):
-    @property
-    def request(self) -> RequestId: ...
-
-
 Request = TypeVar("Request")
-Write = TypeVar("Write", bound=WriteRequest)
-Response = TypeVar("Response")
 
 
 class Replica:
@@ -73,10 +58,6 @@ class Coordinator(LeaderChannel):
     ) -> None:
         super().__init__(seeds, tls=tls, login=login, request_ids=request_ids, options=options)
         self._leader: Replica | None = None
-        self._client_id = b""
-        self._registering = asyncio.Lock()
-        self._sequences = itertools.count(1)
-        self._in_flight: set[int] = set()
 
     async def read(
         self, method: "Callable[[Replica], grpc.aio.UnaryUnaryMultiCallable[Request, Response]]", request: Request
@@ -90,45 +71,9 @@ class Coordinator(LeaderChannel):
         self, method: "Callable[[Replica], grpc.aio.UnaryUnaryMultiCallable[Write, Response]]", request: Write
     ) -> Response:
         """Makes a call with a request id, so that it is applied once however often it is resent."""
-        maybe_executed = 0
-
-        async def attempt(route: Route, headers: Headers) -> Response:
-            nonlocal maybe_executed
-            maybe_executed += 1
-            try:
-                return await method(self._services(route))(request, timeout=ATTEMPT_SECONDS, metadata=headers)
-            except grpc.aio.AioRpcError as error:
-                if outcome_of(error) == "not-executed":
-                    maybe_executed -= 1
-                raise
-
-        client_id = await self._register()
-        sequence = next(self._sequences)
-        self._in_flight.add(sequence)
-        request.request.CopyFrom(RequestId(client_id=client_id, sequence=sequence, floor=min(self._in_flight)))
-        try:
-            return await self._on_leader(attempt)
-        except Rejected as error:
-            if error.reason != "CLIENT_UNKNOWN":
-                raise
-            # The cluster evicts idle clients. The outcome of an earlier attempt is then lost.
-            if self._client_id == client_id:
-                self._client_id = b""
-            if maybe_executed:
-                raise
-        finally:
-            self._in_flight.remove(sequence)
-        return await self.write(method, request)
+        return await self._writes.send(lambda route: method(self._services(route)), request)
 
     def _services(self, route: Route) -> Replica:
         if not self._leader or self._leader.channel is not route.channel:
             self._leader = Replica(route.channel)
         return self._leader
-
-    async def _register(self) -> bytes:
-        async with self._registering:
-            if not self._client_id:
-                client_id = os.urandom(16)
-                await self.read(lambda q: q.clients.Register, RegisterRequest(client_id=client_id))
-                self._client_id = client_id
-            return self._client_id

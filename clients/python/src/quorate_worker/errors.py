@@ -12,6 +12,14 @@ class Rejected(Exception):
         self.reason = reason
 
 
+class StopTimeout(Exception):
+    """The handlers of the items `keys` still run, although they were cancelled. End the process to stop them."""
+
+    def __init__(self, keys: tuple[str, ...]) -> None:
+        super().__init__(f"handlers did not stop in time: {', '.join(map(repr, keys))}")
+        self.keys = keys
+
+
 def trailer(error: AioRpcError, name: str) -> str:
     return str(next((value for key, value in error.trailing_metadata() or () if key == f"quorate-{name}"), ""))
 
@@ -39,6 +47,11 @@ def outcome_of(error: AioRpcError) -> str:
     if error.code() == StatusCode.UNAVAILABLE and (error.details() or "").startswith("failed to connect to all"):
         return "not-executed"
     return "unknown" if error.code() in (StatusCode.UNAVAILABLE, StatusCode.CANCELLED, StatusCode.UNKNOWN) else ""
+
+
+def is_too_large(error: AioRpcError) -> bool:
+    """Whether a message exceeds this channel's own limit. An overloaded replica returns the same code."""
+    return error.code() == StatusCode.RESOURCE_EXHAUSTED and "larger than max" in (error.details() or "")
 
 
 def describe_failure(error: BaseException) -> str:

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from dataclasses import dataclass
 from typing import Any
 
 from quorate.v1.pool_pb2 import OpenPoolSession
@@ -15,6 +16,18 @@ log = logging.getLogger(__name__)
 CLOSE_SECONDS = 3
 
 
+@dataclass(frozen=True, kw_only=True)
+class WorkerState:
+    """What a health probe needs to know about a worker."""
+
+    # The worker has a session and a stream to the leader. A restart does not help a worker that lacks them.
+    connected: bool = False
+    # The number of items that the worker runs or is stopping.
+    running: int = 0
+    # The keys of the handlers that still run although they were cancelled `stop_timeout` ago, or else 30 s.
+    stuck: tuple[str, ...] = ()
+
+
 class PoolWorker:
     """`name` is unique in the pool: a worker fences its predecessor of the same name.
 
@@ -22,6 +35,9 @@ class PoolWorker:
     move for the whole TTL. If handlers end within the last third, two workers never run one item at once.
 
     `capacity` is this worker's share of the weight, relative to other workers. `address` is listed with its items.
+
+    A worker that leaves or has lost its session waits for its handlers. With `stop_timeout`, each handler has that
+    many seconds from its cancellation, and then `run` raises `StopTimeout`. Its item is never reported as stopped.
     """
 
     def __init__(
@@ -34,14 +50,26 @@ class PoolWorker:
         ttl: float = 10,
         capacity: int = 1,
         address: str = "",
+        stop_timeout: float | None = None,
     ) -> None:
         if not 1 <= ttl <= 86_400:
             raise ValueError(f"the TTL must be between 1 and 86400 seconds, not {ttl}")
-        self._channel = channel
+        if stop_timeout is not None and not stop_timeout > 0:
+            raise ValueError(f"the stop timeout must be positive or None, not {stop_timeout}")
+        self._channel, self._stop_timeout = channel, stop_timeout
+        self._session: PoolSession | None = None
         self._opening = OpenPoolSession(
             pool=pool, name=name, ttl_ms=round(ttl * 1000), strict=strict, capacity=capacity, address=address
         )
         self._drain_within: asyncio.Future[float] = asyncio.Future()
+
+    @property
+    def state(self) -> WorkerState:
+        """May be read from any thread."""
+        if not (session := self._session):
+            return WorkerState()
+        runs = session.runs
+        return WorkerState(connected=session.is_connected, running=len(runs.running), stuck=runs.stuck_keys())
 
     async def run(self, handler: ItemHandler) -> None:
         """Runs the handler in a task for each item, and cancels the task when the item is taken away.
@@ -53,10 +81,9 @@ class PoolWorker:
         once if this call is cancelled. It raises `Rejected` if no retry can help.
         """
         while not self._drain_within.done():
-            await self._run_session(PoolSession(self._opening, handler))
-            if not self._drain_within.done():
-                log.warning("the session expired, or another worker has this name; opening a new one")
-                await asyncio.wait([self._drain_within], timeout=1)
+            self._session = PoolSession(self._opening, handler, self._stop_timeout)
+            await self._run_session(self._session)
+            await asyncio.wait([self._drain_within], timeout=1)
 
     def drain(self, within: float = 30) -> None:
         """Hands the items over gradually, for at most `within` seconds, and then makes `run` return."""
@@ -75,6 +102,7 @@ class PoolWorker:
                 await first_of(attached, session.drained, seconds=self._drain_within.result())
             if attached.done():
                 attached.result()
+                log.warning("the session expired, or another worker has this name; stopping all items")
         finally:
             try:
                 await session.runs.stop_all()

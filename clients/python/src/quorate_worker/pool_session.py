@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import random
+from collections import deque
 from collections.abc import AsyncIterator
 
 import grpc
@@ -13,38 +14,83 @@ from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed
 from .attempts import FINAL_CODES, Headers
 from .errors import reason_of
 from .runs import ItemHandler, RunTable
-from .topology import Route
+from .topology import SILENCE_SECONDS, Route
 
 log = logging.getLogger(__name__)
 
 
+class Outbox:
+    """The requests of one stream. Keepalives wait neither for reports nor for the responses to earlier keepalives."""
+
+    def __init__(self, runs: RunTable, leaving: list[JoinPoolRequest], interval: float) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._runs, self._leaving, self._interval = runs, leaving, interval
+        self.changed = asyncio.Event()
+        self.opened = self.ended = self._keepalive_due = False
+        # The send time of each `open` or `keep_alive` that awaits its response.
+        self.sent_at: deque[float] = deque()
+
+    async def requests(self, opening: JoinPoolRequest) -> AsyncIterator[JoinPoolRequest]:
+        yield self._renewal(opening)
+        leaving_sent = 0
+        while not self.ended:
+            # A report follows if there is one: two keepalives in a row tell the leader that it has all reports.
+            if self.opened and self._keepalive_due:
+                yield self._renewal(JoinPoolRequest(keep_alive=KeepAlive()))
+            while self.opened and leaving_sent < len(self._leaving):
+                yield self._leaving[leaving_sent]
+                leaving_sent += 1
+            if self.opened and (report := self._runs.next_report()):
+                yield JoinPoolRequest(report=report)
+            else:
+                await self.changed.wait()
+                self.changed.clear()
+
+    def end(self) -> None:
+        self.opened, self.ended = False, True
+        self.changed.set()
+
+    def _renewal(self, request: JoinPoolRequest) -> JoinPoolRequest:
+        self.sent_at.append(self._loop.time())
+        self._keepalive_due = False
+        self._loop.call_later(self._interval, self._on_keepalive_due)
+        return request
+
+    def _on_keepalive_due(self) -> None:
+        self._keepalive_due = True
+        self.changed.set()
+
+
 class PoolSession:
-    def __init__(self, opening: OpenPoolSession, handler: ItemHandler) -> None:
-        self.runs = RunTable(handler, lambda report: self._send(JoinPoolRequest(report=report)))
+    def __init__(self, opening: OpenPoolSession, handler: ItemHandler, stop_timeout: float | None) -> None:
+        self.runs = RunTable(handler, self._wake_outbox, opening.strict, stop_timeout)
         self.drained: asyncio.Future[None] = asyncio.Future()
         self._opening = JoinPoolRequest(open=opening)
         self._ttl = opening.ttl_ms / 1000
-        # The requests of the current stream, once it is open.
-        self._outbox: asyncio.Queue[JoinPoolRequest | None] | None = None
+        self._outbox: Outbox | None = None
         # `drain` and `close`, which every later stream repeats.
         self._leaving: list[JoinPoolRequest] = []
         self._leader_id = 0
         self._resume_within = 0.0
-        # The send time of the `open` or `keep_alive` that awaits its response.
-        self._sent_at = 0.0
+        # The send time of the last `open` or `keep_alive` that got its response.
+        self._renewed_at = 0.0
         self._last_rejection: str | None = None
 
     @property
     def is_open(self) -> bool:
         return bool(self._opening.open.session_id)
 
+    @property
+    def is_connected(self) -> bool:
+        return bool(self._outbox and self._outbox.opened)
+
     def drain(self) -> None:
         self._leaving.append(JoinPoolRequest(drain=DrainPoolSession()))
-        self._send(self._leaving[-1])
+        self._wake_outbox()
 
     def close(self) -> None:
         self._leaving.append(JoinPoolRequest(close=CloseSession()))
-        self._send(self._leaving[-1])
+        self._wake_outbox()
 
     async def attach(self, route: Route, headers: Headers) -> None:
         """Runs one stream. Returns when the session has ended, and raises if it should be resumed."""
@@ -52,52 +98,23 @@ class PoolSession:
         if route.node_id != self._leader_id and not self._opening.open.strict:
             await asyncio.sleep(random.uniform(self._resume_within / 2, self._resume_within))
         self._leader_id = route.node_id
-        outbox: asyncio.Queue[JoinPoolRequest | None] = asyncio.Queue()
-        # A keepalive overtakes the queue, which can hold a report for every item.
-        keepalive_due = asyncio.Event()
         loop = asyncio.get_running_loop()
-
-        async def requests() -> AsyncIterator[JoinPoolRequest]:
-            yield self._opening
-            while True:
-                request = await outbox.get()
-                if self._outbox is not outbox:
-                    return
-                if keepalive_due.is_set():
-                    keepalive_due.clear()
-                    self._sent_at = loop.time()
-                    yield JoinPoolRequest(keep_alive=KeepAlive())
-                if request:
-                    yield request
-
-        def keep_alive() -> None:
-            keepalive_due.set()
-            outbox.put_nowait(None)
-
-        def renewed(late: asyncio.Timeout, resume_within_ms: int) -> None:
-            if self._opening.open.strict:
-                self.runs.extend(self._sent_at + self._ttl * 2 / 3)
-            due = max(self._sent_at + self._ttl / 6, loop.time())
-            loop.call_at(due, keep_alive)
-            late.reschedule(due + self._ttl / 3)
-            self._resume_within = resume_within_ms / 1000
-
-        self._sent_at = loop.time()
-        stream = PoolsStub(route.channel).JoinPool(requests(), metadata=headers)
+        outbox = self._outbox = Outbox(self.runs, self._leaving, self._ttl / 6)
+        stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening), metadata=headers)
         try:
-            async with asyncio.timeout(self._ttl / 3) as late:
+            # A new session waits for the replicas' disks, and has nothing to lose.
+            async with asyncio.timeout(max(self._ttl / 3, 0 if self.is_open else SILENCE_SECONDS)) as late:
                 async for response in stream:
                     match response.WhichOneof("kind"):
                         case "opened":
                             opened = response.opened
                             self._opening.open.session_id, self._opening.open.epoch = opened.session_id, opened.epoch
-                            renewed(late, opened.resume_within_ms)
-                            self._outbox = outbox
+                            self._renewed(outbox.sent_at.popleft(), opened.resume_within_ms)
                             self.runs.report_all()
-                            for request in self._leaving:
-                                self._send(request)
+                            outbox.opened = True
+                            outbox.changed.set()
                         case "kept_alive":
-                            renewed(late, response.kept_alive.resume_within_ms)
+                            self._renewed(outbox.sent_at.popleft(), response.kept_alive.resume_within_ms)
                         case "order":
                             self.runs.obey(response.order)
                         # An operator's drain does not count: it can be undone.
@@ -105,6 +122,8 @@ class PoolSession:
                             self.drained.set_result(None)
                         case "closed" if response.closed.why in (SessionClosed.WHY_CLOSED, SessionClosed.WHY_FENCED):
                             return
+                    # A `kept_alive` can wait behind thousands of orders, so only silence breaks the stream.
+                    late.reschedule(max(self._renewed_at + self._ttl / 6, loop.time()) + self._ttl / 3)
         except grpc.aio.AioRpcError as error:
             if error.code() in FINAL_CODES or not reason_of(error):
                 raise
@@ -113,11 +132,15 @@ class PoolSession:
                 self._last_rejection = error.details()
                 log.warning("cannot join the pool yet: %s", error.details())
         finally:
-            self._outbox = None
             stream.cancel()
-            outbox.put_nowait(None)
+            outbox.end()
         raise ConnectionError("the stream ended")
 
-    def _send(self, request: JoinPoolRequest) -> None:
+    def _renewed(self, sent_at: float, resume_within_ms: int) -> None:
+        self._renewed_at, self._resume_within = sent_at, resume_within_ms / 1000
+        if self._opening.open.strict:
+            self.runs.extend(sent_at + self._ttl * 2 / 3)
+
+    def _wake_outbox(self) -> None:
         if self._outbox:
-            self._outbox.put_nowait(request)
+            self._outbox.changed.set()

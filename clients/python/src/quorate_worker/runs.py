@@ -4,16 +4,19 @@ import asyncio
 import logging
 import math
 import time
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from quorate.v1.pool_pb2 import RunOrder, RunReport
 
-from .errors import describe_failure
+from .errors import StopTimeout, describe_failure
 
 log = logging.getLogger(__name__)
 # A handler that does not call `loading` has this long to fail before its item counts as ready.
 READY_AFTER_SECONDS = 1
+# Without a stop timeout, a cancelled handler counts as stuck after this time.
+STUCK_AFTER_SECONDS = 30
 
 
 @dataclass(frozen=True)
@@ -46,40 +49,47 @@ ItemHandler = Callable[[Item], Awaitable[None]]
 class Run:
     """The work on one item under one token."""
 
-    def __init__(self, order: RunOrder, send: Callable[[RunReport], None]) -> None:
+    def __init__(self, order: RunOrder, table: "RunTable") -> None:
         self.loop = asyncio.get_running_loop()
         self.loading_at: float | None = None
-        self.forgotten = False
+        self.key, self.token = order.key, order.token
         self._item = Item(order.key, order.payload, order.weight, order.token, self)
-        self._send = send
-        self._state, self._error = RunReport.STATE_STOPPED, ""
+        self._table = table
+        self._state, self._error = RunReport.STATE_STARTED, ""
         self._task: asyncio.Task[None] | None = None
         self._cancelled = False
+        self._stuck_timer: asyncio.TimerHandle | None = None
 
-    def start(self, handler: ItemHandler) -> asyncio.Task[None]:
-        self._state = RunReport.STATE_STARTED
-        self._task = asyncio.create_task(self._execute(handler))
-        # A callback, because a task that is cancelled before its first step runs none of its code.
-        self._task.add_done_callback(self._ended)
-        return self._task
+    def start(self, handler: ItemHandler) -> None:
+        if not self._cancelled:
+            self._table.running.add(self)
+            self._task = asyncio.create_task(self._execute(handler))
+            # A callback, because a task that is cancelled before its first step runs none of its code.
+            self._task.add_done_callback(self._ended)
 
     def cancel(self) -> None:
         # A second cancellation would interrupt the handler's cleanup.
-        if self._task and not self._cancelled:
-            self._cancelled = self._task.cancel()
+        if self._cancelled:
+            return
+        if not self._task:
+            self._cancelled, self._state = True, RunReport.STATE_STOPPED
+            self._table.report(self)
+        elif self._task.cancel():
+            self._cancelled = True
+            self._stuck_timer = self.loop.call_later(self._table.stuck_after, self._table.on_stuck, self)
 
     def advance(self, state: RunReport.State.ValueType) -> None:
         running = self._task and not self._task.done() and not self._cancelled
-        if running and self._state == RunReport.STATE_STARTED:
+        if running and self._state != RunReport.STATE_READY:
             self._state = state
-            self.report()
+            self._table.report(self)
 
-    def report(self) -> None:
-        if not self.forgotten:
-            self._send(RunReport(state=self._state, key=self._item.key, token=self._item.token, error=self._error))
+    def take_report(self) -> RunReport:
+        report = RunReport(state=self._state, key=self.key, token=self.token, error=self._error)
         # Progress is reported once, so that a new stream does not hide a hung run.
         if self._state == RunReport.STATE_LOADING:
             self._state = RunReport.STATE_STARTED
+        return report
 
     async def _execute(self, handler: ItemHandler) -> None:
         self.loop.call_later(READY_AFTER_SECONDS, self._ready_unless_loading)
@@ -100,18 +110,32 @@ class Run:
             self._state = RunReport.STATE_STOPPED
         else:
             self._state, self._error = RunReport.STATE_FAILED, describe_failure(error or asyncio.CancelledError())
-        self.report()
+        if self._stuck_timer:
+            self._stuck_timer.cancel()
+        self._table.on_ended(self)
 
 
 class RunTable:
     """The runs of one session. It outlives the session's streams."""
 
-    def __init__(self, handler: ItemHandler, send: Callable[[RunReport], None]) -> None:
-        self._handler, self._send = handler, send
+    def __init__(
+        self, handler: ItemHandler, on_report: Callable[[], None], strict: bool, stop_timeout: float | None
+    ) -> None:
+        # The runs whose tasks have not ended, and those of them that were cancelled too long ago.
+        self.running: set[Run] = set()
+        self._stuck: set[Run] = set()
+        self.stuck_after = stop_timeout or STUCK_AFTER_SECONDS
+        self._waits_for_stuck = stop_timeout is None
+        self._ended_or_stuck = asyncio.Event()
+        self._handler, self._on_report = handler, on_report
         self._runs: dict[tuple[str, int], Run] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        # A queue with one entry for each run, so that a slow stream cannot make it grow without bound.
+        self._unreported: OrderedDict[Run, None] = OrderedDict()
         self._stopping = False
+        self._deadline = -math.inf if strict else math.inf
         self._expiry: asyncio.TimerHandle | None = None
+        # Runs that start with the next renewal. Giving them back would put more orders ahead of that renewal.
+        self._deferred: list[Run] = []
 
     def obey(self, order: RunOrder) -> None:
         """Follows rule 2."""
@@ -120,34 +144,68 @@ class RunTable:
             if order.action in (RunOrder.ACTION_STOP, RunOrder.ACTION_FORGET):
                 run.cancel()
             if order.action == RunOrder.ACTION_FORGET:
-                self._runs.pop(run_id).forgotten = True
+                del self._runs[run_id]
         elif order.action in (RunOrder.ACTION_RUN, RunOrder.ACTION_STOP):
-            run = self._runs[run_id] = Run(order, self._send)
-            deadline = self._expiry.when() if self._expiry else math.inf
-            if order.action == RunOrder.ACTION_RUN and not self._stopping and run.loop.time() < deadline:
-                task = run.start(self._handler)
-                self._tasks.add(task)
-                task.add_done_callback(self._tasks.remove)
+            run = self._runs[run_id] = Run(order, self)
+            if order.action == RunOrder.ACTION_STOP or self._stopping:
+                run.cancel()
+            elif run.loop.time() < self._deadline:
+                run.start(self._handler)
             else:
-                run.report()
+                self._deferred.append(run)
+
+    def report(self, run: Run) -> None:
+        self._unreported[run] = None
+        self._on_report()
 
     def report_all(self) -> None:
         for run in self._runs.values():
-            run.report()
+            self.report(run)
+
+    def next_report(self) -> RunReport | None:
+        while self._unreported:
+            run, _ = self._unreported.popitem(last=False)
+            if self._runs.get((run.key, run.token)) is run:
+                return run.take_report()
+        return None
 
     def extend(self, deadline: float) -> None:
         """Sets the deadline of rule 6."""
+        loop = asyncio.get_running_loop()
+        if deadline <= loop.time():
+            return
         if self._expiry:
             self._expiry.cancel()
-        self._expiry = asyncio.get_running_loop().call_at(deadline, self._expire)
+        self._deadline, self._expiry = deadline, loop.call_at(deadline, self._expire)
+        for run in self._deferred:
+            run.start(self._handler)
+        self._deferred.clear()
+
+    def on_stuck(self, run: Run) -> None:
+        log.error("the handler of the item %r still runs %g s after it was cancelled", run.key, self.stuck_after)
+        self._stuck.add(run)
+        self._ended_or_stuck.set()
+
+    def on_ended(self, run: Run) -> None:
+        self._stuck.discard(run)
+        self.running.remove(run)
+        self._ended_or_stuck.set()
+        self.report(run)
+
+    def stuck_keys(self) -> tuple[str, ...]:
+        # The copy is for callers in other threads.
+        return tuple(sorted(run.key for run in self._stuck.copy()))
 
     async def stop_all(self) -> None:
-        """Starts no more runs, and waits until every handler has ended."""
+        """Starts no more runs, and returns only if every handler has ended."""
         self._stopping = True
         for run in self._runs.values():
             run.cancel()
-        if self._tasks:
-            await asyncio.wait(self._tasks)
+        while self.running:
+            if self.running == self._stuck and not self._waits_for_stuck:
+                raise StopTimeout(self.stuck_keys())
+            self._ended_or_stuck.clear()
+            await self._ended_or_stuck.wait()
 
     def _expire(self) -> None:
         if not self._stopping:

@@ -10,19 +10,17 @@ from dataclasses import dataclass, field
 
 import grpc
 from quorate.v1 import cluster_pb2
-from quorate.v1.cluster_pb2_grpc import ClusterStub
 from quorate.v1.error_pb2 import LeaderHint
 
 from .config import Tls
+from .dial import Connection, Dialer, Options, next_report
 from .errors import leader_changed
 
 log = logging.getLogger(__name__)
-CONNECT_SECONDS = 5
 # A replica repeats its topology at least every five seconds.
 SILENCE_SECONDS = 12
 REDIAL_SECONDS_MIN, REDIAL_SECONDS_MAX = 0.05, 1.0
 WARNING_SECONDS = 5
-Options = Sequence[tuple[str, int | str]]
 
 
 async def wait_at_most(event: asyncio.Event, seconds: float) -> bool:
@@ -86,9 +84,7 @@ class Topology:
         self.closed = False
         # Set and replaced when one of the above changes.
         self.changed = asyncio.Event()
-        self._seeds, self._tls = seeds, tls
-        # Otherwise a new channel inherits the connection, or the backoff, of the one that it replaces.
-        self._options = [*options, ("grpc.use_local_subchannel_pool", 1)]
+        self._seeds, self._tls, self._options = seeds, tls, tuple(options)
         self._replicas: dict[str, Replica] = {}
         self._cluster_id = b""
         self._leader = LeaderHint()
@@ -147,13 +143,11 @@ class Topology:
 
     async def _keep_connected(self, address: str, replica: Replica) -> None:
         """Replaces a connection that breaks or falls silent, which also resolves its host name again."""
-        delay = 0.0
+        dialer, delay = Dialer(address, self._tls, self._options), 0.0
         while True:
             began = time.monotonic()
             try:
-                async with self._dial(address) as channel:
-                    await self._watch(channel, replica)
-                replica.state = "closed the stream"
+                await self._watch(await dialer.connect(), replica)
             except grpc.aio.AioRpcError as error:
                 replica.state = error.details() or error.code().name
             except (OSError, ValueError) as error:
@@ -164,22 +158,18 @@ class Topology:
             await wait_at_most(replica.redial, random.uniform(delay / 2, delay))
             replica.redial.clear()
 
-    def _dial(self, address: str) -> grpc.aio.Channel:
-        if self._tls:
-            return grpc.aio.secure_channel(address, self._tls.credentials(), self._options)
-        return grpc.aio.insecure_channel(address, self._options)
-
-    async def _watch(self, channel: grpc.aio.Channel, replica: Replica) -> None:
-        stream = ClusterStub(channel).WatchTopology(cluster_pb2.WatchTopologyRequest(hurried=True))
+    async def _watch(self, connection: Connection, replica: Replica) -> None:
+        report = connection.first_report
         try:
-            async with asyncio.timeout(CONNECT_SECONDS) as silence:
-                async for report in stream:
-                    silence.reschedule(asyncio.get_running_loop().time() + SILENCE_SECONDS)
-                    self._apply(report, channel, replica)
+            while True:
+                self._apply(report, connection.channel, replica)
+                async with asyncio.timeout(SILENCE_SECONDS):
+                    report = await next_report(connection.reports)
         finally:
-            stream.cancel()
+            connection.reports.cancel()
             replica.channel = None
             self._reroute()
+            await connection.channel.close()
 
     def _apply(self, report: cluster_pb2.Topology, channel: grpc.aio.Channel, replica: Replica) -> None:
         if not report.cluster_id:

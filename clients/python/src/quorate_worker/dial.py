@@ -1,0 +1,76 @@
+"""Opens a connection to one address, up to the replica's first response."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import grpc
+from quorate.v1.cluster_pb2 import Topology, WatchTopologyRequest
+from quorate.v1.cluster_pb2_grpc import ClusterStub
+
+from .config import Tls
+
+# An attempt gets as long as gRPC gives it. Others start meanwhile, because TCP resends ever more rarely, and a name
+# may have a new address.
+ATTEMPT_INTERVAL_SECONDS, ATTEMPTS = 5, 4
+# Enough for the largest page of a listing.
+RESPONSE_BYTES_MAX = 64 << 20
+Options = Sequence[tuple[str, int | str]]
+
+
+@dataclass
+class Connection:
+    channel: grpc.aio.Channel
+    reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]"
+    first_report: Topology
+
+
+class Dialer:
+    def __init__(self, address: str, tls: Tls | None, options: Options) -> None:
+        self._address, self._tls, self._options = address, tls, options
+        # A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
+        self._direct = False
+
+    async def connect(self) -> Connection:
+        """Returns the result of the first attempt that ends."""
+        attempts: dict[asyncio.Task[Connection], tuple[grpc.aio.Channel, bool]] = {}
+        try:
+            for _ in range(ATTEMPTS):
+                channel = self._channel()
+                attempts[asyncio.create_task(open_watch(channel))] = channel, self._direct
+                self._direct = not self._direct
+                done, _ = await asyncio.wait(attempts, timeout=ATTEMPT_INTERVAL_SECONDS, return_when="FIRST_COMPLETED")
+                for attempt in done:
+                    connection = attempt.result()
+                    _, self._direct = attempts.pop(attempt)
+                    return connection
+            raise TimeoutError
+        finally:
+            for attempt, (channel, _) in attempts.items():
+                attempt.cancel()
+                await channel.close()
+
+    def _channel(self) -> grpc.aio.Channel:
+        given = dict(self._options)
+        defaults = {
+            "grpc.max_receive_message_length": RESPONSE_BYTES_MAX,
+            "grpc.enable_http_proxy": int(not self._direct or "grpc.http_proxy" in given),
+            # Otherwise a new channel inherits the connection, or the backoff, of the one that it replaces.
+            "grpc.use_local_subchannel_pool": 1,
+        }
+        options = [*self._options, *(option for option in defaults.items() if option[0] not in given)]
+        if self._tls:
+            return grpc.aio.secure_channel(self._address, self._tls.credentials(), options)
+        return grpc.aio.insecure_channel(self._address, options)
+
+
+async def open_watch(channel: grpc.aio.Channel) -> Connection:
+    reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(hurried=True))
+    return Connection(channel, reports, await next_report(reports))
+
+
+async def next_report(reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]") -> Topology:
+    report = await reports.read()
+    if not isinstance(report, Topology):
+        raise ConnectionError("closed the stream")
+    return report
