@@ -1,5 +1,5 @@
-// Package quorate connects Go programs to a Quorate cluster. [Conn] makes any generated gRPC client follow the leader,
-// and [Worker] runs the items of a pool.
+// Package quorate connects Go programs to a Quorate cluster. [Conn] makes any generated gRPC client follow the leader.
+// [Pool] changes and lists the items of a pool, and [Worker] runs them.
 package quorate
 
 import (
@@ -15,6 +15,9 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
+// Enough for the largest page of a listing.
+const responseBytesMax = 64 << 20
+
 // Conn sends each call to the leader. It is safe for concurrent use.
 //
 // A call waits for a leader until its context ends, and is resent if it was not executed. When the leader changes, the
@@ -24,6 +27,7 @@ type Conn struct {
 	topology *topology
 	login    login
 	slots    slots
+	writes   *writes
 	// The server keeps a stored response for longer than this.
 	resendFor time.Duration
 }
@@ -43,11 +47,15 @@ func NewConn(config Config) (*Conn, error) {
 	if config.TLS != nil {
 		transport = credentials.NewTLS(config.TLS)
 	}
-	options := append([]grpc.DialOption{grpc.WithTransportCredentials(transport)}, config.DialOptions...)
+	options := append([]grpc.DialOption{
+		grpc.WithTransportCredentials(transport),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(responseBytesMax)),
+	}, config.DialOptions...)
 	return &Conn{
 		config:    config,
 		topology:  newTopology(seeds, options),
 		login:     login{config: config, busy: make(chan struct{}, 1)},
+		writes:    newWrites(),
 		resendFor: time.Minute,
 	}, nil
 }
@@ -62,7 +70,7 @@ func (c *Conn) Close() error {
 func (c *Conn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) (err error) {
 	var trailer metadata.MD
 	headers, _ := metadata.FromOutgoingContext(ctx)
-	repeatable := value(headers, requestIDHeader) != "" || strings.HasPrefix(method, "/quorate.v1.Pools/")
+	repeatable := value(headers, requestIDHeader) != "" || strings.HasPrefix(method, poolsService) || method == registerMethod
 	if c.config.RequestIDs && !repeatable && !isBuiltIn(method) {
 		slot := c.slots.take()
 		ctx, repeatable = metadata.AppendToOutgoingContext(ctx, requestIDHeader, slot.String()), true

@@ -37,7 +37,7 @@ type arrival struct {
 }
 
 func newFake(t *testing.T, config Config) *fake {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
 	f := &fake{T: t, ctx: ctx, arrivals: make(chan arrival, 100), elected: make(chan struct{})}
 	for i := range uint64(3) {

@@ -1,11 +1,13 @@
 package quorate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -17,6 +19,8 @@ const (
 	// A handler that does not call Loading has this long to fail before its item counts as ready.
 	readyAfter    = time.Second
 	errorBytesMax = 255
+	// Without a stop timeout, a cancelled handler counts as stuck after this time.
+	stuckAfter = 30 * time.Second
 )
 
 // Handler works on one item until its context ends. The item is released only when the handler has returned. After an
@@ -90,23 +94,34 @@ func (r *run) set(state wire.RunReport_State) {
 
 // runTable holds the runs of one session, and outlives its streams. The rules are those of pool.proto.
 type runTable struct {
-	ctx      context.Context
-	cancel   context.CancelFunc
-	handler  Handler
-	log      *slog.Logger
-	changed  chan struct{}
-	handlers sync.WaitGroup
+	ctx          context.Context
+	cancel       context.CancelFunc
+	handler      Handler
+	log          *slog.Logger
+	changed      chan struct{}
+	strict       bool
+	stopTimeout  time.Duration
+	endedOrStuck chan struct{}
 
 	mu         sync.Mutex
 	runs       map[runID]*run
 	unreported []*run
+	// The number of runs whose handlers have not ended, and those of them that were cancelled too long ago.
+	running int
+	stuck   map[*run]struct{}
 	// Only a strict worker has these.
 	deadline time.Time
 	expiry   *time.Timer
+	// Runs that start with the next renewal. Giving them back would put more orders ahead of that renewal.
+	deferred map[*run]Item
 }
 
-func newRunTable(ctx context.Context, handler Handler, log *slog.Logger) *runTable {
-	t := &runTable{handler: handler, log: log, changed: make(chan struct{}, 1), runs: map[runID]*run{}}
+func newRunTable(ctx context.Context, handler Handler, w Worker) *runTable {
+	t := &runTable{
+		handler: handler, log: w.Logger, strict: w.Strict, stopTimeout: w.StopTimeout,
+		changed: make(chan struct{}, 1), endedOrStuck: make(chan struct{}, 1),
+		runs: map[runID]*run{}, stuck: map[*run]struct{}{}, deferred: map[*run]Item{},
+	}
 	t.ctx, t.cancel = context.WithCancel(ctx)
 	return t
 }
@@ -119,24 +134,44 @@ func (t *runTable) obey(order *wire.RunOrder) {
 	r, start := t.runs[id], order.Action == wire.RunOrder_ACTION_RUN
 	switch {
 	case r != nil && order.Action == wire.RunOrder_ACTION_FORGET:
-		r.cancel()
+		t.stop(r)
 		delete(t.runs, id)
 	case r != nil && order.Action == wire.RunOrder_ACTION_STOP:
-		r.cancel()
+		t.stop(r)
 	case r == nil && (start || order.Action == wire.RunOrder_ACTION_STOP):
 		r = &run{runID: id, table: t, state: wire.RunReport_STATE_STARTED}
 		r.ctx, r.cancel = context.WithCancel(t.ctx)
 		t.runs[id] = r
-		if start && t.ctx.Err() == nil && !t.expired() {
-			t.handlers.Go(func() { t.execute(Item{order.Key, order.Payload, order.Weight, order.Token, r}) })
-		} else {
-			r.set(wire.RunReport_STATE_STOPPED)
+		t.deferred[r] = Item{order.Key, order.Payload, order.Weight, order.Token, r}
+		if !start || t.ctx.Err() != nil {
+			t.stop(r)
+		} else if !t.expired() {
+			t.startDeferred()
 		}
 	}
 }
 
+// The callers of stop, startDeferred, expired and stuckKeys hold the lock.
+func (t *runTable) stop(r *run) {
+	r.cancel()
+	if _, deferred := t.deferred[r]; deferred {
+		delete(t.deferred, r)
+		r.set(wire.RunReport_STATE_STOPPED)
+	}
+}
+
+func (t *runTable) startDeferred() {
+	for _, item := range t.deferred {
+		t.running++
+		go t.execute(item)
+	}
+	t.deferred = map[*run]Item{}
+}
+
 func (t *runTable) execute(item Item) {
-	r := item.run
+	r, ended := item.run, make(chan struct{})
+	defer close(ended)
+	context.AfterFunc(r.ctx, func() { t.watchStop(r, ended) })
 	ready := time.AfterFunc(readyAfter, func() {
 		r.whileStarting(func() {
 			if r.loadingAt.IsZero() {
@@ -162,11 +197,39 @@ func (t *runTable) execute(item Item) {
 		// A report that cannot be encoded would break every stream of the session.
 		r.failure = strings.ToValidUTF8(failure[:min(len(failure), errorBytesMax)], "?")
 		r.set(state)
+		t.running--
+		delete(t.stuck, r)
+		notify(t.endedOrStuck)
 	}()
 	if err = t.handler(r.ctx, item); err == nil {
 		item.Ready()
 		<-r.ctx.Done()
 	}
+}
+
+// watchStop marks a cancelled run as stuck unless it ends in time.
+func (t *runTable) watchStop(r *run, ended <-chan struct{}) {
+	timeout := cmp.Or(t.stopTimeout, stuckAfter)
+	select {
+	case <-ended:
+		return
+	case <-time.After(timeout):
+	}
+	t.log.Error("a handler still runs although it was cancelled", "key", r.key, "after", timeout)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if r.state < wire.RunReport_STATE_STOPPED {
+		t.stuck[r] = struct{}{}
+		notify(t.endedOrStuck)
+	}
+}
+
+func (t *runTable) stuckKeys() (keys []string) {
+	for r := range t.stuck {
+		keys = append(keys, r.key)
+	}
+	slices.Sort(keys)
+	return keys
 }
 
 // nextReport returns nil if every change has been reported.
@@ -202,14 +265,18 @@ func (t *runTable) reportAll() {
 func (t *runTable) extend(deadline time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if !time.Now().Before(deadline) {
+		return
+	}
 	if t.expiry != nil {
 		t.expiry.Stop()
 	}
 	t.deadline, t.expiry = deadline, time.AfterFunc(time.Until(deadline), t.expire)
+	t.startDeferred()
 }
 
 func (t *runTable) expired() bool {
-	return !t.deadline.IsZero() && !time.Now().Before(t.deadline)
+	return t.strict && !time.Now().Before(t.deadline)
 }
 
 func (t *runTable) expire() {
@@ -217,16 +284,27 @@ func (t *runTable) expire() {
 	defer t.mu.Unlock()
 	if t.expired() && t.ctx.Err() == nil {
 		for _, r := range t.runs {
-			r.cancel()
+			t.stop(r)
 		}
 		t.log.Warn("the session was not renewed in time; stopping all items")
 	}
 }
 
-// stopAll starts no more runs, and waits until every handler has returned.
-func (t *runTable) stopAll() {
+// stopAll starts no more runs, and returns nil once every handler has returned.
+func (t *runTable) stopAll() error {
 	t.mu.Lock()
+	defer t.mu.Unlock()
 	t.cancel()
-	t.mu.Unlock()
-	t.handlers.Wait()
+	for r := range t.deferred {
+		t.stop(r)
+	}
+	for t.running > 0 {
+		if t.running == len(t.stuck) && t.stopTimeout > 0 {
+			return fmt.Errorf("%w: %q", ErrStopTimeout, t.stuckKeys())
+		}
+		t.mu.Unlock()
+		<-t.endedOrStuck
+		t.mu.Lock()
+	}
+	return nil
 }

@@ -15,7 +15,11 @@ import (
 	"quorate/clients/go/internal/wire"
 )
 
-const warningInterval = 5 * time.Second
+const (
+	warningInterval = 5 * time.Second
+	// The keepalives that may await their responses.
+	keepalivesMax = 1024
+)
 
 // session keeps a worker's session across broken streams and leader changes. The rules are those of pool.proto.
 type session struct {
@@ -26,6 +30,7 @@ type session struct {
 	drain          <-chan struct{}
 	drained, close chan struct{}
 	opened         atomic.Pointer[wire.SessionOpened]
+	connected      atomic.Bool
 	leader         uint64
 	resumeWithin   time.Duration
 	lastError      atomic.Value
@@ -79,28 +84,31 @@ func (s *session) attach(a *attempt) error {
 	defer sender.Wait()
 	ctx, cancel := context.WithCancelCause(a.ctx)
 	defer cancel(nil)
+	defer s.connected.Store(false)
 	// Workers spread their reconnects, unless that uses up a deadline.
 	if s.leader != a.route.node && !s.Strict {
 		sleep(ctx, jitter(s.resumeWithin), nil)
 	}
 	s.leader = a.route.node
 
-	// The send time of the open or keep_alive that awaits its response.
-	pending := make(chan time.Time, 1)
-	pending <- time.Now()
-	late := time.AfterFunc(s.TTL/3, func() { cancel(errors.New("the leader does not respond")) })
+	// The send time of each open or keep_alive that awaits its response, and of the last that got it.
+	pending, renewedAt := make(chan time.Time, keepalivesMax), time.Now()
+	pending <- renewedAt
+	timeout := s.TTL / 3
+	// A new session waits for the replicas' disks, and has nothing to lose.
+	if s.opened.Load() == nil {
+		timeout = max(timeout, silenceMax)
+	}
+	late := time.AfterFunc(timeout, func() { cancel(errors.New("the leader does not respond")) })
 	defer late.Stop()
-	due := time.NewTimer(s.TTL)
+	due := time.NewTimer(s.TTL / 6)
 	renewed := func(resumeWithinMs uint64) {
 		select {
-		case sent := <-pending:
+		case renewedAt = <-pending:
 			if s.Strict {
-				s.runs.extend(sent.Add(s.TTL * 2 / 3))
+				s.runs.extend(renewedAt.Add(s.TTL * 2 / 3))
 			}
-			next := max(time.Until(sent.Add(s.TTL/6)), 0)
-			due.Reset(next)
-			late.Reset(next + s.TTL/3)
-			s.warning.Reset(next + warningInterval)
+			s.warning.Reset(s.TTL/6 + warningInterval)
 			s.resumeWithin = time.Duration(resumeWithinMs) * time.Millisecond
 		default:
 		}
@@ -128,7 +136,8 @@ func (s *session) attach(a *attempt) error {
 			s.opened.Store(response.Opened)
 			renewed(response.Opened.ResumeWithinMs)
 			s.runs.reportAll()
-			sender.Go(func() { s.send(ctx, stream, due.C, pending) })
+			s.connected.Store(true)
+			spawn(&sender, func() { s.send(ctx, stream, due, pending) })
 		case response.KeptAlive != nil:
 			renewed(response.KeptAlive.ResumeWithinMs)
 		case response.Order != nil:
@@ -141,16 +150,22 @@ func (s *session) attach(a *attempt) error {
 			default:
 			}
 		}
+		// A kept_alive can wait behind thousands of orders, so only silence breaks the stream.
+		late.Reset(max(time.Until(renewedAt.Add(s.TTL/6)), 0) + s.TTL/3)
 	}
 }
 
-func (s *session) send(ctx context.Context, stream grpc.ClientStream, due <-chan time.Time, pending chan<- time.Time) {
+func (s *session) send(ctx context.Context, stream grpc.ClientStream, due *time.Timer, pending chan<- time.Time) {
 	for drain := s.drain; ; {
 		request := &wire.JoinPoolRequest{}
 		select {
 		case <-ctx.Done():
 			return
-		case <-due:
+		case <-due.C:
+			due.Reset(s.TTL / 6)
+			if len(pending) == cap(pending) {
+				continue
+			}
 			pending <- time.Now()
 			request.KeepAlive = &wire.Empty{}
 		case <-drain:
@@ -164,6 +179,12 @@ func (s *session) send(ctx context.Context, stream grpc.ClientStream, due <-chan
 		}
 		if stream.SendMsg(request) != nil || request.Close != nil {
 			return
+		}
+		// Two keepalives in a row tell the leader that it has all reports.
+		if request.KeepAlive != nil {
+			if report := s.runs.nextReport(); report != nil && stream.SendMsg(&wire.JoinPoolRequest{Report: report}) != nil {
+				return
+			}
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -18,7 +19,6 @@ import (
 )
 
 const (
-	connectTimeout = 5 * time.Second
 	// A replica repeats its topology at least every five seconds.
 	silenceMax           = 12 * time.Second
 	redialMin, redialMax = 50 * time.Millisecond, time.Second
@@ -123,7 +123,7 @@ func (t *topology) add(address string) *replica {
 		r := &replica{err: errors.New("no response yet"), redial: make(chan struct{}, 1), stop: stop}
 		t.replicas[address] = r
 		if ctx.Err() == nil {
-			t.watchers.Go(func() { t.keepConnected(ctx, address, r) })
+			spawn(&t.watchers, func() { t.keepConnected(ctx, address, r) })
 		}
 	}
 	return t.replicas[address]
@@ -168,11 +168,12 @@ func (t *topology) reroute() {
 
 // keepConnected replaces a connection that breaks or falls silent, which also resolves its host name again.
 func (t *topology) keepConnected(ctx context.Context, address string, r *replica) {
+	dialer := dialer{address: address, options: t.options, lookup: net.DefaultResolver.LookupHost}
 	for delay := redialMin; ctx.Err() == nil; delay = min(2*delay, redialMax) {
 		began := time.Now()
-		conn, err := grpc.NewClient("passthrough:///"+address, t.options...)
+		conn, err := dialer.connect(ctx)
 		if err == nil {
-			err = t.watch(ctx, conn, r)
+			err = t.watch(conn, r)
 		}
 		t.mu.Lock()
 		r.conn, r.err = nil, err
@@ -188,23 +189,24 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 	}
 }
 
-func (t *topology) watch(ctx context.Context, conn *grpc.ClientConn, r *replica) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	silence := time.AfterFunc(connectTimeout, func() { cancel(errors.New("no response")) })
-	defer silence.Stop()
-	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/quorate.v1.Cluster/WatchTopology")
-	if err == nil {
-		err = stream.SendMsg(&wire.WatchTopologyRequest{Hurried: true})
-	}
-	for err == nil {
-		report := &wire.Topology{}
-		if err = stream.RecvMsg(report); err == nil {
-			silence.Reset(silenceMax)
-			err = t.apply(report, conn, r)
+func (t *topology) watch(conn *connection, r *replica) error {
+	for report := conn.firstReport; ; {
+		if err := t.apply(report, conn.ClientConn, r); err != nil {
+			return err
+		}
+		report = &wire.Topology{}
+		// The route must end before the connection closes, so that its calls fail as they do in a failover.
+		received := make(chan error, 1)
+		go func() { received <- conn.reports.RecvMsg(report) }()
+		select {
+		case err := <-received:
+			if err != nil {
+				return err
+			}
+		case <-time.After(silenceMax):
+			return errNoResponse
 		}
 	}
-	return cmp.Or(context.Cause(ctx), err)
 }
 
 func (t *topology) apply(report *wire.Topology, conn *grpc.ClientConn, r *replica) error {

@@ -3,6 +3,7 @@ package quorate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -10,6 +11,9 @@ import (
 
 // If the leader does not confirm a close within this time, the session is left to expire.
 const closeTimeout = 3 * time.Second
+
+// ErrStopTimeout means that handlers still run, although they were cancelled. End the process to stop them.
+var ErrStopTimeout = errors.New("handlers did not stop in time")
 
 // Worker describes a worker of a pool.
 type Worker struct {
@@ -29,22 +33,29 @@ type Worker struct {
 	DrainTimeout time.Duration
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
+	// StopTimeout limits how long a worker that leaves or has lost its session waits for a handler, counted from the end of
+	// the handler's context. Run then returns [ErrStopTimeout]. The item is never reported as stopped. Zero means no limit.
+	StopTimeout time.Duration
+	// Monitor, if set, shows this worker's state.
+	Monitor *Monitor
 }
 
 // Run calls the handler in a goroutine for each item that the worker is given. It survives failovers, and opens a new
 // session if it is fenced. When the context ends, it leaves the pool and returns nil. It returns an error only if no retry
-// can help. In both cases, every handler has returned.
+// can help. Every handler has returned by then, unless the error is [ErrStopTimeout].
 func (w Worker) Run(ctx context.Context, conn *Conn, handler Handler) error {
 	w.TTL = cmp.Or(w.TTL, 10*time.Second)
 	if w.TTL < time.Second || w.TTL > 24*time.Hour {
 		return fmt.Errorf("the TTL must be between 1s and 24h, not %v", w.TTL)
+	}
+	if w.StopTimeout < 0 {
+		return fmt.Errorf("the stop timeout must not be negative, but is %v", w.StopTimeout)
 	}
 	w.Logger = cmp.Or(w.Logger, slog.Default()).With("pool", w.Pool, "worker", w.Name)
 	for ctx.Err() == nil {
 		if err := w.runSession(ctx, conn, handler); err != nil || ctx.Err() != nil {
 			return err
 		}
-		w.Logger.Warn("the session expired, or another worker has this name; opening a new one")
 		sleep(ctx, time.Second, nil)
 	}
 	return nil
@@ -56,10 +67,13 @@ func (w Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (er
 	s := &session{
 		Worker:  w,
 		conn:    conn,
-		runs:    newRunTable(alive, handler, w.Logger),
+		runs:    newRunTable(alive, handler, w),
 		drain:   ctx.Done(),
 		drained: make(chan struct{}, 1),
 		close:   make(chan struct{}),
+	}
+	if w.Monitor != nil {
+		w.Monitor.session.Store(s)
 	}
 	ended := make(chan struct{})
 	go func() {
@@ -69,16 +83,23 @@ func (w Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (er
 	}()
 	select {
 	case <-ended:
+		if err == nil {
+			w.Logger.Warn("the session expired, or another worker has this name; stopping all items")
+		}
 	case <-ctx.Done():
 		if s.opened.Load() != nil {
 			sleep(alive, w.DrainTimeout, s.drained)
-			s.runs.stopAll()
-			close(s.close)
-			sleep(alive, closeTimeout, nil)
+			// A close would release the items of stuck handlers too.
+			if s.runs.stopAll() == nil {
+				close(s.close)
+				sleep(alive, closeTimeout, nil)
+			}
 		}
 	}
 	end()
 	<-ended
-	s.runs.stopAll()
+	if stuck := s.runs.stopAll(); stuck != nil {
+		return errors.Join(err, stuck)
+	}
 	return err
 }

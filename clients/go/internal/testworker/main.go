@@ -18,11 +18,18 @@ import (
 func main() {
 	conn, err := quorate.NewConnFromEnv(quorate.Config{})
 	check(err)
+	if len(os.Args) == 3 {
+		callPool(conn.Pool(os.Args[1]), os.Args[2])
+		return
+	}
 	ttl, err := time.ParseDuration(os.Args[3] + "ms")
 	check(err)
 	worker := quorate.Worker{Pool: os.Args[1], Name: os.Args[2], TTL: ttl, Strict: os.Args[4] == "strict"}
 	if os.Getenv("LEAVES_AT_ONCE") == "" {
 		worker.DrainTimeout = 30 * time.Second
+	}
+	if slices.Contains(os.Args[5:], "stop-timeout") {
+		worker.StopTimeout = time.Second
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
@@ -45,6 +52,9 @@ func handle(ctx context.Context, item quorate.Item) error {
 		for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 			item.Loading()
 		}
+	case payload == "stuck":
+		defer time.Sleep(time.Hour)
+		item.Ready()
 	case payload == "linger":
 		defer time.Sleep(500 * time.Millisecond)
 		item.Ready()

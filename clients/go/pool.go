@@ -1,0 +1,147 @@
+package quorate
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+
+	"quorate/clients/go/internal/wire"
+)
+
+const (
+	poolsService = "/quorate.v1.Pools/"
+	putsInFlight = 64
+)
+
+// Pool is a named set of work items. It is safe for concurrent use. A put or delete is applied at most once, also across
+// a failover. Errors carry a gRPC status.
+type Pool struct {
+	conn *Conn
+	name string
+}
+
+// Pool returns the pool of this name, which exists once it has an item or a worker.
+func (c *Conn) Pool(name string) *Pool {
+	return &Pool{c, name}
+}
+
+// ItemState is the state of an item in its pool. Later releases may add states.
+type ItemState int32
+
+// The states of pool.proto.
+const (
+	ItemWaiting  = ItemState(wire.PoolItem_STATE_WAITING)
+	ItemLoading  = ItemState(wire.PoolItem_STATE_LOADING)
+	ItemReady    = ItemState(wire.PoolItem_STATE_READY)
+	ItemStopping = ItemState(wire.PoolItem_STATE_STOPPING)
+	ItemSetAside = ItemState(wire.PoolItem_STATE_SET_ASIDE)
+)
+
+func (s ItemState) String() string {
+	return strings.TrimPrefix(wire.PoolItem_State(s).String(), "STATE_")
+}
+
+// ItemSpec is what a put stores.
+type ItemSpec struct {
+	Key     string
+	Payload []byte
+	// Weight is the load that the item puts on its worker. Zero means 1.
+	Weight uint64
+}
+
+// PoolItem is an item as the cluster lists it.
+type PoolItem struct {
+	ItemSpec
+	State ItemState
+	// Owner, Address and Token are zero without a live owner.
+	Owner, Address string
+	Token          uint64
+	// Failures counts the recent failures, and Error describes the last.
+	Failures uint32
+	Error    string
+}
+
+// Put creates or replaces an item. A new payload restarts the item with a new token; a new weight does not.
+func (p *Pool) Put(ctx context.Context, key string, payload []byte, weight uint64) error {
+	return p.conn.write(ctx, poolsService+"PutPoolItem", func(id *wire.RequestId) any {
+		return &wire.PutPoolItemRequest{Pool: p.name, Key: key, Payload: payload, Weight: weight, Request: id}
+	})
+}
+
+// PutAll puts the items, many at a time. Of two with one key, the later counts.
+//
+// It is not atomic: after an error, any of the items may have been put. It is safe to call it again.
+func (p *Pool) PutAll(ctx context.Context, items []ItemSpec) (first error) {
+	last := map[string]int{}
+	for i, item := range items {
+		last[item.Key] = i
+	}
+	remaining := make(chan ItemSpec, len(last))
+	for i, item := range items {
+		if last[item.Key] == i {
+			remaining <- item
+		}
+	}
+	close(remaining)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var senders sync.WaitGroup
+	var failed sync.Once
+	for range putsInFlight {
+		spawn(&senders, func() {
+			for item := range remaining {
+				if err := p.Put(ctx, item.Key, item.Payload, item.Weight); err != nil {
+					failed.Do(func() { first = fmt.Errorf("item %q: %w", item.Key, err) })
+					cancel()
+					return
+				}
+			}
+		})
+	}
+	senders.Wait()
+	return first
+}
+
+// Delete deletes an item, if it exists. It does not wait for the owner to stop.
+func (p *Pool) Delete(ctx context.Context, key string) error {
+	return p.conn.write(ctx, poolsService+"DeletePoolItem", func(id *wire.RequestId) any {
+		return &wire.DeletePoolItemRequest{Pool: p.name, Key: key, Request: id}
+	})
+}
+
+// Get returns an item with its state and owner.
+func (p *Pool) Get(ctx context.Context, key string) (item PoolItem, found bool, err error) {
+	items, _, err := p.page(ctx, key, &wire.Page{Rows: 1})
+	if len(items) == 0 || items[0].Key != key {
+		return PoolItem{}, false, err
+	}
+	return items[0], true, nil
+}
+
+// List returns the items whose keys start with the prefix, by key. It reads pages, so the result is no snapshot.
+func (p *Pool) List(ctx context.Context, prefix string) (all []PoolItem, _ error) {
+	for token := ""; ; {
+		items, next, err := p.page(ctx, prefix, &wire.Page{Token: token})
+		if err != nil {
+			return nil, err
+		}
+		if all, token = append(all, items...), next; token == "" {
+			return all, nil
+		}
+	}
+}
+
+func (p *Pool) page(ctx context.Context, prefix string, page *wire.Page) (items []PoolItem, next string, _ error) {
+	request, response := &wire.ListPoolItemsRequest{Pool: p.name, Prefix: prefix, Page: page}, &wire.ListPoolItemsResponse{}
+	if err := p.conn.Invoke(ctx, poolsService+"ListPoolItems", request, response); err != nil {
+		return nil, "", err
+	}
+	for _, item := range response.Items {
+		items = append(items, PoolItem{
+			ItemSpec: ItemSpec{item.Key, item.Payload, item.Weight}, State: ItemState(item.State),
+			Owner: item.Owner, Address: item.Address, Token: item.Token, Failures: item.Failures, Error: item.Error,
+		})
+	}
+	return items, response.NextToken, nil
+}

@@ -1,0 +1,119 @@
+package quorate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"testing"
+	"time"
+
+	"quorate/clients/go/internal/wire"
+)
+
+// A scripted worker has the test as its leader. The cleanup of its item "stuck" waits for unstick.
+type scripted struct {
+	*fake
+	stream  arrival
+	monitor Monitor
+	unstick chan struct{}
+	result  chan error
+}
+
+func newScripted(t *testing.T, w Worker) *scripted {
+	s := &scripted{fake: newFake(t, Config{}), unstick: make(chan struct{}), result: make(chan error, 1)}
+	s.awaitState(WorkerState{})
+	w.Monitor = &s.monitor
+	go func() { s.result <- w.Run(s.ctx, s.conn, s.handle) }()
+	s.stream = s.at(1)
+	s.receive()
+	s.send(&wire.JoinPoolResponse{Opened: &wire.SessionOpened{SessionId: 1, Epoch: 1}})
+	return s
+}
+
+func (s *scripted) handle(ctx context.Context, item Item) error {
+	item.Ready()
+	<-ctx.Done()
+	if item.Key == "stuck" {
+		<-s.unstick
+	}
+	return nil
+}
+
+func (s *scripted) send(response *wire.JoinPoolResponse) {
+	equal(s.T, s.stream.SendMsg(response), nil)
+}
+
+func (s *scripted) order(action wire.RunOrder_Action, key string) {
+	s.send(&wire.JoinPoolResponse{Order: &wire.RunOrder{Action: action, Key: key}})
+}
+
+func (s *scripted) receive() *wire.JoinPoolRequest {
+	request := &wire.JoinPoolRequest{}
+	equal(s.T, s.stream.RecvMsg(request), nil)
+	return request
+}
+
+func (s *scripted) expect(state wire.RunReport_State, key string) {
+	s.Helper()
+	report := s.receive().Report
+	equal(s.T, report.GetKey(), key)
+	equal(s.T, report.GetState(), state)
+}
+
+func (s *scripted) awaitState(want WorkerState) {
+	s.Helper()
+	for fmt.Sprint(s.monitor.State()) != fmt.Sprint(want) {
+		equal(s.T, s.ctx.Err(), nil)
+		time.Sleep(time.Millisecond)
+	}
+}
+
+func TestAStuckHandlerIsShownAndIsReportedOnlyWhenItEnds(t *testing.T) {
+	s := newScripted(t, Worker{Strict: true, TTL: time.Hour, StopTimeout: time.Millisecond})
+	s.order(wire.RunOrder_ACTION_RUN, "stuck")
+	s.expect(wire.RunReport_STATE_READY, "stuck")
+	s.order(wire.RunOrder_ACTION_STOP, "stuck")
+	s.awaitState(WorkerState{Connected: true, Running: 1, Stuck: []string{"stuck"}})
+	s.order(wire.RunOrder_ACTION_RUN, "good")
+	s.expect(wire.RunReport_STATE_READY, "good")
+	close(s.unstick)
+	s.expect(wire.RunReport_STATE_STOPPED, "stuck")
+	s.awaitState(WorkerState{Connected: true, Running: 1})
+	// An outage must not make every worker fail its liveness probe.
+	s.servers[0].Stop()
+	s.awaitState(WorkerState{Running: 1})
+}
+
+func TestAFencedWorkerGivesUpOnAStuckHandler(t *testing.T) {
+	s := newScripted(t, Worker{TTL: time.Hour, StopTimeout: time.Millisecond})
+	defer close(s.unstick)
+	s.order(wire.RunOrder_ACTION_RUN, "stuck")
+	s.send(&wire.JoinPoolResponse{Closed: &wire.SessionClosed{Why: wire.SessionClosed_WHY_FENCED}})
+	equal(t, errors.Is(<-s.result, ErrStopTimeout), true)
+}
+
+func TestOrdersKeepTheStreamAndKeepalivesNeedNoResponse(t *testing.T) {
+	s := newScripted(t, Worker{TTL: 6 * time.Second})
+	for range 4 {
+		equal(t, s.receive().KeepAlive != nil, true)
+		s.order(wire.RunOrder_ACTION_FORGET, "a")
+	}
+	// Silence still breaks the stream.
+	s.stream = s.at(1)
+	equal(t, s.receive().Open.GetSessionId(), 1)
+}
+
+func TestAStrictWorkerStartsLateOrdersOnlyAfterATimelyRenewal(t *testing.T) {
+	runs := newRunTable(context.Background(), new(scripted).handle, Worker{Strict: true, Logger: slog.Default()})
+	runs.obey(&wire.RunOrder{Action: wire.RunOrder_ACTION_RUN, Key: "a"})
+	runs.obey(&wire.RunOrder{Action: wire.RunOrder_ACTION_RUN, Key: "b"})
+	runs.obey(&wire.RunOrder{Action: wire.RunOrder_ACTION_STOP, Key: "b"})
+	runs.extend(time.Now())
+	equal(t, runs.running, 0)
+	equal(t, runs.nextReport().GetKey(), "b")
+	equal(t, runs.nextReport(), nil)
+	runs.extend(time.Now().Add(time.Hour))
+	equal(t, runs.running, 1)
+	equal(t, runs.stopAll(), nil)
+}
