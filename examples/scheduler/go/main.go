@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	quorate "quorate/clients/go"
@@ -34,6 +36,10 @@ func main() {
 			}
 		}
 	}
-	worker := quorate.Worker{Pool: "shards", Name: os.Args[1], Strict: true}
-	log.Fatal(worker.Run(context.Background(), conn, runShard))
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	worker := quorate.Worker{Pool: "shards", Name: os.Args[1], Strict: true, DrainTimeout: 20 * time.Second, StopTimeout: 3 * time.Second}
+	if err := worker.Run(ctx, conn, runShard); err != nil {
+		log.Fatal(err)
+	}
 }
