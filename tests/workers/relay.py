@@ -7,11 +7,13 @@ from replicas import HOST, LOOP, block_on
 
 
 class Relay:
-    def __init__(self, target):
+    def __init__(self, target, host=HOST, port=0, before=None):
+        """Awaits `before(reader, writer)` at the start of each connection."""
+        self._before = before
         self._target, self._writers, self._open = target.split(":"), [], asyncio.Event()
         self._open.set()
-        self._server = block_on(lambda: asyncio.start_server(self._serve, HOST, 0))
-        self.address = f"{HOST}:{self._server.sockets[0].getsockname()[1]}"
+        self._server = block_on(lambda: asyncio.start_server(self._serve, host, port))
+        self.address = f"{host}:{self._server.sockets[0].getsockname()[1]}"
 
     def cut(self, reset):
         """Holds all data back. With `reset`, both ends also see their connections close."""
@@ -29,6 +31,8 @@ class Relay:
 
     async def _serve(self, from_client, to_client):
         with contextlib.suppress(OSError), contextlib.closing(to_client):
+            if self._before:
+                await self._before(from_client, to_client)
             from_server, to_server = await asyncio.open_connection(*self._target)
             self._writers += [to_client, to_server]
             await asyncio.gather(self._copy(from_client, to_server), self._copy(from_server, to_client))

@@ -2,9 +2,12 @@
 
 import asyncio
 import contextlib
+import multiprocessing
 import os
 import signal
 import sys
+import time
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from quorate_worker import LeaderChannel, PoolWorker
@@ -20,6 +23,14 @@ async def handle(item):
             raise RuntimeError(f"cannot run {item.key}\udcff")
         if payload == "return":
             return
+        if payload == "fork":
+            child = multiprocessing.get_context(payload).Process()
+            child.start()
+            child.kill()
+        if payload == "spawn":
+            item.loading()
+            with ProcessPoolExecutor(1, multiprocessing.get_context(payload)) as processes:
+                await asyncio.wrap_future(processes.submit(abs, 1))
         while payload == "load":
             item.loading()
             await asyncio.sleep(0.1)
@@ -30,6 +41,8 @@ async def handle(item):
             raise TimeoutError(f"cannot run {item.key}")
         await asyncio.Future()
     finally:
+        if payload == "stuck":
+            await asyncio.Future()
         if payload == "linger":
             # A run that has failed by itself can still be cancelled here.
             with contextlib.suppress(asyncio.CancelledError):
@@ -37,13 +50,22 @@ async def handle(item):
         print("stop", item.key, item.token, flush=True)
 
 
+def stay_busy():
+    time.sleep(0.005)
+    asyncio.get_running_loop().call_soon(stay_busy)
+
+
 async def main(pool, name, ttl_ms, mode):
+    if "busy" in sys.argv[5:]:
+        stay_busy()
+    timeout = 1 if "stop-timeout" in sys.argv[5:] else None
     async with LeaderChannel.from_env() as channel:
-        worker = PoolWorker(channel, pool, name, strict=mode == "strict", ttl=int(ttl_ms) / 1000)
+        worker = PoolWorker(channel, pool, name, strict=mode == "strict", ttl=int(ttl_ms) / 1000, stop_timeout=timeout)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, worker.drain)
         asyncio.get_running_loop().add_signal_handler(signal.SIGINT, asyncio.current_task().cancel)
         with contextlib.suppress(asyncio.CancelledError):
             await worker.run(handle)
 
 
-asyncio.run(main(*sys.argv[1:5]))
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:5]))

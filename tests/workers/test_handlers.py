@@ -1,0 +1,53 @@
+"""Handlers that hang, keep the event loop busy or start processes."""
+
+import signal
+import subprocess
+
+import pytest
+from quorate_worker import Pool
+from replicas import WAIT_SECONDS, block_on, wait_for
+
+in_python = pytest.mark.parametrize("program", ["python"], indirect=True)
+
+
+@pytest.mark.parametrize("program", ["python", "go"], indirect=True)
+def test_a_worker_leaves_without_releasing_a_stuck_item(pool):
+    pool.put(["hanging"], "stuck")
+    one = pool.start("one", "stop-timeout", ttl=600, stderr=subprocess.PIPE, LEAVES_AT_ONCE="1")
+    pool.settle(one=1)
+    one.send_signal(signal.SIGINT)
+    error = one.communicate(timeout=WAIT_SECONDS)[1].splitlines()[-1]
+    assert one.returncode == 1 and "did not stop in time" in error and "hanging" in error
+    assert pool.items()["hanging"].owner == "one"
+
+
+@pytest.mark.slow
+@in_python
+@pytest.mark.parametrize(("mode", "count"), [("lax", 800), ("strict", 500)])
+def test_a_busy_worker_gets_more_orders_than_it_reads_in_a_ttl(pool, mode, count):
+    items = Pool(pool.cluster.channel, pool.name)
+    block_on(lambda: items.put_all((str(key), b"plain", 1) for key in range(count)))
+    pool.start("one", "busy", mode=mode, ttl=5)
+    # Each step has a time limit of its own, so a slow machine passes.
+    for step in range(100, count + 1, 100):
+        wait_for(lambda step=step: sum(1 if event.what == "start" else -1 for event in list(pool.events)) >= step)
+    wait_for(lambda: all(item.state == item.STATE_READY for item in block_on(items.list)))
+    assert len(pool.running()) == count
+    # A strict worker stops what it runs while its renewals wait behind the orders.
+    assert mode == "strict" or len(pool.events) == count
+
+
+@pytest.mark.slow
+@in_python
+def test_a_fork_gets_a_warning_and_its_advice_works(pool, tmp_path):
+    log = tmp_path / "log"
+    pool.put("a", "spawn")
+    with log.open("w") as errors:
+        one = pool.start("one", stderr=errors)
+    pool.settle(one=1)
+    assert len(pool.events) == 1 and "has forked" not in log.read_text()
+    pool.put("b", "fork")
+    wait_for(lambda: 'get_context("spawn")' in log.read_text())
+    # Unlike a kill, this leaves no child behind.
+    one.send_signal(signal.SIGINT)
+    one.wait(WAIT_SECONDS)

@@ -1,0 +1,81 @@
+"""Put, get, list and delete in Python and Go."""
+
+import base64
+import json
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from google.protobuf.json_format import ParseDict
+from quorate.v1.pool_pb2 import PoolItem
+from quorate_worker import Pool, Rejected
+from replicas import ENVIRONMENT, WAIT_SECONDS, block_on, wait_for
+
+pytestmark = pytest.mark.parametrize("program", ["python", "go"], indirect=True)
+
+
+@pytest.fixture
+def call(pool, program, request):
+    """Calls a method of Python's `Pool`, or its counterpart in Go."""
+
+    def python(method, *arguments):
+        return block_on(lambda: getattr(Pool(pool.cluster.channel, pool.name), method)(*arguments))
+
+    def spec(key, payload=b"", weight=0):
+        return {"Key": key, "Payload": base64.b64encode(payload).decode(), "Weight": weight}
+
+    def go(method, *arguments):
+        given = json.dumps([spec(*item) for item in (arguments[0] if method == "put_all" else [arguments])])
+        options = {"env": {**ENVIRONMENT, "QUORATE_SEEDS": pool.cluster.seeds}, "timeout": WAIT_SECONDS, "text": True}
+        result = subprocess.run([*program, pool.name, method], input=given, capture_output=True, check=False, **options)
+        if result.returncode:
+            raise Rejected("", result.stderr)
+        rows = map(json.loads, result.stdout.splitlines())
+        items = [ParseDict({name.lower(): value for name, value in row.items()}, PoolItem()) for row in rows]
+        return items if method == "list" else next(iter(items), None)
+
+    return {"python": python, "go": go}[request.node.callspec.params["program"]]
+
+
+def test_items_are_put_read_and_deleted(pool, call):
+    assert call("list", "") == [] and call("get", "a") is None
+    call("delete", "a")
+    call("put_all", [])
+    call("put", "ab", b"first", 3)
+    call("put_all", [("b", b"old", 1), ("abc", b"other", 1), ("b", b"new", 2)])
+    pool.start("one")
+    pool.settle(one=3)
+    items = pool.items()
+    assert [(item.payload, item.weight) for item in items.values()] == [(b"first", 3), (b"other", 1), (b"new", 2)]
+    assert call("get", "ab") == items["ab"] and call("get", "a") is None
+    assert call("list", "a") == [items["ab"], items["abc"]]
+    call("delete", "ab")
+    assert list(pool.items()) == ["abc", "b"]
+
+
+def test_bad_items_are_rejected(pool, call):
+    bad = {"key": ("", b"", 1), "payload": ("a", bytes(65537), 1), "weight": ("a", b"", 10**7), "large": ("a", bytes(9 << 20), 1)}
+    for message, item in bad.items():
+        with pytest.raises(Rejected, match=f"item .{item[0]}.: .*{message}"):
+            call("put_all", [item])
+    assert not pool.items()
+
+
+def test_pages_of_the_largest_items_are_listed(call):
+    items = [(f"{key:03}", bytes([key]) * 65536, 1) for key in range(101)]
+    call("put_all", items)
+    assert [(item.key, item.payload, item.weight) for item in call("list", "")] == items
+
+
+@pytest.mark.slow
+def test_a_batch_survives_a_failover(pool, cluster, call):
+    keys = [f"{key:04}" for key in range(3000)]
+    cluster.wait_until_whole()
+    leader = cluster.leader()
+    with ThreadPoolExecutor() as threads:
+        putting = threads.submit(call, "put_all", [(key, b"", 1) for key in keys])
+        wait_for(pool.items)
+        cluster.kill(leader)
+        cluster.start(leader)
+        putting.result()
+    assert [item.key for item in call("list", "")] == keys
