@@ -139,6 +139,15 @@ async def test_another_cluster_is_not_followed(fake, channel):
     assert "belongs to another cluster" in await call.details()
 
 
+@with_channel()
+async def test_a_connection_closes_while_a_task_reads_a_stream(fake, channel):
+    reading = asyncio.create_task(channel.unary_stream(OWN)(b"").read())
+    arrival = await fake.at(1)
+    await grpc.aio.insecure_channel(fake.addresses[2]).close()
+    await arrival.respond(b"first")
+    assert await reading == b"first"
+
+
 def test_seeds_and_logins_are_checked():
     assert parse_seeds("a, b:1,[::1]") == ["a:2379", "b:1", "[::1]:2379"]
     for seeds in ("", "a,", "http://a:1", "a:b", "a:65536"):

@@ -32,6 +32,9 @@ class Accepted:
 
 
 class Call(aio.Call):
+    # In older gRPC versions, a closing channel searches all tasks for calls, and raises if one lacks this attribute.
+    _channel = None
+
     def __init__(self, sending: Coroutine[None, None, Accepted], deadline: float | None) -> None:
         self._sending = asyncio.create_task(sending)
         self._deadline = deadline
