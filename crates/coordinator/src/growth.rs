@@ -3,7 +3,7 @@
 use crate::command::CoordinatorCommand;
 use crate::data::command::DataCommand;
 use crate::index::command::IndexCommand;
-use crate::pool::command::PoolChange;
+use crate::pool::command::{PoolChange, PoolCommand};
 use crate::query::command::QueryCommand;
 
 impl CoordinatorCommand {
@@ -20,8 +20,15 @@ impl CoordinatorCommand {
             | Self::Index(IndexCommand::Create(_)) => true,
             Self::AlterDatabase(alter) => !alter.set.is_empty(),
             Self::AlterCollection(alter) => !alter.set.is_empty() || alter.description.is_some(),
-            Self::Pool(command) => matches!(command.change, PoolChange::Put { .. }),
+            Self::Pool(command) => command.grows_state(),
             _ => false,
         }
+    }
+}
+
+impl PoolCommand {
+    /// See [`CoordinatorCommand::grows_state`].
+    pub fn grows_state(&self) -> bool {
+        matches!(self.change, PoolChange::Put { .. })
     }
 }

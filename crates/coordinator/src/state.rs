@@ -7,6 +7,7 @@ use quorate_state::{ChangeSet, Metadata, feature};
 
 use crate::command::CoordinatorCommand as Command;
 use crate::handlers::{database, dispatch};
+use crate::pool::command::PoolCommand;
 use crate::query::resource_group;
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
@@ -35,6 +36,16 @@ impl CoordinatorState {
     pub fn apply(&mut self, command: &Command) -> Result<(Reply, Option<Arc<ChangeSet>>), Rejection> {
         self.metadata
             .transact(&mut self.object_counts, |txn| dispatch::execute(txn, command))
+    }
+
+    /// Like [`Self::apply`], for commands that are applied together or not at all.
+    pub fn apply_to_pools(&mut self, commands: &[PoolCommand]) -> Result<Option<Arc<ChangeSet>>, Rejection> {
+        let ((), change_set) = self.metadata.transact(&mut self.object_counts, |txn| {
+            commands
+                .iter()
+                .try_for_each(|command| dispatch::execute_pool(txn, command).map(drop))
+        })?;
+        Ok(change_set)
     }
 
     /// Raises the feature level to `level`, and writes the rows that the new level introduces.

@@ -16,6 +16,7 @@ use quorate_state::stored_enum;
 use quorate_types::ClientId;
 
 use crate::clients::IdleClient;
+use crate::transaction::CheckedTxn;
 
 /// A proposed change to the state. Reads never enter the log.
 #[derive(Debug, Clone, PartialEq)]
@@ -43,6 +44,8 @@ pub enum Command {
     AsUser(KvCaller, Box<Command>),
     /// Runs a command only if all these etcd leases exist. It may contain [`Self::AsUser`], but not the reverse.
     RequireLeases(Vec<i64>, Box<Command>),
+    /// Commits the transaction of an embedding program.
+    CheckedTxn(CheckedTxn),
 }
 
 impl Command {
@@ -59,6 +62,7 @@ impl Command {
     pub fn grows_state(&self) -> bool {
         match self {
             Self::Kv(command) => command.grows_store(),
+            Self::CheckedTxn(txn) => txn.grows_state(),
             Self::Coordinator(command) => command.grows_state(),
             Self::AsUser(_, command) | Self::RequireLeases(_, command) => command.grows_state(),
             Self::RegisterClient { .. } | Self::EvictClients { .. } | Self::RaiseFeatureLevel { .. } => false,
@@ -69,6 +73,7 @@ impl Command {
     pub(crate) fn is_bulk(&self) -> bool {
         match self {
             Self::Kv(command) => command.is_bulk(),
+            Self::CheckedTxn(txn) => txn.is_bulk(),
             Self::Coordinator(command) => command.is_bulk(),
             Self::AsUser(_, command) | Self::RequireLeases(_, command) => command.is_bulk(),
             Self::EvictClients { .. } => true,
@@ -80,6 +85,7 @@ impl Command {
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
             Self::Kv(command) => command.feature_level(),
+            Self::CheckedTxn(_) => feature::CHECKED_TXNS,
             Self::Coordinator(command) => command.feature_level(),
             Self::AsUser(_, command) => command.feature_level().max(feature::KV_AUTH),
             Self::RequireLeases(_, command) => command.feature_level().max(feature::FENCED_WRITES),
@@ -124,6 +130,7 @@ stored_enum! {
         RegisterClient { client } <=> RegisterClient(v1::RegisterClient { client });
         EvictClients { clients } <=> EvictClients(v1::EvictClients { clients });
         RaiseFeatureLevel { level } <=> RaiseFeatureLevel(v1::RaiseFeatureLevel { level });
+        CheckedTxn(txn) <=> CheckedTxn(txn);
     }
     in Kv(KvCommand) {
         Txn(txn) <=> Kv(txn);

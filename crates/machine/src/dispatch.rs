@@ -39,6 +39,7 @@ pub(crate) fn execute(
                 state.coordinator.raise_feature_level(level),
             )
         }
+        Command::CheckedTxn(txn) => txn.execute(state, caller)?,
         Command::AsUser(caller, command) => execute(state, Some(caller), command)?,
         Command::RequireLeases(leases, command) => {
             let table = state.kv.lease_table();

@@ -33,6 +33,7 @@ mod snapshot;
 mod state;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 pub use clients::{IdleClient, RequestId};
 pub use command::Command;
@@ -45,3 +46,4 @@ pub use rejection::Rejection;
 pub use reply::{Outcome, Reply};
 pub use resource_change::ResourceChange;
 pub use snapshot::read::RestoreError;
+pub use transaction::{CheckedTxn, RangeRead};

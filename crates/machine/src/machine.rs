@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_coordinator::CoordinatorState;
-use quorate_state::feature::{FEATURE_LEVEL_MAX, RESTORED_EPOCHS};
+use quorate_state::feature::{FEATURE_LEVEL_MAX, RESTORED_EPOCHS, RESTORED_IDS};
 use quorate_state::{ChangeSet, fencing};
 use quorate_types::{Index, LogTime, Revision, Term};
 
@@ -125,9 +125,21 @@ impl Machine {
         Ok(self.execute_once(&entry))
     }
 
-    /// Like [`Machine::apply_decoded`], for an entry of `term`. In a restored cluster, the entry's epochs follow
-    /// that term; see [`fencing`].
+    /// Like [`Machine::apply_decoded`], for an entry of `term`. In a restored cluster, the entry's epochs and ids
+    /// follow that term; see [`fencing`].
     pub fn apply_in_term(&mut self, term: Term, entry: DecodedEntry) -> Result<ApplyResult, ApplyError> {
+        // etcd's commands take ids only for members, which belong to one cluster.
+        if self.state.metadata().counters.feature_level >= RESTORED_IDS
+            && entry.entry.command.as_kv().is_none()
+        {
+            self.state.coordinator.metadata.id_floor = fencing::epoch_floor(term).unwrap_or(0);
+        }
+        let applied = self.apply_with_epochs_of(term, entry);
+        self.state.coordinator.metadata.id_floor = 0;
+        applied
+    }
+
+    fn apply_with_epochs_of(&mut self, term: Term, entry: DecodedEntry) -> Result<ApplyResult, ApplyError> {
         let before = self.state.metadata().counters;
         let is_needed = |floor: &u64| before.feature_level >= RESTORED_EPOCHS && *floor > before.last_epoch;
         let Some(floor) = fencing::epoch_floor(term).filter(is_needed) else {

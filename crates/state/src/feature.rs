@@ -59,5 +59,11 @@ pub const PURGE_WAIT: u32 = 12;
 /// Raises epochs after a restore, a recovery or a fork.
 pub const RESTORED_EPOCHS: u32 = 12;
 
+/// Adds the transactions of embedding programs, which check whole ranges and can change pools.
+pub const CHECKED_TXNS: u32 = 13;
+
+/// Raises ids after a restore, a recovery or a fork.
+pub const RESTORED_IDS: u32 = 13;
+
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL_MAX: u32 = 12;
+pub const FEATURE_LEVEL_MAX: u32 = 13;

@@ -22,7 +22,7 @@ pub fn restored_term(seen: Term, unix_ms: u64) -> Term {
     Term(by_clock.max(seen.0.saturating_add(1)))
 }
 
-/// The number that all epochs of `term` exceed. `None` in a cluster that was never restored.
+/// The number that all epochs and ids of `term` exceed. `None` in a cluster that was never restored.
 #[must_use]
 pub fn epoch_floor(term: Term) -> Option<u64> {
     (term.0 >= RESTORED_TERM_MIN).then(|| term.0.min(RESTORED_TERM_MAX) * EPOCHS_PER_TERM)

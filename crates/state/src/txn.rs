@@ -52,6 +52,8 @@ pub struct Metadata {
     pub counters: Counters,
     /// The log time: the highest timestamp that a proposer has put in a log entry so far.
     pub log_time: LogTime,
+    /// New ids exceed this. It is set only while an entry is applied, and is not stored.
+    pub id_floor: u64,
 }
 
 impl Default for Metadata {
@@ -64,6 +66,7 @@ impl Default for Metadata {
                 feature_level: FEATURE_LEVEL_FIRST,
             },
             log_time: LogTime(0),
+            id_floor: 0,
         }
     }
 }
@@ -78,6 +81,7 @@ impl Metadata {
             counters: self.counters,
             counts,
             log_time: self.log_time,
+            id_floor: self.id_floor,
         }
     }
 
@@ -102,6 +106,7 @@ impl Metadata {
 pub struct Txn<'a, C = ()> {
     rows: &'a Keyspace,
     scope: Scope,
+    id_floor: u64,
     /// Each value is paired with its index in the write order.
     writes: BTreeMap<Bytes, (usize, Option<Bytes>)>,
     /// The counters, including this transaction's changes.
@@ -131,6 +136,7 @@ impl<C> Txn<'_, C> {
         self.counters.last_id = self
             .counters
             .last_id
+            .max(self.id_floor)
             .checked_add(1)
             .expect("a 64-bit counter does not run out");
         self.counters.last_id

@@ -81,6 +81,7 @@ bugs! {
     ApplyTwice = "apply-twice": "after a restart, commands are executed twice";
     StaleLeaderExpires = "stale-leader-expires": "a leader keeps the lease timers of its earlier term";
     TermNotChecked = "term-not-checked": "a leader's write is appended in any term of its replica";
+    RangeNotChecked = "range-not-checked": "a transaction checks the rows that it read, but not for new ones";
     WatchGap = "watch-gap": "a resumed watch starts at the current revision";
     SnapshotOmitsResults = "snapshot-omits-results": "snapshots omit the cached results for retries";
     NoCrashQuorum = "no-crash-quorum": "one report of the leader's crash, not a majority, starts an election";

@@ -52,7 +52,7 @@ pub(crate) fn execute(txn: &mut Txn<'_>, command: &Command) -> Result<Reply, Rej
     }
 }
 
-fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<Reply, Rejection> {
+pub(crate) fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<Reply, Rejection> {
     pool::with_pool(txn, &command.pool, |txn, own| match &command.change {
         PoolChange::Put { key, payload, weight } => pool::put(txn, own, key, payload, *weight),
         PoolChange::Delete(key) => pool::delete(txn, own, key),

@@ -352,6 +352,7 @@ impl Reader {
                 feature_level: header.feature_level,
             },
             log_time: LogTime(header.log_time_ms),
+            id_floor: 0,
         };
         let object_counts = match trust {
             Trust::Untrusted => audit::rows(&metadata).map_err(RestoreError::Inconsistent)?,

@@ -69,6 +69,14 @@ fn old_logs_replay_to_their_digests() {
 }
 
 #[test]
+fn only_the_transactions_that_passed_every_check_left_their_items() {
+    record::record_if_requested();
+    let pool = replay(13).image().pool("checked").unwrap();
+    let kept = ('a'..='g').filter(|key| pool.item(&format!("t/{key}")).is_some());
+    assert_eq!(String::from_iter(kept), "afg");
+}
+
+#[test]
 fn old_snapshots_restore_to_the_replayed_state_and_encode_identically() {
     record::record_if_requested();
     for level in 1..=FEATURE_LEVEL_MAX {

@@ -8,13 +8,14 @@ use bytes::Bytes;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use quorate_coordinator::{
-    CreateCollection, DataType, DefaultValue, ExpireRoleCandidate, Field, RoleHeartbeat, Schema, TransferRole,
+    CreateCollection, DataType, DefaultValue, ExpireRoleCandidate, Field, PoolChange, RoleHeartbeat, Schema,
+    TransferRole,
 };
 use quorate_kv::{
     KvAlarm, KvAlarmKind, KvAuthChange, KvCommand, KvOp, KvPassword, KvPut, KvRange, KvSigningKey, KvTxn,
     NewMember,
 };
-use quorate_machine::{Command, Machine, RequestId};
+use quorate_machine::{CheckedTxn, Command, Machine, RangeRead, RequestId};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClientId, Index, NodeId};
 
@@ -61,6 +62,7 @@ fn steps() -> Vec<LogStep> {
         [
             results_around_the_size_limit(),
             fenced_writes(),
+            checked_txns(),
             etcd_operations(),
             role_election(),
         ]
@@ -150,6 +152,51 @@ fn fenced_writes() -> Vec<LogStep> {
     [grant(78), grant(79), write.clone(), revoke, write]
         .map(step)
         .into()
+}
+
+/// Transactions whose read holds or fails, and whose item or write is rejected.
+fn checked_txns() -> Vec<LogStep> {
+    let txn = |rows: &[(&'static str, &'static str)], key: &'static str, weight| {
+        let rows = rows.iter().map(|(key, value)| (key.as_bytes(), value.as_bytes()));
+        let item = PoolChange::Put {
+            key: key.into(),
+            payload: "p".into(),
+            weight,
+        };
+        Command::CheckedTxn(CheckedTxn {
+            reads: vec![RangeRead::new(b"t/", b"t0", rows)],
+            writes: vec![KvOp::Put(KvPut {
+                key: key.into(),
+                value: "v".into(),
+                ..KvPut::default()
+            })],
+            items: vec![item.in_pool("checked")],
+        })
+    };
+    let alarm = |active| {
+        let alarm = KvAlarm {
+            kind: KvAlarmKind::NoSpace,
+            member: 1,
+        };
+        Command::Kv(KvCommand::SetAlarm { alarm, active })
+    };
+    let commands = [
+        txn(&[], "t/a", 1),
+        txn(&[], "t/b", 1),
+        txn(&[("t/a", "w")], "t/c", 1),
+        txn(&[("t/a", "v")], "t/d", u64::MAX),
+        alarm(true),
+        txn(&[("t/a", "v")], "t/e", 1),
+        alarm(false),
+        txn(&[("t/a", "v")], "t/f", 1),
+        txn(&[("t/a", "v"), ("t/f", "v")], "t/g", 1),
+    ];
+    let step = |command| LogStep {
+        timestamp_ms: 1,
+        request: None,
+        command,
+    };
+    commands.map(step).into()
 }
 
 /// Writes under each alarm, changes to pending members, a bcrypt hash and the first key that signs tokens.

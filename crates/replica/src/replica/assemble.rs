@@ -20,7 +20,7 @@ use crate::requests::read_index::barrier::ReadBarrier;
 use crate::requests::read_index::contact::ContactMonitorTask;
 use crate::requests::read_index::two_node::TwoNodeReadIndex;
 use crate::services::context::JobContext;
-use crate::services::feature_level::RestoredEpochs;
+use crate::services::feature_level::RestoredCounters;
 use crate::services::ids::IdAllocator;
 use crate::services::leases::forward::LeaseForwarder;
 use crate::services::leases::kv::KvLeaseService;
@@ -148,17 +148,22 @@ pub(super) fn assemble(
         leadership.clone(),
     );
     tasks.spawn(leases_task.run(stop()));
+    let restored = RestoredCounters {
+        store: Arc::clone(&shared.store),
+        state: applied_state.clone(),
+        peer_table: Arc::clone(&shared.peer_table),
+        members: members.clone(),
+        leadership: leadership.clone(),
+        last_term_change: consensus.last_term_change.clone(),
+        ids_jump: Arc::default(),
+    };
     let sessions = Sessions {
         proposer: proposer.clone(),
         barrier: read_index.clone(),
         applied_state: applied_state.clone(),
         lessor: Arc::clone(&lessor),
         grace: shared.config.session_grace,
-        restored_epochs: RestoredEpochs {
-            store: Arc::clone(&shared.store),
-            peer_table: Arc::clone(&shared.peer_table),
-            members: members.clone(),
-        },
+        restored: restored.clone(),
     };
     let timestamps = TimestampService {
         barrier: read_index.clone(),
@@ -225,6 +230,7 @@ pub(super) fn assemble(
         lease_forwarder,
         timestamps,
         ids,
+        restored,
         roles,
         member_manager,
         member_changes,

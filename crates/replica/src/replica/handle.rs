@@ -96,7 +96,10 @@ impl Replica {
         request: Option<RequestId>,
         deadline: Instant,
     ) -> Result<ProposalResult, Unavailable> {
-        let proposer = &self.started_components(deadline).await?.proposer;
+        let Components {
+            proposer, restored, ..
+        } = &**self.started_components(deadline).await?;
+        restored.wait_for_ids(deadline).await?;
         let entry = command.encode(proposer.now_ms(), request);
         // The log accepts larger entries, but only for etcd requests under a raised `max_request_bytes`.
         if entry.len() > COMMAND_BYTES_MAX {
@@ -364,11 +367,9 @@ impl Replica {
         count: u64,
         deadline: Instant,
     ) -> Result<Result<u64, Rejection>, Unavailable> {
-        self.started_components(deadline)
-            .await?
-            .ids
-            .take(count, deadline)
-            .await
+        let components = self.started_components(deadline).await?;
+        components.restored.wait_for_ids(deadline).await?;
+        components.ids.take(count, deadline).await
     }
 
     /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica is the

@@ -35,6 +35,7 @@ impl Replica {
     ) -> BoxFuture<'a, Result<ProposalResult, Unavailable>> {
         Box::pin(async move {
             let components = self.components()?;
+            components.restored.wait_for_ids(deadline).await?;
             if !frees_space {
                 self.inner.memory.admit(command, None)?;
             }

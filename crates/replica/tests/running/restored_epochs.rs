@@ -1,8 +1,8 @@
-//! Tests how the term of an entry decides its epochs. `tests/addresses/tokens.py` restores whole clusters.
+//! Tests how the term of an entry decides its epochs and ids. `tests/addresses/tokens.py` restores whole clusters.
 
-use quorate_coordinator::{CoordinatorReply, OpenSession, Worker, WorkerKind};
+use quorate_coordinator::{AllocId, CoordinatorReply, OpenSession, Worker, WorkerKind};
 use quorate_machine::{Command, DecodedEntry, Machine, Reply};
-use quorate_state::feature::RESTORED_EPOCHS;
+use quorate_state::feature::{RESTORED_EPOCHS, RESTORED_IDS};
 use quorate_types::{Index, Term};
 
 const RESTORED: u64 = 1_800_000_000_000;
@@ -50,4 +50,27 @@ fn epochs_jump_only_in_a_restored_term_and_from_their_feature_level() {
     assert_eq!(machine.image().content_digest(), digest);
     assert_eq!(next_epoch(machine, RESTORED), RESTORED * 1_000 + 1);
     assert_eq!(next_epoch(machine, RESTORED), RESTORED * 1_000 + 2);
+}
+
+#[test]
+fn ids_jump_only_in_a_restored_term_and_from_their_feature_level() {
+    let machine = &mut Machine::genesis();
+    for (level, term, jumps) in [
+        (RESTORED_IDS - 1, RESTORED, false),
+        (RESTORED_IDS, 500, false),
+        (RESTORED_IDS, RESTORED, true),
+        (RESTORED_IDS, RESTORED, false),
+    ] {
+        apply(machine, term, &Command::RaiseFeatureLevel { level });
+        let first = 1 + if jumps {
+            RESTORED * 1_000
+        } else {
+            machine.image().last_id()
+        };
+        let allocated = apply(machine, term, &AllocId { count: 5 }.into());
+        assert_eq!(
+            allocated,
+            CoordinatorReply::IdsAllocated { first, count: 5 }.into()
+        );
+    }
 }

@@ -55,6 +55,25 @@ fn commands() {
 }
 
 #[test]
+fn checked_txn() {
+    let txn = CheckedTxn {
+        reads: vec![RangeRead {
+            start: "a".into(),
+            end: "b".into(),
+            bytes: 3,
+            digest: "d".into(),
+        }],
+        writes: vec![KvOp::default()],
+        items: vec![PoolCommand::default()],
+    };
+    let entry = Entry {
+        command: Some(entry::Command::CheckedTxn(txn)),
+        ..Entry::default()
+    };
+    assert_bytes(&entry, "f203110a0b0a0161120162180322016412001a00");
+}
+
+#[test]
 fn rows() {
     assert_bytes(
         &PoolRow {

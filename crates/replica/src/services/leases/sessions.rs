@@ -15,7 +15,7 @@ use super::lessor::{Lessor, session_resume_time};
 use crate::base::unavailable::Unavailable;
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
-use crate::services::feature_level::RestoredEpochs;
+use crate::services::feature_level::RestoredCounters;
 use crate::state::applied::AppliedState;
 
 /// The result of opening or renewing a session.
@@ -39,7 +39,7 @@ pub struct Sessions {
     pub(crate) applied_state: AppliedState,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) grace: Duration,
-    pub(crate) restored_epochs: RestoredEpochs,
+    pub(crate) restored: RestoredCounters,
 }
 
 impl Sessions {
@@ -51,7 +51,7 @@ impl Sessions {
         ttl_ms: u64,
         deadline: Instant,
     ) -> Result<Result<SessionGrant, Rejection>, Unavailable> {
-        self.restored_epochs.wait(&self.applied_state, deadline).await?;
+        self.restored.wait_for_epochs(deadline).await?;
         let command = Command::from(OpenSession { worker, ttl_ms });
         let result = self.proposer.propose(&command, None, deadline).await?;
         let resume_within = session_resume_time(self.applied_state.image().counts().sessions);

@@ -50,6 +50,11 @@ impl Allocator {
         }
     }
 
+    /// Issues no timestamp before `unix_ms`.
+    pub(crate) fn skip_to(&mut self, unix_ms: u64) {
+        self.time.skip_to(unix_ms);
+    }
+
     /// Takes `count` consecutive timestamps and returns the first, or `None` if they are not all reserved.
     pub(crate) fn take(&mut self, count: u32, clocks: ClockReadings) -> Result<Option<Timestamp>, ClockSkew> {
         let now_ms = self.time.advance(clocks)?;

@@ -17,6 +17,7 @@ use std::time::Duration;
 use quorate_coordinator::{CoordinatorCommand, CoordinatorReply};
 use quorate_host::Clock;
 use quorate_machine::{Command, Rejection, Reply, StateImage};
+use quorate_state::fencing::epoch_floor;
 use quorate_types::{ClockReadings, Term, Timestamp};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -36,6 +37,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const REJECTED_PAUSE: Duration = Duration::from_millis(50);
 /// The pause when requests have used up all the time that may be reserved ahead of the clock.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(1);
+/// A backup lacks the old cluster's last reservations. Each recent leader change there put timestamps up to three
+/// seconds ahead of the clock.
+const SKIP_AFTER_RESTORE_MS: u64 = 10_000;
 
 /// Why the leader issues no timestamps. Retrying does not help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -92,7 +96,12 @@ impl TimestampOracle {
     /// Starts a leader term. The bound of earlier reservations in `image` predicts where this term's first
     /// range will start, and shows whether the cluster has ever issued timestamps.
     pub(crate) fn start_term(&self, term: Term, image: &StateImage) {
-        let allocator = Allocator::new(image.timestamp_bound_ms(), self.clocks());
+        let clocks = self.clocks();
+        let mut allocator = Allocator::new(image.timestamp_bound_ms(), clocks);
+        if epoch_floor(term).is_some() {
+            // Such a term is the time of the restore. A wrong clock there must not move timestamps far ahead.
+            allocator.skip_to(term.0.min(clocks.wall_ms) + SKIP_AFTER_RESTORE_MS);
+        }
         *self.reservations() = Some(Reservations { term, allocator });
         self.updates.send_replace(None);
     }

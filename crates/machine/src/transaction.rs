@@ -1,0 +1,133 @@
+//! The transaction of an embedding program: writes that apply only if its reads would give the same rows again.
+//!
+//! A read is compared by its keys and values, and not by revisions. So the leader can compute a transaction from
+//! writes that are still in flight, and the transaction fails if they do.
+
+use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_coordinator::PoolCommand;
+use quorate_format::v1;
+use quorate_kv::{KvCaller, KvCommand, KvOp, KvReply, KvStore, KvTxn, KvTxnReply};
+use quorate_state::{ChangeSet, DigestInput, stored_struct};
+
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::State;
+
+/// Part of the stored format, through [`RangeRead::bytes`].
+const ROW_OVERHEAD_BYTES: usize = 64;
+const INLINE_READ_BYTES_MAX: u64 = 256 * 1024;
+const INLINE_OPERATIONS_MAX: usize = 1_024;
+const INLINE_ITEMS_MAX: usize = 16;
+
+/// Changes etcd keys and pools together. Its reply is that of an etcd transaction.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CheckedTxn {
+    /// Nothing changes unless all of these still hold.
+    pub reads: Vec<RangeRead>,
+    /// Puts and deletes.
+    pub writes: Vec<KvOp>,
+    /// Changes of pools. If one is rejected, so is the whole transaction.
+    pub items: Vec<PoolCommand>,
+}
+
+/// The content of a range of keys, in a form whose size does not depend on the number of rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RangeRead {
+    start: Bytes,
+    end: Bytes,
+    /// The size of the rows, which bounds the work of the check.
+    bytes: u64,
+    digest: Bytes,
+}
+
+stored_struct! {
+    CheckedTxn <=> v1::CheckedTxn { reads, writes, items }
+    RangeRead <=> v1::RangeRead { start, end, bytes, digest }
+}
+
+impl RangeRead {
+    /// Records that the keys from `start` to just before `end` had these keys and values, in key order.
+    pub fn new<'a>(start: &[u8], end: &[u8], rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Self {
+        let (bytes, digest) = summarize(rows, u64::MAX);
+        Self {
+            start: Bytes::copy_from_slice(start),
+            end: Bytes::copy_from_slice(end),
+            bytes,
+            digest: Bytes::copy_from_slice(&digest),
+        }
+    }
+
+    fn holds(&self, store: &KvStore) -> bool {
+        if self.start >= self.end {
+            return true;
+        }
+        let rows = store
+            .rows()
+            .between((Included(&self.start[..]), Excluded(&self.end[..])));
+        let (bytes, digest) = summarize(rows.map(|(key, row)| (&key[..], &row.value[..])), self.bytes);
+        bytes == self.bytes && digest[..] == self.digest[..]
+    }
+}
+
+/// The size and the digest of `rows`. It stops once the size exceeds `bytes_max`.
+fn summarize<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>, bytes_max: u64) -> (u64, [u8; 16]) {
+    let (mut bytes, mut digest) = (0, 0);
+    for (key, value) in rows {
+        let size = ROW_OVERHEAD_BYTES + key.len() + value.len();
+        bytes += size as u64;
+        if bytes > bytes_max {
+            break;
+        }
+        digest = DigestInput::new(b't', size)
+            .number_u128(digest)
+            .bytes(key)
+            .bytes(value)
+            .digest();
+    }
+    (bytes, digest.to_le_bytes())
+}
+
+impl CheckedTxn {
+    pub(crate) fn grows_state(&self) -> bool {
+        self.writes.iter().any(|write| matches!(write, KvOp::Put(_)))
+            || self.items.iter().any(PoolCommand::grows_state)
+    }
+
+    pub(crate) fn is_bulk(&self) -> bool {
+        let read_bytes = self
+            .reads
+            .iter()
+            .map(|read| read.bytes)
+            .fold(0, u64::saturating_add);
+        read_bytes > INLINE_READ_BYTES_MAX
+            || self.reads.len() + self.writes.len() > INLINE_OPERATIONS_MAX
+            || self.items.len() > INLINE_ITEMS_MAX
+    }
+
+    pub(crate) fn execute(
+        &self,
+        state: &mut State,
+        caller: Option<&KvCaller>,
+    ) -> Result<(Reply, Option<Arc<ChangeSet>>), Rejection> {
+        if !self.reads.iter().all(|read| read.holds(&state.kv)) {
+            let failed = KvTxnReply {
+                revision: state.kv.revision(),
+                ..KvTxnReply::default()
+            };
+            return Ok((KvReply::Txn(failed).into(), None));
+        }
+        // The pools change in a copy, because the writes of keys can still be rejected.
+        let mut coordinator = state.coordinator.clone();
+        let change_set = coordinator.apply_to_pools(&self.items)?;
+        let writes = KvCommand::Txn(KvTxn {
+            success: self.writes.clone(),
+            ..KvTxn::default()
+        });
+        let (reply, _) = state.kv.apply(&mut coordinator.metadata, caller, &writes)?;
+        state.coordinator = coordinator;
+        Ok((reply.into(), change_set))
+    }
+}
