@@ -73,6 +73,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         Bug::ApplyTwice => &["diverged"],
         Bug::StaleLeaderExpires => &["before its TTL had passed", "although it was alive and reachable"],
         Bug::TermNotChecked => &["wrote after its successor"],
+        Bug::RangeNotChecked => &["has lost its parent"],
         Bug::WatchGap => &["a watcher received"],
         Bug::SnapshotOmitsResults => &["diverged"],
         Bug::EpochNotChecked => &["a report under"],

@@ -38,6 +38,7 @@ impl Application {
         let context = LeaderContext {
             store: store.clone(),
             views,
+            pipeline: Arc::default(),
         };
         if !self.tasks.is_empty() || !self.services.is_empty() {
             tokio::spawn(leader_task::resign_when_stalled(context.clone(), program.clone()));

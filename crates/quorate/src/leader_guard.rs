@@ -11,14 +11,17 @@ use quorate_machine::{Command, Outcome};
 use quorate_replica::{Leadership, Unavailable};
 use quorate_state::feature::FEATURE_LEVEL_FIRST;
 use quorate_types::Term;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 
+use crate::cancellation::uninterrupted;
 use crate::store::error::StoreError;
-use crate::store::handle::{KeyStore, TIMEOUT, revision_of};
-use crate::store::txn::Txn;
+use crate::store::handle::{KeyStore, TIMEOUT};
+use crate::store::pipeline::Pipeline;
+use crate::store::txn::{Txn, revision_of};
 
 const FORMATION_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the leader's tasks and services share on one replica.
 #[derive(Clone)]
@@ -26,6 +29,7 @@ pub(crate) struct LeaderContext {
     pub(crate) store: KeyStore,
     /// The revision that each view has reached.
     pub(crate) views: Arc<[watch::Receiver<u64>]>,
+    pub(crate) pipeline: Arc<Mutex<Pipeline>>,
 }
 
 impl LeaderContext {
@@ -101,25 +105,47 @@ impl LeaderGuard {
         if !frees_space {
             self.store().check_quota(&txn)?;
         }
-        self.commit(txn, frees_space).await
+        uninterrupted(Box::pin(self.commit(txn, frees_space))).await
     }
 
     pub(crate) async fn commit(&self, txn: Txn, frees_space: bool) -> Result<u64, StoreError> {
+        let conflicts = txn.conflicts();
         let outcome = self.propose(&txn.build()?, frees_space).await?;
         // The outcome stands even if the term ends meanwhile.
         let _ = self.wait_for_views().await;
-        revision_of(outcome)
+        revision_of(outcome, &conflicts)
     }
 
-    pub(crate) async fn propose(&self, command: &Command, frees_space: bool) -> Result<Outcome, StoreError> {
-        let deadline = Instant::now() + TIMEOUT;
-        // A new cluster accepts no write until its members have agreed on a feature level.
+    /// Waits until this leader's earlier writes are decided, or have become the concern of a later term.
+    pub(crate) async fn settle(&self) {
+        while !self.store().stopped.is_cancelled()
+            && !matches!(
+                self.commit(Txn::new(), true).await,
+                Ok(_) | Err(StoreError::NotLeader)
+            )
+        {
+            sleep(SETTLE_INTERVAL).await;
+        }
+    }
+
+    pub(crate) fn pipeline(&self) -> &Mutex<Pipeline> {
+        &self.context.pipeline
+    }
+
+    /// A new cluster accepts no write until its members have agreed on a feature level.
+    pub(crate) async fn wait_for_formation(&self, deadline: Instant) -> Result<(), StoreError> {
         while self.store().read_local()?.0.feature_level() == FEATURE_LEVEL_FIRST
             && self.is_valid()
             && Instant::now() < deadline
         {
             sleep(FORMATION_POLL_INTERVAL).await;
         }
+        Ok(())
+    }
+
+    pub(crate) async fn propose(&self, command: &Command, frees_space: bool) -> Result<Outcome, StoreError> {
+        let deadline = Instant::now() + TIMEOUT;
+        self.wait_for_formation(deadline).await?;
         self.store()
             .read_local()?
             .0

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_coordinator::PoolChange;
 use quorate_machine::Command;
 
+use crate::cancellation::uninterrupted;
 use crate::leader_guard::LeaderGuard;
 use crate::store::error::StoreError;
 
@@ -42,7 +43,7 @@ impl LeaderGuard {
         takes_no_space: bool,
     ) -> Result<(), StoreError> {
         let command = Command::from(change.in_pool(pool));
-        self.propose(&command, takes_no_space)
+        uninterrupted(self.propose(&command, takes_no_space))
             .await?
             .map(drop)
             .map_err(StoreError::rejected)

@@ -4,6 +4,7 @@
 //!
 //! - [`Table`] and [`KeyStore`], for its replicated metadata, and [`View`], for what it derives from that;
 //! - [`Builder::leader_task`] and [`Builder::leader_service`], for code that runs on the leader only;
+//! - [`Call::transact`] and [`LeaderGuard::transact`], with which that code reads and writes;
 //! - [`Program`], for the flags, log and signals of `quorate serve`, and [`LocalCluster`], for its tests.
 //!
 //! Without [`Program`], start a replica as below. Your program then handles signals and the `tracing`
@@ -36,6 +37,7 @@
 mod allocator;
 mod application;
 mod auth;
+mod cancellation;
 mod config_file;
 mod coordinator;
 mod deprecated;
@@ -44,8 +46,10 @@ mod error;
 mod etcd_directory;
 mod huge_pages;
 mod leader_guard;
+mod leader_ids;
 mod leader_pools;
 mod leader_task;
+mod leader_transact;
 mod lifetime;
 mod listen;
 mod program;
@@ -72,6 +76,7 @@ pub use store::error::StoreError;
 pub use store::handle::KeyStore;
 pub use store::snapshot::Snapshot;
 pub use store::table::{Row, Table};
+pub use store::transaction::Transaction;
 pub use store::txn::Txn;
 pub use store::view::View;
 pub use store::watch::{RowChange, TableWatch};
@@ -118,5 +123,5 @@ pub use quorate_tls::{
 };
 pub use quorate_types::{
     AddressError, ClusterId, Index, LogTime, Member, MemberName, NameError, NodeId, Position, Revision, Term,
-    format_error_chain,
+    Timestamp, format_error_chain,
 };

@@ -1,20 +1,19 @@
 //! [`Call`], through which the handler of a leader service writes.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use prost::Message;
-use tokio::sync::Mutex;
-use tokio::time::sleep;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tonic::{Request, Response, Status};
 
 use super::responses::Slot;
+use crate::cancellation::uninterrupted;
 use crate::leader_guard::LeaderGuard;
 use crate::store::error::StoreError;
+use crate::store::transaction::Transaction;
 use crate::store::txn::Txn;
-
-const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One call of a service that was added with [`Builder::leader_service`](crate::Builder::leader_service).
 #[derive(Clone)]
@@ -26,7 +25,7 @@ pub struct Call {
 
 pub(super) struct CallState {
     pub(super) slot: Option<Slot>,
-    pub(super) may_have_committed: bool,
+    pub(super) may_have_committed: AtomicBool,
 }
 
 impl Call {
@@ -43,6 +42,28 @@ impl Call {
         &self.leader
     }
 
+    /// Runs `body` as [`LeaderGuard::transact`] does, and returns its response, which the handler must return as it is.
+    ///
+    /// If the call has a request id, the same transaction stores the response. A resent call then gets it from
+    /// any later leader, and the handler does not run again. An error is not stored. A call commits once.
+    pub async fn transact<M: Message>(
+        &self,
+        mut body: impl FnMut(&mut Transaction<'_>) -> Result<M, Status> + Send,
+    ) -> Result<Response<M>, Status> {
+        let state = Arc::new(self.lock_uncommitted().await?);
+        // This keeps the slot locked until the write is decided.
+        let locked = Arc::clone(&state);
+        let on_commit = Arc::new(move || locked.may_have_committed.store(true, Relaxed));
+        let respond = |tx: &mut Transaction<'_>| {
+            let response = body(tx)?;
+            if let Some(slot) = &state.slot {
+                slot.put_response(tx, response.encode_to_vec());
+            }
+            Ok(Response::new(response))
+        };
+        self.leader.transact_with(respond, Some(on_commit)).await
+    }
+
     /// Commits `txn` as [`LeaderGuard::txn`] does, and returns `response`, which the handler must return as it is.
     ///
     /// If the call has a request id, the same transaction stores the response. A resent call then gets it from
@@ -53,12 +74,17 @@ impl Call {
         Ok(Response::new(response))
     }
 
-    async fn commit_encoded(&self, txn: Txn, response: Vec<u8>) -> Result<u64, StoreError> {
+    async fn lock_uncommitted(&self) -> Result<OwnedMutexGuard<CallState>, StoreError> {
         let misuse = || StoreError::Invalid("a call can commit only once, and before it responds".to_owned());
-        let mut state = self.state.upgrade().ok_or_else(misuse)?.lock_owned().await;
-        if state.may_have_committed {
+        let state = self.state.upgrade().ok_or_else(misuse)?.lock_owned().await;
+        if state.may_have_committed.load(Relaxed) {
             return Err(misuse());
         }
+        Ok(state)
+    }
+
+    async fn commit_encoded(&self, txn: Txn, response: Vec<u8>) -> Result<u64, StoreError> {
+        let state = self.lock_uncommitted().await?;
         // A call that frees space must work in a full store, although its response takes some.
         let frees_space = txn.only_deletes();
         if !frees_space {
@@ -70,25 +96,19 @@ impl Call {
         };
         let leader = self.leader.clone();
         // A task of its own keeps the slot locked until the write is decided, even if the caller leaves.
-        let committed = tokio::spawn(async move {
+        let commit = Box::pin(async move {
             let result = leader.commit(txn, frees_space).await;
-            state.may_have_committed = matches!(result, Ok(_) | Err(StoreError::OutcomeUnknown));
+            state
+                .may_have_committed
+                .store(matches!(result, Ok(_) | Err(StoreError::OutcomeUnknown)), Relaxed);
             if result == Err(StoreError::OutcomeUnknown) && state.slot.is_some() {
-                settle(&leader).await;
+                leader.settle().await;
             }
             result
         });
-        committed.await.unwrap_or(Err(StoreError::OutcomeUnknown))
-    }
-}
-
-/// Waits until this leader's earlier writes are decided, or have become the concern of a later term.
-async fn settle(leader: &LeaderGuard) {
-    let stopped = &leader.store().stopped;
-    while !stopped.is_cancelled()
-        && !matches!(leader.txn(Txn::new()).await, Ok(_) | Err(StoreError::NotLeader))
-    {
-        sleep(SETTLE_INTERVAL).await;
+        uninterrupted(async { tokio::spawn(commit).await })
+            .await
+            .unwrap_or(Err(StoreError::OutcomeUnknown))
     }
 }
 
@@ -96,7 +116,7 @@ impl CallState {
     pub(super) fn new(slot: Option<Slot>) -> Arc<Mutex<Self>> {
         Arc::new(Mutex::new(Self {
             slot,
-            may_have_committed: false,
+            may_have_committed: AtomicBool::new(false),
         }))
     }
 }

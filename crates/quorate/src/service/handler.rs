@@ -13,12 +13,12 @@ use http_body_util::{BodyExt, StreamBody};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
+use crate::cancellation::Cancellation;
 use crate::leader_guard::LeaderGuard;
 use crate::store::error::StoreError;
 
@@ -36,19 +36,22 @@ pub(super) async fn run(
     request: Request<Body>,
     leader: LeaderGuard,
 ) -> Result<Response<Body>, Status> {
-    let handler = AbortOnDropHandle::new(program.spawn(respond(service, request, leader.clone())));
-    let term_over = async {
-        leader.lost().await;
-        sleep(GRACE_AFTER_TERM).await;
-    };
+    let (cancellation, _ends_with_the_call) = Cancellation::new();
+    let handler = cancellation.run(Box::pin(respond(service, request, leader.clone())));
+    let handler = program.spawn(within_term(leader.clone(), handler));
+    // The term is watched here too, because the program's runtime may be blocked.
+    match within_term(leader, handler).await {
+        Some(Ok(Some(Some(response)))) => Ok(response),
+        Some(Err(error)) if error.is_panic() => Err(panicked()),
+        _ => Err(StoreError::NotLeader.into()),
+    }
+}
+
+async fn within_term<F: Future>(leader: LeaderGuard, future: F) -> Option<F::Output> {
     tokio::select! {
         biased;
-        handled = handler => match handled {
-            Ok(response) => Ok(response),
-            Err(error) if error.is_panic() => Err(panicked()),
-            Err(_) => Err(StoreError::NotLeader.into()),
-        },
-        () = term_over => Err(StoreError::NotLeader.into()),
+        output = future => Some(output),
+        () = leader.lost().then(|()| sleep(GRACE_AFTER_TERM)) => None,
     }
 }
 
@@ -59,9 +62,11 @@ async fn respond(service: UserService, request: Request<Body>, leader: LeaderGua
         mark_executed(&mut head.headers);
         return Response::from_parts(head, Body::empty());
     }
+    let (cancellation, forwarder) = Cancellation::new();
     let mut ready = Vec::new();
     while ready.len() < UNARY_FRAMES
-        && let Some(Some(frame)) = tokio::task::coop::unconstrained(next_frame(&mut body)).now_or_never()
+        && let Some(Some(frame)) =
+            cancellation.enter(|| tokio::task::coop::unconstrained(next_frame(&mut body)).now_or_never())
     {
         ready.push(frame);
         if ready.last().is_some_and(Frame::is_trailers) {
@@ -70,7 +75,7 @@ async fn respond(service: UserService, request: Request<Body>, leader: LeaderGua
     }
     head.headers.insert("quorate-stream-term", leader.token().into());
     let (sender, mut receiver) = mpsc::channel(1);
-    let forwarder = AbortOnDropHandle::new(tokio::spawn(forward(body, sender, leader)));
+    tokio::spawn(cancellation.run(forward(body, sender, leader)));
     let later = stream::poll_fn(move |context| {
         let _ends_with_the_stream = &forwarder;
         receiver.poll_recv(context)
@@ -81,18 +86,22 @@ async fn respond(service: UserService, request: Request<Body>, leader: LeaderGua
 
 /// Passes on a response stream until it or the term ends.
 async fn forward(mut body: Body, frames: mpsc::Sender<Frame<Bytes>>, leader: LeaderGuard) {
-    loop {
-        let frame = tokio::select! {
-            biased;
-            () = leader.lost() => Some(trailers(&StoreError::NotLeader.into())),
-            frame = next_frame(&mut body) => frame,
-        };
-        let Some(frame) = frame else { return };
-        let is_last = frame.is_trailers();
-        if frames.send(frame).await.is_err() || is_last {
-            return;
+    let pass_on = async {
+        while let Some(frame) = next_frame(&mut body).await {
+            let is_last = frame.is_trailers();
+            if frames.send(frame).await.is_err() || is_last {
+                break;
+            }
         }
+    };
+    tokio::select! {
+        biased;
+        () = leader.lost() => {}
+        () = pass_on => return,
     }
+    // The program's stream ends now, even if the client never reads the error.
+    drop(body);
+    let _ = frames.send(trailers(&StoreError::NotLeader.into())).await;
 }
 
 async fn next_frame(body: &mut Body) -> Option<Frame<Bytes>> {

@@ -18,6 +18,7 @@ use crate::store::error::StoreError;
 use crate::store::handle::KeyStore;
 use crate::store::snapshot::Snapshot;
 use crate::store::table::Table;
+use crate::store::transaction::Transaction;
 use crate::store::txn::Txn;
 
 const RESPONSES: Table<Vec<u8>> = Table::raw("/quorate/responses/");
@@ -114,12 +115,20 @@ impl Slot {
     }
 
     pub(super) fn with_response(&self, txn: Txn, message: Vec<u8>) -> Txn {
+        txn.put(RESPONSES, &self.key, &self.encode(message))
+    }
+
+    pub(super) fn put_response(&self, tx: &mut Transaction<'_>, message: Vec<u8>) {
+        tx.put_response(RESPONSES.stored_key(&self.key), self.encode(message));
+    }
+
+    fn encode(&self, message: Vec<u8>) -> Vec<u8> {
         let stored = StoredResponse {
             sequence: self.sequence,
             method: self.method.clone(),
             message,
         };
-        txn.put(RESPONSES, &self.key, &stored.encode_to_vec())
+        stored.encode_to_vec()
     }
 }
 

@@ -12,9 +12,23 @@ use tonic::Status;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// A condition of the transaction does not hold.
-    #[error("a row has changed since it was read; read it again")]
+    /// A condition of the transaction does not hold. [`Txn::name_conflicts`](crate::Txn::name_conflicts) tells which.
+    #[error("a row has changed since it was read, or exists although it must be absent")]
     Conflict,
+    /// A row exists that must be absent.
+    #[error("the row {key} already exists")]
+    #[non_exhaustive]
+    Exists {
+        /// The whole key, as `etcdctl` shows it.
+        key: String,
+    },
+    /// A row was written or deleted that must be unchanged.
+    #[error("the row {key} has changed since it was read; read it again")]
+    #[non_exhaustive]
+    Changed {
+        /// The whole key, as `etcdctl` shows it.
+        key: String,
+    },
     /// The term in which the write had to commit is over.
     #[error("this replica is no longer the leader")]
     NotLeader,
@@ -82,7 +96,8 @@ impl From<StoreError> for Status {
                 let details = unknown.details().to_vec().into();
                 Self::with_details_and_metadata(unknown.code(), message, details, unknown.metadata().clone())
             }
-            StoreError::Conflict => Self::aborted(message),
+            StoreError::Conflict | StoreError::Changed { .. } => Self::aborted(message),
+            StoreError::Exists { .. } => Self::already_exists(message),
             StoreError::Full(_) => Self::resource_exhausted(message),
             StoreError::Invalid(_) => Self::invalid_argument(message),
             StoreError::Undecodable { .. } => Self::internal(message),

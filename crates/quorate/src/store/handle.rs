@@ -3,8 +3,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorate_kv::KvReply;
-use quorate_machine::{Outcome, Reply};
 use quorate_replica::{Replica, Unavailable};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 use super::error::StoreError;
 use super::snapshot::Snapshot;
 use super::table::{Row, Table};
-use super::txn::Txn;
+use super::txn::{Txn, revision_of};
+use crate::cancellation::uninterrupted;
 
 /// How long a read or a write waits for a leader and for its result.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,16 +53,23 @@ impl KeyStore {
         if txn.has_put() {
             self.check_quota(&txn)?;
         }
-        let command = txn.build()?;
-        let proposed = Box::pin(self.replica.propose_anywhere(command, Instant::now() + TIMEOUT)).await;
-        revision_of(proposed.map_err(StoreError::unavailable)?.0)
+        let (conflicts, command) = (txn.conflicts(), txn.build()?);
+        let proposed = uninterrupted(Box::pin(
+            self.replica.propose_anywhere(command, Instant::now() + TIMEOUT),
+        ))
+        .await;
+        revision_of(proposed.map_err(StoreError::unavailable)?.0, &conflicts)
+    }
+
+    pub(crate) fn check_quota(&self, txn: &Txn) -> Result<(), StoreError> {
+        self.check_space(|| txn.may_create())
     }
 
     /// Updates get a tenth more, because a program must often update a row before it can delete it.
-    pub(crate) fn check_quota(&self, txn: &Txn) -> Result<(), StoreError> {
+    pub(crate) fn check_space(&self, may_create: impl FnOnce() -> bool) -> Result<(), StoreError> {
         let space = self.replica.kv_space();
         if space.is_full()
-            && (txn.may_create() || space.taken_bytes - space.quota_bytes >= space.quota_bytes / 10)
+            && (may_create() || space.taken_bytes - space.quota_bytes >= space.quota_bytes / 10)
         {
             return Err(StoreError::Full(format!(
                 "the quota of {} bytes is used up; delete rows and compact, or raise quota_backend_bytes",
@@ -83,13 +89,6 @@ impl KeyStore {
             Some(true) => self.read_local(),
             _ => Err(StoreError::unavailable(Unavailable::Stopped)),
         }
-    }
-}
-
-pub(crate) fn revision_of(outcome: Outcome) -> Result<u64, StoreError> {
-    match outcome.map_err(StoreError::rejected)? {
-        Reply::Kv(KvReply::Txn(reply)) if reply.result.succeeded => Ok(reply.revision.0),
-        _ => Err(StoreError::Conflict),
     }
 }
 

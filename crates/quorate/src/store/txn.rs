@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_kv::{KV_ROOT, KvCaller, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRelation, KvTxn};
-use quorate_machine::Command;
+use quorate_kv::{
+    KV_ROOT, KvCaller, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRelation, KvReply, KvResultKind, KvTxn,
+};
+use quorate_machine::{Command, Outcome, Reply};
 use quorate_types::limits::COMMAND_BYTES_MAX;
 
 use super::error::StoreError;
 use super::table::{Row, Table};
 
-const OPERATIONS_MAX: usize = 10_000;
+pub(super) const OPERATIONS_MAX: usize = 10_000;
 const KEY_BYTES_MAX: usize = 4_096;
 
 /// Writes to any tables, which are applied together if all conditions hold, and otherwise not at all.
@@ -24,6 +26,7 @@ pub struct Txn {
     conditions: Vec<(String, u64)>,
     writes: BTreeMap<String, Option<Vec<u8>>>,
     error: Option<StoreError>,
+    names_conflicts: bool,
 }
 
 impl Txn {
@@ -41,6 +44,13 @@ impl Txn {
     /// Requires that there is no row with this key.
     pub fn if_absent<T>(mut self, table: Table<T>, key: &str) -> Self {
         self.conditions.push((table.stored_key(key), 0));
+        self
+    }
+
+    /// Makes a failed condition return [`StoreError::Exists`] or [`StoreError::Changed`], which name the row,
+    /// instead of [`StoreError::Conflict`]. The conditions then count twice towards the transaction's size.
+    pub fn name_conflicts(mut self) -> Self {
+        self.names_conflicts = true;
         self
     }
 
@@ -76,6 +86,15 @@ impl Txn {
         !self.writes.is_empty() && !self.has_put()
     }
 
+    /// The error of each condition, if conflicts are to be named.
+    pub(crate) fn conflicts(&self) -> Vec<StoreError> {
+        let named = self.conditions.iter().filter(|_| self.names_conflicts).cloned();
+        Vec::from_iter(named.map(|(key, revision)| match revision {
+            0 => StoreError::Exists { key },
+            _ => StoreError::Changed { key },
+        }))
+    }
+
     pub(crate) fn build(self) -> Result<Command, StoreError> {
         self.check()?;
         let compares = self.conditions.into_iter().map(|(key, revision)| KvCompare {
@@ -84,28 +103,23 @@ impl Txn {
             relation: KvRelation::Equal,
             operand: KvOperand::Mod(revision.cast_signed()),
         });
-        let writes = self.writes.into_iter().map(|(key, value)| match value {
-            Some(value) => KvOp::Put(KvPut {
-                key: key.into(),
-                value: value.into(),
-                ..KvPut::default()
-            }),
-            None => KvOp::Delete(KvDelete {
-                key: key.into(),
-                ..KvDelete::default()
-            }),
+        let compares = Vec::from_iter(compares);
+        // The failure branch evaluates each condition on its own.
+        let probes = compares.iter().filter(|_| self.names_conflicts).map(|compare| {
+            KvOp::Txn(KvTxn {
+                compares: vec![compare.clone()],
+                ..KvTxn::default()
+            })
         });
-        let txn = KvTxn {
-            compares: compares.collect(),
+        let writes = self
+            .writes
+            .into_iter()
+            .map(|(key, value)| write_op(key.into(), value.map(Bytes::from)));
+        Ok(as_root(Command::from(KvTxn {
+            failure: probes.collect(),
             success: writes.collect(),
-            failure: Vec::new(),
-        };
-        // The program holds the replica's whole state anyway, so it writes as root, with a login that never expires.
-        let root = KvCaller {
-            user: KV_ROOT.to_owned(),
-            revision: u64::MAX,
-        };
-        Ok(Command::AsUser(root, Box::new(txn.into())))
+            compares,
+        })))
     }
 
     fn check(&self) -> Result<(), StoreError> {
@@ -125,12 +139,7 @@ impl Txn {
             .map(|(key, _)| key)
             .chain(self.writes.keys())
         {
-            if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
-                return Err(StoreError::Invalid(format!(
-                    "a key has {} bytes with its table's prefix; 1 to {KEY_BYTES_MAX} are allowed",
-                    key.len()
-                )));
-            }
+            check_key(key.as_bytes())?;
             bytes += key.len();
         }
         if bytes > COMMAND_BYTES_MAX {
@@ -138,4 +147,51 @@ impl Txn {
         }
         Ok(())
     }
+}
+
+pub(super) fn check_key(key: &[u8]) -> Result<(), StoreError> {
+    if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+        return Err(StoreError::Invalid(format!(
+            "a key has {} bytes with its table's prefix; 1 to {KEY_BYTES_MAX} are allowed",
+            key.len()
+        )));
+    }
+    Ok(())
+}
+
+pub(super) fn write_op(key: Bytes, value: Option<Bytes>) -> KvOp {
+    match value {
+        Some(value) => KvOp::Put(KvPut {
+            key,
+            value,
+            ..KvPut::default()
+        }),
+        None => KvOp::Delete(KvDelete {
+            key,
+            ..KvDelete::default()
+        }),
+    }
+}
+
+/// The program holds the replica's whole state anyway, so it writes as root, with a login that never expires.
+pub(super) fn as_root(command: Command) -> Command {
+    let root = KvCaller {
+        user: KV_ROOT.to_owned(),
+        revision: u64::MAX,
+    };
+    Command::AsUser(root, Box::new(command))
+}
+
+/// The revision of a committed transaction. `conflicts` comes from [`Txn::conflicts`].
+pub(crate) fn revision_of(outcome: Outcome, conflicts: &[StoreError]) -> Result<u64, StoreError> {
+    let Reply::Kv(KvReply::Txn(reply)) = outcome.map_err(StoreError::rejected)? else {
+        unreachable!("a transaction has the reply of a transaction");
+    };
+    if reply.result.succeeded {
+        return Ok(reply.revision.0);
+    }
+    let mut probes = reply.result.results.iter().zip(conflicts);
+    let failed =
+        probes.find(|(probe, _)| matches!(&probe.kind, KvResultKind::Txn(probe) if !probe.succeeded));
+    Err(failed.map_or(StoreError::Conflict, |(_, error)| error.clone()))
 }

@@ -2,9 +2,12 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod cancellation;
 mod cluster;
 mod echo;
+mod restore;
 mod services;
 mod tables;
 mod tasks;
+mod transactions;
 mod views;

@@ -1,0 +1,257 @@
+//! Converts a [`Transaction`] to the command that checks its reads and applies its writes.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_coordinator::{PoolChange, PoolCommand};
+use quorate_kv::{KvCompare, KvOperand, KvRelation, KvTxn};
+use quorate_machine::{CheckedTxn, Command, RangeRead};
+use quorate_state::feature::CHECKED_TXNS;
+
+use super::error::StoreError;
+use super::pending::{KeyRange, PendingState, UNCOMMITTED, Writes, key_after};
+use super::transaction::{Changes, Transaction};
+use super::txn::{OPERATIONS_MAX, as_root, check_key, write_op};
+
+pub(crate) struct Proposal {
+    pub(crate) command: Command,
+    pub(crate) writes: Writes,
+    /// The approximate size of the command.
+    pub(crate) bytes: usize,
+    pub(crate) growth: Growth,
+}
+
+/// What a transaction adds, which decides whether a full store accepts it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Growth {
+    Nothing,
+    /// Pools count against the memory limit, but not against the quota.
+    Items,
+    Updates,
+    NewRows,
+}
+
+impl Proposal {
+    pub(crate) fn new(tx: Transaction<'_>) -> Result<Self, StoreError> {
+        let (before, growth) = (tx.before, growth(tx.before, &tx.changes));
+        let Changes {
+            mut writes,
+            items,
+            response,
+            error,
+        } = tx.changes;
+        error.map_or(Ok(()), Err)?;
+        writes.extend(response);
+        writes.keys().try_for_each(|key| check_key(key))?;
+        let reads = BTreeSet::from_iter(tx.reads.into_inner());
+        let operations = reads.len() + writes.len() + items.len();
+        if operations > OPERATIONS_MAX {
+            return Err(StoreError::Invalid(format!(
+                "the transaction has {operations} reads and writes; at most {OPERATIONS_MAX} are allowed, and a range counts as one"
+            )));
+        }
+        let ops = writes
+            .iter()
+            .map(|(key, row)| write_op(key.clone().into(), row.as_ref().map(|row| row.value.clone())));
+        // An etcd transaction cannot change pools, so a cluster at a lower level rejects a command with items.
+        let command = as_root(
+            if before.snapshot.feature_level() >= CHECKED_TXNS || !items.is_empty() {
+                Command::CheckedTxn(CheckedTxn {
+                    reads: reads.iter().map(|keys| range_read(before, keys)).collect(),
+                    writes: ops.collect(),
+                    items,
+                })
+            } else {
+                Command::from(KvTxn {
+                    compares: compares(before, &reads)?,
+                    success: ops.collect(),
+                    failure: Vec::new(),
+                })
+            },
+        );
+        Ok(Self {
+            bytes: command.encode(0, None).len(),
+            command,
+            writes,
+            growth,
+        })
+    }
+}
+
+fn range_read(before: &PendingState, keys: &KeyRange) -> RangeRead {
+    RangeRead::new(
+        &keys.start,
+        &keys.end,
+        before.rows(keys).map(|(key, row)| (key, &row.value[..])),
+    )
+}
+
+/// The same check for a cluster that is being upgraded: each row is unchanged, and each gap between rows is empty.
+fn compares(before: &PendingState, reads: &BTreeSet<KeyRange>) -> Result<Vec<KvCompare>, StoreError> {
+    let equal = |key: &[u8], range_end: &[u8], operand| KvCompare {
+        key: Bytes::copy_from_slice(key),
+        range_end: Bytes::copy_from_slice(range_end),
+        relation: KvRelation::Equal,
+        operand,
+    };
+    let empty = |start: &[u8], end: &[u8]| {
+        let range_end = if end == key_after(start) { &[] } else { end };
+        (start < end).then(|| equal(start, range_end, KvOperand::Mod(0)))
+    };
+    let (mut compares, mut rows) = (Vec::new(), 0);
+    for keys in reads {
+        let mut gap = keys.start.clone();
+        for (key, row) in before.rows(keys) {
+            rows += 1;
+            if rows > OPERATIONS_MAX {
+                return Err(StoreError::Unavailable(format!(
+                    "a transaction that reads more than {OPERATIONS_MAX} rows needs feature level {CHECKED_TXNS}; upgrade every replica"
+                )));
+            }
+            compares.extend(empty(&gap, key));
+            compares.push(match row.mod_revision {
+                UNCOMMITTED => equal(key, &[], KvOperand::Value(row.value.clone())),
+                revision => equal(key, &[], KvOperand::Mod(revision.0.cast_signed())),
+            });
+            gap = key_after(key);
+        }
+        compares.extend(empty(&gap, &keys.end));
+    }
+    Ok(compares)
+}
+
+fn growth(before: &PendingState, changes: &Changes) -> Growth {
+    let puts = || changes.writes.iter().filter(|(_, row)| row.is_some());
+    let takes_space = |item: &PoolCommand| match &item.change {
+        PoolChange::Put { key, payload, .. } => {
+            let stored = before.snapshot.pool(&item.pool).and_then(|pool| pool.item(key));
+            stored.is_none_or(|stored| stored.payload.len() < payload.len())
+        }
+        _ => false,
+    };
+    // A call that deletes must work in a full store, although its response takes some space.
+    let only_responds = changes.response.is_some()
+        && changes.writes.is_empty()
+        && changes.items.iter().all(PoolCommand::grows_state);
+    if puts().any(|(key, _)| before.rows(&KeyRange::of(key)).next().is_none()) {
+        Growth::NewRows
+    } else if puts().next().is_some() || only_responds {
+        Growth::Updates
+    } else if changes.items.iter().any(takes_space) {
+        Growth::Items
+    } else {
+        Growth::Nothing
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_machine::Machine;
+    use quorate_types::Index;
+
+    use super::*;
+    use crate::store::table::Table;
+    use crate::store::txn::{Txn, revision_of};
+
+    const ROWS: Table<u64> = Table::new("rows");
+    const LEVELS: [u32; 2] = [CHECKED_TXNS - 1, CHECKED_TXNS];
+
+    fn apply(machine: &mut Machine, command: &Command) -> Result<u64, StoreError> {
+        let index = Index(machine.image().applied_index().unwrap().0 + 1);
+        revision_of(
+            machine.apply(index, &command.encode(1, None)).unwrap().outcome,
+            &[],
+        )
+    }
+
+    /// Has the rows b, d and f.
+    fn start(level: u32) -> (Machine, PendingState) {
+        let mut machine = Machine::genesis();
+        machine
+            .apply(Index(0), &Command::RaiseFeatureLevel { level }.encode(1, None))
+            .unwrap();
+        let rows = Txn::new()
+            .put(ROWS, "b", &1)
+            .put(ROWS, "d", &1)
+            .put(ROWS, "f", &1);
+        apply(&mut machine, &rows.build().unwrap()).unwrap();
+        let (snapshot, writes) = (machine.image(), Writes::new());
+        (machine, PendingState { snapshot, writes })
+    }
+
+    fn propose(before: &PendingState, body: impl FnOnce(&mut Transaction<'_>)) -> Proposal {
+        let mut tx = Transaction::new(before, 0..0);
+        body(&mut tx);
+        Proposal::new(tx).unwrap()
+    }
+
+    /// Each read, with the keys that it depends on.
+    const READS: [(fn(&mut Transaction<'_>), &str); 9] = [
+        (|tx| _ = tx.get(ROWS, "b"), "b"),
+        (|tx| _ = tx.get(ROWS, "c"), "c"),
+        (|tx| _ = tx.range(ROWS, ..).count(), "abcdefg"),
+        (|tx| _ = tx.range(ROWS, "c".."f").count(), "cde"),
+        (|tx| _ = tx.range(ROWS, "c"..="f").count(), "cdef"),
+        (|tx| _ = tx.range(ROWS, "f".."c").count(), ""),
+        (|tx| _ = tx.range(ROWS, ..).take(2).count(), "abcd"),
+        (|tx| _ = tx.range(ROWS, "e"..).take(2).count(), "efg"),
+        (|tx| _ = tx.prefix(ROWS, "e").count(), "e"),
+    ];
+
+    /// Calls `check` for each level and read, with each put or delete, and whether the read depends on it.
+    fn for_each_case(check: impl Fn(u32, fn(&mut Transaction<'_>), &dyn Fn(&mut Transaction<'_>), bool)) {
+        for (level, (read, keys)) in LEVELS
+            .into_iter()
+            .flat_map(|level| READS.map(|read| (level, read)))
+        {
+            for key in ["a", "b", "c", "d", "e", "f", "g"] {
+                println!("level {level}, a read of {keys:?}, a write of {key}");
+                check(level, read, &|tx| tx.put(ROWS, key, &2), keys.contains(key));
+                check(
+                    level,
+                    read,
+                    &|tx| tx.delete(ROWS, key),
+                    keys.contains(key) && "bdf".contains(key),
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_write_conflicts_exactly_with_the_reads_that_cover_it() {
+        for_each_case(|level, read, write, depends| {
+            let (mut machine, before) = start(level);
+            apply(&mut machine, &propose(&before, write).command).unwrap();
+            let result = apply(&mut machine, &propose(&before, read).command);
+            assert_eq!(result.err(), depends.then_some(StoreError::Conflict));
+        });
+    }
+
+    #[test]
+    fn a_read_of_a_pending_write_holds_only_after_that_write() {
+        for_each_case(|level, read, write, depends| {
+            let (mut machine, mut before) = start(level);
+            let first = propose(&before, write);
+            before.writes = first.writes;
+            let second = propose(&before, read).command;
+            assert_eq!(
+                apply(&mut machine, &second).err(),
+                depends.then_some(StoreError::Conflict)
+            );
+            apply(&mut machine, &first.command).unwrap();
+            apply(&mut machine, &second).unwrap();
+        });
+    }
+
+    #[test]
+    fn a_lower_level_rejects_a_transaction_with_items_as_a_whole() {
+        let (mut machine, before) = start(CHECKED_TXNS - 1);
+        let proposal = propose(&before, |tx| {
+            tx.delete(ROWS, "b");
+            tx.put_item("pool", "b", b"", 1);
+        });
+        let result = apply(&mut machine, &proposal.command);
+        assert!(matches!(result, Err(StoreError::Unavailable(why)) if why.contains("feature level 13")));
+        assert_eq!(machine.image().kv_key_count(), 3);
+    }
+}
