@@ -12,16 +12,14 @@ use crate::state::{JOBS, Job, POOL, Queues, REPORTS, Report, SHARDS};
 
 /// Far below a transaction's limit, because a claim stores the payload twice: in the job and in the response.
 const PAYLOAD_BYTES_MAX: usize = 65_536;
+/// No two leaders have the same token, so a counter in memory completes an id. `tx.id()` would add a commit to a takeover.
+static SUBMITTED: AtomicU64 = AtomicU64::new(0);
 
 pub fn configure(builder: Builder) -> Builder {
     let queues = View::of(JOBS, Queues::apply);
-    let service = Service {
-        queues: queues.clone(),
-        submitted: AtomicU64::new(0),
-    };
     builder
         .view(&queues)
-        .leader_service(SchedulerServer::new(service))
+        .leader_service(SchedulerServer::new(Service(queues.clone())))
         .leader_task(move |leader| lead(leader, queues.clone()))
 }
 
@@ -43,10 +41,7 @@ async fn lead(leader: LeaderGuard, queues: View<Queues>) -> Result<(), TaskError
     }
 }
 
-struct Service {
-    queues: View<Queues>,
-    submitted: AtomicU64,
-}
+struct Service(View<Queues>);
 
 #[tonic::async_trait]
 impl Scheduler for Service {
@@ -56,9 +51,7 @@ impl Scheduler for Service {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(Status::invalid_argument("the payload is larger than 64 KiB"));
         }
-        let leader = call.leader().token();
-        let number = self.submitted.fetch_add(1, Ordering::Relaxed);
-        // No two leaders have the same token, so a counter in memory is enough.
+        let (leader, number) = (call.leader().token(), SUBMITTED.fetch_add(1, Ordering::Relaxed));
         let id = format!("{leader:012x}-{number:012x}");
         let job = Job {
             shard: (number % SHARDS).to_string(),
@@ -66,41 +59,41 @@ impl Scheduler for Service {
             owner: 0,
             leader,
         };
-        let txn = Txn::new().put(JOBS, &id, &job);
-        Ok(call.commit(txn, SubmitResponse { id }).await?)
+        call.transact(|tx| {
+            tx.put(JOBS, &id, &job);
+            Ok(SubmitResponse { id: id.clone() })
+        })
+        .await
     }
 
     async fn claim(&self, request: Request<ClaimRequest>) -> Result<Response<ClaimResponse>, Status> {
         let call = Call::of(&request)?;
         let ClaimRequest { shard, token } = request.into_inner();
-        while let Some(id) = self.queues.read(|queues| queues.next(&shard, token)).await {
-            let job = call.leader().store().get(JOBS, &id).await?;
-            let Some(mut job) = job.filter(|job| job.value.owner < token) else {
-                continue; // Another call was faster.
-            };
-            job.value.owner = token;
-            job.value.leader = call.leader().token();
-            let txn = Txn::new().if_unchanged(JOBS, &job).put(JOBS, &id, &job.value);
-            let payload = job.value.payload;
-            match call.commit(txn, ClaimResponse { id, payload }).await {
-                Err(StoreError::Conflict) => continue,
-                result => return Ok(result?),
+        // The view lacks the claims that are in flight, so it only suggests jobs, and `tx` decides.
+        let candidates = self.0.read(|queues| queues.oldest(&shard, token)).await;
+        call.transact(|tx| {
+            for id in &candidates {
+                if let Some(mut job) = tx.get(JOBS, id)?.filter(|job| job.owner < token) {
+                    (job.owner, job.leader) = (token, call.leader().token());
+                    tx.put(JOBS, id, &job);
+                    let (id, payload) = (id.clone(), job.payload);
+                    return Ok(ClaimResponse { id, payload });
+                }
             }
-        }
-        // "No job" is stored too, so that a delayed copy of this call cannot claim one.
-        Ok(call.commit(Txn::new(), ClaimResponse::default()).await?)
+            Ok(ClaimResponse::default())
+        })
+        .await
     }
 
     async fn finish(&self, request: Request<FinishRequest>) -> Result<Response<FinishResponse>, Status> {
         let call = Call::of(&request)?;
         let FinishRequest { id, token } = request.into_inner();
-        let job = call.leader().store().read_local()?.get(JOBS, &id)?;
-        let Some(job) = job.filter(|job| token != 0 && job.value.owner == token) else {
-            return Err(Status::failed_precondition(
-                "the job is not claimed under this token",
-            ));
-        };
-        let txn = Txn::new().if_unchanged(JOBS, &job).delete(JOBS, &id);
-        Ok(call.commit(txn, FinishResponse {}).await?)
+        call.transact(|tx| {
+            let job = tx.get(JOBS, &id)?.filter(|job| token != 0 && job.owner == token);
+            job.ok_or_else(|| Status::failed_precondition("the job is not claimed under this token"))?;
+            tx.delete(JOBS, &id);
+            Ok(FinishResponse {})
+        })
+        .await
     }
 }

@@ -12,7 +12,7 @@ async fn each_job_is_accepted_and_claimed_once_while_leaders_die() {
         .await
         .unwrap();
     let client = cluster.client().with_deadline(std::time::Duration::from_secs(60));
-    let mut scheduler = SchedulerClient::new(client.leader_channel().with_request_ids());
+    let scheduler = SchedulerClient::new(client.leader_channel().with_request_ids());
 
     let mut submissions = tokio::task::JoinSet::new();
     for _ in 0..50 {
@@ -32,18 +32,21 @@ async fn each_job_is_accepted_and_claimed_once_while_leaders_die() {
     cluster.restart_killed().await.unwrap();
     cluster.kill_leader().await.unwrap();
 
-    let mut claimed = Vec::new();
-    for shard in 0..4 {
-        let request = ClaimRequest {
-            shard: shard.to_string(),
-            token: 1,
-        };
-        while let job = scheduler.claim(request.clone()).await.unwrap().into_inner()
-            && !job.id.is_empty()
-        {
-            claimed.push(job.id);
-        }
+    // All at once, and enough for every job to be in one shard.
+    let mut claims = tokio::task::JoinSet::new();
+    for number in 0..4 * accepted.len() {
+        let (mut scheduler, shard) = (scheduler.clone(), (number % 4).to_string());
+        claims.spawn(async move {
+            scheduler
+                .claim(ClaimRequest { shard, token: 1 })
+                .await
+                .unwrap()
+                .into_inner()
+                .id
+        });
     }
+    let mut claimed = claims.join_all().await;
+    claimed.retain(|id| !id.is_empty());
     accepted.sort();
     claimed.sort();
     assert_eq!(claimed, accepted);
