@@ -54,7 +54,9 @@ struct ReplicaHost {
 impl ReplicaHost {
     async fn run(self) -> turmoil::Result {
         let store = MemoryStore::open(&self.disk, self.config.disk)?;
-        let started = Coordinator::builder()
+        let program = load::Program::new(self.oracle.clone());
+        let started = program
+            .configure(Coordinator::builder())
             .name(self.name)
             .replicas(
                 NAMES[..self.config.replicas]
@@ -89,6 +91,7 @@ impl ReplicaHost {
             () = self.observe(&coordinator) => {}
             () = load::large_values(self.name, coordinator.replica(), &self.oracle), if self.config.has_large_values => {}
             () = Box::pin(load::leader_writes(self.name, &coordinator, &self.oracle)) => {}
+            () = Box::pin(program.write_and_check(coordinator.store())) => {}
             fault = coordinator.fault() => {
                 let what = format!("{} stopped by a fault: {}", self.name, format_error_chain(&*fault));
                 let exit_reason = match &*fault {

@@ -19,6 +19,8 @@
 //! - The invariants of stored logs, ids, timestamps, exclusive assignments, rows and watches hold
 //!   ([`invariants`], `quorate_testkit::invariant`), as do those of [`sessions`] and of a role's [`grants`].
 //! - The tokens of pool items rise, and strict [`owners`] never overlap.
+//! - An embedding program's transactions keep the invariants of its tables, beside plain writes and abandoned
+//!   calls. Each call is applied once.
 //! - Each term has one leader, which is not deposed while only liveness links are broken.
 //! - An index always has the same digest on every replica, and each state is consistent.
 //! - A cluster whose disks are all slow keeps serving and does not keep electing.

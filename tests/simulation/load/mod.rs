@@ -9,6 +9,7 @@ mod large_values;
 mod leader_writes;
 mod operator;
 mod pools;
+mod program;
 mod proxy;
 mod roles;
 mod watcher;
@@ -26,6 +27,7 @@ use super::phases::{self, now};
 pub(crate) use catalog::{CLIENTS, READERS, run as run_catalog_client};
 pub(crate) use large_values::large_values;
 pub(crate) use leader_writes::leader_writes;
+pub(crate) use program::replica::Program;
 pub(crate) use proxy::run as run_proxy;
 
 pub(crate) const WORKER_HOSTS: usize = 2;
@@ -59,15 +61,16 @@ impl ClientContext {
     }
 }
 
-/// Runs a collection's owner, two watchers, and the operator that manages the membership.
+/// Runs a collection's owner, the embedding program's client, two watchers, and the operator that manages the membership.
 pub(crate) async fn run_owner(context: ClientContext, changes_members: bool) -> turmoil::Result {
-    let (owned, ..) = tokio::join!(
+    let (owned, called, ..) = tokio::join!(
         collection_owner::run(&context),
+        Box::pin(program::client::run(&context)),
         watcher::run("watcher 0", &context),
         watcher::run("watcher 1", &context),
         operator::run(&context, changes_members)
     );
-    Ok(owned?)
+    Ok(owned.and(called)?)
 }
 
 pub(crate) async fn run_etcd(context: ClientContext, uses_bulk_client: bool) -> turmoil::Result {

@@ -1,0 +1,6 @@
+//! An embedding program with a leader task and a service, which keeps accounts and parent-child rows.
+
+pub(super) mod client;
+pub(super) mod replica;
+mod service;
+mod tables;

@@ -1,0 +1,83 @@
+//! What the program runs on a replica: its leader task, a writer that bypasses `transact`, and the checks.
+
+use quorate::{Builder, KeyStore, LeaderGuard, TaskError};
+use quorate_host::entropy;
+use tokio::time::{sleep, timeout};
+
+use super::service::ProgramService;
+use super::tables::{self, Rows};
+use crate::load::{random_ms, recovery_deadline};
+use crate::oracle::Oracle;
+use crate::phases::{self, now};
+
+#[derive(Clone)]
+pub(crate) struct Program {
+    oracle: Oracle,
+}
+
+impl Program {
+    pub(crate) fn new(oracle: Oracle) -> Self {
+        Self { oracle }
+    }
+
+    pub(crate) fn configure(&self, builder: Builder) -> Builder {
+        let program = self.clone();
+        builder
+            .leader_service(ProgramService)
+            .leader_task(move |leader| program.clone().lead(leader))
+    }
+
+    /// Races two transactions with a plain write, and abandons the first of them.
+    async fn lead(self, leader: LeaderGuard) -> Result<(), TaskError> {
+        let change = || {
+            let random = entropy::random_u64();
+            leader.transact(move |tx| tables::change(tx, random))
+        };
+        while now() < phases::load_end() {
+            let must_succeed = now() >= recovery_deadline();
+            let plain = tables::outside_write(&leader.store().read_local()?).unwrap_or_default();
+            match tokio::join!(leader.txn(plain), timeout(random_ms(0, 20), change()), change()).2 {
+                Ok(position)
+                    if Rows::of(&leader.store().read_local()?).count() < position && leader.is_valid() =>
+                {
+                    self.oracle
+                        .violation("the leader's state lacks its own transaction");
+                }
+                Err(error) if must_succeed && leader.is_valid() => {
+                    self.oracle
+                        .violation(format!("a transaction failed long after the faults: {error}"));
+                }
+                _ => {}
+            }
+            sleep(random_ms(1, 1_000)).await;
+        }
+        Ok(())
+    }
+
+    /// Never returns.
+    pub(crate) async fn write_and_check(&self, store: KeyStore) {
+        let write = async {
+            while now() < phases::load_end() {
+                if let Some(txn) = store
+                    .read_local()
+                    .ok()
+                    .and_then(|snapshot| tables::outside_write(&snapshot))
+                {
+                    // Its conditions keep the invariants, whatever its outcome.
+                    let _ = store.txn(txn).await;
+                }
+                sleep(random_ms(1, 1_500)).await;
+            }
+        };
+        let check = async {
+            loop {
+                sleep(random_ms(20, 80)).await;
+                let Ok(snapshot) = store.read_local() else {
+                    continue;
+                };
+                self.oracle.check(Rows::of(&snapshot).check());
+            }
+        };
+        tokio::join!(write, check);
+    }
+}
