@@ -95,6 +95,17 @@ impl Compactor {
         (is_leader && target > Revision(0) && target != self.last).then_some(target)
     }
 
+    /// The newest revision to which the retention allows a compaction now, whether or not one is due.
+    pub(super) fn allowed(&self, revision: Revision) -> Revision {
+        match &self.kept {
+            Retention::Revisions(keep) => Revision(revision.0.saturating_sub(*keep)),
+            Retention::Time {
+                samples, samples_max, ..
+            } if samples.len() == *samples_max => samples[0],
+            Retention::Time { .. } => Revision(0),
+        }
+    }
+
     pub(super) fn record_compaction(&mut self, revision: Revision) {
         self.last = revision;
         if let Retention::Time { ticks, due_at, .. } = &mut self.kept {

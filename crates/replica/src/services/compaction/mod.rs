@@ -1,7 +1,7 @@
 //! Compacts the history of etcd keys automatically.
 //!
 //! Every replica samples the revision, so that a new leader does not start the retention period again. Only
-//! the leader proposes a compaction.
+//! the leader proposes a compaction. While the quota is full, it does not wait until one is due.
 
 mod compactor;
 
@@ -12,7 +12,7 @@ use quorate_kv::{KvCommand, KvRejection};
 use quorate_machine::{Command, Rejection};
 use quorate_types::Revision;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::config::AutoCompaction;
@@ -22,12 +22,14 @@ use crate::state::applied::AppliedState;
 use compactor::Compactor;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The key history that is compacted. Tests replace it with a fake.
 pub(crate) trait History: Send + Sync {
     fn revision(&self) -> Revision;
     fn compacted(&self) -> Revision;
     fn is_leader(&self) -> bool;
+    fn is_full(&self) -> bool;
     /// Compacts to `revision`. Returns true on success, or if the history was already compacted that far.
     fn compact(&self, revision: Revision) -> impl Future<Output = bool> + Send;
 }
@@ -38,11 +40,15 @@ pub(crate) async fn run(setting: AutoCompaction, history: impl History, stop: Ca
     let mut ticks = interval_at(Instant::now() + compactor.interval(), compactor.interval());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
+        let due = tokio::select! {
+            biased;
             () = stop.cancelled() => return,
-        }
-        let Some(target) = compactor.sample(history.revision(), history.is_leader()) else {
+            _ = ticks.tick() => compactor.sample(history.revision(), history.is_leader()),
+            () = sleep(QUOTA_CHECK_INTERVAL) => None,
+        };
+        let allowed = compactor.allowed(history.revision());
+        let is_urgent = history.is_leader() && history.is_full() && allowed > history.compacted();
+        let Some(target) = is_urgent.then_some(allowed).or(due) else {
             continue;
         };
         if target <= history.compacted() {
@@ -75,6 +81,10 @@ impl History for ReplicaHistory {
 
     fn is_leader(&self) -> bool {
         self.leadership.borrow().serving
+    }
+
+    fn is_full(&self) -> bool {
+        self.applied_state.kv_space().is_full()
     }
 
     async fn compact(&self, revision: Revision) -> bool {
@@ -115,6 +125,7 @@ mod tests {
         began: Instant,
         compacted: AtomicU64,
         is_leader: AtomicBool,
+        is_full: AtomicBool,
         fails: AtomicBool,
         /// Each compaction request: seconds since the start, and the revision.
         requests: Mutex<Vec<(u64, u64)>>,
@@ -126,6 +137,7 @@ mod tests {
                 began: Instant::now(),
                 compacted: AtomicU64::new(0),
                 is_leader: is_leader.into(),
+                is_full: false.into(),
                 fails: false.into(),
                 requests: Mutex::default(),
             })
@@ -147,6 +159,10 @@ mod tests {
 
         fn is_leader(&self) -> bool {
             self.is_leader.load(Ordering::Relaxed)
+        }
+
+        fn is_full(&self) -> bool {
+            self.is_full.load(Ordering::Relaxed)
         }
 
         async fn compact(&self, revision: Revision) -> bool {
@@ -192,6 +208,30 @@ mod tests {
         stop.cancel();
         for task in spawned {
             task.await.expect("no panic");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_quota_compacts_as_soon_as_the_retention_allows() {
+        let retention = Duration::from_secs(20);
+        for (setting, want) in [
+            (
+                AutoCompaction::Periodic { retention },
+                [(20, 1), (22, 3), (24, 5)],
+            ),
+            (
+                AutoCompaction::Revisions { keep: 22 },
+                [(22, 1), (23, 2), (24, 3)],
+            ),
+        ] {
+            let (leader, follower) = (FakeHistory::new(true), FakeHistory::new(false));
+            for history in [&leader, &follower] {
+                history.is_full.store(true, Ordering::Relaxed);
+                tokio::spawn(run(setting, Arc::clone(history), CancellationToken::new()));
+            }
+            sleep(Duration::from_millis(24_500)).await;
+            assert_eq!(leader.requests(), want);
+            assert_eq!(follower.requests(), []);
         }
     }
 
