@@ -51,19 +51,24 @@ async fn find_missing(context: &JobContext, lessor: &Lessor, term: Term) {
     }
 }
 
-/// The sessions up to `last_id` of each kind of worker and of each pool.
+/// The sessions up to `last_id` of each kind and of each pool, also those that take no work.
 fn groups(state: &CoordinatorState, last_id: u64) -> Vec<Vec<LeaseId>> {
-    let sessions = |state: &CoordinatorState, kind| -> Vec<_> {
-        let workers = state.workers().filter(|worker| worker.kind == kind);
-        workers
+    let is_old = |id: &LeaseId| id.0 <= last_id;
+    let sessions: Vec<_> = state
+        .leases()
+        .filter_map(|lease| state.session(lease.id))
+        .collect();
+    let kinds = WorkerKind::ALL.iter().map(|kind| {
+        let of_kind = sessions.iter().filter(|session| session.worker.kind == *kind);
+        of_kind.map(|session| session.id).filter(is_old).collect()
+    });
+    let pools = state.pools().map(|pool| {
+        pool.workers()
             .filter_map(|worker| worker.session)
-            .filter(|id| id.0 <= last_id)
+            .filter(is_old)
             .collect()
-    };
-    let kinds = WorkerKind::ALL.iter().map(|kind| sessions(state, *kind));
-    kinds
-        .chain(state.pools().map(|pool| sessions(&pool, WorkerKind::DataNode)))
-        .collect()
+    });
+    kinds.chain(pools).collect()
 }
 
 /// Returns false, and changes nothing, while more than half of the group is missing.
