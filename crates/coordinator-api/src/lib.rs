@@ -19,6 +19,7 @@ mod session;
 mod status;
 
 pub use auth::{AuthError, Authorizer};
+pub use convert::labels::worker_labels;
 pub use deadline::for_call as call_deadline;
 pub use service::start;
 pub use status::{redirect, unauthorized, unavailable};

@@ -11,7 +11,8 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request, Status, Streaming};
 
 use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::error::{Error, Outcome};
@@ -32,6 +33,7 @@ pub(super) enum Event {
 
 pub(super) struct Connection {
     open: v1::OpenPoolSession,
+    metadata: MetadataMap,
     events: UnboundedSender<Event>,
     /// Kept until there is a new stream: a leader that is only slow would take its end for the worker's death.
     stream: Option<(UnboundedSender<RequestKind>, Streaming<v1::JoinPoolResponse>)>,
@@ -40,9 +42,14 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(open: v1::OpenPoolSession, events: UnboundedSender<Event>) -> Self {
+    pub(super) fn new(
+        open: v1::OpenPoolSession,
+        metadata: MetadataMap,
+        events: UnboundedSender<Event>,
+    ) -> Self {
         Self {
             open,
+            metadata,
             events,
             stream: None,
             resume_within: Duration::ZERO,
@@ -110,6 +117,7 @@ impl Connection {
         let _ = requests.send(RequestKind::Open(self.open.clone()));
         let outgoing =
             UnboundedReceiverStream::new(outgoing).map(|kind| v1::JoinPoolRequest { kind: Some(kind) });
+        let outgoing = Request::from_parts(self.metadata.clone(), Extensions::new(), outgoing);
         let mut client = v1::pools_client::PoolsClient::new(route.transport.clone());
         let opening = timeout(RESPONSE_TIMEOUT, async {
             let mut responses = client.join_pool(outgoing).await?.into_inner();

@@ -7,6 +7,7 @@ use quorate_api::v1;
 use quorate_api::v1::join_pool_request::Kind as RequestKind;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
+use tonic::metadata::MetadataMap;
 
 use super::connection::{Connection, Event};
 use super::runs::Runs;
@@ -27,6 +28,7 @@ pub(super) enum Goal {
 pub(super) struct Driver {
     pub(super) core: Arc<Core>,
     pub(super) open: v1::OpenPoolSession,
+    pub(super) metadata: MetadataMap,
     pub(super) runs: Runs,
     pub(super) goal: watch::Receiver<Goal>,
     /// The last error, until the first session is open.
@@ -62,7 +64,7 @@ impl Driver {
 
     async fn run_session(&mut self) -> Result<(), Error> {
         let (core, (sender, mut events)) = (Arc::clone(&self.core), mpsc::unbounded_channel());
-        let connection = Connection::new(self.open.clone(), sender);
+        let connection = Connection::new(self.open.clone(), self.metadata.clone(), sender);
         // The connection also runs while the worker waits for its handlers to end.
         let serve = async {
             loop {

@@ -13,6 +13,7 @@ use quorate_api::v1;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::client::Client;
 use crate::error::{Error, Outcome};
@@ -48,6 +49,7 @@ impl Worker {
         PoolWorkerBuilder {
             handle: client.handle.clone(),
             open,
+            metadata: MetadataMap::new(),
         }
     }
 }
@@ -58,6 +60,7 @@ impl Worker {
 pub struct PoolWorkerBuilder {
     handle: Handle,
     open: v1::OpenPoolSession,
+    metadata: MetadataMap,
 }
 
 impl PoolWorkerBuilder {
@@ -83,6 +86,14 @@ impl PoolWorkerBuilder {
     /// Sets the `host:port` of the worker's own service, which is listed with its items.
     pub fn address(mut self, address: impl Into<String>) -> Self {
         self.open.address = address.into();
+        self
+    }
+
+    /// Sets a label, such as the worker's rack, for a program that embeds the replicas. A worker may have 32. Key and
+    /// value together have fewer than 200 visible ASCII characters, and no `=`.
+    pub fn label(mut self, key: &str, value: &str) -> Self {
+        let label = MetadataValue::from_bytes(format!("{key}={value}").as_bytes());
+        self.metadata.append_bin("quorate-label-bin", label);
         self
     }
 
@@ -123,6 +134,7 @@ impl PoolWorkerBuilder {
         let driver = Driver {
             core: Arc::clone(self.handle.core()),
             open: self.open,
+            metadata: self.metadata,
             runs: Runs::new(handler),
             goal: goal.subscribe(),
             joined: joined_sender,

@@ -12,6 +12,7 @@ mod data;
 mod fencing;
 mod garbage;
 mod index;
+pub(crate) mod labels;
 pub(crate) mod member;
 pub(crate) mod page;
 pub(crate) mod pool;

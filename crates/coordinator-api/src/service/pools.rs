@@ -15,6 +15,7 @@ use crate::context::ServiceContext;
 use crate::convert::pool::proposal;
 use crate::convert::selector::WorkerLookupError;
 use crate::convert::write::request_id;
+use crate::convert::{Malformed, labels};
 use crate::session::pool_stream::PoolStream;
 use crate::session::registry::StreamRegistry;
 use crate::session::requests::Requests;
@@ -51,7 +52,9 @@ impl v1::pools_server::Pools for Pools {
         request: Request<Streaming<v1::JoinPoolRequest>>,
     ) -> RpcResult<Self::JoinPoolStream> {
         self.context.require_user(request.metadata()).await?;
+        let labels = labels::capacities(request.metadata());
         let stream = PoolStream {
+            labels: labels.map_err(|rule| status::malformed(Malformed::new("labels", rule)))?,
             connection: request.extensions().get::<Connection>().cloned(),
             requests: Requests::new(request.into_inner()),
             context: self.context.clone(),

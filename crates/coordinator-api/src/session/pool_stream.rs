@@ -32,6 +32,8 @@ use crate::convert::{Malformed, pool};
 use crate::status;
 
 pub(crate) struct PoolStream {
+    /// In their stored form, as capacities.
+    pub(crate) labels: Vec<(String, u64)>,
     pub(crate) requests: Requests<v1::JoinPoolRequest>,
     pub(crate) connection: Option<Connection>,
     pub(crate) context: ServiceContext,
@@ -131,7 +133,10 @@ impl PoolStream {
             .await?;
         let join = match request {
             OpenRequest::Resume { session, epoch } => return Ok((session, epoch)),
-            OpenRequest::New { worker, ttl_ms } => PoolChange::Join { worker, ttl_ms },
+            OpenRequest::New { mut worker, ttl_ms } => {
+                worker.capacity.extend(self.labels.drain(..));
+                PoolChange::Join { worker, ttl_ms }
+            }
         };
         let proposal = pool::proposal(open.pool, join).map_err(status::malformed)?;
         match self.context.propose(&proposal, deadline).await? {

@@ -1,0 +1,46 @@
+//! The labels of a pool's worker. Each is stored as a capacity named `label:KEY=VALUE`, which the planner ignores.
+
+use std::collections::BTreeMap;
+
+use quorate_coordinator::Worker;
+use tonic::metadata::MetadataMap;
+
+const HEADER: &str = "quorate-label-bin";
+const PREFIX: &str = "label:";
+const LABELS_MAX: usize = 32;
+const LABEL_BYTES_MAX: usize = 200;
+
+/// The capacities that store the labels of a `JoinPool` call, or the rule that the labels break.
+pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, String> {
+    let mut labels = BTreeMap::new();
+    for label in metadata.get_all_bin(HEADER) {
+        let label = label.to_bytes().unwrap_or_default();
+        let is_valid = label.len() <= LABEL_BYTES_MAX && label.iter().all(u8::is_ascii_graphic);
+        let label = String::from_utf8_lossy(&label);
+        match label.split_once('=') {
+            Some((key, value)) if is_valid && !key.is_empty() && !value.contains('=') => {
+                labels.insert(key.to_owned(), (format!("{PREFIX}{label}"), 1));
+            }
+            _ => {
+                return Err(format!(
+                    "must each be KEY=VALUE, with one `=` and at most {LABEL_BYTES_MAX} visible ASCII characters"
+                ));
+            }
+        }
+    }
+    if labels.len() > LABELS_MAX {
+        return Err(format!("must be at most {LABELS_MAX}"));
+    }
+    Ok(labels.into_values().collect())
+}
+
+/// The labels with which a pool's worker has joined.
+pub fn worker_labels(worker: &Worker) -> BTreeMap<String, String> {
+    let labels = worker
+        .capacity
+        .keys()
+        .filter_map(|name| name.strip_prefix(PREFIX)?.split_once('='));
+    labels
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
+}
