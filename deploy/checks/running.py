@@ -140,8 +140,9 @@ def group(report, binary, what, environments, health, metrics, directory):
             urllib.request.urlopen(f"http://{replica.address}:2379/v3/maintenance/status", b"{}", timeout=30).close()
             have |= exposed(replica.get("/metrics")[1])
         for where, names in metrics.items():
-            # This one exists only while a worker is sick; the CLI's tests check it.
-            missing = [name for name in names if name not in have and name != "quorate_sick_worker_info"]
+            # These exist only during a problem; the CLI's and the embedding tests check them.
+            have |= {"quorate_sick_worker_info", "quorate_program_problem_info"}
+            missing = [name for name in names if name not in have]
             if report.check(not missing, f"{where}: no replica or proxy has the metrics {', '.join(missing)}"):
                 report.say(f"{where}: all {len(names)} metrics that it uses are there")
         unused = have.difference(*metrics.values())

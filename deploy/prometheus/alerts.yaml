@@ -319,6 +319,17 @@ groups:
           description: >-
             `quorate workers retry --dry-run` shows the errors. Fix the cause, and run `quorate workers retry`.
 
+      - alert: QuorateProgramProblem
+        expr: max by (job, namespace, kind, source, key) (quorate_program_problem_info) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The program that embeds Quorate has a problem
+          description: >-
+            {{ $labels.kind }} in {{ $labels.source }}{{ with $labels.key }}, at the row {{ . }}{{ end }}.
+            `quorate status` shows the cause.
+
       - alert: QuorateClockSkew
         expr: abs(quorate_clock_skew_seconds) > 10
         for: 5m

@@ -351,6 +351,24 @@ tests:
               summary: A replica's wall clock differs from the cluster's log time
               description: The difference on a is 1h 0m 0s. Check NTP on every replica.
 
+  # A view fails on two replicas. A row is undecodable only briefly.
+  - interval: 1m
+    input_series:
+      - series: 'quorate_program_problem_info{instance="a", kind="view_panic", source="Queues", key="/tables/jobs/7"}'
+        values: 1x10
+      - series: 'quorate_program_problem_info{instance="b", kind="view_panic", source="Queues", key="/tables/jobs/7"}'
+        values: 1x10
+      - series: 'quorate_program_problem_info{instance="a", kind="undecodable_row", source="/tables/jobs/", key="/tables/jobs/8"}'
+        values: _x9 1x1
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateProgramProblem
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: view_panic, source: Queues, key: /tables/jobs/7}
+            exp_annotations:
+              summary: The program that embeds Quorate has a problem
+              description: view_panic in Queues, at the row /tables/jobs/7. `quorate status` shows the cause.
+
   # A proxy is healthy, apart from brief errors, for ten minutes. Then everything fails.
   - interval: 1m
     input_series:

@@ -61,6 +61,12 @@ impl fmt::Debug for Connection {
 }
 
 impl Connection {
+    /// The client's address, if the network has one.
+    #[must_use]
+    pub fn remote(&self) -> Option<SocketAddr> {
+        self.0.remote
+    }
+
     /// A random id, so that it is unique across machines. Never 0.
     #[must_use]
     pub fn id(&self) -> u64 {

@@ -3,34 +3,84 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_coordinator_api::Authorizer;
+use prost::Message;
 use quorate_host::BoxFuture;
+use quorate_server::ProgramHooks;
+use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
+use crate::auth::EtcdAuthorizer;
+use crate::health::metrics::{self, UserMetrics};
+use crate::health::report::Report;
+use crate::health::state::{Health, State};
 use crate::leader_guard::{LeaderContext, LeaderGuard};
 use crate::leader_task::{self, TaskError};
 use crate::service::gate::Gate;
 use crate::service::handler::UserService;
-use crate::service::responses;
+use crate::service::{request_bytes, responses};
 use crate::store::handle::KeyStore;
+use crate::supervision::{build, handover};
+
+type Task = Arc<dyn Fn(LeaderGuard) -> BoxFuture<'static, Result<(), TaskError>> + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub(crate) struct Application {
     pub(crate) views: Vec<Arc<dyn Fn(&KeyStore) -> watch::Receiver<u64> + Send + Sync>>,
-    pub(crate) tasks:
-        Vec<Arc<dyn Fn(LeaderGuard) -> BoxFuture<'static, Result<(), TaskError>> + Send + Sync>>,
+    pub(crate) tasks: Vec<(&'static str, Task)>,
     /// By their gRPC names.
     pub(crate) services: BTreeMap<&'static str, UserService>,
+    pub(crate) descriptors: Vec<&'static [u8]>,
+    pub(crate) metrics: Vec<UserMetrics>,
+    pub(crate) data_version: u32,
+    pub(crate) request_bytes_max: Option<usize>,
 }
 
 impl Application {
+    /// Returns the program's health, and the functions through which the server shows it.
+    pub(crate) fn health(&self, version: &str, requires_client_auth: bool) -> (Arc<Health>, ProgramHooks) {
+        let health = Arc::new(Health::new(State {
+            build: build::identify(version),
+            supported_version: self.data_version,
+            requires_client_auth,
+            has_program: self.data_version > 0
+                || self.views.len() + self.tasks.len() + self.services.len() > 0,
+            is_recording_build: !self.views.is_empty(),
+            ..State::default()
+        }));
+        let (measured, reported) = (Arc::clone(&health), Arc::clone(&health));
+        let hooks = ProgramHooks {
+            services: self.services.keys().copied().collect(),
+            descriptors: self.descriptors.clone(),
+            metrics: Box::new(move |image| metrics::text(&measured, image)),
+            report: Box::new(move |image| Report::new(&reported.state.borrow(), image).encode_to_vec()),
+        };
+        (health, hooks)
+    }
+
+    fn supervise(&self, store: &KeyStore, member: MemberName, program: &Handle) {
+        let (health, stopped) = (Arc::clone(&store.health), || store.stopped.clone());
+        store.replica.set_program_warnings(Box::new(move |image| {
+            let problems = health.state.borrow().public_problems(image);
+            problems.iter().map(ToString::to_string).collect()
+        }));
+        tokio::spawn(stopped().run_until_cancelled_owned(handover::supervise(store.clone())));
+        if !self.views.is_empty() {
+            tokio::spawn(stopped().run_until_cancelled_owned(build::record(store.clone(), member)));
+        }
+        if !self.metrics.is_empty() {
+            let sample = metrics::sample(Arc::clone(&store.health), self.metrics.clone());
+            program.spawn(stopped().run_until_cancelled_owned(sample));
+        }
+    }
+
     /// Everything that this starts ends with the replica. Tasks and handlers run on `program`.
     pub(crate) fn start(
         self,
         store: KeyStore,
-        authorizer: Arc<dyn Authorizer>,
+        member: MemberName,
+        authorizer: Arc<EtcdAuthorizer>,
         program: &Handle,
         mut routes: Routes,
     ) -> (LeaderContext, Routes) {
@@ -40,8 +90,9 @@ impl Application {
             views,
             pipeline: Arc::default(),
         };
+        self.supervise(&store, member, program);
         if !self.tasks.is_empty() || !self.services.is_empty() {
-            tokio::spawn(leader_task::resign_when_stalled(context.clone(), program.clone()));
+            tokio::spawn(leader_task::detect_stalls(context.clone(), program.clone()));
         }
         if !self.services.is_empty() {
             tokio::spawn(
@@ -51,11 +102,12 @@ impl Application {
                     .run_until_cancelled_owned(responses::expire_slots(store)),
             );
         }
-        for task in self.tasks {
+        for (name, task) in self.tasks {
             let context = context.clone();
-            program.spawn(async move { leader_task::lead(&context, move |guard| task(guard)).await });
+            program.spawn(async move { leader_task::lead(&context, name, move |guard| task(guard)).await });
         }
-        let gate = Gate::new(context.clone(), authorizer, program.clone());
+        let request_bytes_max = self.request_bytes_max.unwrap_or(request_bytes::LIMIT_DEFAULT);
+        let gate = Gate::new(context.clone(), authorizer, program.clone(), request_bytes_max);
         for (name, service) in self.services {
             routes = gate.add_service(routes, name, service);
         }

@@ -41,7 +41,7 @@ impl Authorizer for EtcdAuthorizer {
     }
 }
 
-fn auth_error(denied: Denied) -> AuthError {
+pub(crate) fn auth_error(denied: Denied) -> AuthError {
     match denied {
         Denied::NotPermitted(KvAuthError::UserEmpty) => AuthError::NoToken,
         Denied::InvalidToken | Denied::NotPermitted(KvAuthError::OldRevision) => AuthError::InvalidToken,

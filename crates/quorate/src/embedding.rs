@@ -15,6 +15,7 @@ use crate::leader_guard::LeaderGuard;
 use crate::leader_task::{self, TaskError};
 use crate::service::handler::UserService;
 use crate::store::handle::KeyStore;
+use crate::store::table::Table;
 use crate::store::view::View;
 
 /// The packages of the services that a replica serves itself.
@@ -26,6 +27,10 @@ const RESERVED_PACKAGES: [&str; 6] = [
     "grpc.health.",
     "grpc.reflection.",
 ];
+
+/// The state of the view behind [`Builder::check_table`].
+#[derive(Default)]
+struct TableCheck;
 
 impl Coordinator {
     /// Returns the handle to the program's tables.
@@ -39,15 +44,22 @@ impl Coordinator {
     ///
     /// A task that returns `Ok` is done for this term. One that fails, panics, or returns after a failed
     /// [`LeaderGuard::confirm`] is started again after a pause, which doubles from 100 ms to 30 s. From the fifth
-    /// failure in a row on, the replica also transfers its leadership. It does the same if the task's runtime
-    /// is blocked for five seconds.
+    /// failure in a row on, the replica also transfers its leadership, unless the task has failed on the others too.
+    /// It does the same if the task's runtime is blocked for five seconds.
     pub async fn lead<F>(&self, task: impl FnMut(LeaderGuard) -> F)
     where
         F: Future<Output = Result<(), TaskError>>,
     {
-        let watchdog = leader_task::resign_when_stalled(self.0.context.clone(), Handle::current());
+        self.lead_as(leader_task::name_of::<F>(), task).await;
+    }
+
+    async fn lead_as<F>(&self, name: &'static str, task: impl FnMut(LeaderGuard) -> F)
+    where
+        F: Future<Output = Result<(), TaskError>>,
+    {
+        let watchdog = leader_task::detect_stalls(self.0.context.clone(), Handle::current());
         let _watchdog = AbortOnDropHandle::new(self.0.runtime.spawn(watchdog));
-        leader_task::lead(&self.0.context, task).await;
+        leader_task::lead(&self.0.context, name, task).await;
     }
 
     /// Like [`Self::lead`], for a task that returns no error.
@@ -56,7 +68,8 @@ impl Coordinator {
         W: FnMut(LeaderGuard) -> F,
         F: Future<Output = ()>,
     {
-        self.lead(move |guard| task(guard).map(Ok)).await;
+        self.lead_as(leader_task::name_of::<F>(), move |guard| task(guard).map(Ok))
+            .await;
     }
 }
 
@@ -65,6 +78,7 @@ impl Builder {
     ///
     /// [`Self::start`] panics if another running replica has the same view.
     pub fn view<S: Default + Send + Sync + 'static>(mut self, view: &View<S>) -> Self {
+        view.register();
         let view = view.clone();
         self.0
             .application
@@ -73,15 +87,54 @@ impl Builder {
         self
     }
 
+    /// Checks that this build can decode the rows of `table`, as a view of it does. If another member decodes a row
+    /// that this replica cannot, this replica runs no leader code.
+    pub fn check_table<T: 'static>(self, table: Table<T>) -> Self {
+        self.view(&View::of(table, |_: &mut TableCheck, _| {}))
+    }
+
+    /// Declares the highest version of the program's data that this build supports. The default is 0. See
+    /// [`KeyStore::raise_data_version`].
+    pub fn data_version(mut self, version: u32) -> Self {
+        self.0.application.data_version = version;
+        self
+    }
+
+    /// Adds metrics to `/metrics`. `encode` returns them in the OpenMetrics text format. It is called once a second,
+    /// on the runtime that calls [`Self::start`].
+    pub fn metrics(mut self, encode: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        self.0.application.metrics.push(Arc::new(encode));
+        self
+    }
+
+    /// Adds the services in an encoded `FileDescriptorSet` to gRPC reflection, and names their methods in the metrics.
+    ///
+    /// # Panics
+    ///
+    /// If the set is malformed, or lacks a file that it imports.
+    pub fn descriptors(mut self, encoded: &'static [u8]) -> Self {
+        quorate_server::check_descriptors(encoded)
+            .expect("the descriptor set must be valid, and include its imports");
+        self.0.application.descriptors.push(encoded);
+        self
+    }
+
+    /// Limits the total size of the requests that the handlers of leader services are working on. A call beyond it
+    /// fails with `RESOURCE_EXHAUSTED`. Idle streams do not count. The default is 64 MiB.
+    pub fn request_bytes_in_flight_max(mut self, bytes: usize) -> Self {
+        self.0.application.request_bytes_max = Some(bytes);
+        self
+    }
+
     /// Runs `task` as [`Coordinator::lead`] does, on the runtime that calls [`Self::start`].
     pub fn leader_task<F>(mut self, task: impl Fn(LeaderGuard) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<(), TaskError>> + Send + 'static,
     {
-        self.0
-            .application
-            .tasks
-            .push(Arc::new(move |guard| task(guard).boxed()));
+        self.0.application.tasks.push((
+            leader_task::name_of::<F>(),
+            Arc::new(move |guard| task(guard).boxed()),
+        ));
         self
     }
 

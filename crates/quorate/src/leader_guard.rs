@@ -109,6 +109,7 @@ impl LeaderGuard {
     }
 
     pub(crate) async fn commit(&self, txn: Txn, frees_space: bool) -> Result<u64, StoreError> {
+        self.store().warn_of_dropped_fields(&txn);
         let conflicts = txn.conflicts();
         let outcome = self.propose(&txn.build()?, frees_space).await?;
         // The outcome stands even if the term ends meanwhile.
@@ -146,6 +147,7 @@ impl LeaderGuard {
     pub(crate) async fn propose(&self, command: &Command, frees_space: bool) -> Result<Outcome, StoreError> {
         let deadline = Instant::now() + TIMEOUT;
         self.wait_for_formation(deadline).await?;
+        self.store().permission(Some(self.term)).await?;
         self.store()
             .read_local()?
             .0
@@ -163,7 +165,8 @@ impl LeaderGuard {
         }
     }
 
-    /// Waits until the views have everything that this replica has applied. Fails if the term ends first.
+    /// Waits until the views have everything that this replica has applied. Fails if the term ends first, or
+    /// a view cannot be built.
     pub(crate) async fn wait_for_views(&self) -> Result<(), StoreError> {
         let revision = self.store().read_local()?.revision();
         for view in self.context.views.iter() {
@@ -172,6 +175,7 @@ impl LeaderGuard {
                 biased;
                 Ok(_) = view.wait_for(|reached| *reached >= revision) => {}
                 () = self.lost() => return Err(StoreError::NotLeader),
+                cause = self.store().health.view_failure() => return Err(StoreError::Unavailable(cause)),
             }
         }
         Ok(())

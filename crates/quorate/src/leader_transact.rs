@@ -136,6 +136,9 @@ impl LeaderGuard {
                 if !is_accepted {
                     tx.discard_changes();
                 }
+                for problem in tx.take_dropped_fields() {
+                    self.store().health.record(problem);
+                }
                 (is_accepted, tx.ids_requested(), Proposal::new(tx))
             };
             if ids <= pipeline.ids.end - pipeline.ids.start {

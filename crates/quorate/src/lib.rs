@@ -44,6 +44,7 @@ mod deprecated;
 mod embedding;
 mod error;
 mod etcd_directory;
+mod health;
 mod huge_pages;
 mod leader_guard;
 mod leader_ids;
@@ -57,6 +58,7 @@ mod quiet_log;
 mod service;
 mod startup;
 mod store;
+mod supervision;
 mod threads;
 mod tls;
 
@@ -72,13 +74,15 @@ pub use program::Program;
 pub use program::local_cluster::LocalCluster;
 pub use program::serve::ServeArgs;
 pub use service::call::Call;
+pub use service::caller::Caller;
 pub use store::error::StoreError;
 pub use store::handle::KeyStore;
+pub use store::pool_workers::{WorkerChange, WorkerInfo, WorkerWatch};
 pub use store::snapshot::Snapshot;
 pub use store::table::{Row, Table};
 pub use store::transaction::Transaction;
 pub use store::txn::Txn;
-pub use store::view::View;
+pub use store::view::{View, ViewWatch};
 pub use store::watch::{RowChange, TableWatch};
 
 /// For the `quorate` binary only.

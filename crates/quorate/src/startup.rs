@@ -139,12 +139,15 @@ impl StartOptions {
         };
         tls.save_generated()?;
         let stats_store = Arc::clone(&store);
+        let requires_client_auth = self.is_login_required || self.tls.requires_client_certificates();
+        let (health, hooks) = self.application.health(&self.version, requires_client_auth);
         let environment = Environment {
             etcd_version: quorate_etcd::ETCD_RELEASE,
             etcd_message_bytes_max: self.etcd.message_bytes_max(),
             flush_times: Box::new(move || stats_store.stats().flush_times),
             clock: Arc::clone(&self.clock),
-            requires_client_auth: self.is_login_required || self.tls.requires_client_certificates(),
+            requires_client_auth,
+            program: hooks,
         };
         let replica = Replica::start(
             config,
@@ -188,8 +191,15 @@ impl StartOptions {
             let store = KeyStore {
                 replica: replica.clone(),
                 stopped: lifecycle.stopping.clone(),
+                health,
             };
-            let (started, routes) = self.application.start(store, authorizer, &program, routes.into());
+            let (started, routes) = self.application.start(
+                store,
+                own_config.name.clone(),
+                authorizer,
+                &program,
+                routes.into(),
+            );
             context = Some(started);
             services.routes = tokens.with_certificate_users(routes);
             services

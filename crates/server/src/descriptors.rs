@@ -14,3 +14,10 @@ pub(crate) fn pool() -> &'static DescriptorPool {
 pub(crate) fn grpc_path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
+
+/// Checks that `encoded` is a `FileDescriptorSet` with all its imports.
+pub fn check_descriptors(encoded: &[u8]) -> Result<(), String> {
+    DescriptorPool::decode(encoded)
+        .map(drop)
+        .map_err(|error| error.to_string())
+}

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_host::Clock;
+use quorate_machine::StateImage;
 use quorate_types::Histogram;
 
 /// Returns whether the worker session with this id has an open stream to this replica.
@@ -21,4 +22,18 @@ pub struct Environment {
     /// Whether clients need a login or a certificate to read the catalog. If so, the console and the metrics,
     /// which require neither, hide the names of workers, collections and elected roles.
     pub requires_client_auth: bool,
+    /// What the embedding program adds.
+    pub program: ProgramHooks,
+}
+
+/// The services, metrics and state of the program that embeds the replica.
+pub struct ProgramHooks {
+    /// The gRPC names of its services.
+    pub services: Vec<&'static str>,
+    /// Encoded descriptor sets that have passed [`crate::check_descriptors`].
+    pub descriptors: Vec<&'static [u8]>,
+    /// Returns its metrics in the OpenMetrics text format, without `# EOF`.
+    pub metrics: Box<dyn Fn(&StateImage) -> String + Send + Sync>,
+    /// Returns what other replicas get from [`crate::program_report_of`].
+    pub report: Box<dyn Fn(&StateImage) -> Vec<u8> + Send + Sync>,
 }

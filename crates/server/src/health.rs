@@ -53,8 +53,13 @@ const SERVICES: [&str; 31] = [
     "v3lockpb.Lock",
 ];
 
-pub(crate) fn routes(replica: Replica, stopping: CancellationToken) -> Routes {
-    let reflection = tonic_reflection::server::Builder::configure()
+pub(crate) fn routes(replica: Replica, stopping: CancellationToken, program_descriptors: &[&[u8]]) -> Routes {
+    let reflection = tonic_reflection::server::Builder::configure();
+    let reflection = program_descriptors
+        .iter()
+        .fold(reflection, |reflection, set| {
+            reflection.register_encoded_file_descriptor_set(set)
+        })
         .register_encoded_file_descriptor_set(DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()

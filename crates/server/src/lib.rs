@@ -28,7 +28,10 @@ pub mod status_message;
 mod streams;
 
 pub use accept::accept;
-pub use environment::{Environment, SessionStreamLookup};
+pub use console::report::program_report_of;
+pub use descriptors::check_descriptors;
+pub use environment::{Environment, ProgramHooks, SessionStreamLookup};
 pub use keepalive::Keepalive;
+pub use metrics::family as metric_family;
 pub use preface::{DetectedStream, Protocol, detect_protocol};
 pub use server::{Lifecycle, Listeners, Options, Server, Services};

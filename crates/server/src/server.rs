@@ -122,11 +122,12 @@ impl Server {
             tasks,
         } = &server.lifecycle;
         tasks.spawn(end_streams_on_fault(replica.clone(), stopping.clone()));
+        let program = &environment.program;
         let services = services(
             &server.lifecycle,
-            health::routes(replica.clone(), stopping.clone()),
+            health::routes(replica.clone(), stopping.clone(), &program.descriptors),
         );
-        let routes = MeteredRoutes::new(services.routes.prepare());
+        let routes = MeteredRoutes::new(services.routes.prepare(), &program.services, &program.descriptors);
         let environment = Arc::new(environment);
         let (console, console_task) = Console::new(ConsoleSources {
             replica: replica.clone(),
@@ -358,7 +359,7 @@ mod tests {
         let (_reporter, health) = tonic_health::server::health_reporter();
         let tasks = TaskTracker::new();
         let connections = ConnectionHandler {
-            routes: MeteredRoutes::new(Routes::new(health)),
+            routes: MeteredRoutes::new(Routes::new(health), &[], &[]),
             http_routes: Router::new(),
             streams_max: 3,
             keepalive: Keepalive::default(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_host::{BoxFuture, Clock};
 use quorate_kv::{KvAuthError, KvRequirement};
+use quorate_machine::StateImage;
 use quorate_replica::Replica;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -87,6 +88,14 @@ impl TokenChecker {
                 .await
                 .map_err(|denied| self.prompt_for_login(&credentials, denied))
         })
+    }
+
+    /// The caller's user name in `image`, or `None` while authentication is off.
+    pub fn user(&self, image: &StateImage, metadata: &MetadataMap) -> Result<Option<String>, Denied> {
+        let caller =
+            self.guard
+                .authorize(image, &Credentials::of(metadata), &KvRequirement::Authenticated)?;
+        Ok(caller.map(|caller| caller.user))
     }
 
     /// Checks that the caller has the root role now. Fails if no leader confirms the state by `deadline`.

@@ -107,7 +107,7 @@ impl AuthGuard {
     }
 
     /// Checks the caller's permission in `image`. Returns the caller, or `None` if authentication is off.
-    fn authorize(
+    pub(super) fn authorize(
         &self,
         image: &StateImage,
         credentials: &Credentials,

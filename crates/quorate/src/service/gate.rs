@@ -5,48 +5,71 @@ use std::sync::Arc;
 
 use http::{Request, Response};
 use quorate_coordinator_api::{Authorizer, call_deadline, redirect, unauthorized, unavailable};
+use quorate_host::Connection;
 use quorate_replica::Unavailable;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
-use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::service::{AxumBody, Routes};
+use tonic::{Code, Status};
 
 use super::call::{Call, CallState};
+use super::caller::Caller;
 use super::handler::{self, UserService};
+use super::request_bytes;
 use super::responses::{Slot, SlotLocks};
+use crate::auth::{EtcdAuthorizer, auth_error};
+use crate::health::problem::{Kind, Problem};
 use crate::leader_guard::{LeaderContext, LeaderGuard};
+use crate::store::error::StoreError;
 use crate::store::snapshot::Snapshot;
 
 #[derive(Clone)]
 pub(crate) struct Gate {
     context: LeaderContext,
-    authorizer: Arc<dyn Authorizer>,
+    authorizer: Arc<EtcdAuthorizer>,
+    request_bytes_max: usize,
     program: Handle,
     slots: SlotLocks,
 }
 
 enum Admission {
-    Run(LeaderGuard, Option<Slot>),
+    Run(LeaderGuard, Caller, Option<Slot>),
     Replay(Vec<u8>),
 }
 
 impl Gate {
-    pub(crate) fn new(context: LeaderContext, authorizer: Arc<dyn Authorizer>, program: Handle) -> Self {
+    pub(crate) fn new(
+        context: LeaderContext,
+        authorizer: Arc<EtcdAuthorizer>,
+        program: Handle,
+        request_bytes_max: usize,
+    ) -> Self {
         Self {
             context,
             authorizer,
+            request_bytes_max,
             program,
             slots: SlotLocks::default(),
         }
     }
 
-    pub(crate) fn add_service(&self, routes: Routes, name: &str, service: UserService) -> Routes {
+    pub(crate) fn add_service(&self, routes: Routes, name: &'static str, service: UserService) -> Routes {
         let gate = self.clone();
         let gated = tower::service_fn(move |request: Request<AxumBody>| {
+            let (health, uri) = (Arc::clone(&gate.context.store.health), request.uri().clone());
             let served = Box::pin(gate.clone().serve(service.clone(), request.map(Body::new)));
-            async { Ok::<_, Infallible>(served.await.unwrap_or_else(handler::error_response)) }
+            async move {
+                let response = served.await.unwrap_or_else(handler::error_response);
+                if let Some(status) = Status::from_header_map(response.headers())
+                    && status.code() == Code::Internal
+                {
+                    let cause = format!("{}: {}", uri.path(), status.message());
+                    health.record(Problem::new(Kind::CallFailure, name, "", &cause));
+                }
+                Ok::<_, Infallible>(response)
+            }
         });
         routes
             .into_axum_router()
@@ -63,7 +86,10 @@ impl Gate {
         let admitted = admitted.ok_or_else(|| unavailable(Unavailable::Stopped))?;
         match admitted.map_err(|_| unavailable(Unavailable::TimedOut))?? {
             Admission::Replay(message) => Ok(handler::replay(&message)),
-            Admission::Run(leader, slot) => {
+            Admission::Run(leader, caller, slot) => {
+                let health = Arc::clone(&self.context.store.health);
+                let (body, _reservation) = request_bytes::limit(body, health, self.request_bytes_max);
+                head.extensions.insert(caller);
                 let state = CallState::new(slot);
                 head.extensions.insert(Call {
                     leader: leader.clone(),
@@ -105,11 +131,32 @@ impl Gate {
             {
                 return Ok(Admission::Replay(message));
             }
+            let caller = self.caller(head, metadata, &snapshot)?;
             drop(snapshot);
-            if leader.wait_for_views().await.is_ok() && leader.is_valid() {
-                return Ok(Admission::Run(leader, slot));
+            let has_views = leader.wait_for_views().await.is_ok();
+            match leader.store().permission(Some(leader.term())).await {
+                Ok(()) if has_views && leader.is_valid() => return Ok(Admission::Run(leader, caller, slot)),
+                Ok(()) | Err(StoreError::NotLeader) => {}
+                // No replica can run the call, so the client does not resend it.
+                Err(cause) => return Err(Status::unavailable(cause.to_string())),
             }
         }
+    }
+
+    fn caller(
+        &self,
+        head: &http::request::Parts,
+        metadata: &MetadataMap,
+        snapshot: &Snapshot,
+    ) -> Result<Caller, Status> {
+        let user = self.authorizer.tokens.user(&snapshot.0, metadata);
+        let user = user.map_err(|denied| unauthorized(auth_error(denied)))?;
+        let stored = user.as_ref().and_then(|name| snapshot.0.kv_auth().user(name));
+        Ok(Caller {
+            roles: stored.map(|stored| stored.roles.clone()).unwrap_or_default(),
+            address: head.extensions.get().and_then(Connection::remote),
+            user,
+        })
     }
 
     /// Holds the call during an election.

@@ -5,6 +5,8 @@
 //! - `call` is what the handler gets, and `responses` stores its response for a resent call.
 
 pub(crate) mod call;
+pub(crate) mod caller;
 pub(crate) mod gate;
 pub(crate) mod handler;
+pub(crate) mod request_bytes;
 pub(crate) mod responses;

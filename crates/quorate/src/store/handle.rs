@@ -1,6 +1,7 @@
 //! [`KeyStore`], the program's handle to its tables.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replica::{Replica, Unavailable};
@@ -12,6 +13,7 @@ use super::snapshot::Snapshot;
 use super::table::{Row, Table};
 use super::txn::{Txn, revision_of};
 use crate::cancellation::uninterrupted;
+use crate::health::state::Health;
 
 /// How long a read or a write waits for a leader and for its result.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,6 +26,7 @@ pub struct KeyStore {
     pub(crate) replica: Replica,
     /// Cancelled when the replica stops.
     pub(crate) stopped: CancellationToken,
+    pub(crate) health: Arc<Health>,
 }
 
 impl KeyStore {
@@ -53,12 +56,20 @@ impl KeyStore {
         if txn.has_put() {
             self.check_quota(&txn)?;
         }
+        self.permission(None).await?;
+        self.warn_of_dropped_fields(&txn);
         let (conflicts, command) = (txn.conflicts(), txn.build()?);
         let proposed = uninterrupted(Box::pin(
             self.replica.propose_anywhere(command, Instant::now() + TIMEOUT),
         ))
         .await;
         revision_of(proposed.map_err(StoreError::unavailable)?.0, &conflicts)
+    }
+
+    pub(crate) fn warn_of_dropped_fields(&self, txn: &Txn) {
+        let Ok(snapshot) = self.read_local() else { return };
+        txn.dropped_fields(&snapshot.0)
+            .for_each(|problem| self.health.record(problem));
     }
 
     pub(crate) fn check_quota(&self, txn: &Txn) -> Result<(), StoreError> {

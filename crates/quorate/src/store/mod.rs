@@ -1,13 +1,20 @@
 //! The embedding program's own metadata: typed tables in the key store that the etcd API serves.
 
+pub(crate) mod data_version;
 pub(crate) mod error;
+mod finite;
 pub(crate) mod handle;
+mod json;
+pub(crate) mod peers;
 pub(crate) mod pending;
+mod permission;
 pub(crate) mod pipeline;
+pub(crate) mod pool_workers;
 pub(crate) mod proposal;
 pub(crate) mod snapshot;
 pub(crate) mod table;
 pub(crate) mod transaction;
 pub(crate) mod txn;
 pub(crate) mod view;
+mod view_updater;
 pub(crate) mod watch;

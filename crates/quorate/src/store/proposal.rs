@@ -39,6 +39,7 @@ impl Proposal {
             items,
             response,
             error,
+            ..
         } = tx.changes;
         error.map_or(Ok(()), Err)?;
         writes.extend(response);

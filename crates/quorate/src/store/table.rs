@@ -6,6 +6,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::StoreError;
+use super::json;
+use crate::health::problem::{Kind, Problem};
 
 /// Names a table and the type of its rows: `const JOBS: Table<Job> = Table::new("jobs");`.
 ///
@@ -14,6 +16,28 @@ pub struct Table<T> {
     prefix: [&'static str; 3],
     encode: fn(&T) -> Result<Vec<u8>, String>,
     decode: fn(&[u8]) -> Result<T, String>,
+    unknown_fields: fn(&[u8]) -> Vec<String>,
+}
+
+/// Finds the fields that are lost when a row of one table is replaced.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FieldCheck {
+    prefix: [&'static str; 3],
+    unknown_fields: fn(&[u8]) -> Vec<String>,
+}
+
+impl FieldCheck {
+    pub(super) fn dropped_from(self, stored_key: &str, old: &quorate_state::Row) -> Option<Problem> {
+        let fields = (self.unknown_fields)(&old.value);
+        (!fields.is_empty()).then(|| {
+            Problem::new(
+                Kind::DroppedFields,
+                &self.prefix.concat(),
+                stored_key,
+                &fields.join(", "),
+            )
+        })
+    }
 }
 
 /// A row of a [`Table`].
@@ -42,15 +66,14 @@ impl<T: Serialize + DeserializeOwned> Table<T> {
             assert!(*first != b'/', "a table's name cannot contain a slash");
             rest = others;
         }
+        Self::json(["/tables/", name, "/"])
+    }
+
+    pub(super) const fn json(prefix: [&'static str; 3]) -> Self {
         Self {
-            prefix: ["/tables/", name, "/"],
-            encode: |value| {
-                let json = serde_json::to_vec(value).map_err(|error| error.to_string())?;
-                // JSON writes some values that it cannot read back, such as NaN.
-                serde_json::from_slice::<T>(&json)
-                    .map_err(|error| format!("it would be unreadable: {error}"))?;
-                Ok(json)
-            },
+            prefix,
+            encode: json::encode,
+            unknown_fields: json::unknown_fields::<T>,
             decode: |json| serde_json::from_slice(json).map_err(|error| error.to_string()),
         }
     }
@@ -64,6 +87,7 @@ impl Table<Vec<u8>> {
             prefix: [prefix, "", ""],
             encode: |value| Ok(value.clone()),
             decode: |value| Ok(value.to_vec()),
+            unknown_fields: |_| Vec::new(),
         }
     }
 }
@@ -87,13 +111,25 @@ impl<T> Table<T> {
     }
 
     pub(crate) fn decode(self, key: &[u8], stored: &quorate_state::Row) -> Result<Row<T>, StoreError> {
-        let undecodable = |why| StoreError::Undecodable {
-            key: self.stored_key(&String::from_utf8_lossy(key)),
-            why,
-        };
+        self.try_decode(key, stored)
+            .map_err(|why| StoreError::Undecodable {
+                key: self.stored_key(&String::from_utf8_lossy(key)),
+                why,
+            })
+    }
+
+    pub(super) fn field_check(self) -> FieldCheck {
+        FieldCheck {
+            prefix: self.prefix,
+            unknown_fields: self.unknown_fields,
+        }
+    }
+
+    /// Fails with the decoder's message.
+    pub(super) fn try_decode(self, key: &[u8], stored: &quorate_state::Row) -> Result<Row<T>, String> {
         Ok(Row {
-            key: String::from_utf8(key.to_vec()).map_err(|error| undecodable(error.to_string()))?,
-            value: (self.decode)(&stored.value).map_err(undecodable)?,
+            key: String::from_utf8(key.to_vec()).map_err(|error| error.to_string())?,
+            value: (self.decode)(&stored.value)?,
             revision: stored.mod_revision.0,
         })
     }

@@ -10,9 +10,11 @@ use bytes::Bytes;
 use quorate_coordinator::{PoolChange, PoolCommand};
 use quorate_state::Row;
 
+use super::data_version::DATA_VERSION;
 use super::error::StoreError;
 use super::pending::{KeyRange, PendingState, Writes, key_after, uncommitted_row, with_writes};
 use super::table::Table;
+use crate::health::problem::Problem;
 
 /// The reads and writes of one run of a closure; see [`LeaderGuard::transact`](crate::LeaderGuard::transact).
 ///
@@ -32,6 +34,7 @@ pub(super) struct Changes {
     pub(super) items: Vec<PoolCommand>,
     /// A call's stored response. It is apart from `writes`, because the quota treats it differently.
     pub(super) response: Option<(Vec<u8>, Option<Arc<Row>>)>,
+    dropped_fields: Vec<Problem>,
     pub(super) error: Option<StoreError>,
 }
 
@@ -44,6 +47,12 @@ impl<'a> Transaction<'a> {
             ids,
             ids_requested: Cell::new(0),
         }
+    }
+
+    /// The cluster's data version. Write a new field or variant only once it has been
+    /// [raised](crate::KeyStore::raise_data_version).
+    pub fn data_version(&self) -> Result<u32, StoreError> {
+        Ok(self.get(DATA_VERSION, "")?.unwrap_or(0))
     }
 
     /// Returns the value of the row with this key.
@@ -135,6 +144,12 @@ impl<'a> Transaction<'a> {
 
     /// Creates or replaces a row.
     pub fn put<T>(&mut self, table: Table<T>, key: &str, value: &T) {
+        let stored_key = table.stored_key(key);
+        if let Some((_, old)) = self.before.rows(&KeyRange::of(stored_key.as_bytes())).next() {
+            self.changes
+                .dropped_fields
+                .extend(table.field_check().dropped_from(&stored_key, old));
+        }
         match table.encode(key, value) {
             Ok(value) => drop(
                 self.changes
@@ -193,6 +208,10 @@ impl<'a> Transaction<'a> {
 
     pub(crate) fn put_response(&mut self, stored_key: String, value: Vec<u8>) {
         self.changes.response = Some((stored_key.into(), Some(uncommitted_row(value))));
+    }
+
+    pub(crate) fn take_dropped_fields(&mut self) -> Vec<Problem> {
+        std::mem::take(&mut self.changes.dropped_fields)
     }
 
     pub(crate) fn discard_changes(&mut self) {

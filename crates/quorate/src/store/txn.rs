@@ -6,11 +6,13 @@ use bytes::Bytes;
 use quorate_kv::{
     KV_ROOT, KvCaller, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRelation, KvReply, KvResultKind, KvTxn,
 };
-use quorate_machine::{Command, Outcome, Reply};
+use quorate_machine::{Command, Outcome, Reply, StateImage};
 use quorate_types::limits::COMMAND_BYTES_MAX;
 
 use super::error::StoreError;
-use super::table::{Row, Table};
+use super::table::{FieldCheck, Row, Table};
+use crate::health::problem::Problem;
+use crate::health::reserved_keys;
 
 pub(super) const OPERATIONS_MAX: usize = 10_000;
 const KEY_BYTES_MAX: usize = 4_096;
@@ -25,6 +27,7 @@ pub struct Txn {
     /// The revision that each of these keys must have; 0 if it must be absent.
     conditions: Vec<(String, u64)>,
     writes: BTreeMap<String, Option<Vec<u8>>>,
+    field_checks: BTreeMap<String, FieldCheck>,
     error: Option<StoreError>,
     names_conflicts: bool,
 }
@@ -56,6 +59,8 @@ impl Txn {
 
     /// Creates or replaces a row.
     pub fn put<T>(mut self, table: Table<T>, key: &str, value: &T) -> Self {
+        self.field_checks
+            .insert(table.stored_key(key), table.field_check());
         match table.encode(key, value) {
             Ok(value) => drop(self.writes.insert(table.stored_key(key), Some(value))),
             Err(error) => self.error = Some(error),
@@ -67,6 +72,11 @@ impl Txn {
     pub fn delete<T>(mut self, table: Table<T>, key: &str) -> Self {
         self.writes.insert(table.stored_key(key), None);
         self
+    }
+
+    pub(super) fn dropped_fields(&self, image: &StateImage) -> impl Iterator<Item = Problem> {
+        let checks = self.field_checks.iter();
+        checks.filter_map(|(key, check)| check.dropped_from(key, &*reserved_keys::get(image, key)?))
     }
 
     pub(crate) fn has_put(&self) -> bool {

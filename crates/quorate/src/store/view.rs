@@ -1,26 +1,21 @@
 //! State that the program derives from its tables, kept current on every replica.
-//!
-//! Each view has a thread that reads the store's history. The state machine never waits for it.
 
+use std::any::type_name;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_state::ChangeSet;
 use tokio::runtime::Handle;
-use tokio::sync::{RwLock, watch};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::{Mutex, RwLockReadGuard, watch};
+use tokio::time::timeout;
 
-use super::error::StoreError;
 use super::handle::KeyStore;
-use super::snapshot::Snapshot;
 use super::table::Table;
-use super::watch::{RowChange, changes_in, or_skip};
+use super::view_updater::{Published, Source, Updater};
+use super::watch::{RowChange, decode_change};
 
-const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(1);
-/// The revision of a view that has no state.
-const NOT_BUILT: u64 = 0;
+/// A program may start a reader shortly before it passes the view to the builder.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State that is derived from tables, such as a queue or an index. Clones share the state.
 ///
@@ -28,24 +23,25 @@ const NOT_BUILT: u64 = 0;
 /// nothing. When changes were missed, as after a compaction, it is rebuilt from `S::default()` and the current
 /// rows in key order. So the state must depend only on the rows, and not on the order of their changes.
 pub struct View<S> {
-    shared: Arc<Shared<S>>,
-    sources: Vec<Arc<dyn Fn(&mut S, Input<'_>) + Send + Sync>>,
+    published: Arc<Published<S>>,
+    sources: Vec<Arc<Source<S>>>,
+    owner: watch::Sender<Owner>,
+    /// Held by the updater, so that the updater of a restarted replica waits for its predecessor.
+    updating: Arc<Mutex<()>>,
+    has_thread: bool,
 }
 
-struct Shared<S> {
-    state: RwLock<Option<S>>,
-    built: watch::Sender<()>,
-    /// The stop signal of the last replica that used this view.
-    owner: Mutex<Option<CancellationToken>>,
-    /// Held by the view's thread, so that the thread of a restarted replica waits for its predecessor.
-    thread: Mutex<()>,
+enum Owner {
+    Unregistered,
+    /// The replica has yet to start, or has stopped.
+    Idle,
+    /// With the revision that the view has reached.
+    Running(KeyStore, watch::Receiver<u64>),
 }
 
-#[derive(Clone, Copy)]
-enum Input<'a> {
-    AllRows(&'a Snapshot),
-    Changes(&'a ChangeSet),
-}
+/// Notifies of a view's changes. See [`View::watch`].
+#[derive(Debug)]
+pub struct ViewWatch(watch::Receiver<()>);
 
 impl<S: Default + Send + Sync + 'static> View<S> {
     /// A view that calls `apply` for each change of `table`.
@@ -54,129 +50,191 @@ impl<S: Default + Send + Sync + 'static> View<S> {
         table: Table<T>,
         apply: impl Fn(&mut S, RowChange<T>) + Send + Sync + 'static,
     ) -> Self {
-        let shared = Arc::new(Shared {
-            state: RwLock::new(None),
-            built: watch::Sender::new(()),
-            owner: Mutex::default(),
-            thread: Mutex::default(),
-        });
         Self {
-            shared,
+            published: Arc::default(),
             sources: Vec::new(),
+            owner: watch::Sender::new(Owner::Unregistered),
+            updating: Arc::default(),
+            has_thread: true,
         }
         .and(table, apply)
     }
 
-    /// Adds another table. A reader sees all changes of a transaction, or none.
+    /// Adds another table. A reader sees all changes of a transaction, or none. The view gets them table by table,
+    /// in the order in which the tables were added.
     #[must_use]
     pub fn and<T: 'static>(
         mut self,
         table: Table<T>,
         apply: impl Fn(&mut S, RowChange<T>) + Send + Sync + 'static,
     ) -> Self {
-        self.sources.push(Arc::new(move |state, input| match input {
-            Input::AllRows(snapshot) => {
-                for row in snapshot.range(table, ..).filter_map(or_skip) {
-                    apply(
-                        state,
-                        RowChange {
-                            old: None,
-                            new: Some(row),
-                        },
-                    );
+        self.sources.push(Arc::new(Source {
+            prefix: table.stored_key(""),
+            apply: Box::new(move |state, key, old, new| {
+                let (change, why) = decode_change(table, key, old, new);
+                if let Some(change) = change {
+                    apply(state, change);
                 }
-            }
-            Input::Changes(set) => changes_in(table, set).for_each(|change| apply(state, change)),
+                why
+            }),
         }));
         self
     }
 
-    /// Calls `read` with the state. Waits while the view is not built.
+    /// Calls `mark` with a row's key and `true` when the row cannot be decoded, also in a rebuild, and with `false`
+    /// once it is corrected or deleted. The view can thus tell such a row from an absent one.
+    #[must_use]
+    pub fn and_undecodable<T: 'static>(
+        mut self,
+        table: Table<T>,
+        mark: impl Fn(&mut S, &str, bool) + Send + Sync + 'static,
+    ) -> Self {
+        self.sources.push(Arc::new(Source {
+            prefix: table.stored_key(""),
+            apply: Box::new(move |state, key, old, new| {
+                let [was, is] = [old, new].map(|row| table.try_decode(key, row?).err());
+                if was.is_some() != is.is_some() {
+                    mark(state, &String::from_utf8_lossy(key), is.is_some());
+                }
+                is
+            }),
+        }));
+        self
+    }
+
+    /// Updates the view in a task of the replica, for a simulation, which cannot schedule threads.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_thread(mut self) -> Self {
+        self.has_thread = false;
+        self
+    }
+
+    /// Calls `read` with the state, once it has every write that this replica had applied before the call. So the
+    /// view is never older than an earlier read, watch event or commit on this replica.
     ///
-    /// A leader's task or handler sees every write from before its start, and its own transactions.
+    /// # Panics
+    ///
+    /// If the view is not passed to [`Builder::view`](crate::Builder::view) within five seconds.
     pub async fn read<R>(&self, read: impl FnOnce(&S) -> R) -> R {
-        let mut built = self.shared.built.subscribe();
+        read(&*self.current().await)
+    }
+
+    /// Calls `check` as [`Self::read`] does, now and after changes of the view, until it returns a value.
+    pub async fn wait_for<R>(&self, mut check: impl FnMut(&S) -> Option<R>) -> R {
+        let mut watch = self.watch();
         loop {
-            if let Some(state) = &*self.shared.state.read().await {
-                return read(state);
+            if let Some(value) = self.read(&mut check).await {
+                return value;
             }
-            built.changed().await.expect("the view holds the sender");
+            watch.changed().await;
         }
+    }
+
+    /// Subscribes to the changes of the view's tables. Call it before the first read, so that none is missed.
+    #[must_use]
+    pub fn watch(&self) -> ViewWatch {
+        ViewWatch(self.published.changed.subscribe())
+    }
+
+    async fn current(&self) -> RwLockReadGuard<'_, S> {
+        if matches!(*self.owner.borrow(), Owner::Unregistered) {
+            let mut owner = self.owner.subscribe();
+            let registered = owner.wait_for(|owner| !matches!(owner, Owner::Unregistered));
+            assert!(
+                timeout(REGISTRATION_TIMEOUT, registered).await.is_ok(),
+                "the view of {} is read, but was not passed to Builder::view",
+                type_name::<S>()
+            );
+        }
+        if let Some((revision, mut reached)) = self.catch_up_target() {
+            // It fails when the replica stops, and the view then keeps its last state.
+            let _ = reached.wait_for(|reached| *reached >= revision).await;
+        }
+        let mut watch = self.watch();
+        loop {
+            if let Ok(state) = RwLockReadGuard::try_map(self.published.state.read().await, Option::as_ref) {
+                return state;
+            }
+            watch.changed().await;
+        }
+    }
+
+    fn catch_up_target(&self) -> Option<(u64, watch::Receiver<u64>)> {
+        let Owner::Running(store, reached) = &*self.owner.borrow() else {
+            return None;
+        };
+        Some((store.read_local().ok()?.revision(), reached.clone()))
+    }
+
+    pub(crate) fn register(&self) {
+        self.owner.send_modify(|owner| {
+            if matches!(owner, Owner::Unregistered) {
+                *owner = Owner::Idle;
+            }
+        });
     }
 
     /// Starts the view's thread, which ends with the replica. Returns the revision that the view has reached.
     pub(crate) fn start(&self, store: &KeyStore) -> watch::Receiver<u64> {
-        let mut owner = self.shared.owner.lock().unwrap_or_else(PoisonError::into_inner);
-        assert!(
-            owner.as_ref().is_none_or(CancellationToken::is_cancelled),
-            "each running replica needs a View of its own"
-        );
-        *owner = Some(store.stopped.clone());
-        let (reached, revision) = watch::channel(NOT_BUILT);
-        let (view, store, runtime) = (self.clone(), store.clone(), Handle::current());
+        let updater = Updater::new(Arc::clone(&self.published), self.sources.clone(), store.clone());
+        let reached = updater.reached.subscribe();
+        self.owner.send_modify(|owner| {
+            assert!(
+                !owner.is_running(),
+                "each running replica needs a View of its own"
+            );
+            *owner = Owner::Running(store.clone(), reached.clone());
+        });
+        let (view, runtime) = (self.clone(), Handle::current());
+        if !self.has_thread {
+            runtime.spawn(view.maintain(updater, tokio::time::sleep));
+            return reached;
+        }
+        // The thread can outlive the runtime's timers.
+        let pause = async |duration| std::thread::sleep(duration);
         let thread = std::thread::Builder::new().name("view".to_owned());
         thread
-            .spawn(move || view.maintain(&store, &runtime, &reached))
+            .spawn(move || runtime.block_on(view.maintain(updater, pause)))
             .expect("a thread can be started");
-        revision
+        reached
     }
 
-    fn maintain(&self, store: &KeyStore, runtime: &Handle, reached: &watch::Sender<u64>) {
-        let _only_thread = self.shared.thread.lock();
-        loop {
-            let ended = catch_unwind(AssertUnwindSafe(|| {
-                self.build_and_follow(store, runtime, reached)
-            }));
-            reached.send_replace(NOT_BUILT);
-            match ended {
-                Ok(Err(StoreError::Compacted)) => tracing::info!("a view has missed changes; rebuilding it"),
-                Ok(_) => return,
-                Err(_) => {
-                    tracing::error!("a view panicked; rebuilding it");
-                    std::thread::sleep(PAUSE_AFTER_PANIC);
-                }
+    async fn maintain<F: Future>(self, updater: Updater<S>, pause: impl Fn(Duration) -> F) {
+        let _only_updater = self.updating.lock().await;
+        updater.run(pause).await;
+        // The view must not keep a stopped replica in memory.
+        self.owner.send_modify(|owner| {
+            if !owner.is_running() {
+                *owner = Owner::Idle;
             }
-        }
+        });
     }
+}
 
-    fn build_and_follow(
-        &self,
-        store: &KeyStore,
-        runtime: &Handle,
-        reached: &watch::Sender<u64>,
-    ) -> Result<(), StoreError> {
-        let snapshot = runtime.block_on(store.read_after(NOT_BUILT))?;
-        let mut revision = snapshot.revision();
-        *self.shared.state.blocking_write() = None;
-        self.apply(Input::AllRows(&snapshot));
-        drop(snapshot);
-        self.shared.built.send_replace(());
-        reached.send_replace(revision);
-        loop {
-            for set in runtime.block_on(store.changes_after(revision))? {
-                self.apply(Input::Changes(&set));
-                revision = set.revision.0;
-                reached.send_replace(revision);
-            }
-        }
+impl Owner {
+    fn is_running(&self) -> bool {
+        matches!(self, Self::Running(store, _) if !store.stopped.is_cancelled())
     }
+}
 
-    fn apply(&self, input: Input<'_>) {
-        let mut locked = self.shared.state.blocking_write();
-        // Taken out, so that a panic leaves no half-changed state for readers.
-        let mut state = locked.take().unwrap_or_default();
-        for source in &self.sources {
-            source(&mut state, input);
+impl ViewWatch {
+    /// Waits for a change or a rebuild since the last call. Several changes may count as one. Cancel-safe.
+    pub async fn changed(&mut self) {
+        if self.0.changed().await.is_err() {
+            std::future::pending().await
         }
-        *locked = Some(state);
     }
 }
 
 impl<S> Clone for View<S> {
     fn clone(&self) -> Self {
         Self {
-            shared: Arc::clone(&self.shared),
+            published: Arc::clone(&self.published),
             sources: self.sources.clone(),
+            owner: self.owner.clone(),
+            updating: Arc::clone(&self.updating),
+            has_thread: self.has_thread,
         }
     }
 }

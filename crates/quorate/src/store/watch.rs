@@ -8,17 +8,27 @@ use quorate_types::Revision;
 use super::error::StoreError;
 use super::handle::KeyStore;
 use super::table::{Row, Table};
+use crate::health::problem::{Kind, Problem};
 
 const PAGE_REVISIONS: usize = 256;
 
-/// A change of one row. A value that does not have the table's type is logged, and counts as absent.
+/// A change of one row. A value that does not have the table's type is `None` here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RowChange<T> {
     /// The row before the change; `None` if it was created.
     pub old: Option<Row<T>>,
-    /// The row after the change; `None` if it was deleted.
+    /// The row after the change; `None` if it was deleted, or cannot be decoded.
     pub new: Option<Row<T>>,
+    is_deletion: bool,
+}
+
+impl<T> RowChange<T> {
+    /// Whether the row is really gone. False if it was replaced by a value that this build cannot decode.
+    #[must_use]
+    pub fn is_deletion(&self) -> bool {
+        self.is_deletion
+    }
 }
 
 /// The changes of one table, each once and in order.
@@ -63,7 +73,7 @@ impl<T> TableWatch<T> {
             let page = self.store.changes_after(self.revision).await?;
             let mut changes = Vec::new();
             for set in page {
-                changes.extend(changes_in(self.table, &set));
+                changes.extend(self.changes_in(&set));
                 self.revision = set.revision.0;
             }
             if !changes.is_empty() {
@@ -77,22 +87,42 @@ impl<T> TableWatch<T> {
     pub fn revision(&self) -> u64 {
         self.revision
     }
+
+    fn changes_in(&self, set: &ChangeSet) -> impl Iterator<Item = RowChange<T>> {
+        set.changes.iter().filter_map(|stored| {
+            let key = self.table.key_in(&stored.key)?;
+            let (change, why) =
+                decode_change(self.table, key, stored.before.as_deref(), stored.after.as_deref());
+            if let Some(why) = why {
+                let (table, key) = (self.table.stored_key(""), String::from_utf8_lossy(&stored.key));
+                self.store
+                    .health
+                    .record(Problem::new(Kind::SkippedRow, &table, &key, &why));
+            }
+            change
+        })
+    }
 }
 
-pub(crate) fn changes_in<T>(table: Table<T>, set: &ChangeSet) -> impl Iterator<Item = RowChange<T>> {
-    set.changes.iter().filter_map(move |change| {
-        let key = table.key_in(&change.key)?;
-        let old = change.before.as_ref().and_then(|row| table.decode(key, row).ok());
-        let new = change
-            .after
-            .as_ref()
-            .and_then(|row| or_skip(table.decode(key, row)));
-        (old.is_some() || new.is_some()).then_some(RowChange { old, new })
-    })
-}
-
-/// One bad `etcdctl put` must not stop the program on every replica.
-pub(crate) fn or_skip<T>(row: Result<Row<T>, StoreError>) -> Option<Row<T>> {
-    row.inspect_err(|error| tracing::warn!(%error, "skipping a row; correct or delete it"))
-        .ok()
+/// Returns the change, unless neither row can be decoded, and why the new row cannot.
+pub(super) fn decode_change<T>(
+    table: Table<T>,
+    key: &[u8],
+    old: Option<&quorate_state::Row>,
+    new: Option<&quorate_state::Row>,
+) -> (Option<RowChange<T>>, Option<String>) {
+    let is_deletion = new.is_none();
+    let old = old.and_then(|row| table.try_decode(key, row).ok());
+    let (new, why) = match new.map(|row| table.try_decode(key, row)).transpose() {
+        Ok(new) => (new, None),
+        Err(why) => (None, Some(why)),
+    };
+    (
+        (old.is_some() || new.is_some()).then_some(RowChange {
+            old,
+            new,
+            is_deletion,
+        }),
+        why,
+    )
 }

@@ -16,12 +16,18 @@ use tonic_prost::ProstCodec;
 type Handled = Result<Response<String>, Status>;
 
 #[derive(Clone)]
-pub(crate) struct Echo(Arc<dyn Fn(Call, String) -> BoxFuture<'static, Handled> + Send + Sync>);
+pub(crate) struct Echo(Arc<dyn Fn(Request<String>) -> BoxFuture<'static, Handled> + Send + Sync>);
 
 pub(crate) fn service<F: Future<Output = Handled> + Send + 'static>(
     handler: impl Fn(Call, String) -> F + Send + Sync + 'static,
 ) -> Echo {
-    Echo(Arc::new(move |call, text| handler(call, text).boxed()))
+    service_of_requests(move |request| handler(Call::of(&request).unwrap(), request.into_inner()))
+}
+
+pub(crate) fn service_of_requests<F: Future<Output = Handled> + Send + 'static>(
+    handler: impl Fn(Request<String>) -> F + Send + Sync + 'static,
+) -> Echo {
+    Echo(Arc::new(move |request| handler(request).boxed()))
 }
 
 impl NamedService for Echo {
@@ -39,9 +45,7 @@ impl tower::Service<http::Request<Body>> for Echo {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let handler = Arc::clone(&self.0);
-        let unary = tower::service_fn(move |request: Request<String>| {
-            handler(Call::of(&request).unwrap(), request.into_inner())
-        });
+        let unary = tower::service_fn(move |request: Request<String>| handler(request));
         let echo = tower::service_fn(|request: Request<Streaming<String>>| {
             std::future::ready(Ok(Response::new(request.into_inner())))
         });

@@ -2,12 +2,18 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod callers;
 mod cancellation;
 mod cluster;
 mod echo;
+mod health;
+mod operator;
 mod restore;
 mod services;
 mod tables;
 mod tasks;
 mod transactions;
+mod upgrade;
+mod versions;
 mod views;
+mod workers;

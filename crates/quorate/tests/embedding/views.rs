@@ -148,3 +148,37 @@ async fn the_view_of_a_replica_that_catches_up_from_a_snapshot_is_right() {
         "the replica skipped changes"
     );
 }
+
+#[tokio::test]
+async fn a_slow_view_is_never_older_than_a_watch_event() {
+    let (view, _) = sum();
+    let cluster = Cluster::start(1, |_, builder| builder.view(&view)).await;
+    let store = cluster.at(0).store();
+    let mut watch = store.watch(NUMBERS, 0);
+    let writes = futures_util::future::try_join_all((0..40).map(|key| store.txn(put(&key.to_string(), 1))));
+    let reads = async {
+        let mut events = 0;
+        while events < 40 {
+            events += soon(watch.next()).await.unwrap().len() as u64;
+            assert!(view.read(|sum| *sum).await >= events);
+        }
+    };
+    let complete = soon(view.wait_for(|sum| (*sum == 40).then_some(())));
+    tokio::join!(writes, reads, complete).0.unwrap();
+
+    let mut changes = view.watch();
+    for (table, is_change) in [(Table::new("others"), false), (NUMBERS, true)] {
+        store.txn(Txn::new().put(table, "a", &1)).await.unwrap();
+        view.read(|_| ()).await;
+        assert_eq!(
+            futures_util::FutureExt::now_or_never(changes.changed()).is_some(),
+            is_change
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "the view of u64 is read, but was not passed to Builder::view")]
+async fn a_view_that_no_builder_has_does_not_hang() {
+    soon(sum().0.read(|_| ())).await;
+}

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use quorate_machine::StateImage;
 use quorate_store::Store;
 use quorate_types::Member;
 use tokio::sync::{Mutex, watch};
@@ -41,6 +42,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
     pub(crate) reporter: ConsoleReporter,
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
+    pub(crate) program_warnings: OnceLock<Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>>,
     pub(crate) kv_watch_counter: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     /// True once the replica is about to stop, and so is no longer ready.
     pub(crate) stopping: watch::Sender<bool>,

@@ -91,6 +91,7 @@ impl Replica {
             last_change: watch::Sender::default(),
             reporter: ConsoleReporter::default(),
             auth_warnings: OnceLock::new(),
+            program_warnings: OnceLock::new(),
             kv_watch_counter: OnceLock::new(),
             stopping: watch::Sender::new(false),
             background_tasks: TaskGroup::default(),

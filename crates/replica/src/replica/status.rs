@@ -186,9 +186,20 @@ impl Replica {
         }
         if let Ok(components) = self.components() {
             status.warnings.extend(components.proposer.clock.skew_warning());
+            if let Some(warnings) = inner.program_warnings.get() {
+                status
+                    .warnings
+                    .extend(warnings(&components.applied_state.image()));
+            }
         }
         status.warnings.extend_from_slice(self.auth_warnings());
         status
+    }
+
+    /// Adds the warnings of the embedding program to the status. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_program_warnings(&self, warnings: Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>) {
+        let _ = self.inner().program_warnings.set(warnings);
     }
 
     /// `helm test` and the web console recognize these warnings by their first words.

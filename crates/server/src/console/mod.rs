@@ -10,7 +10,7 @@ mod elected_roles;
 mod history;
 mod link;
 mod pools;
-mod report;
+pub(crate) mod report;
 mod warnings;
 mod workers;
 
@@ -66,6 +66,7 @@ impl Console {
             let reporter = Reporter {
                 replica: sources.replica.clone(),
                 session_stream_lookup: &sources.session_stream_lookup,
+                program: &sources.environment.program,
                 history: Mutex::default(),
                 listener: sources.listener.as_deref(),
             };

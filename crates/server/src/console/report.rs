@@ -2,13 +2,15 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use prost::Message;
 use quorate_api::v1;
-use quorate_replica::{Readiness, Replica};
+use quorate_replica::{Readiness, Replica, ReportError};
+use quorate_types::Member;
 use tokio::time::Instant;
 
 use super::history::{History, Sample};
 use super::workers;
-use crate::environment::SessionStreamLookup;
+use crate::environment::{ProgramHooks, SessionStreamLookup};
 use crate::status_message;
 
 /// Replicas of different versions exchange this message: add fields, and never reuse a tag.
@@ -31,14 +33,29 @@ pub(super) struct Report {
     /// The ids of the displayed worker sessions that have no open stream. Only the leader reports them.
     #[prost(uint64, repeated, tag = "7")]
     pub(super) disconnected_sessions: Vec<u64>,
+    /// The state of the embedding program, opaque here. Absent up to release 0.4.0.
+    #[prost(bytes = "vec", optional, tag = "8")]
+    pub(super) program: Option<Vec<u8>>,
     /// The socket address on which the replica serves its console. Empty if it serves none.
-    #[prost(string, tag = "15")]
+    #[prost(string, tag = "9")]
     pub(super) console_listener: String,
+}
+
+/// Requests the state of the program that embeds `member`. Returns `None` if its release reports none.
+pub async fn program_report_of(replica: &Replica, member: &Member) -> Result<Option<Vec<u8>>, ReportError> {
+    let report = Report::decode(&replica.report_of(member).await?[..]);
+    let report = report.map_err(|error| ReportError::Unreachable(error.to_string()))?;
+    match report.program {
+        // The member has no state: it is starting or has stopped.
+        Some(program) if program.is_empty() => Err(ReportError::Busy),
+        program => Ok(program),
+    }
 }
 
 pub(super) struct Reporter<'a> {
     pub(super) replica: Replica,
     pub(super) session_stream_lookup: &'a SessionStreamLookup,
+    pub(super) program: &'a ProgramHooks,
     pub(super) history: Mutex<History>,
     pub(super) listener: Option<&'a str>,
 }
@@ -50,12 +67,10 @@ impl Reporter<'_> {
 
     pub(super) fn report(&self) -> Report {
         let (status, space) = (self.replica.status(), self.replica.kv_space());
-        let image = self
-            .replica
-            .stale_image()
-            .ok()
-            .filter(|_| status.leadership.is_me);
+        let image = self.replica.stale_image().ok();
+        let program = Some(image.as_ref().map(&self.program.report).unwrap_or_default());
         let sessions = image
+            .filter(|_| status.leadership.is_me)
             .map(|image| workers::listed_sessions(&image))
             .unwrap_or_default();
         let disconnected = sessions
@@ -74,6 +89,7 @@ impl Reporter<'_> {
             samples: history.samples(Instant::now()),
             leader_changes: history.leader_changes(),
             disconnected_sessions: disconnected.map(|session| session.id.0).collect(),
+            program,
         }
     }
 }

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
+use prost_reflect::DescriptorPool;
 use quorate_host::BoxFuture;
 use quorate_types::Histogram;
 use tokio::time::Instant;
@@ -74,14 +75,32 @@ impl Method {
 #[derive(Clone)]
 pub(crate) struct MeteredRoutes {
     routes: Routes,
-    /// Keyed by path. Other paths are not counted, so a client cannot add series.
+    /// Keyed by path, or by `/SERVICE` for a program's methods without descriptors. Other paths are not counted,
+    /// so a client cannot add series.
     methods: Arc<HashMap<String, Arc<Method>>>,
 }
 
 impl MeteredRoutes {
-    pub(crate) fn new(routes: Routes) -> Self {
+    pub(crate) fn new(routes: Routes, program_services: &[&str], program_descriptors: &[&[u8]]) -> Self {
         let mut methods = HashMap::new();
-        for service in descriptors::pool().services() {
+        for service in program_services {
+            let undescribed = Method {
+                service: (*service).to_owned(),
+                name: "unknown".to_owned(),
+                kind: "unknown",
+                totals: Mutex::default(),
+            };
+            methods.insert(format!("/{service}"), Arc::new(undescribed));
+        }
+        let pools: Vec<_> = program_descriptors
+            .iter()
+            .flat_map(|set| DescriptorPool::decode(*set))
+            .collect();
+        for service in pools
+            .iter()
+            .chain([descriptors::pool()])
+            .flat_map(DescriptorPool::services)
+        {
             for method in service.methods() {
                 let kind = match (method.is_client_streaming(), method.is_server_streaming()) {
                     (false, false) => "unary",
@@ -125,7 +144,9 @@ impl MeteredRoutes {
         B::Error: Into<tower::BoxError>,
     {
         let routes = self.routes.clone();
-        let Some(method) = self.methods.get(request.uri().path()) else {
+        let path = request.uri().path();
+        let of_service = || self.methods.get(path.rsplit_once('/')?.0);
+        let Some(method) = self.methods.get(path).or_else(of_service) else {
             return Box::pin(async move {
                 let Ok(response) = routes.oneshot(request).await;
                 response

@@ -9,22 +9,27 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use quorate_types::Histogram;
 
-pub(super) type Labels = Vec<(&'static str, String)>;
+/// The names and values of a sample's labels.
+pub type Labels = Vec<(&'static str, String)>;
 
+/// The value of a sample.
 #[derive(Debug)]
-pub(super) enum Value {
+#[allow(missing_docs)] // The names are self-explanatory.
+pub enum Value {
     Counter(f64),
     Gauge(f64),
     Histogram(Box<Histogram>),
 }
 
+/// The samples of one metric.
 #[derive(Debug)]
-pub(super) struct Family {
+pub struct Family {
     /// The metric name, without a counter's `_total` suffix.
-    pub(super) name: &'static str,
-    pub(super) help: &'static str,
+    pub name: &'static str,
+    /// The description, without a full stop.
+    pub help: &'static str,
     /// All samples must have the same type. A family without samples is omitted.
-    pub(super) samples: Vec<(Labels, Value)>,
+    pub samples: Vec<(Labels, Value)>,
 }
 
 impl Family {
@@ -37,7 +42,8 @@ impl Family {
         Self::with_sample(name, help, Vec::new(), Value::Counter(value))
     }
 
-    pub(super) fn gauge(name: &'static str, help: &'static str, value: f64) -> Self {
+    /// A gauge without labels.
+    pub fn gauge(name: &'static str, help: &'static str, value: f64) -> Self {
         Self::with_sample(name, help, Vec::new(), Value::Gauge(value))
     }
 
@@ -52,7 +58,7 @@ impl Family {
 }
 
 /// The OpenMetrics text, without the final `# EOF`.
-pub(super) fn text(families: Vec<Family>) -> String {
+pub fn text(families: Vec<Family>) -> String {
     let mut registry = Registry::default();
     for family in families {
         registry.register_collector(Box::new(family));

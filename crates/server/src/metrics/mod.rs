@@ -4,7 +4,7 @@
 mod calls;
 mod elected_roles;
 mod etcd;
-mod family;
+pub mod family;
 mod format;
 mod process;
 mod worker_health;
@@ -25,7 +25,9 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
         (environment.flush_times)(),
     );
     let mut families = replica_families(replica, &status, flushes);
+    let mut program_text = String::new();
     if let Ok(image) = replica.stale_image() {
+        program_text = (environment.program.metrics)(&image);
         families.extend(elected_roles::families(&image, environment.requires_client_auth));
         families.extend(worker_health::families(&image, environment.requires_client_auth));
     }
@@ -40,7 +42,7 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
         flushes,
     ));
     // The replica's text must come last, because it ends with `# EOF`.
-    let page = [server_text, etcd_metrics, replica_text].concat();
+    let page = [server_text, etcd_metrics, program_text, replica_text].concat();
     // Print whole numbers as etcd does, because scripts compare them as integers. Only a sample's value can end
     // a line like this: a help text ends with a full stop.
     page.replace(".0\n", "\n")

@@ -1,0 +1,126 @@
+//! The program's part of `/metrics`.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorate_machine::StateImage;
+use quorate_server::metric_family::{self, Family, Value};
+use tokio::time::sleep;
+
+use super::reserved_keys;
+use super::state::Health;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) type UserMetrics = Arc<dyn Fn() -> String + Send + Sync>;
+
+/// Runs on the program's runtime, because a scrape is served on Raft's thread.
+pub(crate) async fn sample(health: Arc<Health>, sources: Vec<UserMetrics>) {
+    loop {
+        let mut page = String::new();
+        for source in &sources {
+            let text = catch_unwind(AssertUnwindSafe(&**source)).unwrap_or_default();
+            let lines = text.lines().filter(|line| !matches!(*line, "" | "# EOF"));
+            page.extend(lines.flat_map(|line| [line, "\n"]));
+        }
+        health.update_quietly(|state| state.user_metrics = page);
+        sleep(SAMPLE_INTERVAL).await;
+    }
+}
+
+pub(crate) fn text(health: &Health, image: &StateImage) -> String {
+    let state = health.state.borrow();
+    if !state.has_program {
+        return state.user_metrics.clone();
+    }
+    let problems = state.public_problems(image).into_iter().map(|problem| {
+        let kind = problem.kind.label().to_owned();
+        (
+            vec![("key", problem.key), ("kind", kind), ("source", problem.source)],
+            Value::Gauge(1.0),
+        )
+    });
+    let failures = state.failures.iter().map(|((kind, source), failures)| {
+        let labels = vec![("kind", kind.label().to_owned()), ("source", source.clone())];
+        (labels, Value::Counter(failures.count as f64))
+    });
+    let revision = image.kv_revision().0;
+    let families = vec![
+        Family {
+            name: "quorate_program_problem_info",
+            help: "1 for each of the program's warnings in the status",
+            samples: problems.collect(),
+        },
+        Family {
+            name: "quorate_program_failures",
+            help: "Failures of the program's views, tasks, calls and updates",
+            samples: failures.collect(),
+        },
+        gauges(
+            "quorate_program_view_lag_revisions",
+            "Revisions that a view has yet to apply",
+            "view",
+            state
+                .views
+                .iter()
+                .map(|view| (view.name, revision.saturating_sub(*view.reached.borrow()))),
+        ),
+        gauges(
+            "quorate_program_undecodable_rows",
+            "Rows of a table that this replica cannot decode",
+            "table",
+            state
+                .undecodable()
+                .map(|(table, rows)| (table.as_str(), rows.len() as u64)),
+        ),
+        gauges(
+            "quorate_program_task_running",
+            "1 while a leader task runs on this replica, otherwise 0",
+            "task",
+            state
+                .tasks
+                .values()
+                .map(|task| (task.name, task.is_running.into())),
+        ),
+        Family::gauge(
+            "quorate_program_data_version",
+            "The cluster's data version; -1 if it is not a number",
+            reserved_keys::data_version(image).map_or(-1.0, f64::from),
+        ),
+        Family::gauge(
+            "quorate_program_supported_data_version",
+            "The highest data version that this build supports",
+            state.supported_version.into(),
+        ),
+        Family::gauge(
+            "quorate_program_request_bytes",
+            "Bytes of the requests that the program's handlers are working on",
+            health.request_bytes.load(Ordering::Relaxed) as f64,
+        ),
+    ];
+    metric_family::text(families) + &state.user_metrics
+}
+
+/// Views or tasks can have the same name, and a series must appear once, so the highest value counts.
+fn gauges<'a>(
+    name: &'static str,
+    help: &'static str,
+    label: &'static str,
+    values: impl Iterator<Item = (&'a str, u64)>,
+) -> Family {
+    let mut highest = BTreeMap::new();
+    for (source, value) in values {
+        let known = highest.entry(source).or_insert(0);
+        *known = value.max(*known);
+    }
+    let sample =
+        |(source, value): (&str, u64)| (vec![(label, source.to_owned())], Value::Gauge(value as f64));
+    Family {
+        name,
+        help,
+        samples: highest.into_iter().map(sample).collect(),
+    }
+}

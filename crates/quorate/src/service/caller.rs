@@ -1,0 +1,31 @@
+//! [`Caller`], by which a handler decides whether to reject a call.
+
+use std::net::SocketAddr;
+
+use tonic::{Request, Status};
+
+/// The client of a call to a leader service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Caller {
+    /// The etcd user of its token or certificate; `None` while authentication is off.
+    pub user: Option<String>,
+    /// That user's roles when the call was admitted.
+    pub roles: Vec<String>,
+    /// The remote address of the connection, which may be that of a load balancer.
+    pub address: Option<SocketAddr>,
+}
+
+impl Caller {
+    /// Returns the caller of a handler's request. Fails if the request did not come through a leader service.
+    pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
+        let caller = request.extensions().get::<Self>().cloned();
+        caller.ok_or_else(|| Status::internal("this service was not added with Builder::leader_service"))
+    }
+
+    /// Whether the user has this role. False while authentication is off.
+    #[must_use]
+    pub fn has_role(&self, role: &str) -> bool {
+        self.roles.iter().any(|own| own == role)
+    }
+}

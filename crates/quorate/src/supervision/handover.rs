@@ -1,0 +1,141 @@
+//! Transfers leadership away from a replica on which the program cannot work. A failure that every replica shares
+//! finds no successor, so it causes no further elections.
+
+use std::time::Duration;
+
+use quorate_types::{Member, Term};
+use tokio::time::{Instant, sleep};
+
+use super::undecodable::OtherBuilds;
+use crate::health::problem::{Kind, Problem};
+use crate::health::report::Report;
+use crate::store::error::StoreError;
+use crate::store::handle::KeyStore;
+use crate::store::peers::PeerState;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const SEARCH_INTERVAL: Duration = Duration::from_millis(25);
+/// Calls are held for this long, because a successor may only need to catch up. Afterwards they fail at once.
+const SEARCH_TIME: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy)]
+struct Search {
+    term: Term,
+    kind: Kind,
+    started: Instant,
+    /// A successor has reached this revision, so it has met the row that fails here.
+    revision: u64,
+}
+
+#[derive(Default)]
+struct Supervisor {
+    other_builds: OtherBuilds,
+    search: Option<Search>,
+    has_unreviewed_rows: bool,
+    logged: Vec<Problem>,
+}
+
+pub(crate) async fn supervise(store: KeyStore) {
+    let (mut states, mut leadership) = (store.health.state.subscribe(), store.replica.leadership());
+    let _ = states.wait_for(|state| state.has_program).await;
+    let mut supervisor = Supervisor::default();
+    loop {
+        let stuck = supervisor.check(&store).await.unwrap_or_default();
+        let is_searching = supervisor
+            .search
+            .is_some_and(|search| search.started.elapsed() < SEARCH_TIME);
+        store
+            .health
+            .state
+            .send_if_modified(|state| std::mem::replace(&mut state.stuck, stuck) != state.stuck);
+        sleep(SEARCH_INTERVAL).await;
+        if !is_searching && !supervisor.has_unreviewed_rows {
+            tokio::select! {
+                biased;
+                Ok(()) = states.changed() => {}
+                Ok(()) = leadership.changed() => {}
+                () = sleep(CHECK_INTERVAL) => {}
+            }
+        }
+    }
+}
+
+impl Supervisor {
+    /// Returns the term if this replica leads, must run no leader code, and has no successor.
+    async fn check(&mut self, store: &KeyStore) -> Result<Option<Term>, StoreError> {
+        self.other_builds.review(store).await?;
+        let image = store.read_local()?.0;
+        let (obstacle, impairment, conditions) = {
+            let state = store.health.state.borrow();
+            // A row that has just arrived may be a mere typo. Leader code waits for the next review.
+            let is_reviewed =
+                |problem: &Problem| problem.kind != Kind::UndecodableRow || state.awaited_member.is_some();
+            let (conditions, unreviewed): (Vec<_>, Vec<_>) =
+                state.conditions(&image).into_iter().partition(is_reviewed);
+            self.has_unreviewed_rows = !unreviewed.is_empty();
+            (
+                state.obstacle(&image).filter(is_reviewed),
+                state.impairments().next(),
+                conditions,
+            )
+        };
+        for problem in conditions.iter().filter(|problem| !self.logged.contains(problem)) {
+            tracing::warn!("{problem}");
+        }
+        self.logged = conditions;
+
+        let leadership = store.replica.leadership().borrow().clone();
+        let (term, must_stop, earlier) = (leadership.term, obstacle.is_some(), self.search.take());
+        let Some(problem) = obstacle.or(impairment).filter(|_| leadership.serving) else {
+            return Ok(None);
+        };
+        let kind = problem.kind;
+        let search = earlier
+            .filter(|search| (search.term, search.kind) == (term, kind))
+            .unwrap_or(Search {
+                term,
+                kind,
+                started: Instant::now(),
+                revision: store.read_local()?.revision(),
+            });
+        self.search = Some(search);
+        let peers = store.ask_peers(|_, is_voter| is_voter).await;
+        if let Some(member) = successor(search, &store.own_report()?, &peers) {
+            // The awaited member may have caught up just now, and be unable to decode the row too.
+            self.other_builds.review(store).await?;
+            if must_stop && store.own_report()?.can_lead {
+                return Ok(None);
+            }
+            let transfer = store
+                .replica
+                .transfer_leadership(Some(member.node), Instant::now() + TRANSFER_TIMEOUT);
+            if Box::pin(transfer).await.is_ok() {
+                tracing::warn!(why = %problem, "transferred leadership to another replica");
+                return Ok(None);
+            }
+        }
+        Ok((must_stop && search.started.elapsed() >= SEARCH_TIME).then_some(term))
+    }
+}
+
+fn successor<'a>(search: Search, own: &Report, peers: &'a [(Member, PeerState)]) -> Option<&'a Member> {
+    let reports = peers.iter().filter_map(|(_, state)| state.report());
+    let worked_term = reports
+        .map(|report| report.worked_term)
+        .fold(own.worked_term, u64::max);
+    let can_do_better = |state: &PeerState| match state {
+        PeerState::Reported(report) => {
+            // A replica gets another try only after the tasks have worked somewhere.
+            let has_failed_too = search.kind == Kind::TaskFailure && report.failed_term >= worked_term.max(1);
+            report.can_lead && report.revision >= search.revision && !has_failed_too
+        }
+        // It would run leader code on rows that it does not understand.
+        PeerState::OldRelease => !matches!(search.kind, Kind::DataVersion | Kind::UndecodableRow),
+        PeerState::Absent => false,
+    };
+    peers
+        .iter()
+        .find(|(_, state)| can_do_better(state))
+        .map(|(member, _)| member)
+}

@@ -1,0 +1,9 @@
+//! Keeps leadership with a replica on which the program works.
+//!
+//! - `handover` transfers leadership, but only to a replica that can do better.
+//! - `undecodable` decides whether rows that this build cannot decode may be skipped.
+//! - `build` records which build each member runs.
+
+pub(crate) mod build;
+pub(crate) mod handover;
+mod undecodable;

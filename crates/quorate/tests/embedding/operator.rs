@@ -1,0 +1,92 @@
+//! What an operator sees of a test cluster, and does to it.
+
+use std::time::Duration;
+
+use quorate::{Builder, NodeId};
+use quorate_api::etcdserverpb::{PutRequest, kv_client::KvClient};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tonic::Status;
+
+use crate::cluster::{Cluster, LONG, soon, until};
+use crate::echo;
+
+#[allow(deprecated)]
+impl Cluster {
+    pub(crate) fn warnings(&self, number: usize) -> String {
+        self.at(number).replica().status().warnings.join("\n")
+    }
+
+    pub(crate) async fn warning(&self, number: usize, part: &str) -> String {
+        until(async || {
+            self.warnings(number)
+                .lines()
+                .find(|line| line.contains(part))
+                .map(str::to_owned)
+        })
+        .await
+    }
+
+    pub(crate) async fn http_get(&self, number: usize, path: &str) -> String {
+        let address = self.at(number).http_address().unwrap_or(&self.seeds[number]);
+        let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
+        stream
+            .write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAccept: */*\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
+    }
+
+    pub(crate) async fn etcd_put(&self, key: &str, value: &str) {
+        let request = PutRequest {
+            key: key.to_owned().into(),
+            value: value.to_owned().into(),
+            ..Default::default()
+        };
+        KvClient::new(self.channel(self.leader().await))
+            .put(request)
+            .await
+            .unwrap();
+    }
+
+    pub(crate) async fn call(&self, text: &str) -> Result<String, Status> {
+        echo::call(self.client.leader_channel().with_request_ids(), text.to_owned()).await
+    }
+
+    /// Does not wait for the replica to serve, because it may hand over again.
+    pub(crate) async fn offer_leadership(&self, number: usize) {
+        let (leader, node) = (self.at(self.leader().await).replica(), NodeId(number as u64 + 1));
+        leader
+            .transfer_leadership(Some(node), tokio::time::Instant::now() + LONG)
+            .await
+            .unwrap();
+    }
+
+    pub(crate) async fn stop(&mut self, number: usize) {
+        if let Some(running) = self.running[number].take() {
+            running.shutdown().await;
+        }
+    }
+
+    pub(crate) async fn restart_with(&mut self, number: usize, configure: impl FnOnce(Builder) -> Builder) {
+        self.stop(number).await;
+        // A dropped replica frees its ports and its directory in the background.
+        let builder = configure(self.builders[number].clone());
+        self.running[number] = Some(until(async || builder.clone().start().await.ok()).await);
+        soon(self.at(number).ready()).await.unwrap();
+    }
+
+    /// An election by timeout, as on a busy machine, does not count.
+    pub(crate) async fn assert_no_transfer(&self, during: Duration) {
+        let replica = self.at(self.leader().await).replica();
+        let term = replica.status().leadership.term;
+        tokio::time::sleep(during).await;
+        let last = replica.status().last_change.filter(|last| last.term > term);
+        assert!(
+            last.as_ref()
+                .is_none_or(|last| last.reason != quorate::ChangeReason::Transfer),
+            "{last:?}"
+        );
+    }
+}

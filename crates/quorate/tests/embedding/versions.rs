@@ -1,0 +1,321 @@
+//! Data versions, and replicas that run different builds of one program.
+
+use std::time::Duration;
+
+use quorate::{Builder, StoreError, Table, Txn, View};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tonic::Response;
+
+use crate::cluster::{Cluster, NUMBERS, put, soon, until};
+use crate::echo;
+
+#[derive(Serialize, Deserialize)]
+enum Old {
+    Delete,
+}
+
+#[derive(Serialize, Deserialize)]
+enum New {
+    Delete,
+    Compact,
+}
+
+/// A program whose calls return `name`, and whose task deletes the partition once the view has no topic.
+fn program<T: Serialize + DeserializeOwned + 'static>(builder: Builder, name: &'static str) -> Builder {
+    let view = View::of(
+        Table::<T>::new("topics"),
+        |(topics, _): &mut (i32, bool), change| {
+            *topics += i32::from(change.new.is_some()) - i32::from(change.old.is_some());
+        },
+    )
+    .and(NUMBERS, |(_, has_partition), change| {
+        *has_partition = change.new.is_some()
+    });
+    let service = echo::service(move |_, _| async move { Ok(Response::new(name.to_owned())) });
+    builder
+        .version(name)
+        .view(&view)
+        .leader_service(service)
+        .leader_task(move |leader| {
+            let view = view.clone();
+            async move {
+                view.wait_for(|state| (*state == (0, true)).then_some(())).await;
+                leader.txn(Txn::new().delete(NUMBERS, "partition")).await?;
+                Ok(())
+            }
+        })
+}
+
+/// Replica 2 has the new build, and replica 0 leads.
+async fn half_upgraded() -> Cluster {
+    let cluster = Cluster::start(3, |number, builder| match number {
+        2 => program::<New>(builder, "new"),
+        _ => program::<Old>(builder, "old"),
+    })
+    .await;
+    cluster.transfer_to(0).await;
+    let txn = put("partition", 1).put(Table::new("topics"), "a", &Old::Delete);
+    cluster.at(2).store().txn(txn).await.unwrap();
+    cluster
+}
+
+async fn has_partition(cluster: &Cluster) -> bool {
+    cluster
+        .at(0)
+        .store()
+        .get(NUMBERS, "partition")
+        .await
+        .unwrap()
+        .is_some()
+}
+
+#[tokio::test]
+async fn an_old_build_leaves_a_new_variant_to_the_new_build_and_waits_for_it_until_an_override() {
+    let mut cluster = half_upgraded().await;
+    cluster.etcd_put("/tables/topics/typo", "{").await;
+    let txn = Txn::new().put(Table::new("topics"), "a", &New::Compact);
+    cluster.at(2).store().txn(txn).await.unwrap();
+    assert_eq!(cluster.call("").await.unwrap(), "new");
+    cluster.offer_leadership(1).await;
+    assert_eq!(cluster.call("").await.unwrap(), "new");
+
+    // The second time, the old replicas have restarted, and know only the new one's record.
+    for restarts in [0, 2] {
+        cluster.running[2] = None;
+        for number in 0..restarts {
+            cluster.restart_with(number, |builder| builder).await;
+        }
+        cluster.leader().await;
+        let error = cluster.call("").await.unwrap_err();
+        assert!(
+            error.message().contains("row /tables/topics/a: the member r2"),
+            "{error}"
+        );
+        cluster.assert_no_transfer(Duration::from_secs(1)).await;
+        cluster.restart_with(2, |builder| builder).await;
+        until(async || cluster.leads(2).then_some(())).await;
+        assert_eq!(cluster.call("").await.unwrap(), "new");
+        assert!(has_partition(&cluster).await);
+    }
+
+    cluster.stop(2).await;
+    cluster
+        .warning(0, "`etcdctl put /quorate/skip-undecodable-rows now`")
+        .await;
+    cluster.etcd_put("/quorate/skip-undecodable-rows", "now").await;
+    until(async || (!has_partition(&cluster).await).then_some(())).await;
+    assert_eq!(cluster.call("").await.unwrap(), "old");
+    cluster.etcd_put("/tables/topics/later", "\"Compact\"").await;
+    assert!(
+        cluster
+            .call("")
+            .await
+            .unwrap_err()
+            .message()
+            .contains("topics/later")
+    );
+}
+
+#[tokio::test]
+async fn a_typo_stops_nothing_while_members_are_absent() {
+    for absent in [1, 2] {
+        let mut cluster = half_upgraded().await;
+        if absent == 1 {
+            cluster.stop(absent).await;
+        }
+        cluster.etcd_put("/tables/topics/typo", "{").await;
+        cluster.warning(0, "/tables/topics/typo is skipped").await;
+        cluster.stop(absent).await;
+        cluster.assert_no_transfer(Duration::from_secs(1)).await;
+        cluster.call("").await.unwrap();
+        cluster.etcd_put("/tables/topics/typo", "\"Delete\"").await;
+        until(async || (!cluster.warnings(0).contains("typo")).then_some(())).await;
+    }
+}
+
+#[tokio::test]
+async fn the_version_rises_only_with_every_member_and_then_excludes_older_builds() {
+    let mut cluster = Cluster::start(3, |number, builder| {
+        let service = echo::service(move |_, _| async move { Ok(Response::new(number.to_string())) });
+        builder
+            .data_version(if number == 2 { 1 } else { 2 })
+            .leader_service(service)
+    })
+    .await;
+    let store = cluster.at(0).store();
+    let assert_rejected = async |version, want| {
+        let error = store.raise_data_version(version).await.unwrap_err().to_string();
+        assert!(error.contains(want), "{error}");
+        assert_eq!(store.read().await.unwrap().data_version(), Ok(0));
+    };
+    assert_rejected(3, "this build supports only 2").await;
+    assert_rejected(2, "r2 supports only 1").await;
+    cluster.stop(2).await;
+    assert_rejected(1, "r2 does not respond").await;
+    cluster.restart_with(2, |builder| builder.data_version(2)).await;
+    let raises = [2, 1, 2].map(|version| store.raise_data_version(version));
+    futures_util::future::try_join_all(raises).await.unwrap();
+    assert_eq!(store.read().await.unwrap().data_version(), Ok(2));
+    drop(store);
+
+    // The one new replica needs the vote of the old one.
+    cluster.restart_with(2, |builder| builder).await;
+    cluster
+        .warning(2, "data version 2 and this build supports only 1")
+        .await;
+    cluster.stop(1).await;
+    assert_eq!(cluster.call("").await.unwrap(), "0");
+    cluster.offer_leadership(2).await;
+    assert_eq!(cluster.call("").await.unwrap(), "0");
+    assert!(matches!(
+        cluster.at(2).store().txn(put("a", 1)).await,
+        Err(StoreError::Unavailable(_))
+    ));
+
+    cluster.restart_with(0, |builder| builder.data_version(1)).await;
+    assert!(
+        cluster
+            .call("")
+            .await
+            .unwrap_err()
+            .message()
+            .contains("supports only 1")
+    );
+    cluster.assert_no_transfer(Duration::from_secs(1)).await;
+    cluster.etcd_put("/quorate/data-version", "one").await;
+    assert!(
+        cluster
+            .call("")
+            .await
+            .unwrap_err()
+            .message()
+            .contains("not a number")
+    );
+    cluster.etcd_put("/quorate/data-version", "1").await;
+    cluster.call("").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_backup_carries_the_version() {
+    let mut cluster = Cluster::start(1, |_, builder| builder.data_version(3)).await;
+    cluster.at(0).store().raise_data_version(3).await.unwrap();
+    let (mut download, mut bytes) = (cluster.client.snapshots().save().await.unwrap(), Vec::new());
+    while let Some(chunk) = download.chunk().await.unwrap() {
+        bytes.extend(chunk);
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let (file, data) = (directory.path().join("backup"), directory.path().join("data"));
+    std::fs::write(&file, bytes).unwrap();
+    let members = [cluster.at(0).member_config().clone()];
+    quorate::backup::restore(&file, &data, &members[0].name, &members, "token")
+        .await
+        .unwrap();
+    cluster
+        .restart_with(0, |builder| builder.data_dir(data).data_version(2))
+        .await;
+    cluster
+        .warning(0, "data version 3 and this build supports only 2")
+        .await;
+}
+
+#[tokio::test]
+async fn every_kind_of_update_warns_of_the_fields_that_it_drops() {
+    #[derive(Serialize, Deserialize)]
+    struct Topic {
+        size: u64,
+    }
+    let cluster = Cluster::start(1, |_, builder| builder).await;
+    let leader = cluster.guard().await;
+    for name in ["store", "leader", "transact"] {
+        let (table, topic) = (Table::new(name), Topic { size: 2 });
+        for (stored, warns) in [(r#"{"size": 1}"#, false), (r#"{"size":1,"rack":"r"}"#, true)] {
+            cluster.etcd_put(&format!("/tables/{name}/a"), stored).await;
+            let txn = Txn::new().put(table, "a", &topic);
+            let result = match name {
+                "store" => leader.store().txn(txn).await,
+                "leader" => leader.txn(txn).await,
+                _ => {
+                    leader
+                        .transact(|tx| {
+                            tx.put(table, "a", &topic);
+                            Ok(0)
+                        })
+                        .await
+                }
+            };
+            result.unwrap();
+            let want = format!("/tables/{name}/a drops fields that this build does not know: .rack;");
+            assert_eq!(cluster.warnings(0).contains(&want), warns, "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_view_and_a_watch_tell_an_undecodable_row_from_a_deletion() {
+    let view =
+        View::of(NUMBERS, |_, _| {}).and_undecodable(NUMBERS, |bad: &mut Option<String>, key, is_bad| {
+            *bad = is_bad.then(|| key.to_owned());
+        });
+    let view = view.without_thread();
+    let mut cluster = Cluster::start(1, |_, builder| builder.view(&view)).await;
+    let store = cluster.at(0).store();
+    let mut watch = store.watch(
+        NUMBERS,
+        store.txn(put("a", 1).put(NUMBERS, "b", &1)).await.unwrap(),
+    );
+    store
+        .txn(
+            Txn::new()
+                .put(Table::new("numbers"), "a", &true)
+                .delete(NUMBERS, "b"),
+        )
+        .await
+        .unwrap();
+    let changes = soon(watch.next()).await.unwrap();
+    assert_eq!(
+        [changes[0].is_deletion(), changes[1].is_deletion()],
+        [false, true]
+    );
+    assert_eq!(view.read(Clone::clone).await.unwrap(), "a");
+    cluster.restart_with(0, |builder| builder).await;
+    assert_eq!(view.read(Clone::clone).await.unwrap(), "a");
+    cluster
+        .at(0)
+        .store()
+        .txn(Txn::new().delete(NUMBERS, "a"))
+        .await
+        .unwrap();
+    assert_eq!(view.read(Clone::clone).await, None);
+}
+
+#[tokio::test]
+async fn a_skipped_typo_does_not_excuse_an_older_row_that_a_slow_view_finds_later() {
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = std::sync::Mutex::new(released);
+    let slow = View::of(NUMBERS, move |(), _| _ = released.lock().unwrap().recv())
+        .and(Table::<Old>::new("topics"), |(), _| {});
+    let mut cluster = Cluster::start(3, |number, builder| {
+        let builder = builder.check_table(Table::<u64>::new("others"));
+        match number {
+            0 => builder.view(&slow),
+            1 => builder.check_table(Table::<Old>::new("topics")),
+            _ => program::<New>(builder, "new"),
+        }
+    })
+    .await;
+    let txn = put("partition", 1).put(Table::new("topics"), "a", &New::Compact);
+    cluster.at(2).store().txn(txn).await.unwrap();
+    cluster.etcd_put("/tables/others/typo", "{").await;
+    cluster.warning(0, "others/typo").await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    cluster.stop(2).await;
+    assert!(!cluster.warnings(0).contains("is skipped"));
+    drop(release);
+    assert!(
+        cluster
+            .warning(0, "topics/a")
+            .await
+            .contains("runs no leader code")
+    );
+}
