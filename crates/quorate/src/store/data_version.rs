@@ -50,7 +50,8 @@ impl KeyStore {
         if supported < version {
             return Err(format!("this build supports only {supported}"));
         }
-        for (member, state) in self.ask_peers(|_, _| true).await {
+        let peers = self.ask_peers(|_, _| true).await;
+        for (member, state) in peers.map_err(|error| error.to_string())? {
             let supported = match state {
                 PeerState::Reported(report) => report.supported_version,
                 PeerState::OldRelease => 0,

@@ -36,12 +36,17 @@ impl KeyStore {
     pub(crate) async fn ask_peers(
         &self,
         is_wanted: impl Fn(&Member, bool) -> bool,
-    ) -> Vec<(Member, PeerState)> {
-        let status = self.replica.status();
-        let (me, mut members) = (status.node, status.members);
+    ) -> Result<Vec<(Member, PeerState)>, StoreError> {
+        // The status has no members just after a restart, when the views may already have rows.
+        let mut members = self
+            .replica
+            .committed_members()
+            .await
+            .map_err(StoreError::unavailable)?;
+        let me = self.replica.identity().map(|(_, node)| node);
         members.retain(|(member, is_voter)| Some(member.node) != me && is_wanted(member, *is_voter));
         members.sort_by_key(|(member, _)| (Some(member.node) < me, member.node));
-        join_all(members.into_iter().map(|(member, _)| self.ask(member))).await
+        Ok(join_all(members.into_iter().map(|(member, _)| self.ask(member))).await)
     }
 
     async fn ask(&self, member: Member) -> (Member, PeerState) {

@@ -100,7 +100,7 @@ impl Supervisor {
                 revision: store.read_local()?.revision(),
             });
         self.search = Some(search);
-        let peers = store.ask_peers(|_, is_voter| is_voter).await;
+        let peers = store.ask_peers(|_, is_voter| is_voter).await?;
         if let Some(member) = successor(search, &store.own_report()?, &peers) {
             // The awaited member may have caught up just now, and be unable to decode the row too.
             self.other_builds.review(store).await?;

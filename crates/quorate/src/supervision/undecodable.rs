@@ -42,7 +42,7 @@ impl OtherBuilds {
         let finding = if newest <= given_up {
             Finding::NoDecoder
         } else {
-            self.find(store, &own, &image).await
+            self.find(store, &own, &image).await?
         };
         store.health.state.send_if_modified(|state| {
             let before = state.skips_up_to;
@@ -63,13 +63,18 @@ impl OtherBuilds {
         Ok(())
     }
 
-    async fn find(&mut self, store: &KeyStore, own: &Report, image: &StateImage) -> Finding {
+    async fn find(
+        &mut self,
+        store: &KeyStore,
+        own: &Report,
+        image: &StateImage,
+    ) -> Result<Finding, StoreError> {
         let other_build = |member: &Member| {
             let row = reserved_keys::get(image, &format!("{BUILDS}{}", member.name))?;
             Some(String::from_utf8_lossy(&row.value).into_owned()).filter(|build| *build != own.build)
         };
         let mut members = Vec::new();
-        for (member, state) in store.ask_peers(|member, _| other_build(member).is_some()).await {
+        for (member, state) in store.ask_peers(|member, _| other_build(member).is_some()).await? {
             let build = match state {
                 PeerState::Reported(report) if report.build != own.build => {
                     let known = self.0.entry(report.build.clone()).or_default();
@@ -92,11 +97,11 @@ impl OtherBuilds {
                 .get(&build)
                 .filter(|report| report.revision >= own.newest_undecodable())
             {
-                Some(report) if report.decodes_more_than(own) => return Finding::Decoder(member),
+                Some(report) if report.decodes_more_than(own) => return Ok(Finding::Decoder(member)),
                 Some(_) => {}
                 None => finding = Finding::Unknown(member),
             }
         }
-        finding
+        Ok(finding)
     }
 }

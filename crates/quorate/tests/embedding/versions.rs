@@ -83,6 +83,7 @@ async fn an_old_build_leaves_a_new_variant_to_the_new_build_and_waits_for_it_unt
     // The second time, the old replicas have restarted, and know only the new one's record.
     for restarts in [0, 2] {
         cluster.running[2] = None;
+        cluster.warning(0, "cannot be reached").await;
         for number in 0..restarts {
             cluster.restart_with(number, |builder| builder).await;
         }
@@ -318,4 +319,22 @@ async fn a_skipped_typo_does_not_excuse_an_older_row_that_a_slow_view_finds_late
             .await
             .contains("runs no leader code")
     );
+}
+
+#[tokio::test]
+async fn a_replica_that_has_just_started_does_not_overlook_the_absent_member() {
+    let mut cluster = half_upgraded().await;
+    cluster.etcd_put("/tables/topics/a", "\"Compact\"").await;
+    cluster.warning(1, "r2 can").await;
+    for number in [2, 0] {
+        cluster.stop(number).await;
+    }
+    for _ in 0..20 {
+        cluster.stop(1).await;
+        cluster.running[1] = Some(cluster.builders[1].clone().start().await.unwrap());
+        let is_reviewed =
+            |text: &String| text.contains("is skipped") || text.contains("r2 runs another build");
+        let warnings = until(async || Some(cluster.warnings(1)).filter(is_reviewed)).await;
+        assert!(!warnings.contains("is skipped"), "{warnings}");
+    }
 }
