@@ -20,7 +20,7 @@
 //!   ([`invariants`], `quorate_testkit::invariant`), as do those of [`sessions`] and of a role's [`grants`].
 //! - The tokens of pool items rise, and strict [`owners`] never overlap.
 //! - An embedding program's transactions keep the invariants of its tables, beside plain writes and abandoned
-//!   calls. Each call is applied once.
+//!   calls. Each call is applied once, and the program's view equals its tables.
 //! - Each term has one leader, which is not deposed while only liveness links are broken.
 //! - An index always has the same digest on every replica, and each state is consistent.
 //! - A cluster whose disks are all slow keeps serving and does not keep electing.

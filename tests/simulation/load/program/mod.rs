@@ -1,4 +1,4 @@
-//! An embedding program with a leader task and a service, which keeps accounts and parent-child rows.
+//! An embedding program with a view, a leader task and a service, which keeps accounts and parent-child rows.
 
 pub(super) mod client;
 pub(super) mod replica;

@@ -1,6 +1,6 @@
 //! What the program runs on a replica: its leader task, a writer that bypasses `transact`, and the checks.
 
-use quorate::{Builder, KeyStore, LeaderGuard, TaskError};
+use quorate::{Builder, KeyStore, LeaderGuard, TaskError, View};
 use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
@@ -12,17 +12,22 @@ use crate::phases::{self, now};
 
 #[derive(Clone)]
 pub(crate) struct Program {
+    view: View<Rows>,
     oracle: Oracle,
 }
 
 impl Program {
     pub(crate) fn new(oracle: Oracle) -> Self {
-        Self { oracle }
+        Self {
+            view: Rows::view().without_thread(),
+            oracle,
+        }
     }
 
     pub(crate) fn configure(&self, builder: Builder) -> Builder {
         let program = self.clone();
         builder
+            .view(&self.view)
             .leader_service(ProgramService)
             .leader_task(move |leader| program.clone().lead(leader))
     }
@@ -37,11 +42,9 @@ impl Program {
             let must_succeed = now() >= recovery_deadline();
             let plain = tables::outside_write(&leader.store().read_local()?).unwrap_or_default();
             match tokio::join!(leader.txn(plain), timeout(random_ms(0, 20), change()), change()).2 {
-                Ok(position)
-                    if Rows::of(&leader.store().read_local()?).count() < position && leader.is_valid() =>
-                {
+                Ok(position) if self.view.read(Rows::count).await < position && leader.is_valid() => {
                     self.oracle
-                        .violation("the leader's state lacks its own transaction");
+                        .violation("the leader's view lacks its own transaction");
                 }
                 Err(error) if must_succeed && leader.is_valid() => {
                     self.oracle
@@ -70,12 +73,19 @@ impl Program {
             }
         };
         let check = async {
+            let mut earlier = None;
             loop {
                 sleep(random_ms(20, 80)).await;
+                let viewed = self.view.read(Rows::clone).await;
                 let Ok(snapshot) = store.read_local() else {
                     continue;
                 };
-                self.oracle.check(Rows::of(&snapshot).check());
+                let stored = Rows::of(&snapshot);
+                self.oracle.check(stored.check().and(viewed.check()));
+                if earlier.replace(snapshot.revision()) == Some(snapshot.revision()) && viewed != stored {
+                    self.oracle
+                        .violation(format!("a view has {viewed:?}, but the tables have {stored:?}"));
+                }
             }
         };
         tokio::join!(write, check);

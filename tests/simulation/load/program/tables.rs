@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Snapshot, StoreError, Table, Transaction, Txn};
+use quorate::{RowChange, Snapshot, StoreError, Table, Transaction, Txn, View};
 use quorate_host::entropy;
 
 /// The balances add up to 0, and none is below `-CREDIT`.
@@ -21,6 +21,20 @@ pub(super) struct Rows([BTreeMap<String, i64>; 4]);
 const TABLES: [Table<i64>; 4] = [ACCOUNTS, PARENTS, CHILDREN, COUNTERS];
 
 impl Rows {
+    pub(super) fn view() -> View<Self> {
+        let apply = |table: usize| {
+            move |rows: &mut Self, change: RowChange<i64>| {
+                if let Some(old) = change.old {
+                    rows.0[table].remove(&old.key);
+                }
+                rows.0[table].extend(change.new.map(|new| (new.key, new.value)));
+            }
+        };
+        (1..TABLES.len()).fold(View::of(TABLES[0], apply(0)), |view, table| {
+            view.and(TABLES[table], apply(table))
+        })
+    }
+
     pub(super) fn of(snapshot: &Snapshot) -> Self {
         Self(TABLES.map(|table| {
             snapshot
