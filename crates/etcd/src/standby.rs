@@ -161,8 +161,35 @@ fn has_unfenced_candidate(image: &StateImage, key: &Bytes, lease: i64) -> bool {
     if !image.kv_range_is_short(&range, SHORT_READ_KEYS) {
         return false;
     }
-    let is_unfenced = |lease| lease != 0 && !is_fenced(lease);
-    image
-        .kv_range(&range)
-        .is_ok_and(|result| result.rows.iter().any(|found| is_unfenced(found.row.lease)))
+    image.kv_range(&range).is_ok_and(|result| {
+        result.rows.iter().any(|found| {
+            let lease = found.row.lease;
+            lease != 0 && !is_fenced(lease) && is_candidate_suffix(&found.key[name.len()..], lease)
+        })
+    })
+}
+
+/// A shared prefix is not enough: `nodes/n10` is no candidate for `nodes/n1`.
+fn is_candidate_suffix(suffix: &[u8], lease: i64) -> bool {
+    let own_lease = format!("{lease:x}");
+    suffix.starts_with(b"-") || suffix.strip_prefix(b"/").unwrap_or(suffix) == own_lease.as_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_candidates_key_ends_with_its_lease_or_with_an_id() {
+        for (suffix, want) in [
+            ("2a", true),
+            ("-17", true),
+            ("0", false),
+            ("/2a", true),
+            ("-west", true),
+            ("/status", false),
+        ] {
+            assert_eq!(is_candidate_suffix(suffix.as_bytes(), 0x2a), want, "{suffix}");
+        }
+    }
 }
