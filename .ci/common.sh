@@ -1,7 +1,5 @@
-# Sourced by .ci/run and tests/full, from the top of the repository. Both use the same settings, so they share one build.
+# Sourced by .ci/run and tests/full, from the top of the repository.
 
-# Everything is compiled once, so what speeds up a second build only costs time.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
 export PYTHONDONTWRITEBYTECODE=1
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # The crate etcd-client is optional because its build needs protoc.

@@ -1,7 +1,6 @@
 //! Shared test helpers that start a cluster of real processes and check a recorded workload.
 
 use std::sync::LazyLock;
-use std::thread::available_parallelism;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
@@ -100,9 +99,13 @@ pub(crate) fn binlog_row_counts(segments: &[v1::Segment]) -> Vec<(u64, u64)> {
     binlogs.map(|binlog| (binlog.id, binlog.rows)).collect()
 }
 
-/// Allows one cluster for every two cores. More would slow each other enough to cause elections.
-static CLUSTER_PERMIT: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1))));
+/// Allows one cluster for every two test threads, which by default is one for each core. More would slow each
+/// other enough to cause elections.
+static CLUSTER_PERMIT: LazyLock<Semaphore> = LazyLock::new(|| {
+    let threads = std::env::var("RUST_TEST_THREADS").ok();
+    let threads: Option<usize> = threads.and_then(|threads| threads.parse().ok());
+    Semaphore::new(threads.map_or(1, |threads| threads.div_ceil(2)))
+});
 
 /// A machine stall this long may cause an election, whose timeout is at least 250 ms by default.
 pub(crate) const STALL_LIMIT: Duration = Duration::from_millis(200);

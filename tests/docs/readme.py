@@ -2,11 +2,11 @@
 
 Each must exit with 0, and print TEXT if it ends with the comment `# prints: TEXT`. Four kinds need more:
 
-- The cargo commands are not run. The build is replaced by a link to the given binary, and the gate runs the tests.
+- Cargo is not run. The build of `cargo dev` is replaced by a link to the given binary, and the gate runs the tests.
 - `export` changes the environment of the commands after it.
 - A command that ends with `&` is a server, which must exit with 0 on SIGTERM at the end. The next command starts at
   once, as it does when a reader pastes the block.
-- `quorate dev` is interactive. Once its cluster responds, it is told to quit.
+- `cargo dev` is interactive. Once its cluster responds, it is told to quit.
 """
 
 import contextlib
@@ -23,7 +23,7 @@ from pathlib import Path
 
 import pages
 
-BUILD = "cargo build --release"
+DEV = "cargo dev"
 TEST = "cargo test --workspace"
 CLIENT_PORT = 2379
 TIMEOUT_S = 60
@@ -117,10 +117,13 @@ class Shell:
 
     def run(self, command: str, expected: str) -> None:
         """Runs one command of the README."""
-        if command == BUILD:
-            link = self.directory / "target/release/quorate"
+        if command == DEV:
+            link = self.directory / "target/debug/quorate"
             link.parent.mkdir(parents=True)
             link.symlink_to(self.binary)
+            dev = Process("target/debug/quorate dev", self)
+            dev.wait_until(lambda: self.cluster_responds(dev.output()), "start a cluster")
+            dev.finish("quit\n")
         elif command == TEST:
             pass
         elif command.startswith("export "):
@@ -129,10 +132,6 @@ class Shell:
             self.environment = dict(entry.split("=", 1) for entry in process.output().split("\0") if entry)
         elif command.endswith("&"):
             self.servers.append(Process(f"exec {command.removesuffix('&').strip()}", self))
-        elif command.split()[:2] == ["quorate", "dev"]:
-            dev = Process(command, self)
-            dev.wait_until(lambda: self.cluster_responds(dev.output()), "start a cluster")
-            dev.finish("quit\n")
         else:
             process = Process(command, self)
             process.finish()

@@ -2,6 +2,7 @@
 //! crate may read.
 
 mod crates;
+mod features;
 mod imports;
 mod modules;
 mod packages;

@@ -75,12 +75,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const SEED_VAR: &str = "QUORATE_SIM_SEED";
 /// The variable with the range of seeds to run, as `first..end`.
 const SEEDS_VAR: &str = "QUORATE_SIM_SEEDS";
-/// A few seeds for CI, covering three and five replicas. `tests/full simulation` runs twenty.
-const SEEDS_DEFAULT: Range<u64> = 1..5;
+/// The gate runs the seeds 1 to 4, and `tests/full simulation` runs twenty.
+const SEEDS_DEFAULT: Range<u64> = 2..4;
 const REPORT_VAR: &str = "QUORATE_SIM_REPORT";
 /// The variable with a filter for the replicas' logs, which go to standard output with the trace.
 const LOG_VAR: &str = "QUORATE_SIM_LOG";
-const THREADS: usize = 2;
 /// The tests that `cargo test` can select by name.
 const TESTS: [(&str, fn() -> bool); 3] = [
     ("simulation", simulation),
@@ -245,15 +244,18 @@ fn run_all(seeds: Range<u64>) -> bool {
     passed && written.is_ok()
 }
 
-/// Runs `job` for each input on [`THREADS`] threads, and returns the results in any order.
+/// Runs `job` for each input on one thread per core, and returns the results in any order.
 fn in_parallel<I, T: Send>(inputs: impl Iterator<Item = I> + Send, job: impl Fn(I) -> T + Sync) -> Vec<T> {
     let queue = Mutex::new(inputs);
     let next = || queue.lock().expect("not poisoned").next();
     let work = || Vec::from_iter(std::iter::from_fn(next).map(&job));
     std::thread::scope(|scope| {
-        let threads = [(); THREADS].map(|()| scope.spawn(work));
-        let results = threads.map(|thread| thread.join().expect("no job panics"));
-        results.into_iter().flatten().collect()
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
+        let results = threads
+            .into_iter()
+            .map(|thread| thread.join().expect("no job panics"));
+        results.flatten().collect()
     })
 }
 

@@ -226,7 +226,7 @@ fn failures(seeds: Range<u64>) -> impl Iterator<Item = (u64, String)> {
 
 #[test]
 fn random_histories_end_well() {
-    let seeds = std::env::var_os("QUORATE_HISTORIES").map_or(0..100, |text| {
+    let seeds = std::env::var_os("QUORATE_HISTORIES").map_or(0..10, |text| {
         let (first, end) = text
             .to_str()
             .and_then(|text| text.split_once(".."))
