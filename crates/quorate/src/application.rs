@@ -19,7 +19,7 @@ use crate::leader_guard::{LeaderContext, LeaderGuard};
 use crate::leader_task::{self, TaskError};
 use crate::service::gate::Gate;
 use crate::service::handler::UserService;
-use crate::service::{request_bytes, responses};
+use crate::service::responses;
 use crate::store::handle::KeyStore;
 use crate::supervision::{build, handover};
 
@@ -106,7 +106,7 @@ impl Application {
             let context = context.clone();
             program.spawn(async move { leader_task::lead(&context, name, move |guard| task(guard)).await });
         }
-        let request_bytes_max = self.request_bytes_max.unwrap_or(request_bytes::LIMIT_DEFAULT);
+        let request_bytes_max = self.request_bytes_max.unwrap_or(usize::MAX);
         let gate = Gate::new(context.clone(), authorizer, program.clone(), request_bytes_max);
         for (name, service) in self.services {
             routes = gate.add_service(routes, name, service);

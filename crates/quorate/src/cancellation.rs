@@ -7,8 +7,13 @@ use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
+use std::time::Duration;
 
+use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// Longer than the timeouts of a commit together. A handler may have stopped polling one, which then never ends.
+const DEFERRAL_MAX: Duration = Duration::from_secs(30);
 
 tokio::task_local! {
     static CURRENT: (CancellationToken, Weak<()>);
@@ -37,6 +42,7 @@ impl Cancellation {
     /// Runs `future` until it is cancelled and outside [`uninterrupted`].
     pub(crate) async fn run<F: Future>(self, future: F) -> Option<F::Output> {
         let (mut future, mut cancelled) = (pin!(future), pin!(self.token.cancelled()));
+        let mut overdue = pin!(async { sleep(DEFERRAL_MAX).await });
         poll_fn(|context| {
             let is_cancelled = self.token.is_cancelled() || cancelled.as_mut().poll(context).is_ready();
             let must_end = || is_cancelled && Arc::strong_count(&self.commits) == 1;
@@ -45,7 +51,7 @@ impl Cancellation {
             {
                 return Poll::Ready(Some(output));
             }
-            if must_end() {
+            if must_end() || (is_cancelled && overdue.as_mut().poll(context).is_ready()) {
                 Poll::Ready(None)
             } else {
                 Poll::Pending
@@ -74,8 +80,17 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_cancelled_handler_finishes_its_commit_and_starts_no_other() {
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_that_never_ends_does_not_keep_a_cancelled_handler() {
+        let (cancellation, caller) = Cancellation::new();
+        let mut handler = pin!(cancellation.run(uninterrupted(pending::<()>())));
+        assert_eq!(handler.as_mut().now_or_never(), None);
+        drop(caller);
+        assert_eq!(tokio::time::timeout(2 * DEFERRAL_MAX, handler).await, Ok(None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cancelled_handler_finishes_its_commit_and_starts_no_other() {
         let ((cancellation, caller), decided, commits) = (Cancellation::new(), Notify::new(), Cell::new(0));
         let mut handler = pin!(cancellation.run(async {
             for _ in 0..2 {

@@ -120,7 +120,7 @@ impl Builder {
     }
 
     /// Limits the total size of the requests that the handlers of leader services are working on. A call beyond it
-    /// fails with `RESOURCE_EXHAUSTED`. Idle streams do not count. The default is 64 MiB.
+    /// fails with `RESOURCE_EXHAUSTED`. Idle streams do not count. By default there is no limit.
     pub fn request_bytes_in_flight_max(mut self, bytes: usize) -> Self {
         self.0.application.request_bytes_max = Some(bytes);
         self

@@ -34,9 +34,11 @@ pub(crate) struct LeaderContext {
 
 impl LeaderContext {
     pub(crate) fn guard(&self, term: Term) -> LeaderGuard {
+        let mut context = self.clone();
+        context.store.leader_term = Some(term);
         LeaderGuard {
             term,
-            context: self.clone(),
+            context,
             was_unconfirmed: Arc::default(),
         }
     }

@@ -189,6 +189,7 @@ impl StartOptions {
             let etcd = etcd.into_axum_router().reset_fallback();
             let routes = services.routes.into_axum_router().merge(etcd);
             let store = KeyStore {
+                leader_term: None,
                 replica: replica.clone(),
                 stopped: lifecycle.stopping.clone(),
                 health,

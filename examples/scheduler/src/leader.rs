@@ -18,6 +18,7 @@ static SUBMITTED: AtomicU64 = AtomicU64::new(0);
 pub fn configure(builder: Builder) -> Builder {
     let queues = View::of(JOBS, Queues::apply);
     builder
+        .request_bytes_in_flight_max(64 << 20)
         .view(&queues)
         .leader_service(SchedulerServer::new(Service(queues.clone())))
         .leader_task(move |leader| lead(leader, queues.clone()))

@@ -106,6 +106,24 @@ impl Health {
         });
     }
 
+    /// Waits until every view has reached `revision`, or one cannot be built.
+    pub(crate) async fn views_reached(&self, revision: u64) {
+        let views: Vec<_> = self
+            .state
+            .borrow()
+            .views
+            .iter()
+            .map(|view| view.reached.clone())
+            .collect();
+        for mut view in views {
+            tokio::select! {
+                biased;
+                _ = view.wait_for(|reached| *reached >= revision) => {}
+                _ = self.view_failure() => return,
+            }
+        }
+    }
+
     /// Waits until a view cannot be built, and returns the cause.
     pub(crate) async fn view_failure(&self) -> String {
         let mut states = self.state.subscribe();

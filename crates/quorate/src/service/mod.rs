@@ -8,5 +8,5 @@ pub(crate) mod call;
 pub(crate) mod caller;
 pub(crate) mod gate;
 pub(crate) mod handler;
-pub(crate) mod request_bytes;
+mod request_bytes;
 pub(crate) mod responses;

@@ -16,7 +16,6 @@ use tonic::body::Body;
 
 use crate::health::state::Health;
 
-pub(crate) const LIMIT_DEFAULT: usize = 64 << 20;
 /// A gRPC message starts with a flag and a length of four bytes.
 const PREFIX_BYTES: usize = 5;
 

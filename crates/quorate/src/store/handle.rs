@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replica::{Replica, Unavailable};
+use quorate_types::Term;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +28,8 @@ pub struct KeyStore {
     /// Cancelled when the replica stops.
     pub(crate) stopped: CancellationToken,
     pub(crate) health: Arc<Health>,
+    /// Set in the store of a leader's guard, whose writes stop with the other leader code.
+    pub(crate) leader_term: Option<Term>,
 }
 
 impl KeyStore {
@@ -56,7 +59,7 @@ impl KeyStore {
         if txn.has_put() {
             self.check_quota(&txn)?;
         }
-        self.permission(None).await?;
+        self.permission(self.leader_term).await?;
         self.warn_of_dropped_fields(&txn);
         let (conflicts, command) = (txn.conflicts(), txn.build()?);
         let proposed = uninterrupted(Box::pin(

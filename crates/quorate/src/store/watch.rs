@@ -71,11 +71,17 @@ impl<T> TableWatch<T> {
     pub async fn next(&mut self) -> Result<Vec<RowChange<T>>, StoreError> {
         loop {
             let page = self.store.changes_after(self.revision).await?;
-            let mut changes = Vec::new();
-            for set in page {
-                changes.extend(self.changes_in(&set));
-                self.revision = set.revision.0;
+            let changes: Vec<_> = page.iter().flat_map(|set| self.changes_in(set)).collect();
+            let revision = page.last().map_or(self.revision, |set| set.revision.0);
+            // The caller may take this for a deletion. Its writes are held only once a view has met the row.
+            if changes
+                .iter()
+                .any(|change| change.new.is_none() && !change.is_deletion)
+            {
+                let reached = self.store.health.views_reached(revision);
+                self.store.stopped.run_until_cancelled(reached).await;
             }
+            self.revision = revision;
             if !changes.is_empty() {
                 return Ok(changes);
             }

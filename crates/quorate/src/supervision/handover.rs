@@ -1,5 +1,5 @@
 //! Transfers leadership away from a replica on which the program cannot work. A failure that every replica shares
-//! finds no successor, so it causes no further elections.
+//! finds no successor, so it causes hardly any further elections.
 
 use std::time::Duration;
 
@@ -18,6 +18,8 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(25);
 /// Calls are held for this long, because a successor may only need to catch up. Afterwards they fail at once.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A task that has failed on every replica moves on after this long, because its cause may be gone elsewhere.
+const TASK_RETRY_AFTER: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy)]
 struct Search {
@@ -126,8 +128,10 @@ fn successor<'a>(search: Search, own: &Report, peers: &'a [(Member, PeerState)])
         .fold(own.worked_term, u64::max);
     let can_do_better = |state: &PeerState| match state {
         PeerState::Reported(report) => {
-            // A replica gets another try only after the tasks have worked somewhere.
-            let has_failed_too = search.kind == Kind::TaskFailure && report.failed_term >= worked_term.max(1);
+            // A replica gets another try when the tasks have worked somewhere, or after a long time.
+            let has_failed_too = search.kind == Kind::TaskFailure
+                && report.failed_term >= worked_term.max(1)
+                && search.started.elapsed() < TASK_RETRY_AFTER;
             report.can_lead && report.revision >= search.revision && !has_failed_too
         }
         // It would run leader code on rows that it does not understand.
@@ -136,6 +140,39 @@ fn successor<'a>(search: Search, own: &Report, peers: &'a [(Member, PeerState)])
     };
     peers
         .iter()
-        .find(|(_, state)| can_do_better(state))
+        .filter(|(_, state)| can_do_better(state))
+        .min_by_key(|(_, state)| state.report().map_or(0, |report| report.failed_term))
         .map(|(member, _)| member)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_types::NodeId;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_that_has_failed_everywhere_returns_much_later_to_where_it_failed_first() {
+        let peers = [(1, 5), (2, 4)].map(|(node, failed_term)| {
+            let mut report = Report::default();
+            (report.can_lead, report.failed_term) = (true, failed_term);
+            (
+                Member {
+                    node: NodeId(node),
+                    ..Member::default()
+                },
+                PeerState::Reported(report),
+            )
+        });
+        let search = Search {
+            term: Term(6),
+            kind: Kind::TaskFailure,
+            started: Instant::now(),
+            revision: 0,
+        };
+        let next = || successor(search, &Report::default(), &peers).map(|member| member.node);
+        assert_eq!(next(), None);
+        sleep(TASK_RETRY_AFTER).await;
+        assert_eq!(next(), Some(NodeId(2)));
+    }
 }

@@ -22,7 +22,10 @@ enum New {
 }
 
 /// A program whose calls return `name`, and whose task deletes the partition once the view has no topic.
-fn program<T: Serialize + DeserializeOwned + 'static>(builder: Builder, name: &'static str) -> Builder {
+fn program<T: Serialize + DeserializeOwned + Send + 'static>(
+    builder: Builder,
+    name: &'static str,
+) -> Builder {
     let view = View::of(
         Table::<T>::new("topics"),
         |(topics, _): &mut (i32, bool), change| {
@@ -37,6 +40,14 @@ fn program<T: Serialize + DeserializeOwned + 'static>(builder: Builder, name: &'
         .version(name)
         .view(&view)
         .leader_service(service)
+        // The same decision from a watch, and through a write that is not bound to the term.
+        .leader_task(|leader| async move {
+            let store = leader.store();
+            let mut topics = store.watch(Table::<T>::new("topics"), store.read_local()?.revision());
+            while topics.next().await?.iter().all(|change| change.new.is_some()) {}
+            store.txn(Txn::new().delete(NUMBERS, "partition")).await?;
+            Ok(())
+        })
         .leader_task(move |leader| {
             let view = view.clone();
             async move {
