@@ -101,9 +101,16 @@ impl<T> TableWatch<T> {
                 decode_change(self.table, key, stored.before.as_deref(), stored.after.as_deref());
             if let Some(why) = why {
                 let (table, key) = (self.table.stored_key(""), String::from_utf8_lossy(&stored.key));
-                self.store
-                    .health
-                    .record(Problem::new(Kind::SkippedRow, &table, &key, &why));
+                let health = &self.store.health;
+                // A view reports the row itself, and only until it is corrected.
+                let has_view = health
+                    .state
+                    .borrow()
+                    .undecodable()
+                    .any(|(prefix, _)| *prefix == table);
+                if !has_view {
+                    health.record(Problem::new(Kind::SkippedRow, &table, &key, &why));
+                }
             }
             change
         })

@@ -56,11 +56,10 @@ async fn a_view_that_panics_everywhere_names_its_row_and_causes_no_election() {
     let series = r#"quorate_program_problem_info{key="/tables/numbers/bad",kind="view_panic",source="embedding::health::Lucky"} 1"#;
     assert_eq!(cluster.http_get(0, "/metrics").await.matches(series).count(), 1);
 
-    leader
-        .store()
-        .txn(Txn::new().delete(NUMBERS, "bad"))
-        .await
-        .unwrap();
+    let delete = Txn::new().delete(NUMBERS, "bad");
+    // Leader code is stopped, and the rest of the program can still remove the row.
+    leader.store().txn(delete.clone()).await.unwrap_err();
+    cluster.at(0).store().txn(delete).await.unwrap();
     until(async || cluster.call("").await.ok()).await;
 }
 
