@@ -96,6 +96,8 @@ def failures(browser, stack, quorate, screenshots):
 
         dev.send(f"kill {viewer}")
         expect(page.locator("#offline")).to_contain_text(f"Cannot reach replica {viewer}")
+        # It last saw no other replica, and still knows where their consoles are.
+        expect(page.locator("#offline").get_by_role("link")).to_have_text(sorted([old, third]))
         photograph(page, screenshots / "disconnected")
 
         for command in (f"resume {third}", f"start {old}", f"start {viewer}"):

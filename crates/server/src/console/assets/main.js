@@ -33,10 +33,13 @@ function showCluster(cluster) {
   show("cluster", cluster.cluster_id && `Cluster ${cluster.cluster_id}`);
 }
 
+// By node id. A replica that is cut off loses its peers' reports before this page loses the replica.
+const knownConsoles = new Map();
+
 function otherConsoles(cluster) {
-  const others = cluster?.members.filter(({ node_id, report }) => node_id !== cluster.served_by && report?.console_url);
+  const others = cluster?.members.filter(({ node_id }) => node_id !== cluster.served_by && knownConsoles.get(node_id));
   if (!others?.length) return "one of them";
-  return others.map(({ name, report }, index) => [index > 0 && " or ", html("a", { href: report.console_url }, name)]);
+  return others.map(({ name, node_id }, index) => [index > 0 && " or ", html("a", { href: knownConsoles.get(node_id) }, name)]);
 }
 
 function showFailure(last, why) {
@@ -85,6 +88,7 @@ async function poll() {
     failures = cluster ? 0 : failures + 1;
     if (cluster) {
       last = cluster;
+      for (const { node_id, report } of cluster.members) if (report) knownConsoles.set(node_id, report.console_url);
       showCluster(cluster);
     } else if (failures > 1) {
       // A single failure is normal: the replica closes every connection after a few minutes.
