@@ -21,7 +21,7 @@ use crate::support::{
 };
 
 /// Each release, with its feature level (which gates new features, like etcd's cluster version).
-const RELEASES: [(&str, u32); 3] = [("0.1.0", 7), ("0.2.0", 10), ("0.3.0", 10)];
+const RELEASES: [(&str, u32); 4] = [("0.1.0", 7), ("0.2.0", 10), ("0.3.0", 10), ("0.4.0", 12)];
 /// Longer than any delay before a leader raises the feature level.
 const LEVEL_RAISE_WAIT: Duration = Duration::from_secs(3);
 
