@@ -71,6 +71,8 @@ async fn a_panic_of_the_owner_ends_its_replica_and_the_log_stays_quiet() {
     let subscriber = tracing_subscriber::fmt()
         .with_writer(Arc::new(log.reopen().unwrap()))
         .finish();
+    // While only one subscriber exists, tracing disables each call site that another test's thread reaches first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _subscriber = tracing::subscriber::set_default(subscriber);
     let mut cluster = Cluster::start(3, |_, builder| builder).await;
     let (leader, guard) = (cluster.leader().await, cluster.guard().await);
