@@ -1,6 +1,6 @@
 //! Three replicas of a user's program as child processes, for its tests and its `dev` command.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -76,6 +76,23 @@ impl LocalCluster {
         Balancer::start(&self.cluster, Some(port))
             .await
             .map_err(io::Error::other)
+    }
+
+    /// Prints each exit, and returns when no replica is left.
+    pub(super) async fn report_exits(&self) {
+        let processes = self.cluster.processes();
+        let exits = processes.iter().map(async |process| {
+            process.exited().await;
+            if let ProcessState::Exited(status) = process.state() {
+                let (name, log) = (process.name(), process.log_path());
+                let _ = writeln!(
+                    io::stdout(),
+                    "replica {name} exited: {status}; log {}",
+                    log.display()
+                );
+            }
+        });
+        futures_util::future::join_all(exits).await;
     }
 
     pub(super) fn describe(&self, out: &mut impl io::Write) -> io::Result<()> {

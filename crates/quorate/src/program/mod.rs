@@ -64,6 +64,11 @@ async fn dev(port: u16) -> Result<(), TaskError> {
     let (clients, console) = (balancer.client_address(), balancer.console_address());
     writeln!(out, "any running replica: {clients}, console http://{console}/")?;
     writeln!(out, "export QUORATE_SEEDS={}", cluster.seeds().join(","))?;
-    signals.next().await;
+    tokio::select! {
+        biased;
+        _ = signals.next() => {}
+        // The data and the logs stay until the user stops the command.
+        () = cluster.report_exits() => { signals.next().await; }
+    }
     Ok(())
 }
