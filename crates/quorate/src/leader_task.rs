@@ -107,13 +107,16 @@ fn pause_after(failures: u32) -> Duration {
         .min(PAUSE_MAX)
 }
 
-/// Records that the program's runtime or a view is stuck. Raft has its own threads, so it would keep such a leader
-/// for ever.
+/// Records that the program's runtime, a transaction or a view is stuck. Raft has its own threads, so it would keep
+/// such a leader for ever.
 pub(crate) async fn detect_stalls(context: LeaderContext, program: Handle) {
     // It doubles, because a cause that all replicas share would otherwise end every term after a few seconds.
     let mut limit = STALL_TIMEOUT;
     while let Some(guard) = context.next_term().await {
-        let mut probe = AbortOnDropHandle::new(program.spawn(async move { guard.wait_for_views().await }));
+        let mut probe = AbortOnDropHandle::new(program.spawn(async move {
+            guard.store().health.closure_returned().await;
+            guard.wait_for_views().await
+        }));
         match timeout(limit, &mut probe).await {
             Ok(Ok(Ok(()))) => limit = STALL_TIMEOUT,
             Ok(_) => {}

@@ -20,6 +20,8 @@ use crate::store::transaction::Transaction;
 use crate::store::txn::revision_of;
 
 const IDS_PER_RESERVATION: u64 = 4_096;
+/// After these, a closure reads only committed rows, so that the failing commits of others cannot starve it.
+const OVERLAPPING_RUNS_MAX: u32 = 2;
 
 /// Is called if the writes have been committed, or may be. It is kept until that is decided.
 pub(crate) type OnCommit = Arc<dyn Fn() + Send + Sync>;
@@ -86,8 +88,9 @@ impl LeaderGuard {
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
             let deadline = Instant::now() + TIMEOUT;
-            let mut may_join = true;
+            let (mut conflicts, mut was_rejected) = (0, false);
             loop {
+                let may_join = !was_rejected && conflicts < OVERLAPPING_RUNS_MAX;
                 let run = tokio::select! {
                     biased;
                     () = self.lost() => return Err(StoreError::NotLeader),
@@ -97,6 +100,10 @@ impl LeaderGuard {
                     }
                 };
                 let has_joined = run.has_joined;
+                if was_rejected {
+                    // It will probably be rejected again, so no other closure should read its writes.
+                    run.chain.close();
+                }
                 let committed = async {
                     self.start_commit(run, on_commit.as_ref())?
                         .await
@@ -106,12 +113,12 @@ impl LeaderGuard {
                     Ok(())
                 };
                 match uninterrupted(committed).await {
-                    Err(StoreError::Conflict) if Instant::now() < deadline => {}
+                    Err(StoreError::Conflict) if Instant::now() < deadline || has_joined => conflicts += 1,
                     // The reads were not checked, so the cause may be a write that never commits.
                     Err(StoreError::Invalid(_) | StoreError::Full(_) | StoreError::Unavailable(_))
                         if has_joined =>
                     {
-                        may_join = false
+                        was_rejected = true
                     }
                     result => return result,
                 }
@@ -132,7 +139,7 @@ impl LeaderGuard {
             let (is_accepted, ids, proposal) = {
                 let state = chain.state();
                 let mut tx = Transaction::new(&state, pipeline.ids.clone());
-                let is_accepted = body(&mut tx);
+                let is_accepted = self.store().health.run_closure(|| body(&mut tx));
                 if !is_accepted {
                     tx.discard_changes();
                 }

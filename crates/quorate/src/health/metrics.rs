@@ -10,6 +10,7 @@ use quorate_machine::StateImage;
 use quorate_server::metric_family::{self, Family, Value};
 use tokio::time::sleep;
 
+use super::problem::{Kind, Problem, panic_message};
 use super::reserved_keys;
 use super::state::Health;
 
@@ -22,13 +23,37 @@ pub(crate) async fn sample(health: Arc<Health>, sources: Vec<UserMetrics>) {
     loop {
         let mut page = String::new();
         for source in &sources {
-            let text = catch_unwind(AssertUnwindSafe(&**source)).unwrap_or_default();
-            let lines = text.lines().filter(|line| !matches!(*line, "" | "# EOF"));
-            page.extend(lines.flat_map(|line| [line, "\n"]));
+            match collect(source) {
+                Ok(text) => page += &text,
+                Err(why) => health.record(Problem::new(Kind::CallFailure, "metrics", "", &why)),
+            }
         }
         health.update_quietly(|state| state.user_metrics = page);
         sleep(SAMPLE_INTERVAL).await;
     }
+}
+
+fn collect(source: &UserMetrics) -> Result<String, String> {
+    let text = catch_unwind(AssertUnwindSafe(&**source))
+        .map_err(|panic| format!("it panicked: {}", panic_message(&*panic)))?;
+    let lines = || {
+        text.lines()
+            .map(str::trim)
+            .filter(|line| !matches!(*line, "" | "# EOF"))
+    };
+    // One such line would make Prometheus reject the replica's own metrics too.
+    if let Some(line) = lines().find(|line| !line.starts_with('#') && !has_value(line)) {
+        return Err(format!("the line {line:?} has no numeric value"));
+    }
+    Ok(lines().flat_map(|line| [line, "\n"]).collect())
+}
+
+fn has_value(sample: &str) -> bool {
+    let rest = sample
+        .rsplit_once('}')
+        .or_else(|| sample.split_once(char::is_whitespace));
+    rest.and_then(|(_, rest)| rest.split_whitespace().next())
+        .is_some_and(|value| value.parse::<f64>().is_ok())
 }
 
 pub(crate) fn text(health: &Health, image: &StateImage) -> String {

@@ -81,7 +81,7 @@ impl fmt::Display for Problem {
             Kind::DataVersion => write!(
                 f,
                 "this replica runs no leader code, because {cause}; install a build that supports the version in \
-                 {DATA_VERSION}"
+                 {DATA_VERSION}, or correct that key if it is a mistake"
             ),
             Kind::ViewPanic if key.is_empty() => {
                 write!(f, "the view {source} panicked: {cause}; fix the program")

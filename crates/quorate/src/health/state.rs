@@ -1,13 +1,13 @@
 //! What the program's views, tasks and calls have recorded on this replica.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use quorate_machine::StateImage;
 use quorate_types::Term;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::problem::{Kind, Problem};
 use super::reserved_keys;
@@ -15,6 +15,7 @@ use super::reserved_keys;
 /// How long the status shows a failure after it last happened.
 const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(300);
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
+const CLOSURE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The decoder's message for each row of one table, by the row's revision and whole key.
 pub(crate) type UndecodableRows = BTreeMap<(u64, String), String>;
@@ -23,6 +24,8 @@ pub(crate) struct Health {
     /// No code of the user runs while this is locked.
     pub(crate) state: watch::Sender<State>,
     pub(crate) request_bytes: AtomicUsize,
+    /// Counts the starts and the returns of transactions' closures, so it is odd while one runs.
+    closure_steps: AtomicU64,
 }
 
 #[derive(Default)]
@@ -79,6 +82,23 @@ impl Health {
         Self {
             state: watch::Sender::new(state),
             request_bytes: AtomicUsize::new(0),
+            closure_steps: AtomicU64::new(0),
+        }
+    }
+
+    /// Runs the closure of a transaction, which must not unwind. Only one runs at a time.
+    pub(crate) fn run_closure<T>(&self, closure: impl FnOnce() -> T) -> T {
+        self.closure_steps.fetch_add(1, Relaxed);
+        let result = closure();
+        self.closure_steps.fetch_add(1, Relaxed);
+        result
+    }
+
+    /// Waits for the closure that runs now, if any.
+    pub(crate) async fn closure_returned(&self) {
+        let steps = self.closure_steps.load(Relaxed);
+        while steps % 2 == 1 && self.closure_steps.load(Relaxed) == steps {
+            sleep(CLOSURE_POLL_INTERVAL).await;
         }
     }
 
@@ -184,7 +204,7 @@ impl State {
 
     /// Why leader code works badly here, although it may run.
     pub(crate) fn impairments(&self) -> impl Iterator<Item = Problem> {
-        let cause = "the program's runtime is blocked, or a view is far behind";
+        let cause = "the program's runtime or a transaction is blocked, or a view is far behind";
         let stall = (self.stalled_runtimes > 0).then(|| Problem::new(Kind::Stall, "program", "", cause));
         self.tasks
             .values()

@@ -57,7 +57,7 @@ impl KeyStore {
                 PeerState::OldRelease => 0,
                 PeerState::Absent => {
                     return Err(format!(
-                        "the member {} does not respond; start or remove it",
+                        "the member {} does not respond; try again when it is ready, or remove it",
                         member.name
                     ));
                 }

@@ -25,8 +25,8 @@ pub(crate) struct Proposal {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Growth {
     Nothing,
-    /// Pools count against the memory limit, but not against the quota.
-    Items,
+    /// Counts against the memory limit, but not against the quota: items of pools, or updates that go with a deletion.
+    MemoryOnly,
     Updates,
     NewRows,
 }
@@ -134,12 +134,21 @@ fn growth(before: &PendingState, changes: &Changes) -> Growth {
     let only_responds = changes.response.is_some()
         && changes.writes.is_empty()
         && changes.items.iter().all(PoolCommand::grows_state);
-    if puts().any(|(key, _)| before.rows(&KeyRange::of(key)).next().is_none()) {
+    let exists = |key: &[u8]| before.rows(&KeyRange::of(key)).next().is_some();
+    let deletes_row = || {
+        changes
+            .writes
+            .iter()
+            .any(|(key, row)| row.is_none() && exists(key))
+    };
+    if puts().any(|(key, _)| !exists(key)) {
         Growth::NewRows
+    } else if puts().next().is_some() && deletes_row() {
+        Growth::MemoryOnly
     } else if puts().next().is_some() || only_responds {
         Growth::Updates
     } else if changes.items.iter().any(takes_space) {
-        Growth::Items
+        Growth::MemoryOnly
     } else {
         Growth::Nothing
     }

@@ -129,6 +129,7 @@ async fn calls_and_own_metrics_are_exported_and_the_service_is_in_reflection() {
             .descriptors(descriptors())
             .check_table(NUMBERS)
             .metrics(|| panic!("as planned"))
+            .metrics(|| "foo bar baz".to_owned())
             .metrics(|| "# HELP jobs Jobs.\n# TYPE jobs counter\njobs_total 7\n# EOF\n".to_owned())
     })
     .await;
@@ -141,7 +142,9 @@ async fn calls_and_own_metrics_are_exported_and_the_service_is_in_reflection() {
         )
         .await;
     echo::open_stream(cluster.channel(0), "").await;
+    cluster.warning(0, "a call of metrics failed").await;
     let page = cluster.http_get(0, "/metrics").await;
+    assert!(!page.contains("foo bar"), "{page}");
     for want in [
         "# TYPE jobs_total counter\njobs_total 7\n# HELP",
         r#"{grpc_code="Internal",grpc_method="Unary",grpc_service="test.Echo",grpc_type="unary"} 1"#,

@@ -12,7 +12,7 @@ use quorate::{LeaderGuard, StoreError, Table, Transaction, Txn};
 use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, kv_client::KvClient};
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, NUMBERS, put, soon};
+use crate::cluster::{Cluster, NUMBERS, put, soon, until};
 use crate::echo::{self, call};
 
 const BYTES: Table<Vec<u8>> = Table::raw("/bytes/");
@@ -330,6 +330,14 @@ async fn a_full_store_accepts_a_call_that_deletes() {
         call.transact(|tx| {
             match text.as_str() {
                 "delete" => tx.delete(BYTES, "a"),
+                "lease" => {
+                    tx.put(NUMBERS, "lease", &1);
+                    increment(tx)?;
+                }
+                "release" => {
+                    tx.delete(NUMBERS, "lease");
+                    increment(tx)?;
+                }
                 key => tx.put(BYTES, key, &vec![0; 1 << 20]),
             }
             Ok(String::new())
@@ -344,10 +352,13 @@ async fn a_full_store_accepts_a_call_that_deletes() {
     .await;
     let full = Some(Code::ResourceExhausted);
     for (text, want) in [
+        ("lease", None),
         ("a", None),
         ("b", full),
         ("a", None),
         ("a", full),
+        ("release", None),
+        ("release", full),
         ("delete", None),
     ] {
         let result = call(
@@ -386,4 +397,54 @@ async fn a_failed_condition_names_its_row_on_request() {
             );
         }
     }
+}
+
+#[tokio::test]
+async fn transactions_that_the_cluster_rejects_starve_no_other() {
+    let (_cluster, leader) = single_threaded().await;
+    let fill = leader.transact(|tx| {
+        (0..256).for_each(|pool| tx.put_item(&format!("pool-{pool}"), "a", b"", 1));
+        Ok(())
+    });
+    fill.await.unwrap();
+    let rejected = join_all((0..8).map(|_| async {
+        loop {
+            let result = leader.transact(|tx| increment(tx).map(|_| tx.put_item("one-more", "a", b"", 1)));
+            assert!(matches!(
+                result.await,
+                Err(StoreError::Invalid(_) | StoreError::Full(_))
+            ));
+        }
+    }));
+    let valid = async {
+        for want in 1..=10 {
+            let mut runs = 0;
+            let count = leader.transact(|tx| increment(tx).inspect(|_| runs += 1)).await;
+            assert_eq!(count, Ok(want));
+            assert!(runs <= 3, "{runs} runs");
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = rejected => unreachable!(),
+        () = soon(valid) => {}
+    }
+}
+
+#[tokio::test]
+async fn a_stuck_closure_passes_leadership_on() {
+    let cluster = Cluster::start(3, |_, builder| builder.leader_task(|_| std::future::pending())).await;
+    let (number, leader) = (cluster.leader().await, cluster.guard().await);
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let (runtime, stuck) = (tokio::runtime::Handle::current(), leader.clone());
+    // On a thread of its own, so that the program's runtime still responds.
+    let stuck = tokio::task::spawn_blocking(move || {
+        runtime.block_on(stuck.transact(move |tx| increment(tx).inspect(|_| _ = released.recv())))
+    });
+    cluster.warning(number, "a transaction is blocked").await;
+    soon(leader.lost()).await;
+    assert_eq!(cluster.guard().await.transact(increment).await, Ok(1));
+    drop(release);
+    assert_eq!(stuck.await.unwrap(), Err(StoreError::NotLeader));
+    until(async || (!cluster.warnings(number).contains("blocked")).then_some(())).await;
 }
