@@ -9,7 +9,7 @@ from pools import Pool
 from relay import Relay
 from replicas import HOST, Cluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("program", ["python", "go"], indirect=True)]
+pytestmark = pytest.mark.slow
 SECOND_HOST = "127.0.0.3"
 
 
@@ -54,8 +54,17 @@ def test_the_first_address_is_frozen(cluster, assert_joins):
             assert_joins(port)
 
 
-def test_every_handshake_is_slow(cluster, assert_joins):
-    with closing(Relay(cluster.seeds, before=lambda *_: asyncio.sleep(7))) as relay:
+def test_the_first_address_loses_packets(cluster, assert_joins):
+    # Linux ignores connection requests while a listener's backlog is full.
+    with socket.create_server((HOST, 0), backlog=0) as full, socket.create_connection(full.getsockname()):
+        port = full.getsockname()[1]
+        with closing(Relay(cluster.seeds, SECOND_HOST, port)):
+            assert_joins(port)
+
+
+@pytest.mark.parametrize(("program", "seconds"), [("rust", 3), ("python", 7), ("go", 7)], indirect=["program"])
+def test_every_handshake_is_slow(cluster, assert_joins, seconds):
+    with closing(Relay(cluster.seeds, before=lambda *_: asyncio.sleep(seconds))) as relay:
         assert_joins(relay.address.split(":")[1])
 
 
@@ -65,6 +74,7 @@ def test_a_web_proxy_does_not_lead_to_the_cluster(cluster, assert_joins, status)
         assert_joins(cluster.seeds.split(":")[1], proxy)
 
 
+@pytest.mark.parametrize("program", ["python", "go"], indirect=True)
 def test_only_a_web_proxy_leads_to_the_cluster(cluster, assert_joins):
     with web_proxy(cluster, "200 OK") as proxy, socket.socket() as refusing:
         refusing.bind(("", 0))

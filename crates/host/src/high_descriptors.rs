@@ -17,6 +17,7 @@ use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
+use crate::dial::dial_tcp;
 use crate::network::{BoxFuture, Listen, Listener, Network, Stream};
 
 /// The end of the descriptor range, unless the process's limit is lower. It is above the descriptors that a
@@ -63,7 +64,7 @@ impl Network for HighDescriptorTcp {
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        Box::pin(async move { Ok(Stream::new(prepare_stream(TcpStream::connect(address).await?)?)) })
+        Box::pin(async move { Ok(Stream::new(prepare_stream(dial_tcp(address).await?)?)) })
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, lookup_host};
 
+use crate::dial::dial_tcp;
 use crate::high_descriptors::HighDescriptorTcp;
 use crate::network::{BoxFuture, Listen, Listener, Network, Stream};
 
@@ -26,7 +27,7 @@ impl Network for Tcp {
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
+            let stream = dial_tcp(address).await?;
             stream.set_nodelay(true)?;
             Ok(Stream::tcp(stream))
         })

@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::backoff::{Backoff, DELAY_MAX};
 use super::report::ReplicaReport;
+use super::rotation::network_after;
 use super::state::Topology;
 use crate::status_text::describe_status;
 use crate::transport::Transport;
@@ -28,11 +29,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(12);
 pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Network>, address: Arc<str>) {
     let mut urgent_redials = topology.urgent_redials();
     let mut backoff = Backoff::default();
+    // Counted only while no replica responds: one that does names the others.
+    let mut failures = 0;
     loop {
         let mut first_response_at = None;
         let why = watch_replica(
             &topology,
-            &network,
+            &network_after(failures, &network),
             &address,
             &mut backoff,
             &mut first_response_at,
@@ -41,6 +44,11 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         let lifetime = first_response_at.map_or(Duration::ZERO, |at: Instant| at.elapsed());
         tracing::debug!(%address, why, "no connection to a replica");
         topology.on_connection_lost(&address, why);
+        failures = if topology.is_disconnected() {
+            failures + 1
+        } else {
+            0
+        };
         // Redials skip their backoff when the leader becomes unreachable. Ignore the signal that this
         // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
         urgent_redials.mark_unchanged();

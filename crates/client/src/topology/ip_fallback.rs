@@ -107,6 +107,10 @@ impl Network for IpFallbackNetwork {
         })
     }
 
+    fn dial_place<'a>(&'a self, address: SocketAddr, name: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        self.inner.dial_place(address, name)
+    }
+
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         self.inner.listen(address)
     }

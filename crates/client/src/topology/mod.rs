@@ -10,6 +10,7 @@ mod connection;
 mod ip_fallback;
 mod leader_probe;
 mod report;
+mod rotation;
 mod state;
 mod tracker;
 

@@ -5,6 +5,7 @@
 //! shows a warning if that host's round trip later turns out to be too long.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -21,10 +22,15 @@ pub(crate) async fn max_round_trip(network: &dyn Network, addresses: impl Iterat
     round_trips.into_iter().flatten().max().unwrap_or_default()
 }
 
-/// The result sets the timeouts for the life of the process, so a single response is not enough.
+/// The round trip to the first of the name's addresses that responds, which is the one that a link will use.
 async fn round_trip(network: &dyn Network, address: &str) -> Option<Duration> {
     let addresses = timeout(DIAL_TIMEOUT, network.resolve(address)).await.ok()?.ok()?;
-    let resolved = *addresses.first()?;
+    let round_trips = join_all(addresses.into_iter().map(|resolved| measure(network, resolved))).await;
+    round_trips.into_iter().flatten().next()
+}
+
+/// The result sets the timeouts for the life of the process, so a single response is not enough.
+async fn measure(network: &dyn Network, resolved: SocketAddr) -> Option<Duration> {
     let mut samples = Vec::new();
     for _ in 0..DIALS {
         let began = Instant::now();
@@ -43,7 +49,6 @@ async fn round_trip(network: &dyn Network, address: &str) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::net::SocketAddr;
     use std::sync::Mutex;
 
     use quorate_host::{BoxFuture, Listener, Stream};
