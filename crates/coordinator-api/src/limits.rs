@@ -11,10 +11,12 @@ pub(crate) const WATCH_MESSAGE_BYTES: usize = 1 << 20;
 /// The maximum number of concurrent backups; further ones are rejected as overloaded. Each keeps a snapshot
 /// of the state alive, so a client that stops reading costs memory until it disconnects.
 pub(crate) const BACKUPS_MAX: usize = 2;
-/// The maximum size of one page of a listing. A page that reaches it ends early, with a continuation token.
-pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
+/// The maximum size of the rows in one page of a listing. The whole response fits gRPC's default limit of 4 MiB.
+pub(crate) const PAGE_BYTES_MAX: usize = (4 << 20) - (64 << 10);
 /// The maximum size of a page token, which is larger than any that the server issues.
 pub(crate) const PAGE_TOKEN_BYTES_MAX: usize = 1_024;
+/// The maximum number of items in one batch put, which is one log entry.
+pub(crate) const BATCH_ITEMS_MAX: usize = 256;
 
 /// The entries in one response of `WorkerHealth`.
 pub(crate) const HEALTH_ROWS_MAX: usize = 1_000;

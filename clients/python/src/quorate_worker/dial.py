@@ -13,7 +13,7 @@ from .config import Tls
 # An attempt gets as long as gRPC gives it. Others start meanwhile, because TCP resends ever more rarely, and a name
 # may have a new address.
 ATTEMPT_INTERVAL_SECONDS, ATTEMPTS = 5, 4
-# Enough for the largest page of a listing.
+# Enough for the largest page of a listing, also from older replicas.
 RESPONSE_BYTES_MAX = 64 << 20
 Options = Sequence[tuple[str, int | str]]
 

@@ -1,6 +1,6 @@
 //! Pagination of list responses.
 //!
-//! A page has at most about [`PAGE_BYTES_MAX`] bytes, however large its rows (the listed items) are. At that
+//! A page has at most [`PAGE_BYTES_MAX`] bytes, however large its rows (the listed items) are. At that
 //! size it ends early with a token for the next page, so that listing huge collections exceeds neither the
 //! client's message limit nor the replica's memory.
 
@@ -14,7 +14,7 @@ use super::proto::IntoProto;
 use super::{Malformed, check_size};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_TOKEN_BYTES_MAX};
 
-/// Rows read between checks of the byte limit. A row is under 2 MB, so a page overshoots by under 16 MB.
+/// Rows read between checks of the byte limit. A row is under 2 MB, so a step holds under 16 MB.
 const ROWS_PER_STEP: u32 = 8;
 
 pub(crate) fn check(page: Option<&v1::Page>) -> Result<(), Malformed> {
@@ -58,20 +58,26 @@ fn read_limited<T, M: Message>(
         return Ok((page.items.into_iter().map(convert).collect(), page.next_token));
     }
     let (mut rows, mut bytes, mut left) = (Vec::new(), 0, wanted);
+    let mut step_rows = ROWS_PER_STEP;
     loop {
         let step = PageRequest {
-            rows: left.min(ROWS_PER_STEP),
+            rows: left.min(step_rows),
             token,
         };
-        left -= step.rows;
         let page = list(&step)?;
-        for item in page.items {
-            let row = convert(item);
-            bytes += row.encoded_len();
-            rows.push(row);
+        let found: Vec<M> = page.items.into_iter().map(&convert).collect();
+        let total = bytes + found.iter().map(M::encoded_len).sum::<usize>();
+        if total > bytes_max && step.rows > 1 {
+            // Only the end of a step has a token, so the last rows are read again, one by one.
+            (step_rows, token) = (1, step.token);
+            continue;
         }
-        token = page.next_token;
-        if token.is_empty() || left == 0 || bytes >= bytes_max {
+        if total > bytes_max && !rows.is_empty() {
+            return Ok((rows, step.token));
+        }
+        rows.extend(found);
+        (bytes, left, token) = (total, left - step.rows, page.next_token);
+        if token.is_empty() || left == 0 {
             return Ok((rows, token));
         }
     }
@@ -143,9 +149,9 @@ mod tests {
                 300,
                 page(100, ""),
                 12 * 10,
-                (16, "16"),
+                (10, "10"),
             ),
-            ("at least 8 rows are read", 300, page(100, ""), 1, (8, "8")),
+            ("at least one row is read", 300, page(100, ""), 1, (1, "1")),
         ];
         for (case, count, page, bytes_max, want) in cases {
             let (rows, token) = read_limited(bytes_max, page.as_ref(), listing(count), row).expect("a page");

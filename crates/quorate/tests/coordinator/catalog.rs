@@ -398,8 +398,8 @@ async fn a_long_listing_is_paged_and_a_page_of_huge_collections_ends_early() {
     let first = list(1_000, "").await.unwrap();
     assert_eq!(
         first.collections.len(),
-        16,
-        "the page ends once 16 collections exceed its limit of 16 MiB"
+        3,
+        "a fourth collection would exceed 4 MiB"
     );
     assert!(!first.next_token.is_empty());
     assert_eq!(reason(list(1_001, "").await), v1::Reason::InvalidParameter);
