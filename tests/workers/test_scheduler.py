@@ -1,4 +1,4 @@
-"""The Python and Go workers of examples/scheduler, with its replicas."""
+"""The workers of examples/scheduler, with its replicas."""
 
 import subprocess
 import sys
@@ -14,8 +14,10 @@ from scheduler_pb2_grpc import SchedulerStub
 PYTHON_WORKER = Path(__file__).parents[2] / "examples/scheduler/python/worker.py"
 
 
-@pytest.fixture(params=["python", "go"])
+@pytest.fixture(params=["rust", "python", "go"])
 def program(request, built):
+    if request.param == "rust":
+        return [built("scheduler"), "worker"]
     return [sys.executable, PYTHON_WORKER] if request.param == "python" else [built("scheduler-go-worker")]
 
 

@@ -1,6 +1,6 @@
 //! A pool worker that prints when each item starts and stops. The payload selects how the item behaves.
 //!
-//! Usage: `pool_worker POOL NAME TTL_MS strict|lax [broken]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
+//! Usage: `pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
 //! `QUORATE_USER` say. SIGTERM drains it, and SIGINT closes it.
 
 use std::env;
@@ -10,9 +10,9 @@ use std::time::Duration;
 use quorate_client::{Client, Credentials, HandlerError, Item, TlsFiles, Worker};
 use tokio::signal::unix::{SignalKind, signal};
 
-struct PrintOnStop<'a>(&'a Item);
+struct PrintOnStop(Item);
 
-impl Drop for PrintOnStop<'_> {
+impl Drop for PrintOnStop {
     fn drop(&mut self) {
         println!("stop {} {}", self.0.key, self.0.token);
     }
@@ -21,7 +21,7 @@ impl Drop for PrintOnStop<'_> {
 async fn handle(item: Item, is_broken: bool) -> Result<(), HandlerError> {
     let payload = String::from_utf8_lossy(&item.payload);
     println!("start {} {} {payload}", item.key, item.token);
-    let _stop = PrintOnStop(&item);
+    let stop = PrintOnStop(item.clone());
     match if is_broken { "fail" } else { &*payload } {
         "fail" => return Err(format!("cannot run {}", item.key).into()),
         "panic" => panic!("cannot run {}", item.key),
@@ -30,6 +30,20 @@ async fn handle(item: Item, is_broken: bool) -> Result<(), HandlerError> {
             item.loading();
             tokio::time::sleep(Duration::from_millis(100)).await;
         },
+        "linger" | "stuck" => {
+            let cleanup = if payload == "stuck" {
+                Duration::MAX
+            } else {
+                Duration::from_millis(500)
+            };
+            let guard = item.guard();
+            tokio::spawn(async move {
+                guard.cancelled().await;
+                tokio::time::sleep(cleanup).await;
+                drop(stop);
+            });
+            item.ready();
+        }
         "silent" => {}
         _ => item.ready(),
     }
@@ -53,13 +67,16 @@ fn connect() -> Result<Client, HandlerError> {
 async fn run() -> Result<(), HandlerError> {
     let arguments: Vec<_> = env::args().skip(1).collect();
     let [pool, name, ttl_ms, mode, rest @ ..] = &arguments[..] else {
-        return Err("usage: pool_worker POOL NAME TTL_MS strict|lax [broken]".into());
+        return Err("usage: pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout]".into());
     };
     let is_broken = rest == ["broken"];
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut builder = Worker::pool(&connect()?, pool, name).ttl(Duration::from_millis(ttl_ms.parse()?));
     if mode == "strict" {
         builder = builder.strict();
+    }
+    if rest == ["stop-timeout"] {
+        builder = builder.stop_timeout(Duration::from_secs(1));
     }
     let mut worker = builder.start(move |item| handle(item, is_broken)).await?;
     tokio::select! {

@@ -51,6 +51,13 @@ pub enum Error {
         #[source]
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
+    /// A pool worker has given up on handlers that still run although they were cancelled. End the process to stop them.
+    #[error("handlers did not stop in time: {keys:?}")]
+    #[non_exhaustive]
+    StopTimeout {
+        /// The keys of their items.
+        keys: Vec<String>,
+    },
 }
 
 /// Whether a request that got no response may have been executed.
@@ -114,6 +121,7 @@ impl Error {
                 message: message.clone(),
             },
             Self::Protocol { message, .. } => Self::protocol(message),
+            Self::StopTimeout { keys } => Self::StopTimeout { keys: keys.clone() },
         }
     }
 
@@ -122,9 +130,7 @@ impl Error {
     pub fn reason(&self) -> Option<v1::Reason> {
         match self {
             Self::Refused { reason, .. } => Some(*reason),
-            Self::Unavailable { .. } | Self::Invalid { .. } | Self::Denied { .. } | Self::Protocol { .. } => {
-                None
-            }
+            _ => None,
         }
     }
 }

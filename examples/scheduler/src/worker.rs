@@ -3,16 +3,31 @@
 use std::time::Duration;
 
 use quorate_client::{Client, HandlerError, Item, LeaderChannel, Worker};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::proto::scheduler_client::SchedulerClient;
 use crate::proto::{ClaimRequest, FinishRequest};
 use crate::state::POOL;
 
-pub async fn run(client: Client, name: &str) -> Result<(), HandlerError> {
+/// Waits for SIGTERM, and returns the time that the worker has to hand its shards over.
+pub async fn sigterm() -> Duration {
+    signal(SignalKind::terminate())
+        .expect("SIGTERM can be handled")
+        .recv()
+        .await;
+    Duration::from_secs(20)
+}
+
+pub async fn run(
+    client: Client,
+    name: &str,
+    shutdown: impl Future<Output = Duration>,
+) -> Result<(), HandlerError> {
     let scheduler = SchedulerClient::new(client.leader_channel().with_request_ids());
     let worker = Worker::pool(&client, POOL, name).strict();
     Ok(worker
-        .run(move |shard| run_shard(scheduler.clone(), shard))
+        .stop_timeout(Duration::from_secs(3))
+        .run_until(shutdown, move |shard| run_shard(scheduler.clone(), shard))
         .await?)
 }
 

@@ -14,6 +14,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Status, Streaming};
 
+use super::monitor::PoolWorkerMonitor;
 use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::error::{Error, Outcome};
 use crate::session::{CloseReason, RESPONSE_TIMEOUT, close_reason, failover_delay, resume_delay};
@@ -35,6 +36,7 @@ pub(super) struct Connection {
     open: v1::OpenPoolSession,
     metadata: MetadataMap,
     events: UnboundedSender<Event>,
+    monitor: PoolWorkerMonitor,
     /// Kept until there is a new stream: a leader that is only slow would take its end for the worker's death.
     stream: Option<(UnboundedSender<RequestKind>, Streaming<v1::JoinPoolResponse>)>,
     resume_within: Duration,
@@ -46,11 +48,13 @@ impl Connection {
         open: v1::OpenPoolSession,
         metadata: MetadataMap,
         events: UnboundedSender<Event>,
+        monitor: PoolWorkerMonitor,
     ) -> Self {
         Self {
             open,
             metadata,
             events,
+            monitor,
             stream: None,
             resume_within: Duration::ZERO,
             failures: 0,
@@ -130,13 +134,15 @@ impl Connection {
         };
         (self.open.session_id, self.open.epoch) = (opened.session_id, opened.epoch);
         (self.resume_within, self.failures) = (Duration::from_millis(opened.resume_within_ms), 0);
+        let _connected = self.monitor.mark_connected();
         let emit = |event| drop(self.events.send(event));
         emit(Event::Renewed(sent_at));
         emit(Event::Opened(requests.clone()));
         let (requests, responses) = self.stream.insert((requests, responses));
-        let mut in_flight = VecDeque::new();
+        let (mut in_flight, mut heard_at) = (VecDeque::new(), Instant::now());
         loop {
-            let oldest = in_flight.front().copied();
+            // A `kept_alive` can wait behind thousands of orders, so only silence breaks the stream.
+            let silent_since = in_flight.front().map(|oldest| heard_at.max(*oldest));
             tokio::select! {
                 biased;
                 () = sleep_until(sent_at + ttl / 6) => {
@@ -144,7 +150,7 @@ impl Connection {
                     in_flight.push_back(sent_at);
                     let _ = requests.send(RequestKind::KeepAlive(v1::KeepAlive {}));
                 }
-                response = receive(responses) => match response? {
+                response = receive(responses) => match response.inspect(|_| heard_at = Instant::now())? {
                     Some(ResponseKind::KeptAlive(kept)) => {
                         self.resume_within = Duration::from_millis(kept.resume_within_ms);
                         if let Some(sent_at) = in_flight.pop_front() {
@@ -156,7 +162,9 @@ impl Connection {
                     Some(ResponseKind::Closed(closed)) => return Ok(close_reason(&closed)),
                     Some(ResponseKind::Opened(_)) | None => {}
                 },
-                () = sleep_until(oldest.unwrap_or(sent_at) + ttl / 3), if oldest.is_some() => return Err(no_response()),
+                () = sleep_until(silent_since.unwrap_or(sent_at) + ttl / 3), if silent_since.is_some() => {
+                    return Err(no_response());
+                }
             }
         }
     }

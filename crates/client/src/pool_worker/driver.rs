@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 
 use super::connection::{Connection, Event};
+use super::monitor::PoolWorkerMonitor;
 use super::runs::Runs;
 use crate::core::Core;
 use crate::error::Error;
@@ -30,6 +31,7 @@ pub(super) struct Driver {
     pub(super) open: v1::OpenPoolSession,
     pub(super) metadata: MetadataMap,
     pub(super) runs: Runs,
+    pub(super) monitor: PoolWorkerMonitor,
     pub(super) goal: watch::Receiver<Goal>,
     /// The last error, until the first session is open.
     pub(super) joined: watch::Sender<Result<(), String>>,
@@ -44,7 +46,7 @@ impl Driver {
         loop {
             let ended = self.run_session().await;
             let cancelled = self.cancelled.unwrap_or(self.runs.running());
-            self.runs.clear().await;
+            let ended = self.runs.clear().await.and(ended);
             self.requests = None;
             let (pool, name) = (&self.open.pool, &self.open.name);
             ended.inspect_err(|error| tracing::warn!(pool, name, %error, "a pool worker has stopped"))?;
@@ -64,26 +66,31 @@ impl Driver {
 
     async fn run_session(&mut self) -> Result<(), Error> {
         let (core, (sender, mut events)) = (Arc::clone(&self.core), mpsc::unbounded_channel());
-        let connection = Connection::new(self.open.clone(), self.metadata.clone(), sender);
+        let connection = Connection::new(
+            self.open.clone(),
+            self.metadata.clone(),
+            sender,
+            self.monitor.clone(),
+        );
         // The connection also runs while the worker waits for its handlers to end.
         let serve = async {
             loop {
                 tokio::select! {
                     biased;
-                    Ok(()) = self.goal.changed() => self.pursue_goal().await,
+                    Ok(()) = self.goal.changed() => self.pursue_goal().await?,
                     report = self.runs.next_report() => self.send(RequestKind::Report(report)),
-                    Some(event) = events.recv() => self.on_event(event).await,
+                    Some(event) = events.recv() => self.on_event(event).await?,
                 }
             }
         };
         tokio::select! {
             biased;
-            never = serve => never,
+            failed = serve => failed,
             ended = connection.run(&core.topology) => ended,
         }
     }
 
-    async fn on_event(&mut self, event: Event) {
+    async fn on_event(&mut self, event: Event) -> Result<(), Error> {
         match event {
             Event::Opened(requests) => {
                 self.requests = Some(requests);
@@ -91,7 +98,7 @@ impl Driver {
                 self.runs
                     .reports()
                     .for_each(|report| self.send(RequestKind::Report(report)));
-                self.pursue_goal().await;
+                self.pursue_goal().await?;
             }
             Event::Renewed(sent_at) if self.open.strict => self
                 .runs
@@ -101,7 +108,7 @@ impl Driver {
                     self.send(RequestKind::Report(report));
                 }
             }
-            Event::Drained if *self.goal.borrow() == Goal::Drain => self.close().await,
+            Event::Drained if *self.goal.borrow() == Goal::Drain => self.close().await?,
             Event::Failed(why) => {
                 tracing::debug!(why, "a pool worker's stream failed");
                 if self.joined.borrow().is_err() {
@@ -110,21 +117,25 @@ impl Driver {
             }
             Event::Renewed(_) | Event::Order(_) | Event::Drained => {}
         }
+        Ok(())
     }
 
-    async fn pursue_goal(&mut self) {
+    async fn pursue_goal(&mut self) -> Result<(), Error> {
         let goal = *self.goal.borrow();
         match goal {
             Goal::Work => {}
             Goal::Drain if self.cancelled.is_none() => self.send(RequestKind::Drain(v1::DrainPoolSession {})),
-            Goal::Drain | Goal::Close => self.close().await,
+            Goal::Drain | Goal::Close => self.close().await?,
         }
+        Ok(())
     }
 
-    async fn close(&mut self) {
+    /// `close` releases all items, so it is not sent while one is stuck.
+    async fn close(&mut self) -> Result<(), Error> {
         self.cancelled.get_or_insert(self.runs.running());
-        self.runs.clear().await;
+        self.runs.clear().await?;
         self.send(RequestKind::Close(v1::CloseSession {}));
+        Ok(())
     }
 
     /// A request that is lost with its stream is repeated on the next one.

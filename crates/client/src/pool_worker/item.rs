@@ -23,17 +23,59 @@ pub struct Item {
     /// The fencing token, which is higher than that of every earlier owner of this key.
     pub token: u64,
     is_ready: watch::Sender<bool>,
+    /// Its receivers are the guards.
+    is_cancelled: watch::Sender<bool>,
+}
+
+/// Keeps an item from counting as stopped, until it and its clones are dropped. See [`Item::guard`].
+#[derive(Debug, Clone)]
+#[must_use = "dropping the guard lets the item move"]
+pub struct ItemGuard(watch::Receiver<bool>);
+
+impl ItemGuard {
+    /// Whether the work must end, because the item is taken away or its handler has failed.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        *self.0.borrow()
+    }
+
+    /// Waits until [`Self::is_cancelled`].
+    pub async fn cancelled(&self) {
+        let _ = self.0.clone().wait_for(|is_cancelled| *is_cancelled).await;
+    }
 }
 
 impl Item {
-    pub(super) fn new(order: v1::RunOrder, is_ready: watch::Sender<bool>) -> Self {
+    pub(super) fn new(
+        order: v1::RunOrder,
+        is_ready: watch::Sender<bool>,
+        is_cancelled: watch::Sender<bool>,
+    ) -> Self {
         Self {
             key: order.key,
             payload: order.payload,
             weight: order.weight,
             token: order.token,
             is_ready,
+            is_cancelled,
         }
+    }
+
+    /// Returns a guard for a task or thread that the handler spawns, which a cancellation does not stop. The worker
+    /// releases the item only after the guard is dropped.
+    ///
+    /// ```no_run
+    /// # fn example(item: quorate_client::Item, step: fn()) {
+    /// let guard = item.guard();
+    /// std::thread::spawn(move || {
+    ///     while !guard.is_cancelled() {
+    ///         step();
+    ///     }
+    /// });
+    /// # }
+    /// ```
+    pub fn guard(&self) -> ItemGuard {
+        ItemGuard(self.is_cancelled.subscribe())
     }
 
     /// Reports that the item is still loading, and has advanced. Call it first, then every few seconds, and finally

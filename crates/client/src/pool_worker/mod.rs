@@ -3,7 +3,11 @@
 mod connection;
 mod driver;
 mod item;
+mod monitor;
 mod runs;
+#[cfg(test)]
+mod runs_tests;
+mod tasks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +25,12 @@ use crate::handle::Handle;
 use crate::session::millis;
 use crate::worker::{HandlerError, TTL_DEFAULT, Worker};
 use driver::{Driver, Goal};
-pub use item::Item;
+pub use item::{Item, ItemGuard};
+pub use monitor::{PoolWorkerMonitor, PoolWorkerState};
 use runs::{Handler, Runs};
+use tasks::Tasks;
+
+const STOP_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 impl Worker {
     /// Returns a builder for a worker of a [pool](crate::Pool). `name` must be unique in the pool.
@@ -50,6 +58,8 @@ impl Worker {
             handle: client.handle.clone(),
             open,
             metadata: MetadataMap::new(),
+            stop_timeout: None,
+            monitor: PoolWorkerMonitor::new(),
         }
     }
 }
@@ -61,6 +71,8 @@ pub struct PoolWorkerBuilder {
     handle: Handle,
     open: v1::OpenPoolSession,
     metadata: MetadataMap,
+    stop_timeout: Option<Duration>,
+    monitor: PoolWorkerMonitor,
 }
 
 impl PoolWorkerBuilder {
@@ -97,11 +109,24 @@ impl PoolWorkerBuilder {
         self
     }
 
+    /// Limits how long a worker that leaves or has lost its session waits for each cancelled item. The worker then
+    /// fails with [`Error::StopTimeout`], and does not release that item. Zero, the default, means no limit.
+    pub fn stop_timeout(mut self, timeout: Duration) -> Self {
+        self.stop_timeout = (!timeout.is_zero()).then_some(timeout.min(STOP_TIMEOUT_MAX));
+        self
+    }
+
+    /// Returns a handle from which a health probe reads this worker's state.
+    #[must_use]
+    pub fn monitor(&self) -> PoolWorkerMonitor {
+        self.monitor.clone()
+    }
+
     /// Joins the pool, and runs `handler` in a task for each item that the worker gets.
     ///
     /// The handler's future is dropped when the item must be given up. Tasks and threads that it has spawned are not
-    /// stopped. An error or a panic is a failure, after which the item is assigned again. After `Ok`, the worker
-    /// keeps the item and does nothing.
+    /// stopped, so give each an [`Item::guard`]. An error or a panic is a failure, after which the item is assigned
+    /// again. After `Ok`, the worker keeps the item and does nothing.
     pub async fn start<F, R>(self, handler: F) -> Result<PoolWorker, Error>
     where
         F: Fn(Item) -> R + Send + Sync + 'static,
@@ -128,6 +153,30 @@ impl PoolWorkerBuilder {
             .await)
     }
 
+    /// Like [`Self::run`], until `shutdown` completes, for example on SIGTERM. Then it [drains](PoolWorker::drain) the
+    /// worker for at most the time that `shutdown` returns. With zero, the worker leaves at once.
+    pub async fn run_until<F, R>(
+        self,
+        shutdown: impl Future<Output = Duration>,
+        handler: F,
+    ) -> Result<(), Error>
+    where
+        F: Fn(Item) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        let mut worker = self.spawn(Arc::new(move |item| handler(item).boxed()));
+        let within = tokio::select! {
+            biased;
+            error = worker.failed() => return Err(error),
+            within = shutdown => within,
+        };
+        // A worker that has never joined has nothing to hand over, and must not wait for a cluster that is down.
+        if worker.joined.borrow().is_err() {
+            return Ok(());
+        }
+        worker.drain(within).await.map(drop)
+    }
+
     fn spawn(self, handler: Handler) -> PoolWorker {
         let goal = watch::Sender::new(Goal::Work);
         let (joined_sender, joined) = watch::channel(Err("no leader has responded".to_owned()));
@@ -135,7 +184,8 @@ impl PoolWorkerBuilder {
             core: Arc::clone(self.handle.core()),
             open: self.open,
             metadata: self.metadata,
-            runs: Runs::new(handler),
+            runs: Runs::new(handler, Tasks::new(self.stop_timeout, self.monitor.clone())),
+            monitor: self.monitor,
             goal: goal.subscribe(),
             joined: joined_sender,
             requests: None,
@@ -143,6 +193,7 @@ impl PoolWorkerBuilder {
         };
         PoolWorker {
             handle: self.handle,
+            stop_timeout: self.stop_timeout.unwrap_or_default(),
             goal,
             joined,
             driver: JoinSet::from_iter([driver.run()]),
@@ -156,6 +207,7 @@ impl PoolWorkerBuilder {
 #[must_use = "dropping the worker stops it"]
 pub struct PoolWorker {
     handle: Handle,
+    stop_timeout: Duration,
     goal: watch::Sender<Goal>,
     joined: watch::Receiver<Result<(), String>>,
     driver: JoinSet<Result<usize, Error>>,
@@ -187,7 +239,11 @@ impl PoolWorker {
 
     async fn leave(mut self) -> Result<usize, Error> {
         self.goal.send_replace(Goal::Close);
-        let ended = timeout(self.handle.call_timeout(), self.ended()).await;
+        let ended = timeout(
+            self.handle.call_timeout().saturating_add(self.stop_timeout),
+            self.ended(),
+        )
+        .await;
         ended.unwrap_or_else(|_| Err(self.timed_out("leave")))
     }
 

@@ -1,4 +1,4 @@
-//! The table of a pool worker's runs, and the tasks of their handlers: rules 2, 3 and 6 of pool.proto.
+//! The table of a pool worker's runs: rules 2, 3 and 6 of pool.proto.
 
 use std::collections::BTreeMap;
 use std::future::{pending, poll_fn};
@@ -11,28 +11,20 @@ use quorate_api::v1::run_order::Action;
 use quorate_api::v1::run_report::State;
 use quorate_types::limits::FAILURE_REASON_BYTES_MAX;
 use tokio::sync::{mpsc, watch};
-use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use super::item::{Item, report_until_ready};
+use super::monitor::RunId;
+use super::tasks::Tasks;
+use crate::error::Error;
 use crate::worker::HandlerError;
 
 pub(super) type Handler = Arc<dyn Fn(Item) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
-/// A run's key and token.
-type RunId = (String, u64);
-
-struct Run {
-    report: v1::RunReport,
-    /// `None` once the run was cancelled or has ended.
-    task: Option<AbortHandle>,
-}
 
 pub(super) struct Runs {
     handler: Handler,
-    table: BTreeMap<RunId, Run>,
-    /// A task returns its handler's error, or `None` after the deadline.
-    tasks: JoinSet<Option<String>>,
-    task_runs: BTreeMap<Id, RunId>,
+    table: BTreeMap<RunId, v1::RunReport>,
+    tasks: Tasks,
     state_sender: mpsc::UnboundedSender<(RunId, State)>,
     states: mpsc::UnboundedReceiver<(RunId, State)>,
     /// Only a strict worker has a deadline.
@@ -45,13 +37,12 @@ fn has_passed(deadline: Option<Instant>) -> bool {
 }
 
 impl Runs {
-    pub(super) fn new(handler: Handler) -> Self {
+    pub(super) fn new(handler: Handler, tasks: Tasks) -> Self {
         let (state_sender, states) = mpsc::unbounded_channel();
         Self {
             handler,
             table: BTreeMap::new(),
-            tasks: JoinSet::new(),
-            task_runs: BTreeMap::new(),
+            tasks,
             state_sender,
             states,
             deadline: watch::Sender::new(None),
@@ -61,35 +52,37 @@ impl Runs {
 
     pub(super) fn set_deadline(&mut self, deadline: Instant) {
         self.deadline.send_replace(Some(deadline));
-        self.is_deadline_handled = false;
+        // A renewal that comes too late must not cancel the runs that wait for a timely one.
+        self.is_deadline_handled &= has_passed(Some(deadline));
     }
 
     pub(super) fn reports(&self) -> impl Iterator<Item = v1::RunReport> {
-        self.table.values().map(|run| run.report.clone())
+        self.table.values().cloned()
     }
 
     pub(super) fn running(&self) -> usize {
-        self.tasks.len()
+        self.tasks.running()
     }
 
     /// Carries out an order, and returns the report that it needs at once.
     pub(super) fn on_order(&mut self, order: v1::RunOrder) -> Option<v1::RunReport> {
         let (id, action) = ((order.key.clone(), order.token), order.action());
-        if let Some(run) = self.table.get_mut(&id) {
-            if matches!(action, Action::Stop | Action::Forget)
-                && let Some(task) = run.task.take()
-            {
-                task.abort();
-            }
-            if action == Action::Forget {
-                self.table.remove(&id);
-            }
-            return None;
+        if matches!(action, Action::Stop | Action::Forget) {
+            self.tasks.cancel(&id);
         }
-        let (state, task) = match action {
-            Action::Run => (State::Started, Some(self.spawn(id.clone(), order))),
-            Action::Stop => (State::Stopped, None),
+        if action == Action::Forget {
+            self.table.remove(&id);
+        }
+        let state = match action {
             Action::Forget | Action::Unspecified => return None,
+            _ if self.table.contains_key(&id) => return None,
+            // A forgotten run that is still stopping.
+            _ if self.tasks.is_live(&id) => State::Started,
+            Action::Stop => State::Stopped,
+            Action::Run => {
+                self.spawn(id.clone(), order);
+                State::Started
+            }
         };
         let report = v1::RunReport {
             state: state.into(),
@@ -97,17 +90,19 @@ impl Runs {
             token: id.1,
             error: String::new(),
         };
-        let stopped = task.is_none().then(|| report.clone());
-        self.table.insert(id, Run { report, task });
+        let stopped = (state == State::Stopped).then(|| report.clone());
+        self.table.insert(id, report);
         stopped
     }
 
-    fn spawn(&mut self, id: RunId, order: v1::RunOrder) -> AbortHandle {
+    fn spawn(&mut self, id: RunId, order: v1::RunOrder) {
         let (handler, deadline) = (Arc::clone(&self.handler), self.deadline.subscribe());
         let (states, own_id) = (self.state_sender.clone(), id.clone());
         let (is_ready, readiness) = watch::channel(false);
+        let (is_cancelled, mut renewals) = (watch::Sender::new(false), deadline.clone());
+        let item = Item::new(order, is_ready.clone(), is_cancelled.clone());
         let mut work = Box::pin(async move {
-            if let Err(error) = handler(Item::new(order, is_ready.clone())).await {
+            if let Err(error) = handler(item).await {
                 return Some(error.to_string());
             }
             is_ready.send_replace(true);
@@ -122,7 +117,9 @@ impl Runs {
                 work.as_mut().poll(context)
             }
         });
-        let task = self.tasks.spawn(async move {
+        self.tasks.spawn(id, is_cancelled, async move {
+            // Giving a late order back would put more orders ahead of the renewal.
+            let _ = renewals.wait_for(|deadline| !has_passed(*deadline)).await;
             let reporting = async {
                 report_until_ready(readiness, |state| drop(states.send((own_id.clone(), state)))).await;
                 pending().await
@@ -133,15 +130,12 @@ impl Runs {
                 never = reporting => never,
             }
         });
-        self.task_runs.insert(task.id(), id);
-        task
     }
 
     /// Cancels all runs, waits until they have ended, and forgets them.
-    pub(super) async fn clear(&mut self) {
-        self.tasks.shutdown().await;
-        self.task_runs.clear();
+    pub(super) async fn clear(&mut self) -> Result<(), Error> {
         self.table.clear();
+        self.tasks.stop_all().await
     }
 
     /// Waits for the next report to send, and enforces the deadline meanwhile. Cancel-safe.
@@ -151,12 +145,12 @@ impl Runs {
             let report = tokio::select! {
                 biased;
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                    tracing::warn!(items = self.tasks.len(), "the session was not renewed in time; stopping all items");
+                    tracing::warn!(items = self.tasks.running(), "the session was not renewed in time; stopping all items");
                     self.is_deadline_handled = true;
-                    self.table.values_mut().filter_map(|run| run.task.take()).for_each(|task| task.abort());
+                    self.tasks.cancel_all();
                     None
                 }
-                Some(ended) = self.tasks.join_next_with_id() => self.on_exit(ended),
+                ended = self.tasks.advance() => ended.and_then(|(id, error)| self.on_ended(&id, error)),
                 Some((id, state)) = self.states.recv() => self.on_state(&id, state),
             };
             if let Some(report) = report {
@@ -166,37 +160,27 @@ impl Runs {
     }
 
     fn on_state(&mut self, id: &RunId, state: State) -> Option<v1::RunReport> {
-        let run = self.table.get_mut(id).filter(|run| run.task.is_some())?;
+        let report = self.table.get_mut(id).filter(|_| self.tasks.is_working(id))?;
         // Progress is not stored, so that a new stream does not repeat it.
         if state == State::Ready {
-            run.report.set_state(state);
+            report.set_state(state);
         }
         Some(v1::RunReport {
             state: state.into(),
-            ..run.report.clone()
+            ..report.clone()
         })
     }
 
-    fn on_exit(&mut self, ended: Result<(Id, Option<String>), JoinError>) -> Option<v1::RunReport> {
-        let (task, error) = ended.unwrap_or_else(|error| (error.id(), panic_message(error)));
-        let run = self.table.get_mut(&self.task_runs.remove(&task)?)?;
-        match run.task.take().and(error) {
+    fn on_ended(&mut self, id: &RunId, error: Option<String>) -> Option<v1::RunReport> {
+        let report = self.table.get_mut(id)?;
+        match error {
             Some(mut error) => {
-                tracing::warn!(key = run.report.key, error, "an item failed");
+                tracing::warn!(key = report.key, error, "an item failed");
                 error.truncate(error.floor_char_boundary(FAILURE_REASON_BYTES_MAX));
-                (run.report.state, run.report.error) = (State::Failed.into(), error);
+                (report.state, report.error) = (State::Failed.into(), error);
             }
-            None => run.report.set_state(State::Stopped),
+            None => report.set_state(State::Stopped),
         }
-        Some(run.report.clone())
+        Some(report.clone())
     }
-}
-
-fn panic_message(error: JoinError) -> Option<String> {
-    let panic = error.try_into_panic().ok()?;
-    let text = panic
-        .downcast_ref::<String>()
-        .map(String::as_str)
-        .or(panic.downcast_ref::<&str>().copied());
-    Some(format!("the handler panicked: {}", text.unwrap_or("no message")))
 }

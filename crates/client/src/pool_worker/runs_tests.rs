@@ -1,0 +1,119 @@
+//! Tests of the table of runs, in virtual time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use quorate_api::v1;
+use quorate_api::v1::run_order::Action;
+use quorate_api::v1::run_report::State;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::time::{Instant, timeout};
+
+use super::item::{Item, ItemGuard};
+use super::monitor::{PoolWorkerMonitor, PoolWorkerState};
+use super::runs::Runs;
+use super::tasks::Tasks;
+use crate::error::Error;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+struct Test {
+    runs: Runs,
+    monitor: PoolWorkerMonitor,
+    guards: UnboundedReceiver<ItemGuard>,
+}
+
+impl Test {
+    fn new(stop_timeout: Option<Duration>) -> Self {
+        let (monitor, (sender, guards)) = (PoolWorkerMonitor::new(), unbounded_channel());
+        let handler = Arc::new(move |item: Item| {
+            sender.send(item.guard()).unwrap();
+            std::future::ready(if item.key == "bad" {
+                Err("bad".into())
+            } else {
+                Ok(())
+            })
+            .boxed()
+        });
+        let runs = Runs::new(handler, Tasks::new(stop_timeout, monitor.clone()));
+        Self {
+            runs,
+            monitor,
+            guards,
+        }
+    }
+
+    fn order(&mut self, action: Action, key: &str) {
+        let order = v1::RunOrder {
+            action: action.into(),
+            key: key.into(),
+            ..Default::default()
+        };
+        assert_eq!(self.runs.on_order(order), None);
+    }
+
+    async fn start(&mut self, key: &str) -> ItemGuard {
+        self.order(Action::Run, key);
+        self.guards.recv().await.unwrap()
+    }
+
+    async fn report(&mut self) -> Option<State> {
+        Some(timeout(MINUTE, self.runs.next_report()).await.ok()?.state())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_is_reported_as_ended_only_after_its_guard_is_dropped() {
+    let cases: [(_, &[Action], _); 3] = [
+        ("a", &[Action::Stop, Action::Stop], State::Stopped),
+        ("b", &[Action::Forget, Action::Stop], State::Stopped),
+        ("bad", &[], State::Failed),
+    ];
+    let mut test = Test::new(None);
+    for (key, orders, want) in cases {
+        let guard = test.start(key).await;
+        orders.iter().for_each(|action| test.order(*action, key));
+        assert_eq!(test.report().await, None);
+        assert!(guard.is_cancelled());
+        assert_eq!(test.monitor.state().stuck, [key]);
+        drop(guard);
+        assert_eq!(test.report().await, Some(want));
+        assert_eq!(test.monitor.state(), PoolWorkerState::default());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_stop_timeout_ends_the_wait_for_a_stuck_run() {
+    for stop_timeout in [None, Some(MINUTE)] {
+        let mut test = Test::new(stop_timeout);
+        let (_stuck, slow) = (test.start("stuck").await, test.start("slow").await);
+        assert!(timeout(MINUTE / 4, test.runs.clear()).await.is_err());
+        assert!(test.monitor.state().stuck.is_empty());
+        drop(slow);
+        match (timeout(MINUTE, test.runs.clear()).await, stop_timeout) {
+            (Ok(Err(Error::StopTimeout { keys })), Some(_)) => assert_eq!(keys, ["stuck"]),
+            (Err(_), None) => {}
+            other => panic!("{other:?}"),
+        }
+        drop(test.runs);
+        assert_eq!(test.monitor.state().stuck, ["stuck"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_order_starts_only_after_a_timely_renewal() {
+    let mut test = Test::new(None);
+    for _ in 0..3 {
+        test.runs.set_deadline(Instant::now());
+        assert_eq!(test.report().await, None);
+        test.order(Action::Run, "a");
+    }
+    assert!(test.guards.is_empty());
+    test.runs.set_deadline(Instant::now() + MINUTE);
+    assert_eq!(test.report().await, Some(State::Ready));
+    let guard = test.guards.recv().await.unwrap();
+    assert!(!guard.is_cancelled());
+    drop(test);
+    assert!(guard.is_cancelled());
+}
