@@ -10,7 +10,6 @@ from replicas import WAIT_SECONDS, block_on, wait_for
 in_python = pytest.mark.parametrize("program", ["python"], indirect=True)
 
 
-@pytest.mark.parametrize("program", ["python", "go"], indirect=True)
 def test_a_worker_leaves_without_releasing_a_stuck_item(pool):
     pool.put(["hanging"], "stuck")
     one = pool.start("one", "stop-timeout", ttl=600, stderr=subprocess.PIPE, LEAVES_AT_ONCE="1")
@@ -32,9 +31,7 @@ def test_a_busy_worker_gets_more_orders_than_it_reads_in_a_ttl(pool, mode, count
     for step in range(100, count + 1, 100):
         wait_for(lambda step=step: sum(1 if event.what == "start" else -1 for event in list(pool.events)) >= step)
     wait_for(lambda: all(item.state == item.STATE_READY for item in block_on(items.list)))
-    assert len(pool.running()) == count
-    # A strict worker stops what it runs while its renewals wait behind the orders.
-    assert mode == "strict" or len(pool.events) == count
+    assert len(pool.running()) == len(pool.events) == count
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import AsyncIterator
 
 import grpc
-from quorate.v1.pool_pb2 import DrainPoolSession, JoinPoolRequest, OpenPoolSession
+from quorate.v1.pool_pb2 import DrainPoolSession, JoinPoolRequest, OpenPoolSession, RunReport
 from quorate.v1.pool_pb2_grpc import PoolsStub
 from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed
 
@@ -17,14 +17,18 @@ from .runs import ItemHandler, RunTable
 from .topology import SILENCE_SECONDS, Route
 
 log = logging.getLogger(__name__)
+# gRPC takes several turns of the event loop to read one message. A strict worker that reads this many in a second
+# gets its renewals in time.
+READS_PER_SECOND_MIN = 10
 
 
 class Outbox:
     """The requests of one stream. Keepalives wait neither for reports nor for the responses to earlier keepalives."""
 
-    def __init__(self, runs: RunTable, leaving: list[JoinPoolRequest], interval: float) -> None:
+    def __init__(self, runs: RunTable, leaving: list[JoinPoolRequest], interval: float, window: int) -> None:
         self._loop = asyncio.get_running_loop()
         self._runs, self._leaving, self._interval = runs, leaving, interval
+        self._window, self._orders_read, self._last_receipt = window, 0, 0
         self.changed = asyncio.Event()
         self.opened = self.ended = self._keepalive_due = False
         # The send time of each `open` or `keep_alive` that awaits its response.
@@ -37,6 +41,9 @@ class Outbox:
             # A report follows if there is one: two keepalives in a row tell the leader that it has all reports.
             if self.opened and self._keepalive_due:
                 yield self._renewal(JoinPoolRequest(keep_alive=KeepAlive()))
+            if self._is_receipt_due():
+                self._last_receipt = self._orders_read
+                yield JoinPoolRequest(report=RunReport(state=RunReport.STATE_STARTED, token=self._orders_read))
             while self.opened and leaving_sent < len(self._leaving):
                 yield self._leaving[leaving_sent]
                 leaving_sent += 1
@@ -49,6 +56,14 @@ class Outbox:
     def end(self) -> None:
         self.opened, self.ended = False, True
         self.changed.set()
+
+    def on_order(self) -> None:
+        self._orders_read += 1
+        if self._is_receipt_due():
+            self.changed.set()
+
+    def _is_receipt_due(self) -> bool:
+        return 0 < self._window // 2 <= self._orders_read - self._last_receipt
 
     def _renewal(self, request: JoinPoolRequest) -> JoinPoolRequest:
         self.sent_at.append(self._loop.time())
@@ -99,7 +114,12 @@ class PoolSession:
             await asyncio.sleep(random.uniform(self._resume_within / 2, self._resume_within))
         self._leader_id = route.node_id
         loop = asyncio.get_running_loop()
-        outbox = self._outbox = Outbox(self.runs, self._leaving, self._ttl / 6)
+        window = 0
+        if self._opening.open.strict:
+            # A renewal has half of the TTL before the deadline passes.
+            window = int(self._ttl / 2 * READS_PER_SECOND_MIN)
+            headers += (("quorate-order-window", str(window)),)
+        outbox = self._outbox = Outbox(self.runs, self._leaving, self._ttl / 6, window)
         stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening), metadata=headers)
         try:
             # A new session waits for the replicas' disks, and has nothing to lose.
@@ -117,6 +137,7 @@ class PoolSession:
                             self._renewed(outbox.sent_at.popleft(), response.kept_alive.resume_within_ms)
                         case "order":
                             self.runs.obey(response.order)
+                            outbox.on_order()
                         # An operator's drain does not count: it can be undone.
                         case "drained" if self._leaving and not self.drained.done():
                             self.drained.set_result(None)

@@ -16,6 +16,7 @@ use crate::convert::pool::proposal;
 use crate::convert::selector::WorkerLookupError;
 use crate::convert::write::request_id;
 use crate::convert::{Malformed, labels};
+use crate::session::order_window::OrderWindow;
 use crate::session::pool_stream::PoolStream;
 use crate::session::registry::StreamRegistry;
 use crate::session::requests::Requests;
@@ -55,6 +56,7 @@ impl v1::pools_server::Pools for Pools {
         let labels = labels::capacities(request.metadata());
         let stream = PoolStream {
             labels: labels.map_err(|rule| status::malformed(Malformed::new("labels", rule)))?,
+            window: OrderWindow::from_headers(request.metadata()).map_err(status::malformed)?,
             connection: request.extensions().get::<Connection>().cloned(),
             requests: Requests::new(request.into_inner()),
             context: self.context.clone(),

@@ -2,6 +2,7 @@
 
 mod lifecycle;
 mod notifier;
+pub(crate) mod order_window;
 mod pending_updates;
 mod pool_orders;
 pub(crate) mod pool_stream;

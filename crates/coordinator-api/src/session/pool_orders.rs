@@ -12,10 +12,15 @@ use quorate_coordinator::{PoolView, RunReport, Session, WorkItemId, WorkReport, 
 use quorate_types::limits::{FAILURE_REASON_BYTES_MAX, REPORTS_PER_MESSAGE_MAX};
 use tokio::time::Instant;
 
+use super::order_window::OrderWindow;
 use super::pending_updates::Update;
 use super::probation::{Probation, RunId};
 
+/// More ended runs than this are forgotten even while the window is closed, which bounds their memory.
+const ENDED_MAX: usize = 16_384;
+
 pub(super) struct PoolOrders {
+    pub(super) window: OrderWindow,
     pub(super) session: Session,
     changed: BTreeSet<WorkItemId>,
     /// The items that are ready by the state, but that the worker has not reported on this stream.
@@ -37,6 +42,7 @@ impl PoolOrders {
             .map(|held| held.work)
             .collect();
         Self {
+            window: OrderWindow::default(),
             session,
             changed: BTreeSet::new(),
             unconfirmed,
@@ -47,6 +53,10 @@ impl PoolOrders {
             may_be_drained: false,
             probation: Probation::default(),
         }
+    }
+
+    pub(super) fn with_window(self, window: OrderWindow) -> Self {
+        Self { window, ..self }
     }
 
     pub(super) fn on_update(&mut self, pool: &PoolView, update: Update) {
@@ -134,11 +144,16 @@ impl PoolOrders {
 
     /// Whether to read no more reports for now. The other queues are bounded by the worker's items.
     pub(super) fn is_full(&self) -> bool {
-        self.ended.len() > REPORTS_PER_MESSAGE_MAX
+        // Only reading can open the window.
+        self.ended.len() > REPORTS_PER_MESSAGE_MAX && self.may_send()
+    }
+
+    fn may_send(&self) -> bool {
+        self.window.is_open() || self.ended.len() > ENDED_MAX
     }
 
     fn has_orders(&self) -> bool {
-        !self.changed.is_empty() || !self.ended.is_empty() || self.may_be_drained
+        self.may_send() && (!self.changed.is_empty() || !self.ended.is_empty() || self.may_be_drained)
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -166,6 +181,9 @@ impl PoolOrders {
 
     /// Takes one entry from the queues. Returns `None` if that entry needs no message.
     pub(super) fn next(&mut self, pool: &PoolView) -> Option<ResponseKind> {
+        if !self.may_send() {
+            return None;
+        }
         self.sent_since_commit += 1;
         if let Some((key, token)) = self.ended.pop() {
             return Some(ResponseKind::Order(order(Action::Forget, key, token)));

@@ -22,6 +22,7 @@ use super::lifecycle::{
     ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, StreamEnd, close, closed, leader_changed, renew,
     shutdown_message,
 };
+use super::order_window::OrderWindow;
 use super::pending_updates::Subscription;
 use super::pool_orders::PoolOrders;
 use super::registry::StreamRegistry;
@@ -35,6 +36,7 @@ pub(crate) struct PoolStream {
     /// In their stored form, as capacities.
     pub(crate) labels: Vec<(String, u64)>,
     pub(crate) requests: Requests<v1::JoinPoolRequest>,
+    pub(crate) window: OrderWindow,
     pub(crate) connection: Option<Connection>,
     pub(crate) context: ServiceContext,
     pub(crate) registry: Arc<StreamRegistry>,
@@ -110,7 +112,7 @@ impl PoolStream {
                 Revision(0),
                 pool.revision(),
             ),
-            orders: PoolOrders::new(&pool, session),
+            orders: PoolOrders::new(&pool, session).with_window(self.window),
         });
         Ok(ResponseKind::Opened(v1::SessionOpened {
             session_id: id.0,
@@ -192,6 +194,9 @@ impl PoolStream {
                 joined.orders.next(&self.pool(id)?)
             };
             if let Some(response) = response {
+                if matches!(response, ResponseKind::Order(_)) {
+                    joined.orders.window.on_sent();
+                }
                 return Ok(response);
             }
         }
@@ -234,6 +239,10 @@ impl PoolStream {
             RequestKind::KeepAlive(_) => {
                 joined.orders.on_keepalive();
                 self.keep_alive(joined).await.map(Some)
+            }
+            RequestKind::Report(report) if joined.orders.window.is_receipt(&report) => {
+                joined.orders.window.on_receipt(report.token);
+                Ok(None)
             }
             RequestKind::Report(report) => {
                 pool::check_report(&report).map_err(malformed)?;
