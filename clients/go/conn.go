@@ -70,7 +70,8 @@ func (c *Conn) Close() error {
 func (c *Conn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) (err error) {
 	var trailer metadata.MD
 	headers, _ := metadata.FromOutgoingContext(ctx)
-	repeatable := value(headers, requestIDHeader) != "" || strings.HasPrefix(method, poolsService) || method == registerMethod
+	repeatable := value(headers, requestIDHeader) != "" || method == registerMethod ||
+		strings.HasPrefix(method, poolsService) || strings.HasPrefix(method, itemsService)
 	if c.config.RequestIDs && !repeatable && !isBuiltIn(method) {
 		slot := c.slots.take()
 		ctx, repeatable = metadata.AppendToOutgoingContext(ctx, requestIDHeader, slot.String()), true

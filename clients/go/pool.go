@@ -4,14 +4,16 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync"
 
 	"quorate/clients/go/internal/wire"
 )
 
 const (
 	poolsService = "/quorate.v1.Pools/"
-	putsInFlight = 64
+	itemsService = "/quorate.v1.PoolItems/"
+
+	batchItemsMax = 256
+	batchBytesMax = 1 << 20
 )
 
 // Pool is a named set of work items. It is safe for concurrent use. A put or delete is applied at most once, also across
@@ -64,48 +66,59 @@ type PoolItem struct {
 
 // Put creates or replaces an item. A new payload restarts the item with a new token; a new weight does not.
 func (p *Pool) Put(ctx context.Context, key string, payload []byte, weight uint64) error {
-	return p.conn.write(ctx, poolsService+"PutPoolItem", func(id *wire.RequestId) any {
+	return p.conn.write(ctx, poolsService+"PutPoolItem", &wire.Empty{}, func(id *wire.RequestId) any {
 		return &wire.PutPoolItemRequest{Pool: p.name, Key: key, Payload: payload, Weight: weight, Request: id}
 	})
 }
 
-// PutAll puts the items, many at a time. Of two with one key, the later counts.
+// PutAll puts the items. Of two with one key, the later counts. It needs feature level 13.
 //
-// It is not atomic: after an error, any of the items may have been put. It is safe to call it again.
-func (p *Pool) PutAll(ctx context.Context, items []ItemSpec) (first error) {
-	last := map[string]int{}
-	for i, item := range items {
-		last[item.Key] = i
-	}
-	remaining := make(chan ItemSpec, len(last))
-	for i, item := range items {
-		if last[item.Key] == i {
-			remaining <- item
+// Up to 256 items with 1 MiB of keys and payloads are put together or not at all. More take several such batches, so some
+// may have been put after an error. It is safe to call it again.
+func (p *Pool) PutAll(ctx context.Context, items []ItemSpec) error {
+	for _, batch := range batches(items) {
+		err := p.conn.write(ctx, itemsService+"PutPoolItems", &wire.Empty{}, func(id *wire.RequestId) any {
+			return &wire.PutPoolItemsRequest{Pool: p.name, Items: batch, Request: id}
+		})
+		if err != nil {
+			return fmt.Errorf("the batch that begins with item %q: %w", batch[0].Key, err)
 		}
 	}
-	close(remaining)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var senders sync.WaitGroup
-	var failed sync.Once
-	for range putsInFlight {
-		spawn(&senders, func() {
-			for item := range remaining {
-				if err := p.Put(ctx, item.Key, item.Payload, item.Weight); err != nil {
-					failed.Do(func() { first = fmt.Errorf("item %q: %w", item.Key, err) })
-					cancel()
-					return
-				}
-			}
-		})
+	return nil
+}
+
+func batches(items []ItemSpec) (all [][]*wire.PoolItemSpec) {
+	latest := map[string]int{}
+	for i, item := range items {
+		latest[item.Key] = i
 	}
-	senders.Wait()
-	return first
+	last, total := -1, 0
+	for i, item := range items {
+		if latest[item.Key] != i {
+			continue
+		}
+		size := len(item.Key) + len(item.Payload)
+		if last < 0 || len(all[last]) == batchItemsMax || total+size > batchBytesMax {
+			all, last, total = append(all, nil), last+1, 0
+		}
+		all[last] = append(all[last], &wire.PoolItemSpec{Key: item.Key, Payload: item.Payload, Weight: item.Weight})
+		total += size
+	}
+	return all
+}
+
+// SetWeight changes only an item's weight, and returns whether the item exists. It needs feature level 13.
+func (p *Pool) SetWeight(ctx context.Context, key string, weight uint64) (found bool, err error) {
+	response := &wire.SetPoolItemWeightResponse{}
+	err = p.conn.write(ctx, itemsService+"SetPoolItemWeight", response, func(id *wire.RequestId) any {
+		return &wire.SetPoolItemWeightRequest{Pool: p.name, Key: key, Weight: weight, Request: id}
+	})
+	return response.Found, err
 }
 
 // Delete deletes an item, if it exists. It does not wait for the owner to stop.
 func (p *Pool) Delete(ctx context.Context, key string) error {
-	return p.conn.write(ctx, poolsService+"DeletePoolItem", func(id *wire.RequestId) any {
+	return p.conn.write(ctx, poolsService+"DeletePoolItem", &wire.Empty{}, func(id *wire.RequestId) any {
 		return &wire.DeletePoolItemRequest{Pool: p.name, Key: key, Request: id}
 	})
 }

@@ -34,14 +34,14 @@ func newWrites() *writes {
 	return &writes{numbering: make(chan struct{}, 1), finished: make(chan struct{}, 1)}
 }
 
-func (c *Conn) write(ctx context.Context, method string, request func(*wire.RequestId) any) error {
+func (c *Conn) write(ctx context.Context, method string, response any, request func(*wire.RequestId) any) error {
 	for {
 		id, err := c.writes.begin(ctx, c)
 		if err != nil {
 			return err
 		}
 		var trailer metadata.MD
-		err = c.Invoke(ctx, method, request(id), &wire.Empty{}, grpc.Trailer(&trailer))
+		err = c.Invoke(ctx, method, request(id), response, grpc.Trailer(&trailer))
 		// The cluster evicts idle clients. Invoke drops the reason if an earlier attempt may have been executed.
 		evicted := value(trailer, "quorate-reason") == "CLIENT_UNKNOWN"
 		c.writes.finish(id, evicted)

@@ -25,12 +25,16 @@ def call(pool, program, request):
         return {"Key": key, "Payload": base64.b64encode(payload).decode(), "Weight": weight}
 
     def go(method, *arguments):
+        if method == "set_weight":
+            arguments = arguments[0], b"", arguments[1]
         given = json.dumps([spec(*item) for item in (arguments[0] if method == "put_all" else [arguments])])
         options = {"env": {**ENVIRONMENT, "QUORATE_SEEDS": pool.cluster.seeds}, "timeout": WAIT_SECONDS, "text": True}
         result = subprocess.run([*program, pool.name, method], input=given, capture_output=True, check=False, **options)
         if result.returncode:
             raise Rejected("", result.stderr)
         rows = map(json.loads, result.stdout.splitlines())
+        if method == "set_weight":
+            return next(rows)
         items = [ParseDict({name.lower(): value for name, value in row.items()}, PoolItem()) for row in rows]
         return items if method == "list" else next(iter(items), None)
 
@@ -58,13 +62,22 @@ def test_bad_items_are_rejected(pool, call):
     for message, item in bad.items():
         with pytest.raises(Rejected, match=f"item .{item[0]}.: .*{message}"):
             call("put_all", [item])
+    with pytest.raises(Rejected, match='invalid item "bad"'):
+        call("put_all", [("good", b"", 1), ("bad", b"", 10**7)])
     assert not pool.items()
 
 
-def test_pages_of_the_largest_items_are_listed(call):
+def test_a_new_weight_keeps_the_payload_and_creates_nothing(pool, call):
+    call("put", "a", b"kept", 1)
+    assert (call("set_weight", "a", 7), call("set_weight", "b", 7)) == (True, False)
+    assert [(item.payload, item.weight) for item in pool.items().values()] == [(b"kept", 7)]
+
+
+def test_pages_of_the_largest_items_are_listed(pool, call):
     items = [(f"{key:03}", bytes([key]) * 65536, 1) for key in range(101)]
     call("put_all", items)
     assert [(item.key, item.payload, item.weight) for item in call("list", "")] == items
+    assert pool.call("ListPoolItems").ByteSize() < 4 << 20
 
 
 @pytest.mark.slow

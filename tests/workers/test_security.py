@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 import pytest
-from quorate_worker import Login, Tls
-from replicas import ENVIRONMENT, HOST, WAIT_SECONDS, Cluster, wait_for
+from quorate_worker import Login, Pool, Tls
+from replicas import ENVIRONMENT, HOST, WAIT_SECONDS, Cluster, block_on, wait_for
 
 pytestmark = pytest.mark.slow
 TOKEN_TTL = 3
@@ -47,7 +47,7 @@ def test_a_worker_logs_in_again_at_the_next_leader(pool, cluster, tmp_path):
     leader = cluster.leader()
     cluster.kill(leader)
     cluster.start(leader)
-    pool.put("b")
+    block_on(lambda: Pool(cluster.channel, pool.name).put_all([("b", b"", 1)]))
     assert before < pool.settle(one=2)
 
 

@@ -1,5 +1,7 @@
 //! The client of one pool's items and workers.
 
+use std::collections::BTreeMap;
+
 use futures_util::TryStreamExt;
 use quorate_api::v1;
 
@@ -7,6 +9,9 @@ use crate::call::{CallOptions, SideEffect, Target};
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::pages::all_pages;
+
+const BATCH_ITEMS_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// A named set of work items, each of which the cluster gives to one [worker](crate::Worker::pool). Every call is
 /// safe to repeat, and is retried until its deadline. A put or delete is applied at most once.
@@ -44,6 +49,52 @@ impl Pool {
             request,
         )
         .await
+    }
+
+    /// Puts each (key, payload, weight). Of two with one key, the later counts. Needs feature level 13.
+    ///
+    /// Up to 256 items with 1 MiB of keys and payloads are put together or not at all. More take several such
+    /// batches, so some may have been put after an error. It is safe to call this again.
+    pub async fn put_all<K: Into<String>, P: Into<Vec<u8>>>(
+        &self,
+        items: impl IntoIterator<Item = (K, P, u64)>,
+    ) -> Result<(), Error> {
+        let mut latest = BTreeMap::<String, (Vec<u8>, u64)>::new();
+        for (key, payload, weight) in items {
+            latest.insert(key.into(), (payload.into(), weight));
+        }
+        while !latest.is_empty() {
+            self.put_batch(take_batch(&mut latest)).await?;
+        }
+        Ok(())
+    }
+
+    async fn put_batch(&self, items: Vec<v1::PoolItemSpec>) -> Result<(), Error> {
+        let request = |request| v1::PutPoolItemsRequest {
+            pool: self.name.clone(),
+            items: items.clone(),
+            request,
+        };
+        let (ids, timeout) = (&self.handle.core().request_ids, self.handle.call_timeout());
+        ids.write_to("/quorate.v1.PoolItems/PutPoolItems", timeout, request)
+            .await
+    }
+
+    /// Changes only an item's weight, and returns whether the item exists. Unlike a get and a put, it cannot bring
+    /// back an old payload or a deleted item. Needs feature level 13.
+    pub async fn set_weight(&self, key: impl Into<String>, weight: u64) -> Result<bool, Error> {
+        let key: String = key.into();
+        let request = |request| v1::SetPoolItemWeightRequest {
+            pool: self.name.clone(),
+            key: key.clone(),
+            weight,
+            request,
+        };
+        let (ids, timeout) = (&self.handle.core().request_ids, self.handle.call_timeout());
+        let response: v1::SetPoolItemWeightResponse = ids
+            .write_to("/quorate.v1.PoolItems/SetPoolItemWeight", timeout, request)
+            .await?;
+        Ok(response.found)
     }
 
     /// Deletes an item, if it exists. It does not wait for the owner to stop.
@@ -164,4 +215,17 @@ impl Pool {
             .await?
             .into_inner())
     }
+}
+
+fn take_batch(items: &mut BTreeMap<String, (Vec<u8>, u64)>) -> Vec<v1::PoolItemSpec> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while let Some(item) = items.first_entry() {
+        bytes += item.key().len() + item.get().0.len();
+        if batch.len() == BATCH_ITEMS_MAX || (bytes > BATCH_BYTES_MAX && !batch.is_empty()) {
+            break;
+        }
+        let (key, (payload, weight)) = item.remove_entry();
+        batch.push(v1::PoolItemSpec { key, payload, weight });
+    }
+    batch
 }

@@ -12,7 +12,7 @@ use crate::data::command::DataCommand;
 use crate::elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, TransferRole};
 use crate::index::command::IndexCommand;
 use crate::object_id::LeaseId;
-use crate::pool::command::PoolCommand;
+use crate::pool::command::{PoolChange, PoolCommand};
 use crate::query::command::QueryCommand;
 use crate::session::Worker;
 use crate::work::command::WorkCommand;
@@ -113,6 +113,9 @@ impl CoordinatorCommand {
             | Self::Index(_)
             | Self::ReserveTimestamps { .. } => feature::WORK,
             Self::RoleHeartbeat(_) | Self::TransferRole(_) | Self::ExpireRoleCandidate(_) => feature::ROLES,
+            Self::Pool(command) if matches!(command.change, PoolChange::SetWeight { .. }) => {
+                feature::ITEM_WEIGHTS
+            }
             Self::FenceSession(_) | Self::Pool(_) => feature::POOLS,
             _ => FEATURE_LEVEL_FIRST,
         }

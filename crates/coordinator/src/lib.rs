@@ -61,6 +61,7 @@ pub use data::segment_tables::DataSize;
 pub use elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
 pub use elected_role::election::role_expiry_ms;
 pub use elected_role::row::{ElectedRole, RoleCandidate, RoleHolder};
+pub use handlers::pool::check_pool_item;
 pub use index::build::{IndexOutcome, IndexResult};
 pub use index::command::{AlterIndex, CreateIndex, DropIndex, IndexCommand, IndexReply};
 pub use index::definition::FieldIndex;

@@ -90,6 +90,12 @@ fn summarize<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>, bytes_max: u6
     (bytes, digest.to_le_bytes())
 }
 
+fn reply_without_writes(store: &KvStore, succeeded: bool) -> Reply {
+    let mut reply = KvTxnReply::default();
+    (reply.revision, reply.result.succeeded) = (store.revision(), succeeded);
+    KvReply::Txn(reply).into()
+}
+
 impl CheckedTxn {
     pub(crate) fn grows_state(&self) -> bool {
         self.writes.iter().any(|write| matches!(write, KvOp::Put(_)))
@@ -113,11 +119,12 @@ impl CheckedTxn {
         caller: Option<&KvCaller>,
     ) -> Result<(Reply, Option<Arc<ChangeSet>>), Rejection> {
         if !self.reads.iter().all(|read| read.holds(&state.kv)) {
-            let failed = KvTxnReply {
-                revision: state.kv.revision(),
-                ..KvTxnReply::default()
-            };
-            return Ok((KvReply::Txn(failed).into(), None));
+            return Ok((reply_without_writes(&state.kv, false), None));
+        }
+        // A batch put has no etcd user, which even an empty etcd transaction needs while authentication is on.
+        if self.reads.is_empty() && self.writes.is_empty() {
+            let change_set = state.coordinator.apply_to_pools(&self.items)?;
+            return Ok((reply_without_writes(&state.kv, true), change_set));
         }
         // The pools change in a copy, because the writes of keys can still be rejected.
         let mut coordinator = state.coordinator.clone();

@@ -62,6 +62,9 @@ pub const RESTORED_EPOCHS: u32 = 12;
 /// Adds the transactions of embedding programs, which check whole ranges and can change pools.
 pub const CHECKED_TXNS: u32 = 13;
 
+/// The weight of a pool's item can change without a put.
+pub const ITEM_WEIGHTS: u32 = 13;
+
 /// Raises ids after a restore, a recovery or a fork.
 pub const RESTORED_IDS: u32 = 13;
 

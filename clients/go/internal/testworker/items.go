@@ -18,6 +18,10 @@ func callPool(pool *quorate.Pool, method string) {
 		check(pool.Put(ctx, given[0].Key, given[0].Payload, given[0].Weight))
 	case "put_all":
 		check(pool.PutAll(ctx, given))
+	case "set_weight":
+		found, err := pool.SetWeight(ctx, given[0].Key, given[0].Weight)
+		check(err)
+		check(output.Encode(found))
 	case "delete":
 		check(pool.Delete(ctx, given[0].Key))
 	case "get":

@@ -305,6 +305,238 @@ func (x *DeletePoolItemRequest) GetRequest() *RequestId {
 	return nil
 }
 
+type PutPoolItemsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pool          string                 `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	Items         []*PoolItemSpec        `protobuf:"bytes,2,rep,name=items,proto3" json:"items,omitempty"`
+	Request       *RequestId             `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutPoolItemsRequest) Reset() {
+	*x = PutPoolItemsRequest{}
+	mi := &file_quorate_goclient_writes_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutPoolItemsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutPoolItemsRequest) ProtoMessage() {}
+
+func (x *PutPoolItemsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_writes_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutPoolItemsRequest.ProtoReflect.Descriptor instead.
+func (*PutPoolItemsRequest) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_writes_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PutPoolItemsRequest) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *PutPoolItemsRequest) GetItems() []*PoolItemSpec {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+func (x *PutPoolItemsRequest) GetRequest() *RequestId {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type PoolItemSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Payload       []byte                 `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
+	Weight        uint64                 `protobuf:"varint,3,opt,name=weight,proto3" json:"weight,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PoolItemSpec) Reset() {
+	*x = PoolItemSpec{}
+	mi := &file_quorate_goclient_writes_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PoolItemSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PoolItemSpec) ProtoMessage() {}
+
+func (x *PoolItemSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_writes_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PoolItemSpec.ProtoReflect.Descriptor instead.
+func (*PoolItemSpec) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_writes_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *PoolItemSpec) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *PoolItemSpec) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *PoolItemSpec) GetWeight() uint64 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
+type SetPoolItemWeightRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pool          string                 `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Weight        uint64                 `protobuf:"varint,3,opt,name=weight,proto3" json:"weight,omitempty"`
+	Request       *RequestId             `protobuf:"bytes,4,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPoolItemWeightRequest) Reset() {
+	*x = SetPoolItemWeightRequest{}
+	mi := &file_quorate_goclient_writes_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPoolItemWeightRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPoolItemWeightRequest) ProtoMessage() {}
+
+func (x *SetPoolItemWeightRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_writes_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPoolItemWeightRequest.ProtoReflect.Descriptor instead.
+func (*SetPoolItemWeightRequest) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_writes_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SetPoolItemWeightRequest) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *SetPoolItemWeightRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SetPoolItemWeightRequest) GetWeight() uint64 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
+func (x *SetPoolItemWeightRequest) GetRequest() *RequestId {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type SetPoolItemWeightResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Found         bool                   `protobuf:"varint,1,opt,name=found,proto3" json:"found,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPoolItemWeightResponse) Reset() {
+	*x = SetPoolItemWeightResponse{}
+	mi := &file_quorate_goclient_writes_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPoolItemWeightResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPoolItemWeightResponse) ProtoMessage() {}
+
+func (x *SetPoolItemWeightResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_writes_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPoolItemWeightResponse.ProtoReflect.Descriptor instead.
+func (*SetPoolItemWeightResponse) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_writes_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SetPoolItemWeightResponse) GetFound() bool {
+	if x != nil {
+		return x.Found
+	}
+	return false
+}
+
 var File_quorate_goclient_writes_proto protoreflect.FileDescriptor
 
 var file_quorate_goclient_writes_proto_rawDesc = string([]byte{
@@ -340,10 +572,37 @@ var file_quorate_goclient_writes_proto_rawDesc = string([]byte{
 	0x28, 0x09, 0x52, 0x03, 0x6b, 0x65, 0x79, 0x12, 0x35, 0x0a, 0x07, 0x72, 0x65, 0x71, 0x75, 0x65,
 	0x73, 0x74, 0x18, 0x03, 0x20, 0x01, 0x28, 0x0b, 0x32, 0x1b, 0x2e, 0x71, 0x75, 0x6f, 0x72, 0x61,
 	0x74, 0x65, 0x2e, 0x67, 0x6f, 0x63, 0x6c, 0x69, 0x65, 0x6e, 0x74, 0x2e, 0x52, 0x65, 0x71, 0x75,
-	0x65, 0x73, 0x74, 0x49, 0x64, 0x52, 0x07, 0x72, 0x65, 0x71, 0x75, 0x65, 0x73, 0x74, 0x42, 0x22,
-	0x5a, 0x20, 0x71, 0x75, 0x6f, 0x72, 0x61, 0x74, 0x65, 0x2f, 0x63, 0x6c, 0x69, 0x65, 0x6e, 0x74,
-	0x73, 0x2f, 0x67, 0x6f, 0x2f, 0x69, 0x6e, 0x74, 0x65, 0x72, 0x6e, 0x61, 0x6c, 0x2f, 0x77, 0x69,
-	0x72, 0x65, 0x62, 0x06, 0x70, 0x72, 0x6f, 0x74, 0x6f, 0x33,
+	0x65, 0x73, 0x74, 0x49, 0x64, 0x52, 0x07, 0x72, 0x65, 0x71, 0x75, 0x65, 0x73, 0x74, 0x22, 0x96,
+	0x01, 0x0a, 0x13, 0x50, 0x75, 0x74, 0x50, 0x6f, 0x6f, 0x6c, 0x49, 0x74, 0x65, 0x6d, 0x73, 0x52,
+	0x65, 0x71, 0x75, 0x65, 0x73, 0x74, 0x12, 0x12, 0x0a, 0x04, 0x70, 0x6f, 0x6f, 0x6c, 0x18, 0x01,
+	0x20, 0x01, 0x28, 0x09, 0x52, 0x04, 0x70, 0x6f, 0x6f, 0x6c, 0x12, 0x34, 0x0a, 0x05, 0x69, 0x74,
+	0x65, 0x6d, 0x73, 0x18, 0x02, 0x20, 0x03, 0x28, 0x0b, 0x32, 0x1e, 0x2e, 0x71, 0x75, 0x6f, 0x72,
+	0x61, 0x74, 0x65, 0x2e, 0x67, 0x6f, 0x63, 0x6c, 0x69, 0x65, 0x6e, 0x74, 0x2e, 0x50, 0x6f, 0x6f,
+	0x6c, 0x49, 0x74, 0x65, 0x6d, 0x53, 0x70, 0x65, 0x63, 0x52, 0x05, 0x69, 0x74, 0x65, 0x6d, 0x73,
+	0x12, 0x35, 0x0a, 0x07, 0x72, 0x65, 0x71, 0x75, 0x65, 0x73, 0x74, 0x18, 0x03, 0x20, 0x01, 0x28,
+	0x0b, 0x32, 0x1b, 0x2e, 0x71, 0x75, 0x6f, 0x72, 0x61, 0x74, 0x65, 0x2e, 0x67, 0x6f, 0x63, 0x6c,
+	0x69, 0x65, 0x6e, 0x74, 0x2e, 0x52, 0x65, 0x71, 0x75, 0x65, 0x73, 0x74, 0x49, 0x64, 0x52, 0x07,
+	0x72, 0x65, 0x71, 0x75, 0x65, 0x73, 0x74, 0x22, 0x52, 0x0a, 0x0c, 0x50, 0x6f, 0x6f, 0x6c, 0x49,
+	0x74, 0x65, 0x6d, 0x53, 0x70, 0x65, 0x63, 0x12, 0x10, 0x0a, 0x03, 0x6b, 0x65, 0x79, 0x18, 0x01,
+	0x20, 0x01, 0x28, 0x09, 0x52, 0x03, 0x6b, 0x65, 0x79, 0x12, 0x18, 0x0a, 0x07, 0x70, 0x61, 0x79,
+	0x6c, 0x6f, 0x61, 0x64, 0x18, 0x02, 0x20, 0x01, 0x28, 0x0c, 0x52, 0x07, 0x70, 0x61, 0x79, 0x6c,
+	0x6f, 0x61, 0x64, 0x12, 0x16, 0x0a, 0x06, 0x77, 0x65, 0x69, 0x67, 0x68, 0x74, 0x18, 0x03, 0x20,
+	0x01, 0x28, 0x04, 0x52, 0x06, 0x77, 0x65, 0x69, 0x67, 0x68, 0x74, 0x22, 0x8f, 0x01, 0x0a, 0x18,
+	0x53, 0x65, 0x74, 0x50, 0x6f, 0x6f, 0x6c, 0x49, 0x74, 0x65, 0x6d, 0x57, 0x65, 0x69, 0x67, 0x68,
+	0x74, 0x52, 0x65, 0x71, 0x75, 0x65, 0x73, 0x74, 0x12, 0x12, 0x0a, 0x04, 0x70, 0x6f, 0x6f, 0x6c,
+	0x18, 0x01, 0x20, 0x01, 0x28, 0x09, 0x52, 0x04, 0x70, 0x6f, 0x6f, 0x6c, 0x12, 0x10, 0x0a, 0x03,
+	0x6b, 0x65, 0x79, 0x18, 0x02, 0x20, 0x01, 0x28, 0x09, 0x52, 0x03, 0x6b, 0x65, 0x79, 0x12, 0x16,
+	0x0a, 0x06, 0x77, 0x65, 0x69, 0x67, 0x68, 0x74, 0x18, 0x03, 0x20, 0x01, 0x28, 0x04, 0x52, 0x06,
+	0x77, 0x65, 0x69, 0x67, 0x68, 0x74, 0x12, 0x35, 0x0a, 0x07, 0x72, 0x65, 0x71, 0x75, 0x65, 0x73,
+	0x74, 0x18, 0x04, 0x20, 0x01, 0x28, 0x0b, 0x32, 0x1b, 0x2e, 0x71, 0x75, 0x6f, 0x72, 0x61, 0x74,
+	0x65, 0x2e, 0x67, 0x6f, 0x63, 0x6c, 0x69, 0x65, 0x6e, 0x74, 0x2e, 0x52, 0x65, 0x71, 0x75, 0x65,
+	0x73, 0x74, 0x49, 0x64, 0x52, 0x07, 0x72, 0x65, 0x71, 0x75, 0x65, 0x73, 0x74, 0x22, 0x31, 0x0a,
+	0x19, 0x53, 0x65, 0x74, 0x50, 0x6f, 0x6f, 0x6c, 0x49, 0x74, 0x65, 0x6d, 0x57, 0x65, 0x69, 0x67,
+	0x68, 0x74, 0x52, 0x65, 0x73, 0x70, 0x6f, 0x6e, 0x73, 0x65, 0x12, 0x14, 0x0a, 0x05, 0x66, 0x6f,
+	0x75, 0x6e, 0x64, 0x18, 0x01, 0x20, 0x01, 0x28, 0x08, 0x52, 0x05, 0x66, 0x6f, 0x75, 0x6e, 0x64,
+	0x42, 0x22, 0x5a, 0x20, 0x71, 0x75, 0x6f, 0x72, 0x61, 0x74, 0x65, 0x2f, 0x63, 0x6c, 0x69, 0x65,
+	0x6e, 0x74, 0x73, 0x2f, 0x67, 0x6f, 0x2f, 0x69, 0x6e, 0x74, 0x65, 0x72, 0x6e, 0x61, 0x6c, 0x2f,
+	0x77, 0x69, 0x72, 0x65, 0x62, 0x06, 0x70, 0x72, 0x6f, 0x74, 0x6f, 0x33,
 })
 
 var (
@@ -358,22 +617,29 @@ func file_quorate_goclient_writes_proto_rawDescGZIP() []byte {
 	return file_quorate_goclient_writes_proto_rawDescData
 }
 
-var file_quorate_goclient_writes_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_quorate_goclient_writes_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_quorate_goclient_writes_proto_goTypes = []any{
-	(*RegisterRequest)(nil),       // 0: quorate.goclient.RegisterRequest
-	(*RegisterResponse)(nil),      // 1: quorate.goclient.RegisterResponse
-	(*RequestId)(nil),             // 2: quorate.goclient.RequestId
-	(*PutPoolItemRequest)(nil),    // 3: quorate.goclient.PutPoolItemRequest
-	(*DeletePoolItemRequest)(nil), // 4: quorate.goclient.DeletePoolItemRequest
+	(*RegisterRequest)(nil),           // 0: quorate.goclient.RegisterRequest
+	(*RegisterResponse)(nil),          // 1: quorate.goclient.RegisterResponse
+	(*RequestId)(nil),                 // 2: quorate.goclient.RequestId
+	(*PutPoolItemRequest)(nil),        // 3: quorate.goclient.PutPoolItemRequest
+	(*DeletePoolItemRequest)(nil),     // 4: quorate.goclient.DeletePoolItemRequest
+	(*PutPoolItemsRequest)(nil),       // 5: quorate.goclient.PutPoolItemsRequest
+	(*PoolItemSpec)(nil),              // 6: quorate.goclient.PoolItemSpec
+	(*SetPoolItemWeightRequest)(nil),  // 7: quorate.goclient.SetPoolItemWeightRequest
+	(*SetPoolItemWeightResponse)(nil), // 8: quorate.goclient.SetPoolItemWeightResponse
 }
 var file_quorate_goclient_writes_proto_depIdxs = []int32{
 	2, // 0: quorate.goclient.PutPoolItemRequest.request:type_name -> quorate.goclient.RequestId
 	2, // 1: quorate.goclient.DeletePoolItemRequest.request:type_name -> quorate.goclient.RequestId
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	6, // 2: quorate.goclient.PutPoolItemsRequest.items:type_name -> quorate.goclient.PoolItemSpec
+	2, // 3: quorate.goclient.PutPoolItemsRequest.request:type_name -> quorate.goclient.RequestId
+	2, // 4: quorate.goclient.SetPoolItemWeightRequest.request:type_name -> quorate.goclient.RequestId
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_quorate_goclient_writes_proto_init() }
@@ -387,7 +653,7 @@ func file_quorate_goclient_writes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorate_goclient_writes_proto_rawDesc), len(file_quorate_goclient_writes_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

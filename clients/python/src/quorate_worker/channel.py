@@ -127,5 +127,5 @@ class LeaderChannel(grpc.aio.Channel):
         attempts = Attempts(self._topology, self._token)
         # A call that cannot be resent must not start with an expired token.
         attempts.needs_login = streams == "requests"
-        repeatable = not streams and (has_id or method.startswith("/quorate.v1.Pools/"))
+        repeatable = not streams and (has_id or method.startswith(("/quorate.v1.Pools/", "/quorate.v1.PoolItems/")))
         return await attempts.call(lambda route, token: attempt(route, headers + token), deadline, repeatable)

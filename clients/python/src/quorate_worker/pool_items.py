@@ -1,7 +1,6 @@
 """Changes and lists the items of a pool."""
 
-import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from quorate.v1.common_pb2 import Page
 from quorate.v1.pool_pb2 import (
@@ -9,14 +8,31 @@ from quorate.v1.pool_pb2 import (
     ListPoolItemsRequest,
     ListPoolItemsResponse,
     PoolItem,
+    PoolItemSpec,
     PutPoolItemRequest,
+    PutPoolItemsRequest,
+    SetPoolItemWeightRequest,
 )
-from quorate.v1.pool_pb2_grpc import PoolsStub
+from quorate.v1.pool_pb2_grpc import PoolItemsStub, PoolsStub
 
 from .channel import LeaderChannel
 from .errors import Rejected
 
-PUTS_IN_FLIGHT = 64
+BATCH_ITEMS_MAX, BATCH_BYTES_MAX = 256, 1 << 20
+
+
+def batches(items: Iterable[tuple[str, bytes, int]]) -> Iterator[list[PoolItemSpec]]:
+    batch: list[PoolItemSpec] = []
+    total = 0
+    for key, payload, weight in items:
+        size = len(key.encode()) + len(payload)
+        if len(batch) == BATCH_ITEMS_MAX or (batch and total + size > BATCH_BYTES_MAX):
+            yield batch
+            batch, total = [], 0
+        batch.append(PoolItemSpec(key=key, payload=payload, weight=weight))
+        total += size
+    if batch:
+        yield batch
 
 
 class Pool:
@@ -35,25 +51,23 @@ class Pool:
         await self._channel._writes.send(lambda route: PoolsStub(route.channel).PutPoolItem, request)
 
     async def put_all(self, items: Iterable[tuple[str, bytes, int]]) -> None:
-        """Puts each (key, payload, weight), many at a time. Of two with one key, the later counts.
+        """Puts each (key, payload, weight). Of two with one key, the later counts. Needs feature level 13.
 
-        This is not atomic: after an error, any of the items may have been put. It is safe to call it again.
+        Up to 256 items with 1 MiB of keys and payloads are put together or not at all. More take several such batches,
+        so some may have been put after an error. It is safe to call this again.
         """
-        remaining = iter({item[0]: item for item in items}.values())
+        for batch in batches({item[0]: item for item in items}.values()):
+            request = PutPoolItemsRequest(pool=self._name, items=batch)
+            try:
+                await self._channel._writes.send(lambda route: PoolItemsStub(route.channel).PutPoolItems, request)
+            except Rejected as error:
+                raise Rejected(error.reason, f"the batch that begins with item {batch[0].key!r}: {error}") from None
 
-        async def put_remaining() -> None:
-            for key, payload, weight in remaining:
-                try:
-                    await self.put(key, payload, weight)
-                except Rejected as error:
-                    raise Rejected(error.reason, f"item {key!r}: {error}") from None
-
-        try:
-            async with asyncio.TaskGroup() as group:
-                for _ in range(PUTS_IN_FLIGHT):
-                    group.create_task(put_remaining())
-        except ExceptionGroup as errors:
-            raise errors.exceptions[0] from None
+    async def set_weight(self, key: str, weight: int) -> bool:
+        """Changes only an item's weight, and returns whether the item exists. Needs feature level 13."""
+        request = SetPoolItemWeightRequest(pool=self._name, key=key, weight=weight)
+        response = await self._channel._writes.send(lambda to: PoolItemsStub(to.channel).SetPoolItemWeight, request)
+        return response.found
 
     async def delete(self, key: str) -> None:
         """Deletes an item, if it exists. It does not wait for the owner to stop."""

@@ -207,3 +207,58 @@ async fn a_resent_put_does_not_bring_back_a_deleted_item() {
         pool.delete("k").await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_are_atomic_and_large_ones_are_split() {
+    let cluster = TestCluster::start(1).await;
+    let pool = cluster.local.client().unwrap().pool("p");
+    let error = pool
+        .put_all([("a", "", 1), ("b", "", u64::MAX)])
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("invalid item \"b\""), "{error}");
+    assert_eq!(pool.list().await.unwrap(), []);
+    let item = |key: u64| {
+        (
+            format!("{key:03}"),
+            vec![7; if key < 70 { 65_536 } else { 1 }],
+            key + 1,
+        )
+    };
+    pool.put_all((0..400).map(item)).await.unwrap();
+    let listed = pool.list().await.unwrap().into_iter();
+    assert!(
+        listed
+            .map(|item| (item.key, item.payload, item.weight))
+            .eq((0..400).map(item))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_weight_keeps_the_run_and_does_not_revive_a_stopping_item() {
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    let (pool, (sender, mut guards)) = (client.pool("p"), unbounded_channel());
+    pool.put("k", "kept", 1).await.unwrap();
+    let builder = Worker::pool(&client, "p", "a").ttl(HOUR);
+    let monitor = builder.monitor();
+    let starting = builder.start(move |item| {
+        sender.send(item.guard()).unwrap();
+        serve(item)
+    });
+    let (worker, guard) = (starting.await.unwrap(), next(&mut guards).await);
+    let mut want = wait_for_owners(&client, "p", &["a"]).await;
+    want[0].weight = 7;
+    assert!(pool.set_weight("k", 7).await.unwrap());
+    assert_eq!(pool.list().await.unwrap(), want);
+    assert_eq!(pool.workers().await.unwrap()[0].weight, 7);
+
+    pool.delete("k").await.unwrap();
+    timeout(TIMEOUT, guard.cancelled()).await.unwrap();
+    assert!(!pool.set_weight("k", 9).await.unwrap());
+    assert_eq!(pool.workers().await.unwrap()[0].weight, 7);
+    assert_eq!((monitor.state().connected, monitor.state().running), (true, 1));
+    drop(guard);
+    worker.close().await.unwrap();
+    assert_eq!((monitor.state().connected, monitor.state().running), (false, 0));
+}

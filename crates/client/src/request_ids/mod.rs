@@ -196,17 +196,18 @@ impl RequestIds {
         Ok(downcast(response.into_inner()))
     }
 
-    /// Like [`Self::write`], for a method that the `Writes` stream does not have and whose response is empty.
-    pub(crate) async fn write_to<M: Message>(
+    /// Like [`Self::write`], for a method that the `Writes` stream does not have.
+    pub(crate) async fn write_to<M: Message, R: Message + Default + 'static>(
         &self,
         path: &'static str,
         call_timeout: Duration,
         request: impl Fn(Option<v1::RequestId>) -> M + Sync,
-    ) -> Result<(), Error> {
+    ) -> Result<R, Error> {
         check_size(&request(None))?;
         let options = CallOptions::new(path, Target::Leader, SideEffect::Deduplicated, call_timeout);
         let encode = |id| request(Some(id)).encode_to_vec().into();
-        self.write_encoded(options, &encode, decode::<()>).await.map(drop)
+        let response = self.write_encoded(options, &encode, decode::<R>).await?;
+        Ok(downcast(response.into_inner()))
     }
 
     fn write_encoded<'a>(

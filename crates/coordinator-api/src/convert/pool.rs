@@ -4,13 +4,17 @@ use quorate_api::v1;
 use quorate_api::v1::pool_item::State;
 use quorate_coordinator::{
     POOL_WEIGHT_MAX, PoolChange, PoolItem, PoolView, STRICT_CAPACITY, Session, WorkKind, WorkerFaults,
+    check_pool_item,
 };
+use quorate_machine::{CheckedTxn, Command};
+use quorate_state::truncated;
 use quorate_types::limits::NAME_BYTES_MAX;
 
 use super::read::{impl_reads, name_lengths};
 use super::session::{self, OpenRequest};
-use super::write::Proposal;
+use super::write::{Proposal, request_id};
 use super::{Malformed, check_size, page, valid_name};
+use crate::limits::BATCH_ITEMS_MAX;
 
 /// The capacity by which the planner divides a data node's load.
 const CAPACITY: &str = "memory_mb";
@@ -50,6 +54,33 @@ pub(crate) fn proposal(pool: String, change: PoolChange) -> Result<Proposal, Mal
     Ok(Proposal {
         command,
         request_id: None,
+    })
+}
+
+pub(crate) fn batch_proposal(request: v1::PutPoolItemsRequest) -> Result<Proposal, Malformed> {
+    let pool = valid_name("pool", request.pool)?;
+    if request.items.len() > BATCH_ITEMS_MAX {
+        return Err(Malformed::new(
+            "items",
+            format!("has more than {BATCH_ITEMS_MAX} entries"),
+        ));
+    }
+    let mut txn = CheckedTxn::default();
+    for v1::PoolItemSpec { key, payload, weight } in request.items {
+        // The state machine's rejection would not name the item.
+        check_pool_item(&key, &payload, weight).map_err(|why| {
+            Malformed::new(
+                "items",
+                format!("has the invalid item {:?}: {why}", truncated(&key)),
+            )
+        })?;
+        let payload = payload.into();
+        txn.items
+            .push(PoolChange::Put { key, payload, weight }.in_pool(&pool));
+    }
+    Ok(Proposal {
+        command: Command::CheckedTxn(txn),
+        request_id: request_id(request.request)?,
     })
 }
 

@@ -6,6 +6,7 @@ mod handler;
 mod ids;
 mod login;
 mod members;
+mod pool_items;
 mod pools;
 mod roles;
 mod sessions;
@@ -59,6 +60,7 @@ pub fn start(
 
     let ids = ids::Ids(context.clone());
     let members = members::Members(context.clone());
+    let pool_items = pool_items::PoolItems(context.clone());
     let pools = pools::Pools {
         context: context.clone(),
         registry: Arc::clone(&registry),
@@ -82,6 +84,7 @@ pub fn start(
         .add_service(with_limit!(ids_server::IdsServer, ids))
         .add_service(with_limit!(members_server::MembersServer, members.clone()))
         .add_service(with_limit!(pending_members_server::PendingMembersServer, members))
+        .add_service(with_limit!(pool_items_server::PoolItemsServer, pool_items))
         .add_service(with_limit!(pools_server::PoolsServer, pools))
         .add_service(with_limit!(roles_server::RolesServer, roles))
         .add_service(with_limit!(sessions_server::SessionsServer, sessions))

@@ -56,6 +56,7 @@ pub(crate) fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<R
     pool::with_pool(txn, &command.pool, |txn, own| match &command.change {
         PoolChange::Put { key, payload, weight } => pool::put(txn, own, key, payload, *weight),
         PoolChange::Delete(key) => pool::delete(txn, own, key),
+        PoolChange::SetWeight { key, weight } => pool::set_weight(txn, key, *weight),
         PoolChange::Join { worker, ttl_ms } => pool::join(txn, own, worker, *ttl_ms),
         PoolChange::Report {
             session,

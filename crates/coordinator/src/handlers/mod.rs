@@ -17,7 +17,7 @@ mod interruption;
 pub(crate) mod job;
 pub(crate) mod load;
 pub(crate) mod partition;
-mod pool;
+pub(crate) mod pool;
 pub(crate) mod report;
 pub(crate) mod save_binlogs;
 pub(crate) mod segment_event;

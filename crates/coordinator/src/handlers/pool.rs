@@ -52,6 +52,13 @@ fn check_name(parameter: &str, name: &str) -> Result<(), Rejection> {
     Ok(check_length(parameter, name.len(), NAME_BYTES_MAX)?)
 }
 
+/// Checks the limits of one item, which do not depend on the state.
+pub fn check_pool_item(key: &str, payload: &[u8], weight: u64) -> Result<(), Rejection> {
+    check_name("key", key)?;
+    check_length("payload", payload.len(), row::PAYLOAD_BYTES_MAX)?;
+    Ok(check_range("weight", weight, 0, POOL_WEIGHT_MAX)?)
+}
+
 pub(super) fn put(
     txn: &mut Txn<'_>,
     pool: &mut Pool,
@@ -59,9 +66,7 @@ pub(super) fn put(
     payload: &Bytes,
     weight: u64,
 ) -> Result<Reply, Rejection> {
-    check_name("key", key)?;
-    check_length("payload", payload.len(), row::PAYLOAD_BYTES_MAX)?;
-    check_range("weight", weight, 0, POOL_WEIGHT_MAX)?;
+    check_pool_item(key, payload, weight)?;
     let item = PoolItem {
         key: key.to_owned(),
         payload: payload.clone(),
@@ -89,6 +94,16 @@ pub(super) fn put(
         // The new payload may be the repair.
         update::retry(txn, work);
     }
+    work::create_or_update(txn, work, weight.max(1), 0);
+    Ok(DONE)
+}
+
+pub(super) fn set_weight(txn: &mut Txn<'_>, key: &str, weight: u64) -> Result<Reply, Rejection> {
+    check_pool_item(key, &[], weight)?;
+    // A deleted item keeps its work item until the owner has stopped, and an update would revive that.
+    let Some(work) = ITEMS.get(txn, key).and(name::find(txn, key)) else {
+        return Ok(Reply::Work(WorkReply::Stepped { done: false }));
+    };
     work::create_or_update(txn, work, weight.max(1), 0);
     Ok(DONE)
 }

@@ -32,6 +32,8 @@ pub enum PoolChange {
     },
     /// Deletes the item with this key, if it exists.
     Delete(String),
+    /// Changes only the weight of an item. The reply is `Stepped`, which is done if the item exists.
+    SetWeight { key: String, weight: u64 },
     /// Opens the session of a worker, whose kind is ignored.
     Join { worker: Worker, ttl_ms: u64 },
     /// Records a worker's reports.
@@ -66,6 +68,7 @@ stored_enum! {
     PoolChange <=> StoredChange {
         Put { key, payload, weight } <=> Put(v1::PutPoolItem { key, payload, weight });
         Delete(key) <=> Delete(key);
+        SetWeight { key, weight } <=> SetWeight(v1::SetPoolItemWeight { key, weight });
         Join { worker, ttl_ms } <=> Join(v1::JoinPool { worker, ttl_ms });
         Report { session, epoch, reports } <=> Report(v1::ReportRuns { session_id: session, epoch, reports });
         Work(command) <=> Work(v1::WorkCommand { command });

@@ -99,6 +99,11 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
     (Access::Coordinator, "quorate.v1.Fencing", "GetTokens"),
     (
         Access::User,
+        "quorate.v1.PoolItems",
+        "PutPoolItems SetPoolItemWeight",
+    ),
+    (
+        Access::User,
         "quorate.v1.Pools",
         "PutPoolItem DeletePoolItem ListPoolItems ListPools ListPoolWorkers DrainPoolWorker \
          RetryPoolItems JoinPool",

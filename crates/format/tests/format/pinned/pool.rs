@@ -33,6 +33,13 @@ fn commands() {
     for (change, want) in [
         (Change::Put(put), "0a017012080a016b1201761803"),
         (Change::Delete("k".into()), "0a01701a016b"),
+        (
+            Change::SetWeight(SetPoolItemWeight {
+                key: "k".into(),
+                weight: 3,
+            }),
+            "0a017052050a016b1003",
+        ),
         (Change::Join(join), "0a017022040a001002"),
         (Change::Report(report), "0a01702a0a080110021a0408031200"),
         (Change::Work(WorkCommand::default()), "0a01703200"),

@@ -1,4 +1,4 @@
-//! Invalid requests and their expected errors, for the gRPC services `Pools` and `Fencing`.
+//! Invalid requests and their expected errors, for the gRPC services `Pools`, `PoolItems` and `Fencing`.
 
 use quorate_api::v1;
 use quorate_api::v1::join_pool_request::Kind;
@@ -26,6 +26,12 @@ pub(super) fn cases() -> Vec<Case> {
         "a large payload" PutPoolItemRequest { pool: string("p"), key: string("k"), payload: vec![0; 65_537] }
             => InvalidArgument, "INVALID_PARAMETER", "payload is longer than 65536 bytes";
         "a large weight" PutPoolItemRequest { pool: string("p"), key: string("k"), weight: u64::MAX }
+            => InvalidArgument, "INVALID_PARAMETER", "weight must be from 0 to 1000000";
+        "too many items" PutPoolItemsRequest { pool: string("p"), items: many(v1::PoolItemSpec::default()) }
+            => InvalidArgument, "items", "more than 256";
+        "no key" PutPoolItemsRequest { pool: string("p"), items: vec![v1::PoolItemSpec::default()] }
+            => InvalidArgument, "items", "key is empty";
+        "a large weight" SetPoolItemWeightRequest { pool: string("p"), key: string("k"), weight: u64::MAX }
             => InvalidArgument, "INVALID_PARAMETER", "weight must be from 0 to 1000000";
         "no key" DeletePoolItemRequest { pool: string("p") } => InvalidArgument, "INVALID_PARAMETER", "key is empty";
         "a long prefix" ListPoolItemsRequest { prefix: long() } => InvalidArgument, "prefix", TOO_LONG;
