@@ -47,7 +47,7 @@ def test_a_worker_logs_in_again_at_the_next_leader(pool, cluster, tmp_path):
     leader = cluster.leader()
     cluster.kill(leader)
     cluster.start(leader)
-    block_on(lambda: Pool(cluster.channel, pool.name).put_all([("b", b"", 1)]))
+    block_on(lambda: Pool(cluster.channel, pool.name).put_all([("b", b"plain", 1)]))
     assert before < pool.settle(one=2)
 
 
