@@ -56,8 +56,9 @@ pub trait Repair: Send + Sync {
 
 /// What a replica reports while [`Scrub::is_displaced`].
 pub const DIRECTORY_DISPLACED: &str = "the data directory was emptied, moved or replaced, so this replica writes and \
-    acknowledges nothing. Move the directory back, or restart the replica to use what is there now. If no other replica \
-    has the data, first save it from memory with `etcdctl snapshot save FILE`";
+    acknowledges nothing. Move the directory back, or restart the replica to use what is there now; if files were \
+    copied over it, first restore again into an empty directory. If no other replica has the data, save it from memory \
+    with `etcdctl snapshot save FILE` before the restart";
 
 /// The damage that one background check has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

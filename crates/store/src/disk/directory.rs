@@ -14,9 +14,11 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_types::Incarnation;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
@@ -42,6 +44,9 @@ pub(super) struct DirectoryLock {
     path: PathBuf,
     /// The device and inode of `file`. No other file can get them while it is open.
     file_id: (u64, u64),
+    /// The path of `IDENTITY`, with the incarnation and boot count that this process has written there.
+    own_identity: OnceLock<(PathBuf, Incarnation, u64)>,
+    had_other_identity: AtomicBool,
     was_displaced: AtomicBool,
 }
 
@@ -116,17 +121,38 @@ impl DirectoryLock {
             file,
             file_id: file_id(&path).map_err(io_error)?,
             path,
+            own_identity: OnceLock::new(),
+            had_other_identity: AtomicBool::new(false),
             was_displaced: AtomicBool::new(false),
         };
         lock.write_pid().map_err(io_error)?;
         Ok(lock)
     }
 
-    /// Whether the directory's path no longer leads to this lock: the directory was emptied, moved or replaced.
+    /// From now on, any other intact `IDENTITY` displaces the directory. `cp` keeps the inode of `LOCK`.
+    pub(super) fn expect_identity(&self, path: &Path, own: &IdentityFile) {
+        let _ = self
+            .own_identity
+            .set((path.to_owned(), own.incarnation, own.boots));
+    }
+
+    /// A missing or damaged file leaves the last result, so that the background check can repair it.
+    fn has_other_identity(&self) -> bool {
+        if let Some((path, incarnation, boots)) = self.own_identity.get()
+            && let Ok(bytes) = fs::read(path)
+            && let Ok(found) = IdentityFile::decode(&bytes)
+        {
+            let is_other = (found.incarnation, found.boots) != (*incarnation, *boots);
+            self.had_other_identity.store(is_other, Ordering::Relaxed);
+        }
+        self.had_other_identity.load(Ordering::Relaxed)
+    }
+
+    /// Whether the directory's path no longer leads to this lock, or another directory was copied over it.
     /// An error that shows neither, such as a failed read, leaves the last result.
     pub(super) fn is_displaced(&self) -> bool {
         let is_displaced = match file_id(&self.path) {
-            Ok(id) => id != self.file_id,
+            Ok(id) => id != self.file_id || self.has_other_identity(),
             Err(error)
                 if matches!(
                     error.kind(),

@@ -152,6 +152,7 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
     };
     let newest = snapshots.newest.map(|(snapshot, _)| snapshot);
     save_metadata(&directory, &sled, &metadata)?;
+    lock.expect_identity(&directory.identity, &IdentityFile::from(&metadata));
     if let Some(newest) = &newest {
         let saved = sled.write(encode_snapshot(newest.id));
         saved.map_err(|error| OpenError::io("writing metadata to", &directory.metadata, error))?;

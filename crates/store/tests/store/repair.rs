@@ -203,10 +203,32 @@ async fn a_running_store_writes_nothing_into_a_directory_that_was_swapped_in() {
     let store = open(dir.path()).await.unwrap();
     fs::remove_dir_all(dir.path()).unwrap();
     fs::rename(restored.path(), dir.path()).unwrap();
-    let (before, scrub, records) = (content(dir.path()), store.scrub().unwrap(), records(5));
-    let (appended, written, ..) = tokio::join!(
-        append(&store, entries(1, 40..41)),
-        write_snapshot(&store, Some(pos(1, 39)), &records),
+    assert_writes_nothing(store, dir.path()).await;
+}
+
+#[tokio::test]
+async fn a_running_store_writes_nothing_after_a_restore_or_an_earlier_copy_was_copied_over_it() {
+    for is_earlier_copy in [false, true] {
+        let (dir, restored) = (populated_dir(None).await, populated_dir(None).await);
+        let source = if is_earlier_copy {
+            dir.path()
+        } else {
+            restored.path()
+        };
+        let copied = content(source);
+        let store = open(dir.path()).await.unwrap();
+        for (path, bytes) in copied {
+            fs::write(dir.path().join(path.strip_prefix(source).unwrap()), bytes).unwrap();
+        }
+        assert_writes_nothing(store, dir.path()).await;
+    }
+}
+
+async fn assert_writes_nothing(store: Arc<dyn Store>, dir: &Path) {
+    let (before, scrub, records) = (content(dir), store.scrub().unwrap(), records(5));
+    tokio::join!(
+        async { assert!(append(&store, entries(1, 40..41)).await.is_err()) },
+        async { assert!(write_snapshot(&store, Some(pos(1, 39)), &records).await.is_err()) },
         scrub.begin_chunk(),
         scrub.check(),
         async {
@@ -216,8 +238,7 @@ async fn a_running_store_writes_nothing_into_a_directory_that_was_swapped_in() {
             store.close().await;
         },
     );
-    assert!(appended.is_err() && written.is_err());
-    assert!(content(dir.path()) == before);
+    assert!(content(dir) == before);
 }
 
 #[tokio::test]
