@@ -1,21 +1,32 @@
 //! The memory limit and the memory use of this process.
 
 use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Component, Path};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
+/// Each file, with the text before its limit. Above `memory.high` the kernel throttles a process, and a replica
+/// stalls.
+const V2_LIMITS: [(&str, &str); 2] = [("memory.max", ""), ("memory.high", "")];
+/// The second includes the ancestors that a container cannot see.
+const V1_LIMITS: [(&str, &str); 2] = [
+    ("memory.limit_in_bytes", ""),
+    ("memory.stat", "hierarchical_memory_limit "),
+];
 
 /// The bytes of memory that the process may use: the limit of its container or service, or else the machine's
 /// physical memory.
 #[must_use]
 pub fn memory_limit_bytes() -> u64 {
-    let machine = physical_memory_bytes();
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    match cgroup_limit(Path::new(CONTROL_GROUPS), &groups) {
-        Some(limit) => limit.min(machine),
-        None => machine,
+    static LAST_KNOWN: AtomicU64 = AtomicU64::new(u64::MAX);
+    let groups = read_if_present(Path::new("/proc/self/cgroup"));
+    // A lack of file descriptors must not lift the limit, which would clear the memory alarm.
+    if let Ok(limit) = groups.and_then(|groups| cgroup_limit(Path::new(CONTROL_GROUPS), &groups)) {
+        LAST_KNOWN.store(limit.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
+    LAST_KNOWN.load(Ordering::Relaxed).min(physical_memory_bytes())
 }
 
 /// Measures the anonymous memory of this process. The page cache does not count, because the kernel reclaims it.
@@ -55,32 +66,40 @@ fn sysconf(name: libc::c_int) -> u64 {
 
 /// The lowest memory limit of the cgroups that `/proc/self/cgroup` lists, and of their ancestors. Supports
 /// cgroup v1 and v2.
-fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
-    let limits = groups.lines().flat_map(|line| {
+fn cgroup_limit(root: &Path, groups: &str) -> io::Result<Option<u64>> {
+    let mut limits = Vec::new();
+    for line in groups.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-        let (root, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
-            _ => (root.join("memory"), "memory.limit_in_bytes"),
+        let (root, files) = match controllers {
+            "" => (root.to_owned(), V2_LIMITS),
+            _ if controllers.split(',').any(|name| name == "memory") => (root.join("memory"), V1_LIMITS),
+            _ => continue,
         };
-        let has_memory_controller =
-            controllers.is_empty() || controllers.split(',').any(|name| name == "memory");
         // In a container, the path may be the host's and not exist here. Then only the root's limit is found.
         let path = Path::new(path).strip_prefix("/").unwrap_or(Path::new(""));
-        let is_below_root = path.components().all(|part| matches!(part, Component::Normal(_)));
-        let ancestors = path
-            .ancestors()
-            .filter(move |_| has_memory_controller && is_below_root);
-        let limits = ancestors.map(|group| {
-            fs::read_to_string(root.join(group).join(file))
-                .ok()?
-                .trim()
-                .parse()
-                .ok()
-        });
-        limits.flatten().collect::<Vec<u64>>()
-    });
-    limits.min()
+        if !path.components().all(|part| matches!(part, Component::Normal(_))) {
+            continue;
+        }
+        for group in path.ancestors() {
+            for (file, prefix) in files {
+                let text = read_if_present(&root.join(group).join(file))?;
+                limits.extend(
+                    text.lines()
+                        .find_map(|line| line.strip_prefix(prefix)?.parse::<u64>().ok()),
+                );
+            }
+        }
+    }
+    Ok(limits.into_iter().min())
+}
+
+/// A file that is missing or hidden from this process counts as empty.
+fn read_if_present(path: &Path) -> io::Result<String> {
+    fs::read_to_string(path).or_else(|error| match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => Ok(String::new()),
+        _ => Err(error),
+    })
 }
 
 #[cfg(test)]
@@ -101,7 +120,13 @@ mod tests {
         write("pods/one/memory.max", "5000\n");
         write("odd/memory.max", "-1\n");
         write("memory/docker/memory.limit_in_bytes", "700\n");
+        write("pods/throttled/memory.high", "1500\n");
+        write("memory/pod/memory.stat", "rss 1\nhierarchical_memory_limit 600\n");
+        write("unreadable/memory.max/file", "");
+        cgroup_limit(&root, "0::/unreadable\n").expect_err("the limit is unknown, and not absent");
         let cases = [
+            ("systemd's MemoryHigh", "0::/pods/throttled\n", Some(1_500)),
+            ("a hidden ancestor in v1", "9:memory:/pod\n", Some(600)),
             (
                 "a systemd service",
                 "0::/system.slice/quorate.service\n",
@@ -121,7 +146,7 @@ mod tests {
             ("a malformed cgroup list", "\n:\n::\nabc", None),
         ];
         for (name, groups, want) in cases {
-            assert_eq!(cgroup_limit(&root, groups), want, "{name}");
+            assert_eq!(cgroup_limit(&root, groups).expect(name), want, "{name}");
         }
         fs::remove_dir_all(&root).expect("removed");
     }

@@ -7,19 +7,24 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_kv::{KvOp, KvPut, KvTxn};
+use quorate_kv::{KvDelete, KvOp, KvPut, KvTxn};
 use quorate_machine::{Command, Machine};
 use quorate_types::Index;
 
 /// The bytes currently allocated. No other test runs in this process.
 static ALLOCATED: AtomicU64 = AtomicU64::new(0);
+static PEAK: AtomicU64 = AtomicU64::new(0);
 
 struct CountingAllocator;
 
 // Safety: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATED.fetch_add(layout.size() as u64, Ordering::Relaxed);
+        let size = layout.size() as u64;
+        PEAK.fetch_max(
+            ALLOCATED.fetch_add(size, Ordering::Relaxed) + size,
+            Ordering::Relaxed,
+        );
         unsafe { System.alloc(layout) }
     }
 
@@ -82,7 +87,31 @@ fn reported_memory_is_close_to_allocated_memory() {
         let records = machine.image().snapshot_records().map(Ok::<_, Infallible>);
         let restored = Machine::restore_trusted(records).expect("its own snapshot");
         check_reported_memory(&format!("{name}, restored"), &restored, before);
+        if keys == VERSIONS && key_bytes < 100 {
+            check_deletion_fits_its_reserve(restored, Index(next_index));
+        }
     }
+}
+
+/// The memory alarm reserves 160 bytes for each key, of which a fifth is left for a real allocator's overhead.
+fn check_deletion_fits_its_reserve(mut machine: Machine, index: Index) {
+    let delete = Command::from(KvTxn {
+        success: vec![KvOp::Delete(KvDelete {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            prev_kv: false,
+        })],
+        ..KvTxn::default()
+    });
+    let before = ALLOCATED.load(Ordering::Relaxed);
+    PEAK.store(before, Ordering::Relaxed);
+    let readers_image = machine.image();
+    machine
+        .apply(index, &delete.encode(index.0, None))
+        .expect("the next entry");
+    assert_eq!(machine.image().kv_key_count(), 0);
+    let per_key = (PEAK.load(Ordering::Relaxed) - before) / readers_image.kv_key_count();
+    assert!(per_key <= 128, "the deletion took {per_key} bytes per key");
 }
 
 /// Checks that the memory allocated since `before` is about what the machine reports.

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_state::{Row, RowWrite, SharedKey};
+use quorate_state::{Row, RowWrite};
 
 use super::budget::ResultBudget;
 use crate::command::KvReply;
@@ -167,22 +167,20 @@ fn execute_put(store: &mut KvStore, put: &KvPut, budget: &mut ResultBudget) -> K
 }
 
 fn execute_delete(store: &mut KvStore, delete: &KvDelete, budget: &mut ResultBudget) -> KvResultKind {
-    let rows: Vec<(SharedKey, Arc<Row>)> = store
-        .current_rows(&delete.key, &delete.range_end)
-        .map(|(key, row)| (key.clone(), Arc::clone(row)))
-        .collect();
-    for (key, _) in &rows {
-        store.delete(key);
-    }
-    let deleted = rows.len() as u64;
-    let returns_rows = delete.prev_kv && budget.admits(rows.iter().map(|(key, row)| (key, row)));
-    let before = rows.into_iter().filter(|_| returns_rows);
+    let changes = store.delete_range(&delete.key, &delete.range_end);
+    let rows = || {
+        changes
+            .iter()
+            .filter_map(|change| Some((&change.key, change.before.as_ref()?)))
+    };
+    let returns_rows = delete.prev_kv && budget.admits(rows());
     KvResultKind::Delete {
-        deleted,
-        before: before
+        deleted: changes.len() as u64,
+        before: rows()
+            .take_while(|_| returns_rows)
             .map(|(key, row)| KeyRow {
                 key: key.to_bytes(),
-                row,
+                row: Arc::clone(row),
             })
             .collect(),
     }

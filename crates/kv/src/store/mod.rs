@@ -199,6 +199,22 @@ impl KvStore {
         self.write(key, None)
     }
 
+    /// Deletes the current rows of a range, and returns their changes.
+    pub(crate) fn delete_range(&mut self, key: &[u8], range_end: &[u8]) -> &[Change] {
+        let keys = self.current_rows(key, range_end).map(|(key, _)| key.clone());
+        self.delete_all(keys.collect())
+    }
+
+    fn delete_all(&mut self, keys: Vec<SharedKey>) -> &[Change] {
+        let first = self.changes.len();
+        // Growing by doubling would need up to three times the memory, when the store may be full.
+        self.changes.reserve(keys.len());
+        for key in keys {
+            self.delete(&key);
+        }
+        &self.changes[first..]
+    }
+
     fn write(&mut self, key: &[u8], written: Option<RowWrite>) -> Option<Arc<Row>> {
         let revision = self.rows.revision().next();
         let change = self.rows.write(key, written)?;
@@ -242,10 +258,7 @@ impl KvStore {
     }
 
     pub(crate) fn end_lease(&mut self, lease: i64) {
-        let keys: Vec<SharedKey> = self.leases.keys(lease).cloned().collect();
-        for key in keys {
-            self.delete(&key);
-        }
+        self.delete_all(self.leases.keys(lease).cloned().collect());
         self.leases.end(lease);
     }
 

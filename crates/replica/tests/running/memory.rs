@@ -239,6 +239,23 @@ async fn a_leader_near_its_limit_rejects_forwarded_growth_and_each_advice_helps(
 }
 
 #[tokio::test]
+async fn many_small_keys_raise_the_alarm_while_their_deletion_still_fits() {
+    let (_cluster, [(leader, process), ..]) = start(LIMIT, 4 << 30).await;
+    process.used.store(LIMIT / 100 * 70, SeqCst);
+    write(&leader, put([0], 300_000)).await;
+    assert!(!has_alarm(&leader).await);
+    process.used.store(0, SeqCst);
+    for batch in 0..10 {
+        write(&leader, put(batch * 100..(batch + 1) * 100, 1)).await;
+    }
+    process.used.store(LIMIT / 100 * 70, SeqCst);
+    assert!(has_alarm(&leader).await);
+    write(&leader, KvCommand::RevokeLease { lease: LEASE }.into()).await;
+    compact(&leader).await;
+    assert!(!has_alarm(&leader).await);
+}
+
+#[tokio::test]
 async fn defragmentation_moves_rows_and_changes_nothing_even_if_it_is_interrupted() {
     let (_cluster, [(leader, process), ..]) = start(1 << 30, 0).await;
     for batch in 0..6 {

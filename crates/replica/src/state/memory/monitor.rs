@@ -114,7 +114,7 @@ impl Monitor {
     }
 
     fn is_under_pressure(&self) -> bool {
-        self.usage.resident >= self.usage.percent_of_limit(PRESSURE_PERCENT)
+        self.usage.needed() >= self.usage.percent_of_limit(PRESSURE_PERCENT)
     }
 
     /// A defragmentation copies the state, so it waits for deletions in proportion to that.
@@ -128,7 +128,10 @@ impl Monitor {
         if self.limit_read_at.elapsed() >= READ_LIMIT_EVERY {
             (self.usage.limit, self.limit_read_at) = (self.process.limit_bytes(), Instant::now());
         }
-        let state_bytes = state.machine().state_bytes();
+        let machine = state.machine();
+        let state_bytes = machine.state_bytes();
+        self.usage.keys = machine.image().kv_key_count();
+        drop(machine);
         self.freed_bytes += self.usage.state.saturating_sub(state_bytes);
         self.usage.state = state_bytes;
         self.usage.resident = self.process.resident_bytes();

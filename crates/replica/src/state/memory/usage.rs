@@ -3,9 +3,12 @@
 /// The memory that a replica needs besides its state: the log's tail, requests in flight and responses.
 const PROCESS_BYTES: u64 = 256 << 20;
 const QUOTA_BYTES_MIN: u64 = 16 << 20;
-/// Resident memory, in percent of the limit, at which the alarm is raised, and below which it clears.
+/// Needed memory, in percent of the limit, at which the alarm is raised, and below which it clears.
 const RAISE_PERCENT: u64 = 85;
 const CLEAR_PERCENT: u64 = 80;
+/// What deleting a key adds until the compaction, at its peak: a change in the history, an entry among the old
+/// versions, and temporary lists. It also covers a restart that loads the deletion from a snapshot.
+const DELETION_BYTES_PER_KEY: u64 = 160;
 
 /// The default quota of the etcd store. It leaves memory for the process and its log, for a second state
 /// while a snapshot is installed, and for the allocator's overhead on both.
@@ -22,11 +25,18 @@ pub(crate) struct Usage {
     pub(crate) resident: u64,
     /// The estimate for everything that clients can delete.
     pub(crate) state: u64,
+    /// The number of etcd keys.
+    pub(crate) keys: u64,
 }
 
 impl Usage {
     pub(crate) fn percent_of_limit(&self, percent: u64) -> u64 {
         self.limit / 100 * percent
+    }
+
+    /// The resident memory, and what a deletion of all keys would add. The way out of an alarm must fit.
+    pub(crate) fn needed(&self) -> u64 {
+        self.resident + self.keys * DELETION_BYTES_PER_KEY
     }
 
     /// The largest state that fits twice, as it must while a snapshot is installed.
@@ -44,18 +54,20 @@ impl Usage {
     /// belongs to requests or to an embedding program, and no deletion could clear the alarm.
     pub(crate) fn is_near_limit(&self, was_near: bool) -> bool {
         let percent = if was_near { CLEAR_PERCENT } else { RAISE_PERCENT };
-        self.resident >= self.percent_of_limit(percent) && self.state >= self.limit / 8
+        self.needed() >= self.percent_of_limit(percent) && self.state >= self.limit / 8
     }
 
     /// `helm test` recognizes this warning by its first words.
     pub(crate) fn alarm_warning(&self) -> String {
         format!(
             "puts are rejected, like all writes that add data, because memory is short: the state takes {} MiB of at \
-             most {}, and the process {} MiB of {}; delete data and compact, revoke leases, or raise the memory limit",
+             most {}, and the process {} MiB of {}, with {} more reserved for deletions; delete data and compact, \
+             revoke leases, or raise the memory limit",
             self.state >> 20,
             self.state_max().min(self.limit) >> 20,
             self.resident >> 20,
-            self.limit >> 20
+            self.limit >> 20,
+            (self.needed() - self.resident) >> 20
         )
     }
 
