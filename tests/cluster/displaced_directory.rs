@@ -3,14 +3,20 @@
 use std::fs;
 use std::time::Duration;
 
+use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_api::etcdserverpb::{PutRequest, SnapshotRequest};
+use quorate_api::etcdserverpb::{
+    AuthUserChangePasswordRequest, AuthenticateRequest, MoveLeaderRequest, PutRequest, SnapshotRequest,
+};
 use tokio::time::timeout;
+use tonic::Status;
 
 use crate::damage::wait_for_http;
 use crate::disaster::{create_database, has_database, replica_list, restore};
-use crate::support::{LONG_TIMEOUT, TestCluster, channel, terminate, test_dir};
+use crate::proxy::auth::{enable_auth, login};
+use crate::proxy::with_headers;
+use crate::support::{LONG_TIMEOUT, TestCluster, channel, kill, terminate, test_dir};
 
 async fn assert_takes_no_write(cluster: &TestCluster) {
     let put = PutRequest {
@@ -23,6 +29,35 @@ async fn assert_takes_no_write(cluster: &TestCluster) {
     for process in cluster.processes() {
         wait_for_http(process, "/readyz", "emptied, moved or replaced").await;
     }
+}
+
+async fn save(address: &str, headers: &[(&'static str, &str)]) -> Result<Vec<u8>, Status> {
+    let mut maintenance = MaintenanceClient::new(channel(address));
+    let response = timeout(
+        LONG_TIMEOUT,
+        maintenance.snapshot(with_headers(SnapshotRequest {}, headers)),
+    )
+    .await;
+    let (mut chunks, mut bytes) = (
+        response.expect("the backup does not hang")?.into_inner(),
+        Vec::new(),
+    );
+    while let Some(chunk) = chunks.message().await? {
+        bytes.extend(chunk.blob);
+    }
+    Ok(bytes)
+}
+
+/// Logs in as etcd's Go client does, which a replica without a leader normally sends to another replica.
+async fn go_login(address: &str, password: &str) -> Result<String, Status> {
+    let request = AuthenticateRequest {
+        name: "root".to_owned(),
+        password: password.to_owned(),
+    };
+    let response = AuthClient::new(channel(address))
+        .authenticate(with_headers(request, &[("client-api-version", "3.5")]))
+        .await;
+    Ok(response?.into_inner().token)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,16 +94,7 @@ async fn a_backup_from_memory_is_restored_in_place_after_every_directory_was_emp
         }
         assert_takes_no_write(&cluster).await;
 
-        let mut maintenance = MaintenanceClient::new(channel(&cluster.seeds()[0]));
-        let mut chunks = maintenance
-            .snapshot(SnapshotRequest {})
-            .await
-            .unwrap()
-            .into_inner();
-        let (directory, mut bytes) = (test_dir(), Vec::new());
-        while let Some(chunk) = chunks.message().await.unwrap() {
-            bytes.extend(chunk.blob);
-        }
+        let (directory, bytes) = (test_dir(), save(&cluster.seeds()[0], &[]).await.unwrap());
         let backup = directory.path().join("memory.snap");
         fs::write(&backup, bytes).unwrap();
         for process in cluster.processes() {
@@ -81,4 +107,79 @@ async fn a_backup_from_memory_is_restored_in_place_after_every_directory_was_emp
         cluster.ready(LONG_TIMEOUT).await.unwrap();
         assert!(has_database(&cluster.client().unwrap(), "books").await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_from_memory_needs_no_entry_of_the_log() {
+    let cluster = TestCluster::start(1).await;
+    let address = &cluster.seeds()[0];
+    fs::remove_dir_all(cluster.processes()[0].data_dir()).unwrap();
+    // Together these exceed the part of the log that is kept in memory.
+    let puts = (0..40).map(async |_| {
+        let put = PutRequest {
+            key: "k".into(),
+            value: vec![0; 1 << 20].into(),
+            ..Default::default()
+        };
+        KvClient::new(channel(address))
+            .put(with_headers(put, &[("grpc-timeout", "2S")]))
+            .await
+            .unwrap_err();
+    });
+    futures_util::future::join_all(puts).await;
+    assert!(!save(address, &[]).await.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn local_passwords_open_a_backup_only_while_there_is_no_intact_leader() {
+    let cluster = TestCluster::start_with(3, |config| config.argument("--profile=region")).await;
+    let leader = cluster.leader().await;
+    let follower = cluster
+        .processes()
+        .iter()
+        .find(|process| process.name() != leader.name())
+        .unwrap();
+    let (direct, address) = (channel(&leader.client_address()), &follower.client_address());
+    enable_auth(direct.clone()).await;
+    let old_token = login(channel(address), "root").await;
+    fs::remove_dir_all(follower.data_dir()).unwrap();
+    // The follower cannot save a new vote, and so applies nothing after this election.
+    let others = || {
+        cluster
+            .processes()
+            .iter()
+            .filter(|process| process.name() != follower.name())
+    };
+    let target_id = others()
+        .find(|process| process.name() != leader.name())
+        .unwrap()
+        .node()
+        .0;
+    let transfer = with_headers(MoveLeaderRequest { target_id }, &[("token", &old_token)]);
+    MaintenanceClient::new(direct.clone())
+        .move_leader(transfer)
+        .await
+        .unwrap();
+    wait_for_http(follower, "/readyz", "emptied, moved or replaced").await;
+    let change = AuthUserChangePasswordRequest {
+        name: "root".to_owned(),
+        password: "new".to_owned(),
+        ..Default::default()
+    };
+    AuthClient::new(direct)
+        .user_change_password(with_headers(change, &[("token", &old_token)]))
+        .await
+        .unwrap();
+    assert!(
+        save(address, &[("token", &old_token), ("grpc-timeout", "1S")])
+            .await
+            .is_err()
+    );
+    go_login(address, "root").await.unwrap_err();
+
+    futures_util::future::join_all(others().map(kill)).await;
+    go_login(address, "wrong").await.unwrap_err();
+    assert!(save(address, &[("grpc-timeout", "1S")]).await.is_err());
+    let token = go_login(address, "root").await.unwrap();
+    assert!(!save(address, &[("token", &token)]).await.unwrap().is_empty());
 }

@@ -48,11 +48,6 @@ pub(crate) trait AdminApi: ReplicaApi {
         permit: Arc<OwnedSemaphorePermit>,
         deadline: Instant,
     ) -> impl Future<Output = Result<SnapshotFile, Unavailable>> + Send;
-
-    /// If so, [`Self::snapshot`] needs no leader.
-    fn has_lost_directory(&self) -> bool {
-        false
-    }
 }
 
 /// Proposes a command, or rejects it if a member that runs an older version could not apply it. Call this
@@ -68,10 +63,6 @@ pub(crate) async fn propose_if_supported<R: ReplicaApi>(
 }
 
 impl AdminApi for Replica {
-    fn has_lost_directory(&self) -> bool {
-        Replica::has_lost_directory(self)
-    }
-
     async fn defragment(&self) -> Result<(), Unavailable> {
         Replica::defragment(self).await
     }

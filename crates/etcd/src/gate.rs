@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::go_client::{GO_CLIENT_HEADER, REJECTION_DELAY};
-use crate::{error, require_leader};
+use crate::{error, require_leader, rescue};
 
 /// Decides when the calls of a gRPC method may be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,10 @@ pub(crate) async fn intercept<B, F: Future>(
     mut request: http::Request<B>,
     handler: impl FnOnce(http::Request<B>) -> F,
 ) -> Result<F::Output, Status> {
-    let kind = RpcKind::of(request.uri().path());
+    let kind = match rescue::is_marked(request.extensions()) {
+        true => RpcKind::Maintenance,
+        false => RpcKind::of(request.uri().path()),
+    };
     let is_go_client = request.headers().contains_key(GO_CLIENT_HEADER);
     let connection = request.extensions().get::<Connection>();
     if !is_go_client

@@ -41,6 +41,7 @@ mod proxy_calls;
 mod rejection;
 mod replica_api;
 mod require_leader;
+mod rescue;
 mod routes;
 mod settings;
 mod snapshot_file;

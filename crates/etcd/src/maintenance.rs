@@ -33,6 +33,7 @@ use crate::deadline;
 use crate::error::{self, RpcResult};
 use crate::limits::{HASHES_MAX, SNAPSHOTS_MAX};
 use crate::rejection::{AdminError, Denied};
+use crate::rescue;
 use crate::snapshot_file::SnapshotFile;
 
 pub(crate) struct Maintenance<R> {
@@ -199,7 +200,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> RpcResult<Self::SnapshotStream> {
         let deadline = deadline::of(request.metadata());
-        let required = match self.replica.has_lost_directory() {
+        let required = match rescue::is_marked(request.extensions()) {
             true => self.require_local(request.metadata(), KvRequirement::Root).await,
             false => self.require(request.metadata(), KvRequirement::Root).await,
         };

@@ -29,7 +29,7 @@ use crate::replica_api::ReplicaApi;
 use crate::settings::Settings;
 use crate::{
     auth, cluster, concurrency, convert, deadline, election, error, gate, kv, large_response, lease, lock,
-    maintenance, proxy_calls, watch,
+    maintenance, proxy_calls, rescue, watch,
 };
 
 /// The calls that ask about this replica, and so do not wait for a cluster to form.
@@ -107,6 +107,7 @@ pub fn routes(
         async move {
             let (replica, contact) = &*shared;
             wait_for_start(replica, &mut request).await;
+            rescue::mark_if_needed(replica, &mut request).await;
             let login = GoLogin::of(request.uri().path(), request.headers());
             match gate::intercept(contact, request, |request| next.run(request)).await {
                 Ok(response) => {

@@ -32,7 +32,7 @@ use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, test_dir};
 const REQUEST_ID: &str = "quorate-request-id";
 
 /// Adds root, and a user `limited` that may read and write `open` and only write `secret`.
-pub(super) async fn enable_auth(channel: Channel) {
+pub(crate) async fn enable_auth(channel: Channel) {
     let mut auth = AuthClient::new(channel);
     for name in ["root", "limited"].map(str::to_owned) {
         let user = AuthUserAddRequest {
@@ -63,7 +63,7 @@ pub(super) async fn enable_auth(channel: Channel) {
     auth.auth_enable(AuthEnableRequest {}).await.unwrap();
 }
 
-pub(super) async fn login(channel: Channel, user: &str) -> String {
+pub(crate) async fn login(channel: Channel, user: &str) -> String {
     let (name, password) = (user.to_owned(), user.to_owned());
     let response = AuthClient::new(channel)
         .authenticate(AuthenticateRequest { name, password })

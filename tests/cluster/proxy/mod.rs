@@ -1,6 +1,6 @@
 //! Tests of etcd clients that connect through `quorate proxy`, and their shared helpers.
 
-mod auth;
+pub(crate) mod auth;
 mod candidate;
 mod failures;
 mod fence;
@@ -63,7 +63,7 @@ async fn get(channel: &Channel, key: &str) -> Option<KeyValue> {
     response.unwrap().into_inner().kvs.pop()
 }
 
-fn with_headers<T>(message: T, headers: &[(&'static str, &str)]) -> Request<T> {
+pub(crate) fn with_headers<T>(message: T, headers: &[(&'static str, &str)]) -> Request<T> {
     let mut request = Request::new(message);
     for (name, value) in headers {
         request.metadata_mut().insert(*name, value.parse().unwrap());

@@ -50,6 +50,7 @@ use crate::convert::auth as convert;
 use crate::deadline;
 use crate::error::{self, RpcResult};
 use crate::replica_api::{self, ReplicaApi};
+use crate::rescue;
 use password::PasswordHasher;
 
 pub use checker::TokenChecker;
@@ -208,8 +209,12 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     async fn authenticate(&self, request: Request<AuthenticateRequest>) -> RpcResult<AuthenticateResponse> {
         let deadline = deadline::of(request.metadata());
         let hash_deadline = deadline::for_password(request.metadata());
+        let is_rescue = rescue::is_marked(request.extensions());
         let AuthenticateRequest { name, password } = request.into_inner();
-        let image = self.current_image(deadline).await?;
+        let image = match is_rescue {
+            true => self.replica.local_image()?,
+            false => self.current_image(deadline).await?,
+        };
         let auth = image.kv_auth();
         if !auth.is_on() {
             return Err(error::auth_not_enabled());
@@ -225,7 +230,9 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         }
         let deadline = hash_deadline.min(Instant::now() + deadline::REQUEST_TIMEOUT_MAX);
         let signing_key = self.signing_key(&image, deadline).await?;
-        self.guard.synchronize_clock(&self.replica, deadline).await;
+        if !is_rescue {
+            self.guard.synchronize_clock(&self.replica, deadline).await;
+        }
         // Use the auth revision at which the password was read, so that a concurrent password change
         // invalidates the token.
         let caller = KvCaller {

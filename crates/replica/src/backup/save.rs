@@ -9,9 +9,7 @@ use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::{BackupHeader, SnapshotRecord};
 use quorate_machine::StateImage;
 use quorate_store::{SnapshotEncoder, SnapshotMeta, Store};
-use quorate_types::{ClusterId, Index, Position};
-
-use crate::base::unavailable::Unavailable;
+use quorate_types::{ClusterId, Position};
 
 /// The size of every chunk but the last.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
@@ -30,18 +28,6 @@ pub struct Backup {
     encoder: Option<SnapshotEncoder>,
     /// Encoded bytes that the iterator has not returned yet.
     encoded: Vec<u8>,
-}
-
-async fn find_position(store: &dyn Store, index: Index) -> Result<Option<Position>, Unavailable> {
-    let entries = store.read(index.0, index.0 + 1, 1).await;
-    let entries = entries.map_err(|_| Unavailable::Stopped)?;
-    let in_log = entries.first().map(|entry| entry.position);
-    let snapshot_end = store.snapshot().and_then(|snapshot| snapshot.id.last);
-    let known = [in_log, snapshot_end, store.log_state().purged];
-    Ok(known
-        .into_iter()
-        .flatten()
-        .find(|position| position.index == index))
 }
 
 /// The file's metadata, with the membership as of `last` if this replica still has it.
@@ -63,18 +49,16 @@ fn meta(store: &dyn Store, last: Position) -> SnapshotMeta {
 }
 
 impl Backup {
-    /// Starts a backup of `image`. `None` if a snapshot has replaced the image's log entry meanwhile: take a
-    /// newer image.
-    pub(crate) async fn from_image(
+    /// Starts a backup of `image`, whose last entry is at `last`. It reads nothing from the disk.
+    pub(crate) fn from_image(
         image: StateImage,
+        last: Position,
         cluster: ClusterId,
         release: &str,
         taken_unix_ms: u64,
         store: &dyn Store,
-    ) -> Result<Option<Self>, Unavailable> {
-        let index = image.applied_index().ok_or(Unavailable::Stopped)?;
-        let last = find_position(store, index).await?;
-        Ok(last.map(|last| Self::new(cluster, release, taken_unix_ms, meta(store, last), image)))
+    ) -> Self {
+        Self::new(cluster, release, taken_unix_ms, meta(store, last), image)
     }
 
     pub(super) fn new(

@@ -15,7 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use quorate_machine::{DefragmentCursor, Machine, StateImage};
 use quorate_state::feature::FEATURE_LEVEL_FIRST;
-use quorate_types::{Index, LogTime, Revision};
+use quorate_types::{Index, LogTime, Position, Revision};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
 use tokio::task::block_in_place;
@@ -53,6 +53,8 @@ struct Shared {
     entries: AtomicU64,
     log_time_ms: AtomicU64,
     kv_auth_is_on: AtomicBool,
+    /// The first entry that this process has applied in each leader term, in order.
+    term_starts: Mutex<Vec<Position>>,
 }
 
 /// The tasks that wait for an index. A watch channel would wake all of them after every batch of entries.
@@ -133,6 +135,7 @@ impl AppliedState {
                 entries: AtomicU64::new(0),
                 log_time_ms: AtomicU64::new(0),
                 kv_auth_is_on: AtomicBool::new(false),
+                term_starts: Mutex::default(),
             }),
             level_agreed: watch::Sender::new(false),
             index_waiters: Arc::default(),
@@ -275,6 +278,25 @@ impl AppliedState {
     /// The log time of the published state, without the cost of an image.
     pub(crate) fn log_time(&self) -> LogTime {
         LogTime(self.applied.log_time_ms.load(Ordering::Acquire))
+    }
+
+    /// Call this before the first entry of a leader term, or a snapshot, changes the machine.
+    pub(crate) fn record_term_start(&self, position: Position) {
+        self.term_starts().push(position);
+    }
+
+    /// The position of the last entry in `image`. It needs no log, whose disk may be stalled.
+    pub(crate) fn position_of(&self, image: &StateImage) -> Option<Position> {
+        let index = image.applied_index()?;
+        let start = *self.term_starts().iter().rfind(|start| start.index <= index)?;
+        Some(Position { index, ..start })
+    }
+
+    fn term_starts(&self) -> MutexGuard<'_, Vec<Position>> {
+        self.applied
+            .term_starts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether readers see the effect of the entry at `index`.

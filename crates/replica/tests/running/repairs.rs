@@ -192,3 +192,63 @@ fn a_diverged_replica_keeps_its_files_and_takes_the_history_of_the_majority() {
         });
     }
 }
+
+#[test]
+fn an_intact_directory_is_set_aside_only_after_a_removal_and_an_addition_at_its_address() {
+    // The domain of the added member, and the one in which the replica starts.
+    for (added, configured) in [(SERVICE, SERVICE), ("moved", "moved"), ("moved", SERVICE)] {
+        run(async {
+            let mut pods = cluster().await;
+            let change = MemberChange {
+                remove: [pods.replica(2).identity().unwrap().1].into(),
+                force: true,
+                ..MemberChange::default()
+            };
+            pods.stop(2).await;
+            sleep(CHECK_TIME).await;
+            pods.replica(0)
+                .change_members_anywhere(&change, in_30s())
+                .await
+                .unwrap();
+            let add = Command::from(NewMember {
+                name: String::new(),
+                peer_address: format!("q-2.{added}:2380"),
+                promote: true,
+            });
+            pods.replica(0)
+                .propose_anywhere(add, in_30s())
+                .await
+                .unwrap()
+                .0
+                .unwrap();
+            let reserved = pods
+                .replica(0)
+                .read_anywhere(in_30s())
+                .await
+                .unwrap()
+                .pending_members()[0]
+                .node;
+            pods.copy_volume(2, COPY_SLOT);
+            let ip = pods.schedule(COPY_SLOT);
+            pods.net().dns.insert("q-2.moved".to_owned(), vec![ip]);
+            let slot = if configured == SERVICE { 2 } else { COPY_SLOT };
+            let mut config = pods.config(2, &ALL, true, configured);
+            config.etcd_membership = true;
+            pods.start_in_slot(slot, config.clone()).await;
+            if added != configured {
+                sleep(2 * CHECK_TIME).await;
+                let fault = pods.replica(slot).fault().borrow().clone();
+                assert!(fault.unwrap().to_string().contains("was removed"));
+                assert_eq!(pods.disks[&slot].times_set_aside(), 0);
+                return;
+            }
+            pods.wait_ready(&[slot]).await;
+            pods.stop(slot).await;
+            pods.start_in_slot(slot, config).await;
+            pods.wait_ready(&[slot]).await;
+            assert_eq!(pods.replica(slot).identity().unwrap().1, reserved);
+            assert_eq!(pods.disks[&slot].times_set_aside(), 1);
+            assert!(has_database(&pods, slot, "kept").await);
+        });
+    }
+}

@@ -52,6 +52,10 @@ pub(crate) enum CopyError {
          At startup the replica moves them aside and rejoins; if it cannot, start it on an empty directory"
     )]
     Diverged,
+    #[error(
+        "the data directory is that of a removed member, and a new member was added at this peer address"
+    )]
+    Readded,
 }
 
 impl From<CopyError> for Fault {

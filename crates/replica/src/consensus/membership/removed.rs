@@ -218,6 +218,8 @@ mod tests {
             seen_clusters: Vec::new(),
             boot: None,
             records: Vec::new(),
+            is_intact_leader: false,
+            unstarted: Vec::new(),
         };
         let changed = |change: fn(&mut PeerIdentity)| {
             let mut response = without_us.clone();

@@ -114,6 +114,13 @@ impl StateMachine {
         let index = Index(entry.log_id.index);
         let fault = |cause| Fault::Machine { index, cause };
         self.log_growth.entries += 1;
+        if self
+            .applied
+            .is_none_or(|last| last.committed_leader_id() != entry.log_id.committed_leader_id())
+        {
+            self.applied_state
+                .record_term_start(types::position(&entry.log_id));
+        }
         let outcome = match entry.payload {
             EntryPayload::Normal(command) => {
                 self.log_growth.bytes += command.0.len() as u64;
@@ -223,6 +230,9 @@ impl StateMachine {
                 .map_err(invalid)?;
         }
         let restored = run_blocking(|| restorer.finish()).map_err(invalid)?;
+        if let Some(last) = &meta.last_log_id {
+            self.applied_state.record_term_start(types::position(last));
+        }
         self.applied_state.change_blocking(|machine| *machine = restored);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();

@@ -32,6 +32,10 @@ pub(crate) struct PeerIdentity {
     /// The clusters whose members the peer has heard from, if it belongs to no cluster itself.
     pub(crate) seen_clusters: Vec<ClusterId>,
     pub(crate) records: Vec<MemberRecord>,
+    /// The peer serves as the leader, and has its data directory.
+    pub(crate) is_intact_leader: bool,
+    /// From such a leader: the members that were added and have not started.
+    pub(crate) unstarted: Vec<wire::UnstartedMember>,
 }
 
 /// What a peer knows about a member. It is used to detect copied data directories.
@@ -96,6 +100,8 @@ pub(crate) async fn identify_peer(
         members_index: response.members_index,
         members_committed: response.members_settled,
         client_address: response.client_address,
+        is_intact_leader: response.intact_leader,
+        unstarted: response.unstarted,
     })
 }
 

@@ -18,12 +18,12 @@ use quorate_types::limits::APPEND_BYTES_MAX;
 use quorate_types::{Member, NodeId};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{Bootstrap, ROUND_PAUSE};
+use super::{Bootstrap, ROUND_PAUSE, readded};
 use crate::base::fault::Fault;
 use crate::base::profile::Timing;
 use crate::consensus::membership::copy_check::{CopyCheckResult, CopyError, DataDirCopyCheck};
 use crate::consensus::transport::caller::Caller;
-use crate::consensus::transport::identify::{MemberRecord, identify_peer};
+use crate::consensus::transport::identify::{PeerIdentity, identify_peer};
 use crate::consensus::transport::peers::dial;
 use crate::consensus::transport::wire::LogMark;
 use crate::consensus::transport::wire::locate_request::Purpose;
@@ -65,12 +65,16 @@ impl CopyGate<'_> {
         let Some(own) = own.first().filter(|_| !peers.is_empty()) else {
             return Ok(None);
         };
-        tokio::select! {
+        let reached = tokio::select! {
             biased;
-            () = self.wait_until_reachable(own, &peers, &voters) => {}
-            () = self.wait_for_member_call() => {}
-        }
-        let Err(copied) = self.check_with_peers(&peers, &voters).await else {
+            reached = self.wait_until_reachable(own, &peers, &voters) => reached,
+            () = self.wait_for_member_call() => Ok(()),
+        };
+        let checked = match reached {
+            Ok(()) => self.check_with_peers(&peers, &voters).await,
+            blocked => blocked,
+        };
+        let Err(copied) = checked else {
             return Ok(None);
         };
         // No member may follow this process to its address.
@@ -78,7 +82,9 @@ impl CopyGate<'_> {
         self.report_blocked(copied.to_string());
         match copied {
             CopyError::Duplicate => pending().await,
-            CopyError::RolledBack { .. } | CopyError::Diverged => Ok(Some(copied.to_string())),
+            CopyError::RolledBack { .. } | CopyError::Diverged | CopyError::Readded => {
+                Ok(Some(copied.to_string()))
+            }
         }
     }
 
@@ -93,7 +99,12 @@ impl CopyGate<'_> {
         }
     }
 
-    async fn wait_until_reachable(&self, own: &Member, peers: &[Member], voters: &BTreeSet<NodeId>) {
+    async fn wait_until_reachable(
+        &self,
+        own: &Member,
+        peers: &[Member],
+        voters: &BTreeSet<NodeId>,
+    ) -> Result<(), CopyError> {
         let (address, configured) = (&own.peer_address, &self.locator.own.peer_address);
         let began = Instant::now();
         let problem = format!(
@@ -107,7 +118,7 @@ impl CopyGate<'_> {
                 .moved_from
                 .send_replace(may_have_moved.then(|| address.clone()));
             match responder {
-                Responder::ThisProcess => return,
+                Responder::ThisProcess => return Ok(()),
                 Responder::OtherCopy => {
                     self.report_blocked(format!(
                         "{problem}, where another process with its identity responded. If it has moved, stop that \
@@ -117,7 +128,12 @@ impl CopyGate<'_> {
                     return pending().await;
                 }
                 Responder::Unknown => {
-                    let advice = self.call_peers_for_advice(own, peers, voters).await;
+                    let (advice, responses) = join(
+                        self.call_peers_for_advice(own, peers, voters),
+                        self.identify_all(peers),
+                    )
+                    .await;
+                    self.check_not_readded(&responses).await?;
                     if began.elapsed() >= ADVICE_AFTER {
                         self.report_blocked(format!("{problem}. {advice}"));
                     }
@@ -175,12 +191,9 @@ impl CopyGate<'_> {
         loop {
             let requested = Instant::now();
             let comparisons = self.compare_logs(peers, voters, mark);
-            let (responses, _) = join(
-                join_all(peers.iter().map(|peer| self.records_of(peer))),
-                comparisons,
-            )
-            .await;
-            let records: Vec<_> = responses.into_iter().flatten().flatten().collect();
+            let (responses, _) = join(self.identify_all(peers), comparisons).await;
+            self.check_not_readded(&responses).await?;
+            let records: Vec<_> = responses.into_iter().flat_map(|peer| peer.records).collect();
             match self.check.evaluate(&records, requested) {
                 CopyCheckResult::NoCopy if logs.differs_from_majority(voters) => {
                     return Err(CopyError::Diverged);
@@ -226,11 +239,24 @@ impl CopyGate<'_> {
         peer.node
     }
 
-    async fn records_of(&self, peer: &Member) -> Option<Vec<MemberRecord>> {
-        let request = identify_peer(&peer.name, &peer.peer_address, &self.locator.network);
-        let response = timeout(self.peer_timeout(), request).await;
-        let response = response.ok()?.ok()?;
-        (response.cluster == Some(self.check.me.cluster)).then_some(response.records)
+    /// The responses of those `peers` that belong to this replica's cluster.
+    async fn identify_all(&self, peers: &[Member]) -> Vec<PeerIdentity> {
+        let requests = peers.iter().map(|peer| {
+            let request = identify_peer(&peer.name, &peer.peer_address, &self.locator.network);
+            timeout(self.peer_timeout(), request)
+        });
+        let responses = join_all(requests).await.into_iter().flatten().flatten();
+        responses
+            .filter(|peer| peer.cluster == Some(self.check.me.cluster))
+            .collect()
+    }
+
+    async fn check_not_readded(&self, peers: &[PeerIdentity]) -> Result<(), CopyError> {
+        let Locator { own, network, .. } = self.locator;
+        match readded::is_confirmed(self.check.me, &own.peer_address, peers, network).await {
+            true => Err(CopyError::Readded),
+            false => Ok(()),
+        }
     }
 
     /// Reports the reason in the log and in `/readyz`.

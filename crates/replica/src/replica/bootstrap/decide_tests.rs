@@ -32,6 +32,8 @@ fn empty_peer(incarnation: u128) -> PeerIdentity {
         seen_clusters: Vec::new(),
         boot: None,
         records: Vec::new(),
+        is_intact_leader: false,
+        unstarted: Vec::new(),
     }
 }
 

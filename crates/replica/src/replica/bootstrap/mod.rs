@@ -19,6 +19,7 @@ pub(crate) mod copy_gate;
 pub(crate) mod decide;
 pub(crate) mod first_entry;
 mod join;
+mod readded;
 pub(crate) mod repair;
 mod stateful_set;
 mod survivors;
@@ -239,6 +240,14 @@ impl Bootstrap {
             identity.records = records.into_iter().map(Into::into).collect();
             identity.members_index = latest.index;
             identity.members_settled = latest.is_committed;
+            identity.intact_leader = components.leadership.borrow().serving
+                && !components.store.scrub().is_some_and(|scrub| scrub.is_displaced());
+            if identity.intact_leader {
+                identity.unstarted = readded::unstarted(
+                    &components.applied_state.image(),
+                    latest.members.iter().map(|(member, _)| member),
+                );
+            }
             for (node, ip) in components.consensus.peer_table.peer_ips.verified_ips() {
                 let (node, ip) = (node.0, ip.to_string());
                 identity.locations.push(wire::Location { node, ip });
