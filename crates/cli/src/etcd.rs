@@ -59,6 +59,7 @@ fn builder(member: &Member) -> Builder {
         .replicas(cluster.replicas.clone())
         .joins(cluster.join_only)
         .etcd_membership(true)
+        .json_gateway(member.json_gateway)
         .listen_peers(cluster.listen_peers.clone())
         .listen_clients(cluster.listen_https_clients.clone())
         .listen_clients_without_tls(cluster.listen_http_clients.clone());
@@ -70,6 +71,9 @@ fn builder(member: &Member) -> Builder {
     }
     if let Some(files) = &member.peer_tls {
         builder = builder.peer_tls(files.clone());
+    }
+    if let Some((cert, key)) = &member.peer_client_identity {
+        builder = builder.peer_client_certificate(cert, key);
     }
     builder
 }

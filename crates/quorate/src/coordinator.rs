@@ -281,6 +281,12 @@ impl Builder {
         self
     }
 
+    /// Whether the client port serves etcd's JSON gateway under `/v3/`. The default is true.
+    pub fn json_gateway(mut self, enabled: bool) -> Self {
+        self.0.json_gateway = enabled;
+        self
+    }
+
     /// If true, `etcdctl snapshot save` gets a file that etcdutl can verify and restore too, of about twice
     /// the size. The default is false.
     pub fn etcd_snapshots(mut self, enabled: bool) -> Self {
@@ -362,6 +368,13 @@ impl Builder {
     pub fn peer_tls(mut self, files: ReplicaFiles) -> Self {
         self.0.tls.replica = Some(files);
         self.0.tls.is_for_peers_only = true;
+        self
+    }
+
+    /// With [`Self::tls`] or [`Self::peer_tls`], presents this certificate when dialling other replicas, like etcd's
+    /// `--peer-client-cert-file`. It must be from the replicas' CA.
+    pub fn peer_client_certificate(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        self.0.tls.dial_identity = Some((cert.into(), key.into()));
         self
     }
 

@@ -43,6 +43,7 @@ pub(crate) struct StartOptions {
     pub(crate) session_grace: Duration,
     pub(crate) compaction: Option<AutoCompaction>,
     pub(crate) etcd: quorate_etcd::Settings,
+    pub(crate) json_gateway: bool,
     pub(crate) is_login_required: bool,
     pub(crate) client_cert_user: bool,
     pub(crate) token_ttl: Duration,
@@ -88,6 +89,7 @@ impl Default for StartOptions {
             session_grace: SESSION_GRACE_DEFAULT,
             compaction: None,
             etcd: quorate_etcd::Settings::default(),
+            json_gateway: true,
             is_login_required: false,
             client_cert_user: false,
             token_ttl: TOKEN_TTL,
@@ -144,6 +146,7 @@ impl StartOptions {
         let environment = Environment {
             etcd_version: quorate_etcd::ETCD_RELEASE,
             etcd_message_bytes_max: self.etcd.message_bytes_max(),
+            json_gateway: self.json_gateway,
             flush_times: Box::new(move || stats_store.stats().flush_times),
             clock: Arc::clone(&self.clock),
             requires_client_auth,

@@ -1,5 +1,6 @@
 //! Decides which ports use which TLS files.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_etcd::Scheme;
@@ -14,6 +15,8 @@ use tokio::task::JoinSet;
 #[derive(Clone, Default)]
 pub(crate) struct TlsSettings {
     pub(crate) replica: Option<ReplicaFiles>,
+    /// A certificate and key that replace those of `replica` for dialling.
+    pub(crate) dial_identity: Option<(PathBuf, PathBuf)>,
     /// If true, the files in `replica` apply only to the replicas' connections, not to the client port.
     pub(crate) is_for_peers_only: bool,
     /// Takes precedence over `replica` on the client port.
@@ -59,8 +62,9 @@ impl TlsSettings {
             &self.client_rules
         };
         let replica = match &self.replica {
-            Some(files) => Some(ReplicaTls::load_with_rules(
+            Some(files) => Some(ReplicaTls::load_with_dial_identity(
                 files,
+                self.dial_identity.as_ref(),
                 addresses,
                 &self.peer_rules,
                 client_rules,

@@ -15,6 +15,8 @@ pub struct Environment {
     pub etcd_version: &'static str,
     /// The largest gRPC message that the etcd services read.
     pub etcd_message_bytes_max: usize,
+    /// Whether the client port serves etcd's JSON gateway.
+    pub json_gateway: bool,
     /// Returns the durations of all log flushes so far.
     pub flush_times: Box<dyn Fn() -> Histogram + Send + Sync>,
     /// The replica's wall clock.

@@ -15,7 +15,7 @@ use rustls::{CertificateError, ClientConfig};
 
 use crate::accept::TlsListener;
 use crate::auto::{self, AnyServer};
-use crate::certificate::CertificateInfo;
+use crate::certificate::{CertificateInfo, unix_seconds};
 use crate::configs::{
     Identity, client_config, client_port_config, client_verifier, leaf_and_intermediates, load_identity,
     server_config, server_verifier,
@@ -85,6 +85,18 @@ impl ReplicaTls {
         peers: &CertificateRules,
         clients: &CertificateRules,
     ) -> Result<Self, TlsError> {
+        Self::load_with_dial_identity(files, None, addresses, peers, clients)
+    }
+
+    /// Like [`Self::load_with_rules`]. If `dial_identity` names a certificate and its key, the replica presents
+    /// that one when it dials, and each of its two certificates needs only one key usage.
+    pub fn load_with_dial_identity<'a>(
+        files: &ReplicaFiles,
+        dial_identity: Option<&(PathBuf, PathBuf)>,
+        addresses: impl IntoIterator<Item = &'a str>,
+        peers: &CertificateRules,
+        clients: &CertificateRules,
+    ) -> Result<Self, TlsError> {
         let rules = Rules {
             peers: LoadedRules::load(peers, FileKind::PeerCrl)?,
             clients: LoadedRules::load(clients, FileKind::ClientCrl)?,
@@ -99,6 +111,12 @@ impl ReplicaTls {
             (FileKind::Ca, files.ca.clone()),
         ];
         paths.extend(files.client_ca.clone().map(|path| (FileKind::ClientCa, path)));
+        if let Some((cert, key)) = dial_identity {
+            paths.extend([
+                (FileKind::Certificate, cert.clone()),
+                (FileKind::Key, key.clone()),
+            ]);
+        }
         let build = Box::new(move |contents: &[PemFile], now| build(contents, &hosts, &rules, now));
         Ok(Self(Arc::new(Reloader::load(paths, build, UnixTime::now())?)))
     }
@@ -180,20 +198,53 @@ fn build(
         unreachable!("a replica's list of files has a certificate, a key and a CA");
     };
     let identity = load_identity(cert, key, now)?;
-    verify_as_peer(cert, ca, &identity, hosts, now)?;
+    // A separate certificate and key for dialling come last.
+    let find_last = |file| contents.iter().rfind(|content| content.file == file);
+    let dial_cert = find_last(Certificate).unwrap_or(cert);
+    let dial_identity = load_identity(dial_cert, find_last(Key).unwrap_or(key), now)?;
+    verify_as_client(dial_cert, ca, &dial_identity, now)?;
+    verify_as_server(cert, ca, &identity, hosts, now)?;
     let servers = server_verifier(ca, rules.peers.clone())?;
     let replicas = client_verifier(ca, rules.peers.clone())?;
     let unusable = |error| cert.unusable(error);
     Ok(Configs {
-        outgoing: client_config(servers, Some(&identity), &[]).map_err(unusable)?,
+        outgoing: client_config(servers, Some(&dial_identity), &[]).map_err(unusable)?,
         peer_port: server_config(&identity, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
         client_port: client_port_config(cert, &identity, find(FileKind::ClientCa), &rules.clients, None)?,
         rules: rules.clone(),
-        info: identity.info,
+        // The warnings of an expiry are for the certificate that expires first.
+        info: std::cmp::min_by_key(identity.info, dial_identity.info, |info| {
+            unix_seconds(info.not_after)
+        }),
     })
 }
 
-fn verify_as_peer(
+fn rejected(cert: &PemFile, ca: &PemFile, identity: &Identity, by: &str, cause: rustls::Error) -> TlsError {
+    TlsError::Refused {
+        cert: cert.path.clone(),
+        subject: identity.info.subject.clone(),
+        by: format!("{by}; {}", fix_hint(&cause, ca)),
+        cause: Box::new(strip_algorithms(cause)),
+    }
+}
+
+fn verify_as_client(
+    cert: &PemFile,
+    ca: &PemFile,
+    identity: &Identity,
+    now: UnixTime,
+) -> Result<(), TlsError> {
+    let replicas = client_verifier(ca, LoadedRules::default())?;
+    let Some((leaf, intermediates)) = leaf_and_intermediates(identity) else {
+        return Ok(());
+    };
+    let verified = replicas.verify_client_cert(leaf, intermediates, now);
+    verified
+        .map(drop)
+        .map_err(|cause| rejected(cert, ca, identity, "by the other replicas", cause))
+}
+
+fn verify_as_server(
     cert: &PemFile,
     ca: &PemFile,
     identity: &Identity,
@@ -201,25 +252,14 @@ fn verify_as_peer(
     now: UnixTime,
 ) -> Result<(), TlsError> {
     let servers = server_verifier(ca, LoadedRules::default())?;
-    let replicas = client_verifier(ca, LoadedRules::default())?;
-    let rejected = |by: String, cause| TlsError::Refused {
-        cert: cert.path.clone(),
-        subject: identity.info.subject.clone(),
-        by,
-        cause: Box::new(strip_algorithms(cause)),
-    };
     let Some((leaf, intermediates)) = leaf_and_intermediates(identity) else {
         return Ok(());
     };
-    replicas
-        .verify_client_cert(leaf, intermediates, now)
-        .map_err(|cause| rejected(format!("by the other replicas; {}", fix_hint(&cause, ca)), cause))?;
     for host in hosts {
         let verified = server_name(host)
             .map_err(|error| rustls::Error::General(error.to_string()))
             .and_then(|name| servers.verify_server_cert(leaf, intermediates, &name, &[], now));
-        verified
-            .map_err(|cause| rejected(format!("for the host {host:?}; {}", fix_hint(&cause, ca)), cause))?;
+        verified.map_err(|cause| rejected(cert, ca, identity, &format!("for the host {host:?}"), cause))?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Merges etcd's flags, variables and file into the checked settings of a replica.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_tls::{ClientPortSettings, ReplicaFiles};
 use quorate_types::MemberName;
@@ -41,6 +41,10 @@ pub struct Member {
     pub client_tls: Option<ClientPortSettings>,
     /// TLS between members.
     pub peer_tls: Option<ReplicaFiles>,
+    /// The certificate and key for dialling other members, if they are not those of `peer_tls`.
+    pub peer_client_identity: Option<(PathBuf, PathBuf)>,
+    /// Whether the client port serves the JSON gateway.
+    pub json_gateway: bool,
     /// To be logged once logging has started.
     pub warnings: Vec<String>,
 }
@@ -96,6 +100,8 @@ impl Member {
         Ok(Self {
             client_tls: tls::client_tls(&flags, &cluster, &settings, &mut warnings)?,
             peer_tls: tls::peer_tls(&flags, &cluster, &mut settings.tls_options, &mut warnings)?,
+            peer_client_identity: tls::peer_client_identity(&flags, &cluster, &mut warnings),
+            json_gateway: flags.value("enable-grpc-gateway") != Some("false"),
             name,
             settings,
             cluster,
@@ -115,6 +121,7 @@ fn merge(flags: Flags, variables: Flags, warnings: &mut Vec<String>) -> Result<F
         let (name, value) = (entry.flag.name, entry.value.as_str());
         let is_default = match entry.flag.handling {
             Handling::Rejected(_, accepted) => accepted.contains(&value),
+            _ if name == "enable-grpc-gateway" => value == "true",
             _ => entry.flag.is_security && value == "false" || (name, value) == ("auth-token", "simple"),
         };
         if name == "config-file" || file.value(name).map_or(is_default, |in_file| in_file == value) {

@@ -85,6 +85,7 @@ pub(super) static GENERAL: &[Row] = &[
         Custom("this member's addresses; one URL of each flag is used")),
     row("initial-cluster", Custom("the members: up to 5 for a new cluster; a restart does not need it")),
     row("initial-cluster-state", Custom("`existing` joins a running cluster, after `etcdctl member add`")),
+    row("peer-client-cert-file peer-client-key-file", Custom("a separate certificate for dialling other members")),
     row("auto-compaction-mode", Setting("auto-compaction-mode", unchanged)),
     row("auto-compaction-retention", Setting("auto-compaction-retention", unchanged)),
     row("quota-backend-bytes", Setting("quota-backend-bytes", quota)),
@@ -149,6 +150,7 @@ pub(super) static SECURITY: &[Row] = &[
     row("peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-auth?",
         Custom("mutual TLS between members")),
     row("tls-min-version cipher-suites", Custom("restricts TLS 1.2, which only clients may use")),
+    row("enable-grpc-gateway?", Custom("`false` turns the JSON gateway off")),
     row("auth-token-ttl", Setting("auth-token-ttl", unless_zero)),
 
     row("auth-token", Custom("`simple` or `jwt`: both get tokens that the cluster signs; JWT's `ttl` applies")),
@@ -164,14 +166,12 @@ pub(super) static SECURITY: &[Row] = &[
         Rejected("the certificate of a connecting peer is never compared with its IP address", &["true"])),
     row("bcrypt-cost", Rejected("the cost of password hashes is always 10", &["4", "5", "6", "7", "8", "9", "10"])),
     row("host-whitelist", Rejected("the Host header is not checked; use TLS", &["*"])),
-    row("enable-grpc-gateway?", Rejected("the JSON gateway cannot be turned off", &["true"])),
 ];
 
 /// Security flags that can be ignored, because no value asks for more protection than Quorate gives.
 #[rustfmt::skip]
 pub(super) static SAFE_TO_IGNORE: &[Row] = &[
     row("tls-max-version", Ignored("TLS 1.3 is always allowed")),
-    row("peer-client-cert-file peer-client-key-file", Ignored("a member uses --peer-cert-file in both directions")),
     row("client-cert-file client-key-file", Ignored("a member never connects to a client port")),
     row("cors", Ignored("cross-origin requests are always rejected")),
     row("discovery-cert discovery-key discovery-cacert discovery-user discovery-password discovery-insecure-transport? \

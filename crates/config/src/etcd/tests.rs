@@ -379,6 +379,7 @@ fn no_security_flag_is_accepted_without_effect() {
     for flag in table::flags().filter(|flag| flag.is_security) {
         let value = match flag.handling {
             table::Handling::Rejected(_, ["true"]) => "false",
+            _ if flag.name == "enable-grpc-gateway" => "false",
             _ if flag.is_boolean => "true",
             _ => "17",
         };
@@ -404,6 +405,7 @@ log-outputs: [stderr, stdout]
 proxy: 'off'
 cors:
 force-new-cluster: false
+enable-grpc-gateway: false
 client-transport-security:
   cert-file: c
   key-file: k
@@ -414,6 +416,9 @@ peer-transport-security:
   key-file: pk
   trusted-ca-file: pca
   client-cert-auth: true
+  peer-client-cert-auth: true
+  client-cert-file: dc
+  client-key-file: dk
   allowed-cn: []
 colour: blue
 ";
@@ -429,7 +434,8 @@ colour: blue
     }
     let flags = read(&format!(
         "{HTTPS} --name a --snapshot-count 500 --watch-progress-notify-interval 5s --listen-peer-urls https://h:2 \
-         --peer-cert-file pc --peer-key-file pk --peer-trusted-ca-file pca"
+         --peer-cert-file pc --peer-key-file pk --peer-trusted-ca-file pca --peer-client-cert-file dc \
+         --peer-client-key-file dk --enable-grpc-gateway=0"
     ));
     assert_eq!(config_text(member), config_text(flags.unwrap()));
     let from_empty_file = read_file("# empty\n", "").unwrap();

@@ -1,6 +1,8 @@
 //! Turns etcd's TLS flags into the settings of each port. A TLS flag is an error if the port that it
 //! configures would still serve plaintext only.
 
+use std::path::PathBuf;
+
 use quorate_tls::{CertificateRules, ClientPortSettings, ReplicaFiles};
 
 use super::cluster::Cluster;
@@ -118,6 +120,28 @@ pub(super) fn peer_tls(
              --peer-auto-tls"
                 .to_owned(),
         ),
+    }
+}
+
+/// The separate certificate and key for dialling other members.
+pub(super) fn peer_client_identity(
+    flags: &Flags,
+    cluster: &Cluster,
+    warnings: &mut Vec<String>,
+) -> Option<(PathBuf, PathBuf)> {
+    let names = ["peer-client-cert-file", "peer-client-key-file"];
+    let origin = first_given(flags, &names)?;
+    match names.map(|flag| flags.value(flag)) {
+        [Some(cert), Some(key)] if cluster.peers_use_https && flags.get("peer-cert-file").is_some() => {
+            Some((cert.into(), key.into()))
+        }
+        _ => {
+            warnings.push(format!(
+                "ignoring {origin}: it needs an https peer URL, --peer-cert-file, and both --peer-client-cert-file \
+                 and --peer-client-key-file"
+            ));
+            None
+        }
     }
 }
 

@@ -107,6 +107,8 @@ fn flag(section: &str, key: &str) -> Option<Flag> {
         (CLIENT_TLS, "crl-file") => "client-crl-file".to_owned(),
         (CLIENT_TLS, key) => key.to_owned(),
         (PEER_TLS, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
+        // The sample file of etcd 3.3 repeats the prefix.
+        (PEER_TLS, key) if key.starts_with("peer-") => key.to_owned(),
         (PEER_TLS, key) => format!("peer-{key}"),
         (_, key) => format!("socket-{key}"),
     })

@@ -50,7 +50,10 @@ pub(crate) fn routers(
     environment: Arc<Environment>,
     console: Console,
 ) -> Routers {
-    let gateway = gateway::router(routes.clone(), environment.etcd_message_bytes_max);
+    let gateway = match environment.json_gateway {
+        true => gateway::router(routes.clone(), environment.etcd_message_bytes_max),
+        false => Router::new(),
+    };
     let state = HandlerState {
         replica: replica.clone(),
         routes,

@@ -152,3 +152,21 @@ async fn a_member_that_waits_for_its_cluster_is_live_but_reports_no_read() {
     assert_eq!(status(&response), "200");
     assert!(response.contains("[+]serializable_read skipped"), "{response}");
 }
+
+#[tokio::test]
+async fn without_the_gateway_grpc_and_the_probes_still_work() {
+    let (host, [clients, peers]) = (EtcdHost::new(), unused_ports());
+    let _member = host
+        .start(&format!(
+            "{} --enable-grpc-gateway=false",
+            url_flags(clients, peers)
+        ))
+        .ready();
+    put(clients, "v").await;
+    for line in ["POST /v3/kv/range", "POST /v3beta/kv/range"] {
+        assert_eq!(status(&request(clients, line, "", r#"{"key":"a2V5"}"#)), "404");
+    }
+    for line in ["GET /health", "GET /version", "GET /metrics"] {
+        assert_eq!(status(&request(clients, line, "", "")), "200", "{line}");
+    }
+}

@@ -64,3 +64,33 @@ fn a_generated_certificate_survives_a_restart_and_client_rules_apply() {
     fs::write(host.path("crl"), EMPTY_CRL).unwrap();
     assert!(connects("good", 60_000));
 }
+
+#[tokio::test]
+async fn members_dial_each_other_with_a_separate_certificate() {
+    let (host, authority) = (EtcdHost::new(), Authority::new("peers"));
+    for (name, server) in [("server", true), ("client", false)] {
+        let options = CertificateOptions {
+            server,
+            client: !server,
+            ..CertificateOptions::LOOPBACK
+        };
+        let _ = authority.write(&host.path(name), &options);
+    }
+    host.write_certificate("foreign", &CertificateOptions::LOOPBACK);
+    let flags = |name: &str| {
+        format!(
+            "--peer-cert-file server/cert.pem --peer-key-file server/key.pem --peer-trusted-ca-file server/ca.pem \
+             --peer-client-cert-file {name}/cert.pem --peer-client-key-file {name}/key.pem"
+        )
+    };
+    let [peers] = unused_ports();
+    let output = host.quorate(&format!(
+        "etcd --listen-peer-urls https://127.0.0.1:{peers} {}",
+        flags("foreign")
+    ));
+    assert!(
+        output.code == Some(2) && output.err.contains("foreign/cert.pem"),
+        "{output:?}"
+    );
+    three_members_detect_a_crash("https", &flags("client"), &host).await;
+}
