@@ -12,6 +12,7 @@ const SERVICES: &[&str] = &[
     "client",
     "cluster",
     "data",
+    "fenced_program",
     "fencing",
     "garbage",
     "id",

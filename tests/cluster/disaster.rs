@@ -18,7 +18,7 @@ const EXIT_FAILED: i32 = 1;
 const EXIT_USAGE: i32 = 2;
 const EXIT_UNAVAILABLE: i32 = 3;
 
-fn run_quorate(arguments: &[&str]) -> Output {
+pub(crate) fn run_quorate(arguments: &[&str]) -> Output {
     let mut command = Command::new(QUORATE_BIN);
     command
         .args(arguments)

@@ -9,6 +9,7 @@ use prost_types::{FileDescriptorProto, MethodDescriptorProto, ServiceDescriptorP
 const SERVICES: &[&str] = &[
     "Clients",
     "Data",
+    "FencedPrograms",
     "Fencing",
     "Garbage",
     "Index",

@@ -12,7 +12,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Operate a cluster", &["status", "leader", "member", "watch"]),
     ("Back up and recover", &["snapshot", "recover", "fork"]),
-    ("Run a program as active and standby", &["run", "role"]),
+    ("Run a program as active and standby", &["run", "role", "fence"]),
     (
         "Manage workers and their work",
         &["pool", "workers", "sessions", "explain", "move", "balance"],

@@ -12,6 +12,7 @@ mod config;
 mod connect;
 mod dev;
 mod etcd;
+mod fence;
 mod flag_rules;
 mod fork;
 mod help;
@@ -85,6 +86,8 @@ enum Command {
     Etcd(etcd::Arguments),
     /// Run a sidecar proxy for the etcd API that hides replica failures from its clients
     Proxy(proxy::Arguments),
+    /// Show the programs that a proxy fences, and whether each has a standby
+    Fence(fence::Arguments),
     /// Print a sample configuration file for `serve`, or check one
     Config(config::Arguments),
     /// Show the state of every replica
@@ -242,6 +245,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Status(status) => connect::block_on(status::run(status)),
         Command::Leader(arguments) => connect::block_on(leader::run(arguments)),
         Command::Member(arguments) => connect::block_on(member::run(arguments)),
+        Command::Fence(arguments) => connect::block_on(fence::run(arguments)),
         Command::Role(arguments) => connect::block_on(role::run(arguments)),
         Command::Catalog(catalog) => connect::block_on(catalog::run(catalog)),
         Command::Load(arguments) => connect::block_on(load::load(arguments)),

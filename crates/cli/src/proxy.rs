@@ -21,11 +21,13 @@ calls without applying a write twice, and continues watches, keepalives, locks a
 
 If a PROGRAM is given, the proxy runs it and forwards signals to it. When the program exits, the proxy
 revokes the program's leases and exits with the same code. With --fence-ttl, the program is suspended
-while its leases cannot be renewed, and a waiting standby takes over after that TTL.
+while its leases cannot be renewed, and a waiting standby takes over after that TTL. The
+standby's own startup comes on top. `quorate fence list` shows whether a standby is known.
 
 Examples:
   quorate proxy --seeds 10.0.0.1,10.0.0.2,10.0.0.3
-  quorate proxy --seeds 10.0.0.1,10.0.0.2,10.0.0.3 --fence-ttl 3s -- milvus run rootcoord";
+  quorate proxy --seeds 10.0.0.1 --fence-ttl 3s --standby-for /jobs/leader -- ./scheduler
+  quorate proxy --seeds 10.0.0.1,10.0.0.2,10.0.0.3 -- milvus run querynode";
 
 /// The value of one `--seeds`, which may be repeated.
 type Endpoints = Vec<Endpoint>;
@@ -70,6 +72,11 @@ pub(crate) struct Arguments {
     #[arg(long, env = "QUORATE_FENCE_TTL", value_name = "DURATION", requires = "program", value_parser = fence_ttl)]
     fence_ttl: Option<Duration>,
 
+    /// Keys, separated by commas, whose fenced holder the program can replace. A key counts once the program has read
+    /// or watched a range with it, and while the program responds
+    #[arg(long, env = "QUORATE_STANDBY_FOR", value_name = "KEYS", requires = "fence_ttl", value_delimiter = ',', value_parser = standby_key)]
+    standby_for: Vec<String>,
+
     /// The log level: error, warn, info or debug
     #[arg(long, env = "QUORATE_LOG", value_name = "LEVEL", default_value = "info", value_parser = quorate_config::log_filter::parse)]
     log: String,
@@ -93,6 +100,13 @@ fn fence_ttl(text: &str) -> Result<Duration, String> {
         Ok(ttl)
     } else {
         Err("expected whole seconds from 2s to 60s".to_owned())
+    }
+}
+
+fn standby_key(text: &str) -> Result<String, String> {
+    match text.trim() {
+        "" => Err("a key is empty".to_owned()),
+        key => Ok(key.to_owned()),
     }
 }
 
@@ -122,6 +136,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         tls,
         has_child_process: !arguments.program.is_empty(),
         fence_ttl: arguments.fence_ttl,
+        standby_for: arguments.standby_for,
     };
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;

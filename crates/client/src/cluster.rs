@@ -10,6 +10,7 @@ use tonic::Response;
 use crate::call::{CallOptions, SideEffect, Target};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
+use crate::methods::methods;
 use crate::topology::Leader;
 
 /// The delay before a transfer request that got no response is sent to the same leader again.
@@ -23,6 +24,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    quorate_api::with_methods!(FencedPrograms, methods);
+
     pub(crate) fn new(handle: Handle) -> Self {
         Self { handle }
     }

@@ -16,5 +16,10 @@ pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
 /// The maximum size of a page token, which is larger than any that the server issues.
 pub(crate) const PAGE_TOKEN_BYTES_MAX: usize = 1_024;
 
+/// The programs in one response of `FencedPrograms`, the keys of each, and the bytes of each key.
+pub(crate) const FENCED_PROGRAMS_MAX: usize = 1_000;
+pub(crate) const FENCED_KEYS_MAX: usize = 8;
+pub(crate) const FENCED_KEY_BYTES_MAX: usize = 256;
+
 /// The entries in one response of `WorkerHealth`.
 pub(crate) const HEALTH_ROWS_MAX: usize = 1_000;

@@ -81,4 +81,7 @@ pub struct HeartbeatResponse {
     /// The program is unresponsive and a standby waits, so the proxy must kill it.
     #[prost(bool, tag = "2")]
     pub is_replaced: bool,
+    /// The leader knows a standby for the program.
+    #[prost(bool, tag = "3")]
+    pub has_standby: bool,
 }

@@ -124,9 +124,10 @@ async fn heartbeat(
     let outcome = outcome.await.map_err(error::unavailable)?;
     Ok(Response::new(HeartbeatResponse {
         ttl_s: match outcome {
-            HeartbeatOutcome::Alive(ttl) => Some(ttl.as_secs()),
+            HeartbeatOutcome::Alive(ttl) | HeartbeatOutcome::Awaited(ttl) => Some(ttl.as_secs()),
             HeartbeatOutcome::Ended | HeartbeatOutcome::Replaced => None,
         },
         is_replaced: outcome == HeartbeatOutcome::Replaced,
+        has_standby: matches!(outcome, HeartbeatOutcome::Awaited(_)),
     }))
 }

@@ -3,7 +3,7 @@
 //! A standby waits for a key that is attached to a fenced program's lease, in one of these ways:
 //!
 //! - It keeps trying to put the key with a lease, in a transaction that fails.
-//! - It is fenced itself, and watches or keeps reading exactly that key.
+//! - It is fenced itself, and watches or keeps reading exactly that key. With `--standby-for`, its proxy reads for it.
 //! - It watches exactly that key, and an unfenced candidate has a key of the same name. An observer thus
 //!   cannot end the leases of a program that has no successor.
 

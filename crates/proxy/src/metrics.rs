@@ -13,6 +13,7 @@ pub(crate) struct Metrics {
     pub(crate) switches: Family<[(&'static str, &'static str); 1], Counter>,
     pub(crate) connections: Gauge,
     pub(crate) program_suspended: Gauge,
+    pub(crate) program_has_standby: Gauge,
     pub(crate) requests: Counter,
     pub(crate) rejected: Counter,
     pub(crate) failed_dials: Counter,
@@ -35,6 +36,11 @@ impl Metrics {
                 "program_suspended",
                 "1 while the fenced program is suspended",
                 &self.program_suspended,
+            ),
+            (
+                "program_has_standby",
+                "1 while the leader knows a standby for the fenced program",
+                &self.program_has_standby,
             ),
         ] {
             registry.register(name, help, gauge.clone());

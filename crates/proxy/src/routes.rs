@@ -173,6 +173,11 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
     let kind =
         call_kind(path).ok_or_else(|| Status::unimplemented("quorate proxy serves only the etcd API"))?;
     let request = grpc::read_request(body, &mut reservation).await?;
+    if let Some(fence) = &shared.fence {
+        fence
+            .standby_for
+            .on_call(path, &request, &caller, &client.activity);
+    }
     if let Some(child) = &shared.child_leases
         && kind == CallKind::Write
         && path.starts_with("/etcdserverpb.KV/")

@@ -71,6 +71,8 @@ pub struct Settings {
     pub has_child_process: bool,
     /// If set, enables fencing with this TTL (whole seconds). The caller must call [`Proxy::start_fence`].
     pub fence_ttl: Option<Duration>,
+    /// With fencing: the keys whose holder the child process can replace.
+    pub standby_for: Vec<String>,
 }
 
 /// Why a proxy did not start.
@@ -130,7 +132,8 @@ impl Proxy {
         let shared = Arc::new(ProxyState {
             address,
             tokens: Arc::new(TokenRenewer::new(Arc::clone(&upstream))),
-            fence: (settings.fence_ttl).map(|ttl| Arc::new(Fence::new(ttl, Arc::clone(&upstream)))),
+            fence: (settings.fence_ttl)
+                .map(|ttl| Arc::new(Fence::new(ttl, settings.standby_for, Arc::clone(&upstream)))),
             upstream,
             child_leases: settings.has_child_process.then(ChildLeases::default),
             request_budget: MemoryBudget::new(REQUEST_BUDGET_BYTES),
@@ -169,6 +172,7 @@ impl Proxy {
         };
         self.background.spawn(Arc::clone(fence).run(is_stopped));
         self.background.spawn(Arc::clone(fence).kill_at_cluster_change());
+        self.background.spawn(Arc::clone(fence).report_standby());
         fence.suspensions()
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchRequest, WatchResponse};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;
@@ -57,6 +58,7 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
                 request = requests.next(), if !is_half_closed && watches.accepts_request() => match request {
                     Some(request) => {
                         if let Some(request) = grpc::decode::<WatchRequest>(&request?)?.request_union {
+                            record_watched_keys(&downstream, &request);
                             watches.on_request(request);
                         }
                     }
@@ -72,5 +74,13 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
         drop(stream);
         ended.wait_before_reopening(&connection).await?;
         downstream.count_resumption();
+    }
+}
+
+fn record_watched_keys(ClientStream { client, caller, .. }: &ClientStream, request: &RequestUnion) {
+    if let (Some(fence), RequestUnion::CreateRequest(watch)) = (&client.shared.fence, request) {
+        fence
+            .standby_for
+            .on_watch(&watch.key, &watch.range_end, caller, &client.activity);
     }
 }

@@ -19,7 +19,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The service names that a client can check. The empty name stands for the whole server.
-const SERVICES: [&str; 31] = [
+const SERVICES: [&str; 32] = [
     "",
     "etcdserverpb.Auth",
     "etcdserverpb.Cluster",
@@ -30,6 +30,7 @@ const SERVICES: [&str; 31] = [
     "quorate.v1.Clients",
     "quorate.v1.Cluster",
     "quorate.v1.Data",
+    "quorate.v1.FencedPrograms",
     "quorate.v1.Fencing",
     "quorate.v1.Garbage",
     "quorate.v1.Ids",

@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::request_op::Request as Op;
 use quorate_api::etcdserverpb::{
-    Compare, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, RequestOp, TxnRequest,
+    Compare, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use quorate_api::v3lockpb::LockRequest;
 use quorate_api::v3lockpb::lock_client::LockClient;
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tonic::transport::Channel;
 
 use super::process::{Proxy, channel, free_address};
-use super::{get, put, receive, watch};
+use super::{get, put, range, receive, watch};
 use crate::support::{QUORATE_BIN, wait_until};
 
 pub(super) const FENCE_TTL: Duration = Duration::from_secs(3);
@@ -77,7 +77,17 @@ async fn keeps_a_lease_until_it_is_killed() {
         _ => None,
     };
     loop {
-        let is_taken = waits_by == "get" && get(&channel, role).await.is_some();
+        let is_taken = match waits_by {
+            "get" => get(&channel, role).await.is_some(),
+            "range" => {
+                let request = RangeRequest {
+                    range_end: format!("{role}!").into(),
+                    ..range(role)
+                };
+                kv.range(request).await.unwrap().into_inner().count > 0
+            }
+            _ => false,
+        };
         if !is_taken && kv.txn(claim.clone()).await.unwrap().into_inner().succeeded {
             std::future::pending::<()>().await;
         }
@@ -91,9 +101,10 @@ async fn keeps_a_lease_until_it_is_killed() {
 #[derive(Clone, Copy)]
 pub(super) struct Options<'a> {
     pub(super) role: &'a str,
-    /// `watch`, `txn`, `get` or `lock`.
+    /// `watch`, `txn`, `get`, `range` or `lock`.
     pub(super) waits_by: &'a str,
     pub(super) ttl_s: i64,
+    pub(super) standby_for: Option<&'a str>,
     pub(super) is_fenced: bool,
     pub(super) binary: &'a str,
 }
@@ -102,6 +113,7 @@ pub(super) const FENCED: Options = Options {
     role: "active",
     waits_by: "watch",
     ttl_s: TTL_S,
+    standby_for: None,
     is_fenced: true,
     binary: QUORATE_BIN,
 };
@@ -129,8 +141,9 @@ impl Candidate {
         );
         let flag = format!("--fence-ttl={FENCE_TTL:?}");
         let test = "proxy::candidate::keeps_a_lease_until_it_is_killed";
-        let arguments = [
-            &flag,
+        let declaration = options.standby_for.map(|keys| format!("--standby-for={keys}"));
+        let mut arguments = vec![
+            flag.as_str(),
             "--",
             "sh",
             "-c",
@@ -138,6 +151,7 @@ impl Candidate {
             test_program.to_str().unwrap(),
             test,
         ];
+        arguments.splice(1..1, declaration.as_deref());
         let (direct, session) = (channel(&seeds[0]), format!("{role}-{address}"));
         let proxy = Proxy::spawn_binary(
             options.binary,

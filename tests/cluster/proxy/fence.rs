@@ -19,7 +19,7 @@ use super::candidate::{Candidate, FENCE_TTL, FENCED, Options, TTL_S, can_run, on
 use super::process::{Proxy, channel, free_address};
 use super::program::is_running;
 use super::{get, put, receive, watch, with_headers};
-use crate::disaster::{path_text, replica_list, restore, run_for_json};
+use crate::disaster::{path_text, replica_list, restore, run_for_json, run_quorate};
 use crate::support::{TestCluster, kill, test_dir, wait_until};
 
 const SIGKILL_EXIT_CODE: Option<i32> = Some(128 + 9);
@@ -319,4 +319,56 @@ async fn a_lease_stays_fenced_if_its_revocation_fails() {
     );
     cluster.processes()[0].pause().unwrap();
     wait_until(async || !fenced.can_run()).await;
+}
+
+/// Waits until the metric and the command agree on `want`.
+async fn wait_for_standby(seed: &str, active: &Candidate, want: bool) {
+    let row = format!(
+        r#"{{"lease":"{:x}","fence_ttl_ms":3000,"has_standby":{want},"keys":["active","#,
+        active.lease
+    );
+    wait_until(async || {
+        let listed = || run_quorate(&["fence", "list", "--seeds", seed, "--output", "json"]).stdout;
+        active.proxy.metric("program_has_standby").await == u64::from(want)
+            && String::from_utf8_lossy(&listed()).contains(&row)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_declared_standby_counts_only_after_it_has_read_the_key_and_while_it_responds() {
+    let cluster = cluster(1).await;
+    let seeds = &cluster.seeds();
+    let polling = Options {
+        waits_by: "range",
+        ..FENCED
+    };
+    let declared = Options {
+        standby_for: Some("unused,active"),
+        ..polling
+    };
+    let active = Candidate::start(seeds, declared).await;
+    let undeclared = Candidate::start(seeds, polling).await;
+    let _reads_another_key = Candidate::start(
+        seeds,
+        Options {
+            role: "other",
+            ..declared
+        },
+    )
+    .await;
+    sleep(FENCE_TTL / 3).await;
+    wait_for_standby(&seeds[0], &active, false).await;
+    drop(undeclared);
+
+    let standby = Candidate::start(seeds, declared).await;
+    wait_for_standby(&seeds[0], &active, true).await;
+    kill_process(standby.program, Signal::STOP).unwrap();
+    wait_for_standby(&seeds[0], &active, false).await;
+    active.proxy.signal(Signal::STOP);
+    sleep(FENCE_TTL + FENCE_TTL / 3).await;
+    assert!(active.is_active().await);
+    kill_process(standby.program, Signal::CONT).unwrap();
+    wait_until(async || standby.is_active().await).await;
+    assert!(!active.can_run());
 }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate::{Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore};
+use quorate::{Builder, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore};
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, connect_lazy};
 use quorate_proxy::{Proxy, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::sleep;
 use tonic::transport::{Channel, Endpoint};
 
-const PROXY: &str = "127.0.0.1:3000";
+pub(super) const PROXY: &str = "127.0.0.1:3000";
 const CLIENT_PORT: u16 = 2379;
 const PACKET_BYTES_MAX: usize = 16 << 10;
 
@@ -77,6 +77,17 @@ impl MemoryNetwork {
         first_host: u8,
         disk: MemoryLatency,
     ) -> Vec<Coordinator> {
+        self.cluster_with(names, first_host, disk, |builder| builder)
+            .await
+    }
+
+    pub(super) async fn cluster_with(
+        &self,
+        names: &[&str],
+        first_host: u8,
+        disk: MemoryLatency,
+        configure: impl Fn(Builder) -> Builder,
+    ) -> Vec<Coordinator> {
         let members = names.iter().map(|name| MemberConfig {
             name: MemberName::new(*name).unwrap(),
             client_address: format!("{name}:{CLIENT_PORT}"),
@@ -85,7 +96,7 @@ impl MemoryNetwork {
         });
         let starts = names.iter().zip(first_host..).map(|(name, host)| {
             self.set_name(name, host);
-            Coordinator::builder()
+            configure(Coordinator::builder())
                 .name(*name)
                 .replicas(members.clone())
                 .store(Arc::new(MemoryStore::open(&MemoryDisk::new(), disk).unwrap()))
@@ -106,6 +117,7 @@ impl MemoryNetwork {
             tls: None,
             has_child_process: false,
             fence_ttl: None,
+            standby_for: Vec::new(),
         };
         let proxy = Proxy::start_on(Arc::new(self.clone()), settings).await.unwrap();
         crate::support::wait_until(async || self.metric("ready").await == 1).await;
@@ -115,7 +127,11 @@ impl MemoryNetwork {
 
     /// A new client of the proxy.
     pub(super) fn channel(&self) -> Channel {
-        let endpoint = Endpoint::from_shared(format!("http://{PROXY}")).unwrap();
+        self.channel_to(PROXY)
+    }
+
+    pub(super) fn channel_to(&self, address: &str) -> Channel {
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         connect_lazy(&endpoint, Arc::new(self.clone()))
     }
 

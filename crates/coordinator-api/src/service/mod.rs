@@ -2,6 +2,7 @@
 //! replica and converts the result; anything more complex has its own module.
 
 mod cluster;
+mod fenced_programs;
 mod handler;
 mod ids;
 mod login;
@@ -57,6 +58,7 @@ pub fn start(
         .tasks
         .spawn(Arc::clone(&registry).watch_state(replica, lifecycle.abort.clone()));
 
+    let fenced = fenced_programs::FencedPrograms(context.clone());
     let ids = ids::Ids(context.clone());
     let members = members::Members(context.clone());
     let pools = pools::Pools {
@@ -79,6 +81,7 @@ pub fn start(
     let writes = writes::Writes(context.clone());
     let routes = routes
         .add_service(with_limit!(cluster_server::ClusterServer, cluster))
+        .add_service(with_limit!(fenced_programs_server::FencedProgramsServer, fenced))
         .add_service(with_limit!(ids_server::IdsServer, ids))
         .add_service(with_limit!(members_server::MembersServer, members.clone()))
         .add_service(with_limit!(pending_members_server::PendingMembersServer, members))

@@ -4,6 +4,7 @@
 //! The proxy sends heartbeats for each lease while the program keeps it alive. After a confirmed heartbeat was
 //! sent, no leader ends the lease within the fence's TTL, or within its own TTL if that is less.
 
+mod declared_keys;
 mod program;
 
 use std::ops::Range;
@@ -35,6 +36,7 @@ use crate::features;
 use crate::grpc::{self, LEASE_GRANT, LEASE_KEEP_ALIVE};
 use crate::limits::RENEWED_CHILD_LEASES_MAX;
 use crate::upstream::Upstream;
+use declared_keys::DeclaredKeys;
 use program::Program;
 
 const HEARTBEATS_PER_TTL: u32 = 10;
@@ -46,11 +48,12 @@ pub(crate) struct Fence {
     next_serial: AtomicU64,
     upstream: Arc<Upstream>,
     program: Mutex<Program>,
+    pub(crate) standby_for: DeclaredKeys,
     suspension: watch::Sender<Option<Range<Instant>>>,
 }
 
 impl Fence {
-    pub(crate) fn new(ttl: Duration, upstream: Arc<Upstream>) -> Self {
+    pub(crate) fn new(ttl: Duration, standby_for: Vec<String>, upstream: Arc<Upstream>) -> Self {
         Self {
             ttl,
             id: FencedProgram::new(ttl, entropy::random_u64()),
@@ -59,6 +62,7 @@ impl Fence {
             next_serial: AtomicU64::new(entropy::random_u64()),
             upstream,
             program: Mutex::new(Program::new(ttl)),
+            standby_for: DeclaredKeys::new(standby_for),
             suspension: watch::Sender::new(None),
         }
     }
@@ -199,11 +203,11 @@ impl Fence {
                 return;
             }
             let is_suspended = self.with(|program| program.is_suspended(now));
-            self.upstream
-                .cluster
-                .metrics
-                .program_suspended
-                .set(is_suspended.into());
+            let metrics = &self.upstream.cluster.metrics;
+            metrics.program_suspended.set(is_suspended.into());
+            metrics
+                .program_has_standby
+                .set(self.with(|program| program.has_standby(now)).into());
             match (std::mem::replace(&mut was_suspended, is_suspended), is_suspended) {
                 (false, true) => {
                     tracing::warn!("suspended the program, because its leases were not renewed in time")
@@ -225,6 +229,14 @@ impl Fence {
                 calls.spawn(async move { fence.heartbeat(id).await });
             }
         }
+    }
+
+    /// Shows the cluster that the program waits for its declared keys, until this future is dropped.
+    pub(crate) async fn report_standby(self: Arc<Self>) {
+        let can_take_over = |silence| self.with(|program| program.can_take_over(silence, Instant::now()));
+        self.standby_for
+            .keep_reading(&self.upstream, &can_take_over)
+            .await;
     }
 
     /// A restored cluster can have the program's leases, although a successor has run since.

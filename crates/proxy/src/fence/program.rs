@@ -24,6 +24,8 @@ pub(super) struct Program {
     fence_ttl: Duration,
     pub(super) leases: BTreeMap<i64, Lease>,
     pub(super) unresponsive: Duration,
+    /// From the last response to a heartbeat.
+    is_awaited: bool,
     /// When the program exited or its kill was decided. That is final.
     pub(super) ended_at: Option<Instant>,
 }
@@ -48,6 +50,7 @@ impl Program {
             fence_ttl,
             leases: BTreeMap::new(),
             unresponsive: Duration::ZERO,
+            is_awaited: false,
             ended_at: None,
         }
     }
@@ -105,6 +108,21 @@ impl Program {
     pub(super) fn is_suspended(&self, now: Instant) -> bool {
         self.suspension()
             .is_some_and(|suspension| suspension.start <= now)
+    }
+
+    pub(super) fn has_standby(&self, now: Instant) -> bool {
+        self.is_awaited && !self.leases.is_empty() && !self.is_suspended(now)
+    }
+
+    /// Whether the program could take over. `silence` is that of the connection that has read the key, which is all
+    /// that shows the health of a program without a lease.
+    pub(super) fn can_take_over(&self, silence: Duration, now: Instant) -> bool {
+        let silence = if self.leases.is_empty() {
+            silence
+        } else {
+            self.unresponsive
+        };
+        silence < self.fence_ttl / 2 && !self.is_suspended(now)
     }
 
     /// The leases that a write of the program requires, beginning with those that it keeps alive.
@@ -175,6 +193,9 @@ impl Program {
         let Some(lease) = self.leases.get_mut(&id) else {
             return;
         };
+        if deadline.is_some() {
+            self.is_awaited = response.has_standby;
+        }
         match deadline {
             Some(deadline) => lease.deadline = lease.deadline.max(deadline),
             None if response.is_replaced => {
@@ -235,6 +256,19 @@ mod tests {
         program.on_heartbeat(id(1), now, renewed(Some(2)), now);
         let deadline = now + Duration::from_millis(1_600);
         assert_eq!(program.suspension(), Some(deadline..deadline + 30 * SECOND));
+    }
+
+    #[test]
+    fn only_a_responsive_program_that_is_not_suspended_can_take_over() {
+        let now = Instant::now();
+        let without_lease = Program::new(FENCE_TTL);
+        assert!(without_lease.can_take_over(SECOND, now));
+        assert!(!without_lease.can_take_over(2 * SECOND, now));
+        let mut program = program(&[true], &Arc::default(), now);
+        assert!(program.can_take_over(60 * SECOND, now));
+        assert!(!program.can_take_over(Duration::ZERO, now + FENCE_TTL));
+        program.tick(2 * SECOND, || true, now);
+        assert!(!program.can_take_over(Duration::ZERO, now));
     }
 
     #[test]

@@ -79,6 +79,7 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
     ),
     (Access::Etcd, "v3lockpb.Lock", "Lock Unlock"),
     (Access::Root, "quorate.v1.Cluster", "TransferLeadership"),
+    (Access::Root, "quorate.v1.FencedPrograms", "ListFencedPrograms"),
     (Access::Root, "quorate.v1.Members", "Change"),
     (Access::Root, "quorate.v1.PendingMembers", "Add List"),
     (Access::Root, "quorate.v1.Roles", "Transfer"),

@@ -75,6 +75,7 @@ impl Replica {
                 .await?
             {
                 LeaseStatus::Alive(time) => HeartbeatOutcome::Alive(Duration::from_secs(time.ttl_s)),
+                LeaseStatus::Awaited(time) => HeartbeatOutcome::Awaited(Duration::from_secs(time.ttl_s)),
                 LeaseStatus::Replaced => HeartbeatOutcome::Replaced,
                 LeaseStatus::Absent | LeaseStatus::Expiring => HeartbeatOutcome::Ended,
             },
@@ -96,6 +97,22 @@ impl Replica {
         };
         self.components()?.lease_forwarder.call(request, deadline).await?;
         Ok(())
+    }
+
+    /// Whether the leader knows a standby for the fenced program that has `lease`.
+    #[doc(hidden)]
+    pub async fn has_standby(&self, lease: i64, deadline: Instant) -> Result<bool, Unavailable> {
+        let request = LeaseRequest {
+            lease,
+            connection: NO_CONNECTION,
+            action: LeaseAction::TimeToLive,
+        };
+        let status = self
+            .components()?
+            .lease_forwarder
+            .status(request, deadline)
+            .await?;
+        Ok(matches!(status, LeaseStatus::Awaited(_)))
     }
 
     /// Counts, in a metric, leases that kept their TTL because many client connections broke at once.

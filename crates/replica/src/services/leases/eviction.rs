@@ -39,6 +39,8 @@ struct Program {
     responded_at: Duration,
     /// The end of the program's last silence.
     returned_at: Duration,
+    /// The last report of a live standby, also while the program is healthy.
+    standby_seen_at: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -98,7 +100,13 @@ impl Evictions {
         standby: Option<FencedProgram>,
         now: Duration,
     ) {
-        if !self.is_silent(holder, now) || standby.is_some_and(|standby| self.is_silent(standby, now)) {
+        if standby.is_some_and(|standby| self.is_silent(standby, now)) {
+            return;
+        }
+        if let Some(program) = self.programs.get_mut(&holder) {
+            program.standby_seen_at = Some(now);
+        }
+        if !self.is_silent(holder, now) {
             return;
         }
         let earlier = self
@@ -116,6 +124,12 @@ impl Evictions {
                 reported_at: now,
             },
         );
+    }
+
+    /// Whether a standby is reported often enough to replace the program, should that fall silent.
+    pub(super) fn has_standby(&self, id: FencedProgram, now: Duration) -> bool {
+        let seen_at = self.programs.get(&id).and_then(|program| program.standby_seen_at);
+        seen_at.is_some_and(|seen_at| now <= seen_at + REPORT_GAP_MAX)
     }
 
     fn is_silent(&self, id: FencedProgram, now: Duration) -> bool {

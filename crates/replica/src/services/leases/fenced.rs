@@ -64,7 +64,9 @@ impl FencedProgram {
         self.0 | serial.cast_signed() & SERIAL_MASK
     }
 
-    pub(super) fn fence_ttl(self) -> Duration {
+    /// How long the program may be silent before a standby replaces it.
+    #[must_use]
+    pub fn fence_ttl(self) -> Duration {
         Duration::from_secs(self.0.cast_unsigned() >> TTL_SHIFT & TTL_S_MAX)
     }
 }

@@ -92,7 +92,7 @@ impl LeaseForwarder {
         deadline: Instant,
     ) -> Result<Option<KvLeaseTime>, Unavailable> {
         Ok(match self.status(request, deadline).await? {
-            LeaseStatus::Alive(time) => Some(time),
+            LeaseStatus::Alive(time) | LeaseStatus::Awaited(time) => Some(time),
             _ => None,
         })
     }

@@ -117,9 +117,10 @@ pub(crate) fn encode_statuses(
             LeaseStatus::Absent => Said::Absent(wire::Blank {}),
             LeaseStatus::Replaced => Said::Replaced(wire::Blank {}),
             LeaseStatus::Expiring => Said::Expiring(wire::Blank {}),
-            LeaseStatus::Alive(KvLeaseTime { ttl_s, left }) => Said::Lives(wire::LeaseLives {
-                ttl_s,
-                left_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+            LeaseStatus::Alive(time) | LeaseStatus::Awaited(time) => Said::Lives(wire::LeaseLives {
+                ttl_s: time.ttl_s,
+                left_ms: u64::try_from(time.left.as_millis()).unwrap_or(u64::MAX),
+                has_standby: matches!(status, LeaseStatus::Awaited(_)),
             }),
         }),
     };
@@ -146,10 +147,16 @@ pub(crate) fn decode_statuses(
             Said::Absent(_) => LeaseStatus::Absent,
             Said::Replaced(_) => LeaseStatus::Replaced,
             Said::Expiring(_) => LeaseStatus::Expiring,
-            Said::Lives(wire::LeaseLives { ttl_s, left_ms }) => LeaseStatus::Alive(KvLeaseTime {
-                ttl_s,
-                left: Duration::from_millis(left_ms),
-            }),
+            Said::Lives(lives) => {
+                let time = KvLeaseTime {
+                    ttl_s: lives.ttl_s,
+                    left: Duration::from_millis(lives.left_ms),
+                };
+                match lives.has_standby {
+                    true => LeaseStatus::Awaited(time),
+                    false => LeaseStatus::Alive(time),
+                }
+            }
         })
     };
     Ok(match required(response.result, "result")? {
@@ -224,6 +231,10 @@ mod tests {
                     alive(59_999),
                     LeaseStatus::Expiring,
                     alive(0),
+                    LeaseStatus::Awaited(KvLeaseTime {
+                        ttl_s: 1,
+                        left: Duration::ZERO,
+                    }),
                 ]),
             ),
             ("an error", Err(Unavailable::TimedOut)),

@@ -231,12 +231,16 @@ impl TermTimers {
         if let Some(until) = self.expiry_without_outages(timer, now) {
             self.timers.extend_to(timer, until);
         }
-        match self.timers.time_left(timer, now) {
-            None => LeaseStatus::Expiring,
-            Some(left) => LeaseStatus::Alive(KvLeaseTime {
-                ttl_s: lease.ttl_s,
-                left,
-            }),
+        let Some(left) = self.timers.time_left(timer, now) else {
+            return LeaseStatus::Expiring;
+        };
+        let time = KvLeaseTime {
+            ttl_s: lease.ttl_s,
+            left,
+        };
+        match FencedProgram::of(request.lease) {
+            Some(program) if self.evictions.has_standby(program, uptime) => LeaseStatus::Awaited(time),
+            _ => LeaseStatus::Alive(time),
         }
     }
 }

@@ -85,6 +85,8 @@ impl HolderEvent {
 pub(crate) enum LeaseStatus {
     Absent,
     Alive(KvLeaseTime),
+    /// Alive, and a standby waits for its fenced program.
+    Awaited(KvLeaseTime),
     /// The lease's expiry has been proposed. The lease will soon be gone, or be renewable again.
     Expiring,
     /// See [`HeartbeatOutcome::Replaced`].
@@ -100,6 +102,8 @@ pub enum HeartbeatOutcome {
     Ended,
     /// The program is unresponsive and a standby waits, so the proxy must kill it.
     Replaced,
+    /// Like [`Self::Alive`], and the leader knows a standby for the program.
+    Awaited(Duration),
 }
 
 /// The TTL and remaining time of a lease.
