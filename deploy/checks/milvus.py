@@ -78,6 +78,9 @@ def values() -> Iterator[str]:
     for name in COORDINATORS:
         if any(variable not in proxied[name]["extraEnv"] for variable in direct[name]["extraEnv"]):
             yield f"values-proxy.yaml drops some of the variables of {name}"
+    for kind in ("mix", "root", "query", "data"):
+        if f"by-dev/meta/session/{kind}coord" not in fence_variables(kind).get("QUORATE_STANDBY_FOR", "").split(","):
+            yield f"{kind}Coordinator does not declare the key of its role"
 
 
 def harmful_settings() -> Iterator[str]:
@@ -101,8 +104,8 @@ def compose() -> Iterator[str]:
         yield f"the variables in compose-proxy.yaml are not {wanted}"
 
 
-def fence_variables() -> dict[str, str]:
-    return {each["name"]: each["value"] for each in read("values-proxy.yaml")["mixCoordinator"]["extraEnv"]}
+def fence_variables(kind: str = "mix") -> dict[str, str]:
+    return {each["name"]: each["value"] for each in read("values-proxy.yaml")[f"{kind}Coordinator"]["extraEnv"]}
 
 
 def variables(binary: str) -> Iterator[str]:

@@ -7,18 +7,24 @@ externalEtcd:
   endpoints:
     - 127.0.0.1:2379
 
-# Fence only processes that have a standby.
-mixCoordinator: &fenced
+# Fence only processes that have a standby. Each declares the keys of its own role; `by-dev` is Milvus' etcd.rootPath.
+# These lists replace those in values.yaml.
+mixCoordinator:
   extraEnv:
-    - name: QUORATE_FENCE_TTL
-      value: 3s
-    # This list replaces the one in values.yaml.
-    - name: GRPC_GRACEFULSTOPTIMEOUT
-      value: "0"
-rootCoordinator: *fenced
-queryCoordinator: *fenced
-dataCoordinator: *fenced
-indexCoordinator: *fenced
+    - &fence {name: QUORATE_FENCE_TTL, value: 3s}
+    - &stop {name: GRPC_GRACEFULSTOPTIMEOUT, value: "0"}
+    # The key of 2.6, and that of earlier releases.
+    - name: QUORATE_STANDBY_FOR
+      value: by-dev/meta/session/mixcoord,by-dev/meta/session/rootcoord
+rootCoordinator:
+  extraEnv: [*fence, *stop, {name: QUORATE_STANDBY_FOR, value: by-dev/meta/session/rootcoord}]
+queryCoordinator:
+  extraEnv: [*fence, *stop, {name: QUORATE_STANDBY_FOR, value: by-dev/meta/session/querycoord}]
+dataCoordinator:
+  extraEnv: [*fence, *stop, {name: QUORATE_STANDBY_FOR, value: by-dev/meta/session/datacoord}]
+# From 2.3 on, the data coordinator does this one's work.
+indexCoordinator:
+  extraEnv: [*fence, *stop]
 
 # This replaces the text in values.yaml. With the keepalive, Milvus' processes give up on a coordinator that is suspended or
 # whose host is dead.
