@@ -1,5 +1,6 @@
 //! Tests of etcd clients that connect through `quorate proxy`, and their shared helpers.
 
+mod aging;
 pub(crate) mod auth;
 mod candidate;
 mod failures;
