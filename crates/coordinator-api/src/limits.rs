@@ -18,5 +18,10 @@ pub(crate) const PAGE_TOKEN_BYTES_MAX: usize = 1_024;
 /// The maximum number of items in one batch put, which is one log entry.
 pub(crate) const BATCH_ITEMS_MAX: usize = 256;
 
+/// The programs in one response of `FencedPrograms`, the keys of each, and the bytes of each key.
+pub(crate) const FENCED_PROGRAMS_MAX: usize = 1_000;
+pub(crate) const FENCED_KEYS_MAX: usize = 8;
+pub(crate) const FENCED_KEY_BYTES_MAX: usize = 256;
+
 /// The entries in one response of `WorkerHealth`.
 pub(crate) const HEALTH_ROWS_MAX: usize = 1_000;

@@ -30,6 +30,7 @@ const SERVICES: [&str; 32] = [
     "quorate.v1.Clients",
     "quorate.v1.Cluster",
     "quorate.v1.Data",
+    "quorate.v1.FencedPrograms",
     "quorate.v1.Fencing",
     "quorate.v1.Garbage",
     "quorate.v1.Ids",
