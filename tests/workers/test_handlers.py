@@ -36,7 +36,7 @@ def test_a_busy_worker_gets_more_orders_than_it_reads_in_a_ttl(pool, mode, count
 
 @pytest.mark.slow
 @in_python
-def test_children_survive_and_a_fork_gets_a_warning(pool, tmp_path):
+def test_a_fork_gets_a_warning_and_its_advice_works(pool, tmp_path):
     log = tmp_path / "log"
     pool.put("a", "spawn")
     with log.open("w") as errors:
@@ -44,8 +44,7 @@ def test_children_survive_and_a_fork_gets_a_warning(pool, tmp_path):
     pool.settle(one=1)
     assert len(pool.events) == 1 and "has forked" not in log.read_text()
     pool.put("b", "fork")
-    pool.settle(one=2)
-    assert len(pool.events) == 2 and 'get_context("spawn")' in log.read_text()
+    wait_for(lambda: 'get_context("spawn")' in log.read_text())
     # Unlike a kill, this leaves no child behind.
     one.send_signal(signal.SIGINT)
     one.wait(WAIT_SECONDS)

@@ -23,10 +23,14 @@ async def handle(item):
             raise RuntimeError(f"cannot run {item.key}\udcff")
         if payload == "return":
             return
-        for _ in range({"fork": 20, "spawn": 1}.get(payload, 0)):
+        if payload == "fork":
+            child = multiprocessing.get_context(payload).Process()
+            child.start()
+            child.kill()
+        if payload == "spawn":
             item.loading()
             with ProcessPoolExecutor(1, multiprocessing.get_context(payload)) as processes:
-                await asyncio.wrap_future(processes.submit(time.sleep, 0.1))
+                await asyncio.wrap_future(processes.submit(abs, 1))
         while payload == "load":
             item.loading()
             await asyncio.sleep(0.1)

@@ -10,7 +10,7 @@ from .attempts import Attempt, Attempts, Headers, Result
 from .call import Accepted, Call, time_until
 from .config import Login, Tls, parse_seeds, read_environment
 from .dial import Options
-from .fork import choose_poller, warn_of_forks
+from .fork import warn_of_forks
 from .login import Token
 from .request_ids import BUILT_IN, HEADER, Slots
 from .topology import Route, Topology
@@ -27,8 +27,6 @@ class LeaderChannel(grpc.aio.Channel):
     response under the request id or is safe to repeat.
     """
 
-    _chooses_poller = True
-
     def __init__(
         self,
         seeds: str | Sequence[str],
@@ -38,8 +36,6 @@ class LeaderChannel(grpc.aio.Channel):
         request_ids: bool = False,
         options: Options = (),
     ) -> None:
-        if self._chooses_poller:
-            choose_poller()
         self._topology = Topology(parse_seeds(seeds), tls, options)
         self._token = Token(login) if login else None
         self._slots = Slots() if request_ids else None

@@ -47,9 +47,6 @@ class Replica:
 class Coordinator(LeaderChannel):
     """`read` and `write` wait for as long as there is no leader; bound them with `asyncio.timeout`."""
 
-    # A vector database's workers serve many connections, with which the other poller is slow.
-    _chooses_poller = False
-
     def __init__(
         self,
         seeds: str | Sequence[str],

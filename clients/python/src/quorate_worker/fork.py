@@ -1,21 +1,10 @@
-"""Keeps gRPC from aborting forked children where that is possible, and warns because it is not always."""
+"""Explains why a forked child aborts. Only the program can prevent that: each remedy affects the whole process."""
 
 import functools
 import logging
-import multiprocessing
 import os
 
 log = logging.getLogger(__name__)
-
-
-def choose_poller() -> None:
-    """gRPC's default poller aborts a child that inherits open calls. gRPC reads the choice once, at its first use.
-
-    Turning fork support off would prevent the abort too, but would hang every child that uses gRPC.
-    """
-    method = multiprocessing.get_start_method(allow_none=True) or multiprocessing.get_all_start_methods()[0]
-    if method == "fork" and "GRPC_ENABLE_FORK_SUPPORT" not in os.environ:
-        os.environ.setdefault("GRPC_POLL_STRATEGY", "poll")
 
 
 @functools.cache
