@@ -19,7 +19,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The service names that a client can check. The empty name stands for the whole server.
-const SERVICES: [&str; 32] = [
+const SERVICES: &[&str] = &[
     "",
     "etcdserverpb.Auth",
     "etcdserverpb.Cluster",
