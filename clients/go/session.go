@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math/rand/v2"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"quorate/clients/go/internal/wire"
@@ -20,6 +23,9 @@ const (
 	// The keepalives that may await their responses.
 	keepalivesMax = 1024
 )
+
+// processID lets a drain outlast a session.
+var processID = strconv.FormatUint(rand.Uint64(), 10)
 
 // session keeps a worker's session across broken streams and leader changes. The rules are those of pool.proto.
 type session struct {
@@ -115,7 +121,7 @@ func (s *session) attach(a *attempt) error {
 	}
 
 	desc := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
-	stream, err := a.route.conn.NewStream(ctx, desc, "/quorate.v1.Pools/JoinPool")
+	stream, err := a.route.conn.NewStream(metadata.AppendToOutgoingContext(ctx, "quorate-process", processID), desc, "/quorate.v1.Pools/JoinPool")
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ const SERVICES: &[&str] = &[
     "index",
     "member",
     "pool",
+    "pool_policy",
     "query",
     "role",
     "root",
@@ -55,6 +56,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     )?;
     tonic_prost_build::configure()
         .btree_map(".")
+        .message_attribute(".quorate.v1.PoolPolicy", "#[non_exhaustive]")
         .codec_path("crate::SmallBufferCodec")
         // Keys and values pass from requests to the state, and from there to responses, without being copied.
         .bytes(".etcdserverpb")

@@ -24,6 +24,7 @@ mod member;
 mod output;
 mod placement;
 mod pool;
+mod pool_policy;
 mod proxy;
 mod recover;
 #[cfg(test)]

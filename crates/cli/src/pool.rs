@@ -11,6 +11,7 @@ use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, or_dash, right};
 use crate::output::{Output, TableRow, enum_name};
+use crate::pool_policy;
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -62,6 +63,9 @@ enum Command {
     /// Retry the items that are set aside
     #[command(after_help = "Example: quorate pool retry shards")]
     Retry(PoolName),
+    /// Show or change a pool's policy; 0 selects a default
+    #[command(after_help = "Example: quorate pool policy shards --load-deadline-ms 120s")]
+    Policy(pool_policy::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -223,6 +227,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 format!("{worker} takes items again\n")
             })
         }
+        Command::Policy(arguments) => pool_policy::run(arguments, client, output).await,
         Command::Retry(PoolName { pool }) => {
             let retried = client.pool(pool).retry().await?;
             output.print(&json!({ "retried": retried }), || {

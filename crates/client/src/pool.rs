@@ -12,8 +12,8 @@ use crate::pages::all_pages;
 /// safe to repeat, and is retried until its deadline. A put or delete is applied at most once.
 #[derive(Debug, Clone)]
 pub struct Pool {
-    handle: Handle,
-    name: String,
+    pub(crate) handle: Handle,
+    pub(crate) name: String,
 }
 
 impl Pool {
@@ -145,7 +145,7 @@ impl Pool {
     }
 
     /// Unlike a read, a change that times out reports that its outcome is unknown.
-    async fn change<R: prost::Message + Default + 'static>(
+    pub(crate) async fn change<R: prost::Message + Default + 'static>(
         &self,
         path: &'static str,
         request: impl prost::Message,

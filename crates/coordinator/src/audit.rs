@@ -214,6 +214,10 @@ impl Audit {
             | TableTag::Worker
             | TableTag::WorkerFaults
             | TableTag::SetAsideWork
+            | TableTag::WorkInTransit
+            | TableTag::WorkReview
+            | TableTag::Policy
+            | TableTag::DrainedProcess
             | TableTag::Job => self.work_items.visit_row(key, value)?,
             TableTag::Load
             | TableTag::Handoff

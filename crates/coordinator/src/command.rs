@@ -106,6 +106,8 @@ impl CoordinatorCommand {
                 WorkCommand::CancelMoves { .. } | WorkCommand::TimeOut { .. } | WorkCommand::Retry { .. },
             ) => feature::WORKER_HEALTH,
             Self::Work(WorkCommand::RetryBuilds { .. }) => feature::BUILD_RETRIES,
+            Self::Work(WorkCommand::Review) => feature::LASTING_RUNS,
+            Self::Pool(command) if command.needs_lasting_runs() => feature::LASTING_RUNS,
             Self::Data(DataCommand::AwaitPurge { .. }) => feature::PURGE_WAIT,
             Self::Work(_)
             | Self::Data(_)

@@ -1,102 +1,109 @@
-//! Decides how much work a worker may get now, given its failures.
+//! How far a worker is trusted. That limits what it takes from others, but only ranks it for work without an owner.
 
-use quorate_coordinator::{Fault, WorkKind, WorkState, backoff_end};
+use quorate_coordinator::{Fault, WorkKind, WorkState, WorkerHealth, backoff_end};
 use quorate_types::LogTime;
 
-use crate::workers::{LiveWorker, WorkerPool};
+use crate::workers::LiveWorker;
 
-/// The limit on a failing worker's pending assignments is this, halved for each item that it has failed.
-const FAILING_PENDING_MAX: u64 = 16;
-/// The limit for other workers during an outage, so that the first one to recover does not get everything.
-const OUTAGE_PENDING_MAX: u64 = 64;
-const OUTAGE_ENDS_AFTER_MS: u64 = 5_000;
-/// Moves wait this long for a new worker's first item, instead of going to fuller workers and moving again.
-const FIRST_TRIAL_WAIT_MS: u64 = 5_000;
-/// A move that must happen waits this long for an unproven worker's other item.
-const BLOCKED_AFTER_MS: u64 = 20_000;
+/// After its first success a worker may have this many items, and twice as many with each second.
+const FIRST_ALLOWANCE: u64 = 4;
+/// Moves wait this long for a new worker, instead of going to fuller workers and moving again.
+const NEW_WORKER_WAIT_MS: u64 = 5_000;
 
-/// The kinds of work that at least half of the workers have just failed.
-pub(crate) fn outages(pool: &WorkerPool, now: LogTime) -> Vec<WorkKind> {
-    let is_outage = |kind: &WorkKind| {
-        let workers = || pool.live.iter().filter(|worker| worker.accepts(*kind));
-        let failing = pool
-            .live
-            .iter()
-            .filter_map(|worker| worker.faults_in(*kind))
-            .filter(|faults| !faults.sick && now.0.saturating_sub(faults.failed_at.0) < OUTAGE_ENDS_AFTER_MS)
-            .count();
-        failing > 0 && 2 * failing >= workers().count()
-    };
-    WorkKind::ALL.iter().copied().filter(is_outage).collect()
-}
+/// So many loads are assumed to run at once on any worker.
+pub(crate) const SHORT_QUEUE: u64 = 4;
+const STUCK_MS: u64 = 10_000;
 
 impl LiveWorker {
-    /// Whether work that is not being served should avoid this worker, because a failure is likely or costly.
+    /// Whether an item would be out of service behind loads that no budget covers.
+    pub(crate) fn has_queue(&self, kind: WorkKind) -> bool {
+        kind == WorkKind::DataChannel && self.pending() >= self.arriving + SHORT_QUEUE
+    }
+
+    pub(crate) fn is_stuck(&self, kind: WorkKind, now: LogTime) -> bool {
+        self.has_queue(kind)
+            && self
+                .progress
+                .is_some_and(|progress| now.0.saturating_sub(progress.advanced_at.0) >= STUCK_MS)
+    }
+
+    /// Whether a failure on this worker is likely or costly.
     pub(crate) fn is_last_resort(&self, kind: WorkKind) -> bool {
-        self.faults_in(kind)
-            .is_some_and(|faults| faults.sick || faults.fault != Fault::Failed)
-    }
-
-    pub(crate) fn has_free_slot(&self, kind: WorkKind) -> bool {
-        !kind.is_task() || self.count(kind) < self.profile.slots
-    }
-
-    /// Whether the worker may get an item that has no worker.
-    pub(crate) fn admits_new(&self, kind: WorkKind, now: LogTime, is_outage: bool) -> bool {
-        self.has_free_slot(kind)
-            && match self.faults_in(kind) {
-                None => !is_outage || self.pending() < OUTAGE_PENDING_MAX,
-                Some(faults) if faults.sick || faults.is_widespread() => {
-                    self.pending() == 0 && now >= faults.urgent_retry_at()
-                }
-                Some(faults) => self.pending() < FAILING_PENDING_MAX >> faults.items.len(),
-            }
-    }
-
-    /// Whether the worker may get an item that another worker holds. Until it is proven, it gets one at a time.
-    pub(crate) fn admits_move(&self, kind: WorkKind, now: LogTime) -> bool {
-        self.is_proven(kind) || (self.pending() == 0 && self.is_retry_due(kind, now))
-    }
-
-    /// Whether the worker may get an item that must leave another worker, although it is not idle. Work that hangs
-    /// everywhere could keep it busy and unproven for ever. The moved item is served meanwhile.
-    pub(crate) fn admits_move_beside_hang(&self, kind: WorkKind, now: LogTime) -> bool {
-        !kind.is_exclusive()
-            && !self.is_target
-            && self.is_retry_due(kind, now)
-            && self.progress.is_some_and(|progress| {
-                progress.pending == 1 && now.0.saturating_sub(progress.busy_since.0) >= BLOCKED_AFTER_MS
+        self.doubted_until.is_some()
+            || self.faults_in(kind).is_some_and(|faults| {
+                faults.health() >= WorkerHealth::Suspect
+                    || faults.fault != Fault::Failed
+                    || faults.crashes > 1
             })
     }
 
-    pub(crate) fn is_retry_due(&self, kind: WorkKind, now: LogTime) -> bool {
-        self.faults_in(kind).is_none_or(|faults| now >= faults.retry_at())
+    pub(crate) fn is_avoided(&self, kind: WorkKind) -> bool {
+        self.is_last_resort(kind) && !self.is_excused
     }
 
-    pub(crate) fn is_worth_waiting_for(&self, now: LogTime) -> bool {
-        let busy_ms = self
-            .progress
-            .map(|progress| now.0.saturating_sub(progress.busy_since.0));
-        self.faults.is_empty() && busy_ms.is_some_and(|busy_ms| busy_ms < FIRST_TRIAL_WAIT_MS)
+    pub(crate) fn has_free_slot(&self, kind: WorkKind) -> bool {
+        self.count(kind)
+            < if kind.is_task() {
+                self.profile.slots
+            } else {
+                self.items_max
+            }
     }
 
-    /// When the item last failed on this worker, unless the worker seems to have been repaired since.
-    pub(crate) fn last_failed(&self, kind: WorkKind, state: &WorkState) -> Option<LogTime> {
+    /// Whether the worker has time for an item that is likely to fail. Each one that recovers makes room for more.
+    pub(crate) fn admits_throttled(&self, state: &WorkState) -> bool {
+        let window = if state.last_fault() == Some(Fault::Failed) {
+            2
+        } else {
+            1
+        };
+        self.progress
+            .is_none_or(|progress| progress.pending < window + 4 * progress.recovered)
+    }
+
+    /// Whether the worker may get an item that another worker could run. Until it is proven, it gets one trial.
+    pub(crate) fn admits_move(&self, kind: WorkKind, now: LogTime) -> bool {
+        if !self.has_free_slot(kind) {
+            return false;
+        }
+        if self.is_proven(kind) {
+            return self.count(kind) < FIRST_ALLOWANCE << (self.working_ms(now) / 1_000).min(32);
+        }
+        self.arriving == 0
+            && !self
+                .trials
+                .iter()
+                .any(|(tried, _)| *tried == kind && self.faults_in(kind).is_some())
+            && self
+                .doubted_until
+                .is_none_or(|at| now >= at && self.count(kind) == 0)
+            && self.faults_in(kind).is_none_or(|faults| now >= faults.retry_at())
+    }
+
+    pub(crate) fn is_worth_waiting_for(&self, kind: WorkKind, now: LogTime) -> bool {
+        self.faults.is_empty()
+            && self.doubted_until.is_none()
+            && self.has_free_slot(kind)
+            && (self.is_proven(kind)
+                || self
+                    .progress
+                    .is_some_and(|progress| now.0.saturating_sub(progress.busy_since.0) < NEW_WORKER_WAIT_MS))
+    }
+
+    /// When the item last failed on this worker. One crash says nothing about the two.
+    pub(crate) fn last_failed(&self, state: &WorkState) -> Option<LogTime> {
         let failure = state.failure_on(&self.profile.name)?;
-        let succeeded_at = self.progress.and_then(|progress| progress.succeeded_at(kind));
-        let is_repaired =
-            failure.fault == Fault::Failed && state.attempts == 0 && succeeded_at > Some(failure.last_at);
-        (!is_repaired).then_some(failure.last_at)
+        (failure.fault != Fault::Crashed || state.failures > 1).then_some(failure.last_at)
     }
 
     /// Whether a move of the item to this worker has failed too recently to be tried again.
     pub(crate) fn has_just_failed(&self, state: &WorkState, now: LogTime) -> bool {
-        state.failure_on(&self.profile.name).is_some_and(|failure| {
-            let max_ms = match failure.fault {
-                Fault::Failed => 8_000,
-                Fault::Hung | Fault::Crashed => 60_000,
-            };
-            now < backoff_end(failure.last_at, state.failures, 2_000, max_ms)
-        })
+        let max_ms = if state.last_fault() == Some(Fault::Failed) {
+            8_000
+        } else {
+            60_000
+        };
+        self.last_failed(state)
+            .is_some_and(|at| now < backoff_end(at, state.failures, 2_000, max_ms))
     }
 }

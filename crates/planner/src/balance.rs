@@ -1,8 +1,9 @@
 //! Moves assignments from more to less utilized workers.
 //!
 //! Utilization is the weight of a worker's assignments of one kind divided by its capacity. A move needs the
-//! two utilizations to differ by more than 10% of the higher one, and must not leave the source less utilized
-//! than the target, so no move is ever undone. A move never concentrates a collection's channels on fewer
+//! two utilizations to differ by more than 10% of the higher one, and must leave the target no more utilized
+//! than the source, or 10% below what the source was. So no move is ever undone.
+//! A move never concentrates a collection's channels on fewer
 //! workers, and one that spreads them over more workers needs no difference in load.
 //!
 //! Only a few moves to one worker are in flight at once. Rebalancing skips a kind of work while unassigned
@@ -13,7 +14,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use quorate_coordinator::{Assignment, WorkItemId, WorkKind, WorkState};
+use quorate_coordinator::{Assignment, Fault, WorkItemId, WorkKind, WorkState};
 use quorate_types::LogTime;
 
 use crate::backoff::{BalanceBackoff, UtilizationRanges};
@@ -47,7 +48,8 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
     let ranges = KINDS.into_iter().filter_map(|kind| {
         let (least, most) = context.pool.utilization_range(kind)?;
         let may_improve = kind.is_channel() || is_unbalanced(most, least);
-        (may_improve && !context.placed_kinds.contains(&kind)).then_some((kind, (least, most)))
+        (may_improve && context.has_budget(kind) && !context.placed_kinds.contains(&kind))
+            .then_some((kind, (least, most)))
     });
     let ranges: UtilizationRanges = ranges.collect();
     if !state.backoff.should_search(context.now, &ranges) {
@@ -79,6 +81,12 @@ fn hash_targets(context: &Context<'_>) -> u64 {
             (worker.id, admits, context.group(index)).hash(&mut hasher);
         }
     }
+    context
+        .pool
+        .live
+        .iter()
+        .any(|worker| worker.accepts(WorkKind::DataChannel) && worker.pending() > 0)
+        .hash(&mut hasher);
     hasher.finish()
 }
 
@@ -111,11 +119,13 @@ pub(crate) fn better_worker(
         .take_while(|to| is_crowded || is_lighter(*to));
     candidates.find(|&to| {
         let spreads = is_crowded && channels_on(to) == 0;
+        let target = live[to].utilization_with(kind, state.weight);
         let evens = is_lighter(to)
-            && live[to].utilization_with(kind, state.weight) <= after
+            && (target <= after || is_unbalanced(before, target))
             && channels_on(to) < channels_on(from).max(1);
         (spreads || evens)
             && live[to].admits_move(kind, now)
+            && !live[to].has_queue(kind)
             && !live[to].has_just_failed(state, now)
             && context.why_ineligible(to, work, &split).is_none()
     })
@@ -195,11 +205,23 @@ fn next_batch(
     batch
 }
 
+/// An item that is failing is left alone, so that it does not spread to further workers.
+pub(crate) fn is_failing(state: &WorkState) -> bool {
+    state.failing_since.is_some() && (state.failures > 1 || state.last_fault() != Some(Fault::Crashed))
+}
+
 fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, batch: Vec<Assignment>) {
     let worker = context.pool.live[from].id;
-    for (work, work_state) in movable(context, state, batch.into_iter()) {
-        // An item that is failing is left to load, so that it does not spread to further workers.
-        if work_state.stays_until > context.now || work_state.failing_since.is_some() {
+    let epoch = context.pool.live[from].profile.epoch;
+    // A move would throw away the load of an exclusive item.
+    let loaded = batch
+        .into_iter()
+        .filter(|run| !run.work.kind().is_exclusive() || run.is_served(epoch));
+    for (work, work_state) in movable(context, state, loaded) {
+        if !context.has_budget(work.kind()) {
+            return;
+        }
+        if work_state.stays_until > context.now || is_failing(&work_state) {
             continue;
         }
         let Some(to) = better_worker(context, work, &work_state, from) else {
@@ -296,7 +318,7 @@ mod tests {
         let mut cluster = TestCluster::new();
         cluster.limits.moves_per_worker = 2;
         cluster.add_worker("d1", "", &[]);
-        for collection in 0..12 {
+        for collection in 0..40 {
             cluster.create_collection(&format!("c{collection}"), 1);
         }
         cluster.run_until_idle();

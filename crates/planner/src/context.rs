@@ -9,7 +9,6 @@ use quorate_coordinator::{
 };
 use quorate_types::LogTime;
 
-use crate::admission;
 use crate::limits::Limits;
 use crate::replica_split::{Candidate, split_workers};
 use crate::state::{InFlightMove, PlannerState};
@@ -30,8 +29,8 @@ pub(crate) struct Context<'a> {
     pub(crate) cancelled_moves: Vec<WorkMove>,
     /// The collections in which a worker still serves a replica to which it no longer belongs.
     pub(crate) unsettled: BTreeSet<CollectionId>,
-    /// The kinds of work that half of the workers or more are failing.
-    pub(crate) outages: Vec<WorkKind>,
+    /// How many items with each number of interruptions this run has given to each worker.
+    pub(crate) suspects: BTreeMap<(u32, usize), u32>,
     pub(crate) placed_kinds: Vec<WorkKind>,
     /// The resource group of each query node, by worker index. Empty while there is only one group.
     groups: Vec<String>,
@@ -80,7 +79,7 @@ impl<'a> Context<'a> {
             image,
             now,
             limits,
-            outages: admission::outages(&pool, now),
+            suspects: BTreeMap::new(),
             pool,
             moves: Vec::new(),
             must_run_again: false,
@@ -130,9 +129,27 @@ impl<'a> Context<'a> {
         to: usize,
         weight: u64,
     ) {
+        if self.would_stop(work, from) {
+            self.pool.move_budget = self.pool.move_budget.saturating_sub(1);
+        }
+        self.pool.live[to].arriving += 1;
         self.assign(work, Some(from), to, weight);
         let to = self.pool.live[to].id;
         state.active_moves.insert(work, InFlightMove { from, to, weight });
+    }
+
+    /// Whether a move takes the item out of service.
+    pub(crate) fn would_stop(&self, work: WorkItemId, from: WorkerId) -> bool {
+        work.kind().is_exclusive()
+            && self
+                .pool
+                .index_of(from)
+                .zip(self.image.assignment(from, work))
+                .is_some_and(|(index, run)| run.is_served(self.pool.live[index].profile.epoch))
+    }
+
+    pub(crate) fn has_budget(&self, kind: WorkKind) -> bool {
+        !kind.is_exclusive() || self.pool.move_budget > 0
     }
 
     pub(crate) fn replica_split(&mut self, collection: CollectionId) -> Rc<ReplicaSplit> {

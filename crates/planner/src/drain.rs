@@ -100,19 +100,24 @@ mod tests {
         let mut cluster = TestCluster::new();
         cluster.limits.moves_in_flight = 5;
         cluster.add_worker("d1", "", &[]);
-        for collection in 0..12 {
+        for collection in 0..60 {
             cluster.create_collection(&format!("c{collection}"), 1);
         }
         cluster.run_until_idle();
         cluster.add_worker("d2", "", &[]);
         cluster.drain("d1");
         let mut moves = Vec::new();
-        for _ in 0..4 {
+        for _ in 0..13 {
             moves.push(cluster.plan_once());
             assert_eq!(cluster.plan_once(), 0, "the moves are still in flight");
             cluster.confirm_assignments();
+            cluster.now_ms += 1_000;
         }
-        assert_eq!(moves, [1, 5, 5, 1], "the first move is a trial");
+        assert_eq!(
+            moves,
+            [&[1][..], &[5; 11], &[4]].concat(),
+            "the first move is a trial"
+        );
         // A new leader has no record of the moves, but does not repeat them.
         cluster.state = PlannerState::default();
         assert_eq!(cluster.plan_once(), 0);

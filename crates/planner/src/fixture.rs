@@ -298,6 +298,14 @@ impl TestCluster {
             if self.image().revision() == before {
                 return moves;
             }
+            // A new worker earns trust with time.
+            if self
+                .image()
+                .workers()
+                .any(|worker| worker.loads.iter().any(|load| load.count >= 4))
+            {
+                self.now_ms += 1_000;
+            }
         }
         panic!("the planner does not converge");
     }

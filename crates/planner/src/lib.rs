@@ -13,14 +13,14 @@
 //! the assignment, and the next worker is tried.
 //!
 //! The rules run in this order: `maintenance`, `placement`, `hangs`, `drain`, `misplaced`, `trial`,
-//! `balance`. They share a `context`, and pick workers through `selection` and `admission`.
+//! `queues`, `balance`. They share a `context`, and pick workers through `selection` and `admission`.
 
 mod admission;
 mod backoff;
 mod balance;
 mod context;
+mod deadline;
 mod drain;
-mod early_retry;
 mod explain;
 #[cfg(test)]
 mod fixture;
@@ -34,11 +34,11 @@ mod moves;
 mod placement;
 mod profile;
 mod progress;
+mod queues;
 mod replica_split;
 #[cfg(test)]
 mod segments_tests;
 mod selection;
-mod slow_moves;
 mod state;
 mod trial;
 mod workers;
@@ -72,6 +72,7 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     let mut commands = maintenance::reclaim_from_lost_workers(&mut context);
     commands.extend(maintenance::advance_jobs(&mut context));
     commands.extend(maintenance::seal_and_purge(&mut context, state));
+    commands.extend(maintenance::review(&mut context));
     for kind in WorkKind::ALL {
         placement::place(&mut context, state, *kind);
     }
@@ -79,6 +80,7 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     drain::drain(&mut context, state);
     misplaced::relocate(&mut context, state);
     trial::start_trials(&mut context, state);
+    queues::share(&mut context, state);
     balance::balance(&mut context, state);
     let moves = context.moves.len();
     let assign = |moves: &[_]| {

@@ -29,6 +29,19 @@ pub(crate) fn reclaim_from_lost_workers(context: &mut Context<'_>) -> Vec<Coordi
     batch
 }
 
+/// Has the state machine forget failures once a run has lasted.
+pub(crate) fn review(context: &mut Context<'_>) -> Option<CoordinatorCommand> {
+    let trials = context.pool.live.iter().flat_map(|worker| &worker.trials);
+    let due = trials
+        .map(|(_, at)| *at)
+        .chain(context.image.next_review_at())
+        .min()?;
+    if due > context.now {
+        context.run_again_at(due);
+    }
+    (due <= context.now).then_some(CoordinatorCommand::Work(WorkCommand::Review))
+}
+
 /// Advances each background job (a large change, such as dropping all segments of a collection) by a few
 /// steps. The steps can be in flight together, because each continues where the previous one stopped.
 pub(crate) fn advance_jobs(context: &mut Context<'_>) -> Vec<CoordinatorCommand> {

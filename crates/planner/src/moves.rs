@@ -39,7 +39,17 @@ pub(crate) fn move_away(
         return;
     }
     let (worker, mut unplaceable) = (context.pool.live[from].id, None);
-    for (work, work_state) in movable(context, state, assignments.take(SCAN_MAX)) {
+    let epoch = context.pool.live[from].profile.epoch;
+    let affordable = assignments
+        .take(SCAN_MAX)
+        .filter(|run| context.has_budget(run.work.kind()) || !run.is_served(epoch));
+    for (work, work_state) in movable(context, state, affordable) {
+        // An item whose move was undone must be ready again before the next attempt.
+        if (work_state.in_transit && work_state.previous.is_none())
+            || (!context.has_budget(work.kind()) && context.would_stop(work, worker))
+        {
+            continue;
+        }
         // If no worker accepts one assignment of a kind, collection and replica, skip the others.
         let group = Some((work.kind(), work.collection(), work.scope()));
         if unplaceable == group || !can_start_move(context, state) {

@@ -4,14 +4,26 @@
 
 use std::collections::BTreeSet;
 
-use quorate_coordinator::{CollectionId, WorkKind, WorkState};
+use quorate_coordinator::{CollectionId, WorkItemId, WorkKind, WorkState};
+use quorate_types::LogTime;
 
 use crate::context::Context;
-use crate::early_retry::early_retry;
 use crate::state::PlannerState;
 
+/// Bounds the writes that an outage causes.
+const RETRIES_PER_SECOND: u64 = 5_000;
+/// For this long, crashes of most workers are taken for a bad release instead of for several bad items.
+const OUTAGE_MS: u64 = 300_000;
+const REFUSED_MAX: u32 = 64;
+
 pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
-    let image = context.image;
+    let (image, now, mut refused) = (context.image, context.now, 0);
+    if state.retries.0 != now.0 / 1_000 {
+        state.retries = (now.0 / 1_000, 0);
+        state.waits.retain(|(work, _), end| {
+            *end > now || image.work_state(*work).is_some_and(|item| item.needs_worker())
+        });
+    }
     let mut last = state.placement_cursors.remove(&kind);
     let mut unplaceable: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
     for (examined, item) in image.unassigned_work_after(kind, last).enumerate() {
@@ -26,13 +38,14 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         last = Some(item);
         // An item that has failed backs off.
         if item.free_at > context.now {
-            match early_retry(context, item.work, item.free_at) {
-                Some(retry) if retry.at <= context.now => {
-                    context.assign(item.work, None, retry.to, retry.weight)
-                }
-                Some(retry) => context.run_again_at(retry.at),
-                None => context.run_again_at(item.free_at),
-            }
+            context.run_again_at(item.free_at);
+            continue;
+        }
+        // Only throttled items follow, and the workers have enough of them.
+        if (item.priority, item.lane) == (0, 2) && refused >= REFUSED_MAX {
+            return;
+        }
+        if item.lane > 0 && state.retries.1 >= RETRIES_PER_SECOND {
             continue;
         }
         let (collection, replica, _) = item.work.parts();
@@ -43,16 +56,28 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         let Some(work_state) = image.work_state(item.work) else {
             continue;
         };
+
         match context.choose_worker(item.work, &work_state) {
+            Some(_) if must_wait(context, state, item.work, &work_state) => {}
             Some(to) => {
                 context.assign(item.work, None, to, work_state.weight);
-                if !context.placed_kinds.contains(&kind) {
+                state.retries.1 += u64::from(item.lane > 0);
+                if work_state.interruptions >= 2 {
+                    *context
+                        .suspects
+                        .entry((work_state.interruptions, to))
+                        .or_default() += 1;
+                }
+                if item.lane == 0 && !context.placed_kinds.contains(&kind) {
                     context.placed_kinds.push(kind);
                 }
             }
             // The item waits for a particular worker, because of its own failures.
             None if work_state.failures > 0
-                && context.choose_worker(item.work, &WorkState::default()).is_some() => {}
+                && context.choose_worker(item.work, &WorkState::default()).is_some() =>
+            {
+                refused += u32::from(item.lane == 2)
+            }
             None if is_per_replica && can_any_worker_take(context, kind) => {
                 unplaceable.insert((collection, replica));
             }
@@ -62,17 +87,36 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
     }
 }
 
+/// Whether an item must let others run first, to show which of them crashes workers. The wait begins once there is a
+/// worker, because the others could not run before.
+fn must_wait(context: &Context<'_>, state: &mut PlannerState, work: WorkItemId, item: &WorkState) -> bool {
+    let wait_ms = item.retry.map_or(0, |retry| retry.wait_ms);
+    let Some((since, last)) = item
+        .failing_since
+        .zip(item.failed_on.last())
+        .filter(|_| wait_ms > 0)
+    else {
+        return false;
+    };
+    // One item cannot crash several workers at once. Half of the wait is about the length of its last run.
+    let began_at = LogTime(last.last_at.0.saturating_sub(wait_ms.saturating_sub(2_000) / 2));
+    if context.now.0.saturating_sub(since.0) < OUTAGE_MS
+        && context.pool.have_most_crashed(work.kind(), began_at)
+    {
+        return false;
+    }
+    let end = LogTime(context.now.0.saturating_add(wait_ms));
+    context.now < *state.waits.entry((work, item.free_at)).or_insert(end)
+}
+
 fn can_any_worker_take(context: &Context<'_>, kind: WorkKind) -> bool {
-    let (pool, is_outage) = (&context.pool, context.outages.contains(&kind));
-    pool.by_load(kind)
-        .any(|index| pool.live[index].admits_new(kind, context.now, is_outage))
+    context.pool.by_load(kind).next().is_some()
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_coordinator::{QueryCommand, TransferNode, WorkCommand, WorkItemId, WorkReport, WorkStatus};
+    use quorate_coordinator::{QueryCommand, TransferNode, WorkCommand, WorkReport, WorkStatus};
     use quorate_machine::Command;
-    use quorate_types::LogTime;
 
     use super::*;
     use crate::fixture::TestCluster;

@@ -3,7 +3,7 @@
 //! Capacity is `memory_mb`, or for index tasks `slots`: the number of tasks that can run at once.
 
 use quorate_coordinator::{LeaseId, Session, WorkKind};
-use quorate_types::Epoch;
+use quorate_types::{Epoch, LogTime};
 
 const DEFAULT_MEMORY_MB: u64 = 16_384;
 const DEFAULT_SLOTS: u64 = 1;
@@ -12,6 +12,8 @@ const DEFAULT_SLOTS: u64 = 1;
 pub(crate) struct WorkerProfile {
     pub(crate) session: LeaseId,
     pub(crate) epoch: Epoch,
+    pub(crate) opened_at: LogTime,
+    pub(crate) ttl_ms: u64,
     pub(crate) name: String,
     pub(crate) zone: String,
     memory_mb: u64,
@@ -27,6 +29,8 @@ impl WorkerProfile {
         Self {
             session: session.id,
             epoch: session.epoch,
+            opened_at: session.opened_at,
+            ttl_ms: session.ttl_ms,
             memory_mb: capacity("memory_mb", DEFAULT_MEMORY_MB),
             slots: capacity("slots", DEFAULT_SLOTS),
             name: session.worker.name,

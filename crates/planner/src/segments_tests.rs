@@ -171,5 +171,5 @@ fn a_segment_of_large_rows_outweighs_others_with_the_same_row_count() {
     cluster.add_workers(&[("q2", 8)]);
     cluster.run_until_idle();
     let counts = cluster.assignments_per_worker(WorkKind::QuerySegment);
-    assert_eq!(counts, "q1:1 q2:3");
+    assert_eq!(counts, "q1:3 q2:1");
 }

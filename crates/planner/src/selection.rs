@@ -6,14 +6,14 @@
 
 use std::rc::Rc;
 
-use quorate_coordinator::{QueryReplicaId, WorkItemId, WorkState};
+use quorate_coordinator::{Fault, QueryReplicaId, WorkItemId, WorkState};
 
+use crate::admission::SHORT_QUEUE;
 use crate::context::{Context, ReplicaMembership, ReplicaSplit};
+use crate::workers::LiveWorker;
 
-/// After this many failures, an item also tries the workers that it would otherwise avoid.
+/// After this many errors, an item also tries the workers that it would otherwise avoid.
 const FAILURES_BEFORE_LAST_RESORT: u32 = 3;
-/// After this many hangs or crashes of one worker, a task waits for another instead of testing it again.
-const TRIALS_PER_TASK_MAX: u32 = 8;
 /// Below feature level 11, an item does not record where it has failed, and rotates among this many workers.
 const RETRY_WORKERS_MAX: usize = 4;
 
@@ -47,82 +47,63 @@ impl Context<'_> {
                 .by_load(kind)
                 .filter(|index| self.why_ineligible(*index, work, &split).is_none())
         };
-        let admits = |index: &usize| {
-            live[*index].admits_new(kind, now, self.outages.contains(&kind))
-                && !(state.needs_idle_worker() && live[*index].pending() > 0)
-        };
+        let has_slot = |index: &usize| live[*index].has_free_slot(kind);
         if state.failures > 0 && state.failed_on.is_empty() {
             return eligible()
-                .filter(admits)
+                .filter(has_slot)
                 .take(state.failures as usize % RETRY_WORKERS_MAX + 1)
                 .last();
         }
         // Tasks are never moved, so an unassigned task is the only possible trial.
-        if kind.is_task() {
-            let has_other_option = || eligible().any(|index| live[index].faults.is_empty() && admits(&index));
-            let is_trial = |index: &usize| {
-                live[*index]
-                    .faults_in(kind)
-                    .is_some_and(|faults| match &state.failed_on[..] {
-                        [] => true,
-                        [only] => {
-                            only.worker == faults.name
-                                && state.interruptions < TRIALS_PER_TASK_MAX
-                                && faults.is_widespread()
-                                && !has_other_option()
-                        }
-                        _ => false,
-                    })
-                    && live[*index].admits_move(kind, now)
+        let needs_trial = |worker: &LiveWorker| {
+            let is_fair = match &state.failed_on[..] {
+                [] => true,
+                [only] => {
+                    only.fault != Fault::Hung
+                        && state.failures <= 2
+                        && worker
+                            .faults_in(kind)
+                            .is_some_and(|faults| faults.name == only.worker && faults.suspected_at.is_some())
+                }
+                _ => false,
             };
-            if let Some(index) = eligible().filter(is_trial).find(admits) {
-                return Some(index);
-            }
-        }
-        let failed_at = |index: usize| live[index].last_failed(kind, state);
-        // An item that may crash workers stays with those that it has hit, if they can show that it is the cause.
-        let is_witness = |index: &usize| {
-            state.failure_on(&live[*index].profile.name).is_some() && live[*index].is_proven(kind)
+            is_fair && worker.is_last_resort(kind) && worker.pending() == 0 && worker.admits_move(kind, now)
         };
-        if state.needs_idle_worker() && !state.is_set_aside() && eligible().filter(is_witness).count() >= 2 {
-            return eligible().filter(is_witness).find(admits);
+        if kind.is_task()
+            && let Some(index) = eligible().find(|index| needs_trial(&live[*index]))
+        {
+            return Some(index);
         }
+        let tries_all =
+            state.failures - state.interruptions.min(state.failures) >= FAILURES_BEFORE_LAST_RESORT;
+        let is_busy = |index: usize| state.is_throttled() && !live[index].admits_throttled(state);
         let mut best = None;
-        for index in eligible() {
-            let (worker, is_busy) = (&live[index], !admits(&index));
-            let is_last_resort = worker.is_last_resort(kind);
-            let is_avoided = is_last_resort
-                && (is_busy
-                    || state.failures < FAILURES_BEFORE_LAST_RESORT
-                    || !worker.is_retry_due(kind, now));
-            // An item waits for a busy worker only if that worker is in good order.
-            if is_busy && worker.faults_in(kind).is_some() {
-                continue;
-            }
+        // A task frees its slot, so a better worker is worth the wait.
+        for index in eligible().filter(|index| kind.is_task() || has_slot(index)) {
+            let worker = &live[index];
+            let is_last_resort = worker.is_avoided(kind);
             let cost = (
-                is_avoided,
-                failed_at(index),
+                is_last_resort && !tries_all,
+                !tries_all && worker.faults_in(kind).is_some_and(|faults| faults.sick),
+                is_busy(index) && !kind.is_task(),
+                self.suspects.get(&(state.interruptions, index)).copied(),
+                worker
+                    .last_failed(state)
+                    .map(|at| (worker.pending() / (2 * SHORT_QUEUE), at)),
                 is_last_resort,
-                is_busy,
+                worker.is_stuck(kind, now),
+                !has_slot(&index),
                 channel_workers.contains(&index),
             );
-            if cost == Default::default() {
-                return Some(index);
-            }
             if best.is_none_or(|(least, _)| cost < least) {
                 best = Some((cost, index));
+                if cost == Default::default() {
+                    break;
+                }
             }
         }
-        let best = best.map(|(_, index)| index).filter(admits)?;
-        // Slots are rarely free, so a task that went back to a failing worker would keep missing the others.
-        let is_next_in_turn = |index: usize| {
-            live[index].pending() > 0
-                && failed_at(index) < failed_at(best)
-                && !live[index].faults_in(kind).is_some_and(|faults| faults.sick)
-        };
-        let should_wait =
-            kind.is_task() && live[best].faults_in(kind).is_some() && eligible().any(is_next_in_turn);
-        (!should_wait).then_some(best)
+        best.map(|(_, index)| index)
+            .filter(|index| has_slot(index) && !is_busy(*index))
     }
 
     /// The index of the worker that should take an item that must leave `from`, or `None` if it must wait.
@@ -140,16 +121,14 @@ impl Context<'_> {
         let mut best = None;
         for index in self.pool.by_load(kind) {
             let worker = &live[index];
-            let is_blocked = !worker.admits_move(kind, now) && !worker.is_worth_waiting_for(now);
+            let is_blocked = !worker.admits_move(kind, now) && !worker.is_worth_waiting_for(kind, now);
             let is_candidate = index != from
-                && (!is_blocked || worker.admits_move_beside_hang(kind, now))
+                && !is_blocked
                 && !worker.has_just_failed(state, now)
                 && self.why_ineligible(index, work, &split).is_none();
-            let failed_at = state
-                .failure_on(&worker.profile.name)
-                .map(|failure| failure.last_at);
+            let failed_at = worker.last_failed(state);
             let cost = (
-                is_blocked || worker.is_last_resort(kind),
+                worker.is_last_resort(kind),
                 failed_at,
                 channel_workers.contains(&index),
             );
@@ -160,9 +139,8 @@ impl Context<'_> {
                 }
             }
         }
-        best.map(|(_, index)| index).filter(|index| {
-            live[*index].admits_move(kind, now) || live[*index].admits_move_beside_hang(kind, now)
-        })
+        best.map(|(_, index)| index)
+            .filter(|index| live[*index].admits_move(kind, now))
     }
 
     /// How the workers are divided among the query replicas of the assignment's collection.

@@ -1,7 +1,7 @@
 //! The state that the planner keeps from one run to the next.
 //!
 //! Losing it costs some work, but does not change the final placement. Its size is bounded by the number of
-//! workers, of assignments in progress, and of moves that are in flight or have timed out.
+//! workers, of assignments in progress, of moves in flight, and of items that wait after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,6 @@ use quorate_types::LogTime;
 use crate::backoff::BalanceBackoff;
 use crate::profile::WorkerProfile;
 use crate::progress::{NewReports, ReportedProgress};
-use crate::slow_moves::SlowMove;
 
 /// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
@@ -36,13 +35,17 @@ pub struct PlannerState {
     pub(crate) started_at: Option<LogTime>,
     /// The workers whose assignments are not checked for a hang until the given time.
     pub(crate) hang_check_at: BTreeMap<WorkerId, LogTime>,
-    /// The few pending assignments of each worker that has long been busy, and when each was first seen.
-    pub(crate) stragglers: BTreeMap<WorkerId, Vec<(Assignment, LogTime)>>,
+    /// Since when each busy worker has had so few pending assignments that none is likely to be queued.
+    pub(crate) short_since: BTreeMap<WorkerId, LogTime>,
+    /// The items that start late after a crash: when each became unassigned, and when its wait ends.
+    pub(crate) waits: BTreeMap<(WorkItemId, LogTime), LogTime>,
+    /// The current second, and the number of retries in it.
+    pub(crate) retries: (u64, u64),
+    pub(crate) queues_at: LogTime,
     /// An exclusive item that each slow worker must release, and when that was first seen.
     pub(crate) releases: BTreeMap<WorkerId, (WorkItemId, LogTime)>,
     pub(crate) new_reports: NewReports,
     pub(crate) reported: BTreeMap<WorkerId, ReportedProgress>,
-    pub(crate) slow_moves: BTreeMap<WorkItemId, SlowMove>,
     /// Since when a purge has been overdue without that time being recorded.
     pub(crate) purge_waits_since: Option<LogTime>,
     pub(crate) trials_at: LogTime,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use quorate_coordinator::{
     CoordinatorState, Fault, WorkKind, WorkerFaults, WorkerId, WorkerKind, WorkerProgress, WorkerState,
+    backoff_end,
 };
 use quorate_types::LogTime;
 
@@ -25,8 +26,15 @@ pub(crate) struct LiveWorker {
     pub(crate) faults: Vec<WorkerFaults>,
     /// The part of its wait for an outcome in which it has reported progress. Set by `hangs`.
     pub(crate) excused_ms: u64,
-    /// Whether a move to this worker was in flight when the run began.
-    pub(crate) is_target: bool,
+    /// The moves to this worker whose items are not ready yet.
+    pub(crate) arriving: u64,
+    /// The kinds in which a trial is ready, and when it will have lasted.
+    pub(crate) trials: Vec<(WorkKind, LogTime)>,
+    /// Set if this may be a crashing worker under a new name: the time from which it may get a trial.
+    pub(crate) doubted_until: Option<LogTime>,
+    /// Whether most workers crash like this one, and none of the others has outlasted it.
+    pub(crate) is_excused: bool,
+    pub(crate) items_max: u64,
     loads: BTreeMap<WorkKind, Load>,
 }
 
@@ -42,7 +50,7 @@ fn effective_weight(weight: u64) -> u64 {
 }
 
 impl LiveWorker {
-    fn new(worker: &WorkerState, profile: Arc<WorkerProfile>) -> Self {
+    fn new(worker: &WorkerState, profile: Arc<WorkerProfile>, items_max: u64) -> Self {
         let load = |load: &quorate_coordinator::WorkLoad| {
             let (count, weight) = (load.count, load.weight.max(load.count));
             (load.kind, Load { count, weight })
@@ -55,7 +63,11 @@ impl LiveWorker {
             progress: worker.progress,
             faults: Vec::new(),
             excused_ms: 0,
-            is_target: false,
+            arriving: 0,
+            trials: Vec::new(),
+            doubted_until: None,
+            is_excused: false,
+            items_max,
             loads: worker.loads.iter().map(load).collect(),
         }
     }
@@ -71,12 +83,23 @@ impl LiveWorker {
             .any(|faults| faults.sick || faults.rounds >= 3 || faults.fault == Fault::Hung)
     }
 
-    /// Whether the worker's last outcome in this session and kind of work was a success.
+    /// Whether the session has succeeded in this kind of work, and nothing speaks against it.
     pub(crate) fn is_proven(&self, kind: WorkKind) -> bool {
         self.faults_in(kind).is_none()
+            && self.doubted_until.is_none()
             && self
                 .progress
                 .is_none_or(|progress| progress.succeeded_at(kind).is_some())
+    }
+
+    /// The time since the session's first success.
+    pub(crate) fn working_ms(&self, now: LogTime) -> u64 {
+        match self.progress {
+            Some(progress) if !progress.has_succeeded() => 0,
+            progress => progress
+                .and_then(|progress| progress.first_success_at)
+                .map_or(u64::MAX, |at| now.0.saturating_sub(at.0)),
+        }
     }
 
     pub(crate) fn pending(&self) -> u64 {
@@ -123,11 +146,16 @@ pub(crate) struct WorkerPool {
     /// Built on first use.
     rankings: BTreeMap<WorkKind, BTreeSet<(Utilization, usize)>>,
     now: LogTime,
+    /// How many more items moves may stop. Only data channels and the items of pools stop when they move.
+    pub(crate) move_budget: u64,
+    /// The records of all workers that have crashed, the latest last.
+    crashed: Vec<WorkerFaults>,
 }
 
 impl WorkerPool {
     pub(crate) fn new(image: &CoordinatorState, now: LogTime, state: &mut PlannerState) -> Self {
         let (mut live, mut lost) = (Vec::new(), Vec::new());
+        let policy = image.policy(WorkKind::DataChannel);
         let mut profiles = std::mem::take(&mut state.profiles);
         for worker in image.workers() {
             let Some(session) = worker.session else {
@@ -145,7 +173,11 @@ impl WorkerPool {
                     .map(|session| Arc::new(WorkerProfile::new(session)))
             });
             let Some(profile) = profile else { continue };
-            live.push(LiveWorker::new(&worker, Arc::clone(&profile)));
+            live.push(LiveWorker::new(
+                &worker,
+                Arc::clone(&profile),
+                policy.max_items_per_worker.unwrap_or(u64::MAX),
+            ));
             state.profiles.insert(worker.id, profile);
         }
         let mut pool = Self {
@@ -153,16 +185,105 @@ impl WorkerPool {
             lost,
             rankings: BTreeMap::new(),
             now,
+            move_budget: 0,
+            crashed: Vec::new(),
         };
         for (worker, faults) in image.worker_faults(now) {
             if let Some(index) = pool.index_of(worker) {
-                pool.live[index].faults.push(faults);
+                let worker = &mut pool.live[index];
+                worker
+                    .trials
+                    .extend(image.proven_at(&faults).map(|at| (faults.kind, at)));
+                pool.crashed.extend((faults.crashes > 0).then(|| faults.clone()));
+                if !faults.is_one_restart() {
+                    worker.faults.push(faults);
+                }
             }
         }
         for (work, moving) in &state.active_moves {
             pool.count_move(work.kind(), moving);
         }
+        let departed: Vec<_> = image.departed_workers(now).collect();
+        pool.doubt_newcomers(&departed);
+        pool.crashed.extend(departed);
+        pool.crashed.sort_by_key(|faults| faults.failed_at);
+        pool.excuse_common_crashes();
+        pool.count_transit(image, policy.move_budget_percent);
         pool
+    }
+
+    /// While workers crash and do not return, each new one must outlast them before it is trusted.
+    fn doubt_newcomers(&mut self, departed: &[WorkerFaults]) {
+        for kind in WorkKind::ALL {
+            let mut crashed: Vec<_> = departed.iter().filter(|faults| faults.kind == *kind).collect();
+            crashed.sort_by_key(|faults| faults.failed_at);
+            let [first, .., last] = crashed[..] else { continue };
+            let trial_at = backoff_end(last.failed_at, crashed.len() as u32, 1_000, 60_000);
+            for worker in self
+                .live
+                .iter_mut()
+                .filter(|worker| worker.kind == kind.worker_kind())
+            {
+                let is_newcomer =
+                    worker.profile.opened_at.0.saturating_add(worker.profile.ttl_ms) >= first.failed_at.0;
+                if is_newcomer && worker.working_ms(self.now) < last.proof_ms {
+                    worker.doubted_until = Some(trial_at);
+                }
+            }
+        }
+    }
+
+    fn excuse_common_crashes(&mut self) {
+        for kind in WorkKind::ALL.iter().copied() {
+            let Some(last) = self.crashed.iter().rfind(|faults| faults.kind == kind) else {
+                continue;
+            };
+            let is_survivor = |worker: &LiveWorker| {
+                worker.accepts(kind)
+                    && !worker.is_last_resort(kind)
+                    && worker.working_ms(self.now) >= last.proof_ms
+            };
+            if self.have_most_crashed(kind, LogTime(last.failed_at.0.saturating_sub(last.proof_ms)))
+                && !self.live.iter().any(is_survivor)
+            {
+                for worker in self.live.iter_mut().filter(|worker| worker.accepts(kind)) {
+                    worker.is_excused = worker
+                        .faults
+                        .iter()
+                        .all(|faults| faults.fault == Fault::Crashed && !faults.sick);
+                }
+            }
+        }
+    }
+
+    /// Whether several workers, and more than half as many as are live, have crashed after this time.
+    pub(crate) fn have_most_crashed(&self, kind: WorkKind, after: LogTime) -> bool {
+        let crashed = self
+            .crashed
+            .iter()
+            .filter(|faults| faults.kind == kind && faults.failed_at > after)
+            .count();
+        crashed > 1 && 2 * crashed > self.live.iter().filter(|worker| worker.accepts(kind)).count()
+    }
+
+    fn count_transit(&mut self, image: &CoordinatorState, budget_percent: u64) {
+        let (kind, mut stopped) = (WorkKind::DataChannel, 0);
+        if let Some(moves) = image.work_in_transit() {
+            for (to, work) in moves {
+                stopped += u64::from(work.kind() == kind);
+                if let Some(index) = self.index_of(to) {
+                    self.live[index].arriving += 1;
+                }
+            }
+        } else {
+            // Older feature levels do not record moves, so any pending assignment may be one.
+            for worker in &mut self.live {
+                worker.arriving = worker.pending();
+                stopped += worker.pending() * u64::from(worker.accepts(kind) && worker.is_proven(kind));
+            }
+        }
+        let items: u64 = self.live.iter().map(|worker| worker.count(kind)).sum();
+        self.move_budget = (items * budget_percent / 100).max(1).saturating_sub(stopped);
     }
 
     /// Counts a move in flight as if it had completed.
@@ -173,7 +294,6 @@ impl WorkerPool {
         let Some(to) = self.index_of(moving.to) else {
             return;
         };
-        self.live[to].is_target = true;
         // An exclusive assignment (one that two workers must never serve at once) reaches the target only
         // after the source has released it, so the stored load of the target does not include it yet.
         if kind.is_exclusive() {

@@ -19,7 +19,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The service names that a client can check. The empty name stands for the whole server.
-const SERVICES: [&str; 31] = [
+const SERVICES: [&str; 32] = [
     "",
     "etcdserverpb.Auth",
     "etcdserverpb.Cluster",
@@ -36,6 +36,7 @@ const SERVICES: [&str; 31] = [
     "quorate.v1.Index",
     "quorate.v1.Members",
     "quorate.v1.PendingMembers",
+    "quorate.v1.PoolPolicies",
     "quorate.v1.Pools",
     "quorate.v1.Query",
     "quorate.v1.Roles",

@@ -48,10 +48,14 @@ pub enum TableTag {
     PoolSession = 53,
     WorkName = 54,
     NamedWork = 55,
+    WorkInTransit = 60,
+    WorkReview = 61,
+    Policy = 62,
+    DrainedProcess = 63,
 }
 
 impl TableTag {
-    pub(crate) const ALL: [Self; 44] = [
+    pub(crate) const ALL: [Self; 48] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -96,6 +100,10 @@ impl TableTag {
         Self::PoolSession,
         Self::WorkName,
         Self::NamedWork,
+        Self::WorkInTransit,
+        Self::WorkReview,
+        Self::Policy,
+        Self::DrainedProcess,
     ];
 
     /// The table of a key.

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import os
 import random
 from collections import deque
 from collections.abc import AsyncIterator
@@ -17,6 +18,8 @@ from .runs import ItemHandler, RunTable
 from .topology import SILENCE_SECONDS, Route
 
 log = logging.getLogger(__name__)
+# Lets a drain outlast a session. Forked processes differ by their ids.
+_PROCESS = random.SystemRandom().getrandbits(63)
 
 
 class Outbox:
@@ -94,6 +97,7 @@ class PoolSession:
 
     async def attach(self, route: Route, headers: Headers) -> None:
         """Runs one stream. Returns when the session has ended, and raises if it should be resumed."""
+        headers = (*headers, ("quorate-process", str(_PROCESS + os.getpid())))
         # Workers spread their reconnects, unless that uses up a deadline.
         if route.node_id != self._leader_id and not self._opening.open.strict:
             await asyncio.sleep(random.uniform(self._resume_within / 2, self._resume_within))

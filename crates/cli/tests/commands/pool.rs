@@ -38,6 +38,35 @@ async fn next<T>(events: &mut UnboundedReceiver<T>) -> T {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_policy_is_set_in_parts_obeyed_and_reset() {
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    let policy = |flags: &str| cluster.json(&words(&format!("pool policy p{flags}")));
+    let defaults = policy("");
+    assert_eq!(policy(" --load-deadline-ms 120s")["load_deadline_ms"], 120_000);
+    assert_eq!(policy(" --load-deadline-ms 0"), defaults);
+    assert!(client.pools().await.unwrap().is_empty());
+    policy(" --max-items-per-worker 1");
+    let error = cluster.fails(&words(
+        "pool policy p --max-items-per-worker 2 --move-budget-percent 101",
+    ));
+    assert!(error.contains("must be from 1 to 100"), "{error}");
+    assert_eq!(policy(" --move-budget-percent 50")["max_items_per_worker"], 1);
+    for key in ["k1", "k2"] {
+        client.pool("p").put(key, "", 1).await.unwrap();
+    }
+    let _a = Worker::pool(&client, "p", "a")
+        .ttl(HOUR)
+        .start(serve)
+        .await
+        .unwrap();
+    wait_for_owners(&client, "p", &["a"]).await;
+    assert_eq!(cluster.json(&words("pool list"))["waiting"], 1);
+    policy(" --max-items-per-worker 0");
+    wait_for_owners(&client, "p", &["a"; 2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn items_are_balanced_drained_and_repaired() {
     let cluster = TestCluster::start(1).await;
     let client = cluster.local.client().unwrap();

@@ -125,8 +125,11 @@ async fn a_take_outlasts_its_deadline_only_while_it_reports_progress() {
     let cluster = TestCluster::start(1).await;
     let client = cluster.local.client().unwrap();
     let good = data_node(&client, "good", 0, &Arc::default()).await;
-    cluster.create_collection("books", &["--shards", "3"]);
-    wait_for("all shards", || good.held().len() == 3).await;
+    // The move budget allows two trials among 20 channels.
+    for name in ["books", "films"] {
+        cluster.create_collection(name, &["--shards", "10"]);
+    }
+    wait_for("all shards", || good.held().len() == 20).await;
     let (events, mut received) = tokio::sync::mpsc::unbounded_channel();
     let mut workers = Vec::new();
     // The slow node begins first, so it would also time out first.

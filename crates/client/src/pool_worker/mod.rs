@@ -46,10 +46,12 @@ impl Worker {
             ttl_ms: millis(TTL_DEFAULT),
             ..Default::default()
         };
+        let mut metadata = MetadataMap::new();
+        metadata.insert("quorate-process", quorate_host::entropy::random_u64().into());
         PoolWorkerBuilder {
             handle: client.handle.clone(),
             open,
-            metadata: MetadataMap::new(),
+            metadata,
         }
     }
 }

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use quorate_coordinator::Worker;
+use quorate_coordinator::{PROCESS_CAPACITY, Worker};
 use tonic::metadata::MetadataMap;
 
 const HEADER: &str = "quorate-label-bin";
+const PROCESS_HEADER: &str = "quorate-process";
 const PREFIX: &str = "label:";
 const LABELS_MAX: usize = 32;
 const LABEL_BYTES_MAX: usize = 200;
 
-/// The capacities that store the labels of a `JoinPool` call, or the rule that the labels break.
+/// The capacities that store the labels and the process of a `JoinPool` call, or the rule that they break.
 pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, String> {
     let mut labels = BTreeMap::new();
     for label in metadata.get_all_bin(HEADER) {
@@ -31,7 +32,15 @@ pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, S
     if labels.len() > LABELS_MAX {
         return Err(format!("must be at most {LABELS_MAX}"));
     }
-    Ok(labels.into_values().collect())
+    let mut all: Vec<_> = labels.into_values().collect();
+    if let Some(process) = metadata.get(PROCESS_HEADER) {
+        let process = process.to_str().ok().and_then(|text| text.parse().ok());
+        all.push((
+            PROCESS_CAPACITY.to_owned(),
+            process.ok_or_else(|| format!("must have a 64-bit number in `{PROCESS_HEADER}`"))?,
+        ));
+    }
+    Ok(all)
 }
 
 /// The labels with which a pool's worker has joined.

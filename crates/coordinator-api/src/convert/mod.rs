@@ -15,6 +15,7 @@ mod index;
 pub(crate) mod labels;
 pub(crate) mod member;
 pub(crate) mod page;
+pub(crate) mod policy;
 pub(crate) mod pool;
 mod proto;
 mod query;

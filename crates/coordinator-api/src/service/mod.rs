@@ -6,6 +6,7 @@ mod handler;
 mod ids;
 mod login;
 mod members;
+mod policies;
 mod pools;
 mod roles;
 mod sessions;
@@ -69,6 +70,7 @@ pub fn start(
         registry: Arc::clone(&registry),
     };
     let snapshots = snapshots::Snapshots::new(context.clone());
+    let policies = policies::Policies(context.clone());
     let timestamps = timestamps::Timestamps(context.clone());
     let watch = watch::Watch(context.clone());
     let health = worker_health::WorkerHealth(context.clone());
@@ -84,6 +86,7 @@ pub fn start(
         .add_service(with_limit!(pending_members_server::PendingMembersServer, members))
         .add_service(with_limit!(pools_server::PoolsServer, pools))
         .add_service(with_limit!(roles_server::RolesServer, roles))
+        .add_service(with_limit!(pool_policies_server::PoolPoliciesServer, policies))
         .add_service(with_limit!(sessions_server::SessionsServer, sessions))
         .add_service(with_limit!(snapshots_server::SnapshotsServer, snapshots))
         .add_service(with_limit!(timestamps_server::TimestampsServer, timestamps))

@@ -5,7 +5,6 @@ mod notifier;
 mod pending_updates;
 mod pool_orders;
 pub(crate) mod pool_stream;
-mod probation;
 pub(crate) mod registry;
 pub(crate) mod requests;
 pub(crate) mod stream;

@@ -10,10 +10,11 @@ use quorate_api::v1::run_order::Action;
 use quorate_api::v1::run_report::State;
 use quorate_coordinator::{PoolView, RunReport, Session, WorkItemId, WorkReport, WorkStatus, WorkerUpdate};
 use quorate_types::limits::{FAILURE_REASON_BYTES_MAX, REPORTS_PER_MESSAGE_MAX};
-use tokio::time::Instant;
 
 use super::pending_updates::Update;
-use super::probation::{Probation, RunId};
+
+/// A run's key and token.
+type RunId = (String, u64);
 
 pub(super) struct PoolOrders {
     pub(super) session: Session,
@@ -26,7 +27,6 @@ pub(super) struct PoolOrders {
     reports: BTreeMap<RunId, WorkReport>,
     sent_since_commit: usize,
     pub(super) may_be_drained: bool,
-    pub(super) probation: Probation,
 }
 
 impl PoolOrders {
@@ -45,7 +45,6 @@ impl PoolOrders {
             reports: BTreeMap::new(),
             sent_since_commit: 0,
             may_be_drained: false,
-            probation: Probation::default(),
         }
     }
 
@@ -75,39 +74,11 @@ impl PoolOrders {
     pub(super) fn on_report(&mut self, pool: &PoolView, report: v1::RunReport) -> Option<WorkItemId> {
         self.is_reporting = true;
         let (state, run) = (report.state(), (report.key, report.token));
-        match state {
-            State::Failed => self.probation.on_failed(&run, Instant::now()),
-            State::Ready if !self.is_held(pool, &run) && !self.probation.on_ready(&run, Instant::now()) => {
-                return self.queue(pool, run, State::Loading, "");
-            }
-            State::Stopped => self.probation.on_stopped(&run),
-            _ => {}
-        }
-        self.queue(pool, run, state, &report.error)
-    }
-
-    /// Queues the withheld reports that are due. Returns the work items of the others, which count as advancing.
-    pub(super) fn review_probation(&mut self, pool: &PoolView, has_stable_peer: bool) -> Vec<WorkItemId> {
-        let withheld = self.probation.review(Instant::now(), has_stable_peer);
-        let state = |is_withheld| if is_withheld { State::Loading } else { State::Ready };
-        withheld
-            .into_iter()
-            .filter_map(|(run, is_withheld)| self.queue(pool, run, state(is_withheld), ""))
-            .collect()
-    }
-
-    fn is_held(&self, pool: &PoolView, (key, _): &RunId) -> bool {
-        pool.work_of(key)
-            .and_then(|work| pool.assignment(self.session.worker_or_session_id(), work))
-            .is_some_and(|assignment| assignment.is_held(self.session.epoch))
-    }
-
-    fn queue(&mut self, pool: &PoolView, run: RunId, state: State, error: &str) -> Option<WorkItemId> {
+        let error = report.error;
         let Some(work) = pool
             .work_of(&run.0)
             .filter(|work| pool.token(&self.session, *work) == Some(run.1))
         else {
-            self.probation.on_stopped(&run);
             self.ended.push(run);
             return None;
         };

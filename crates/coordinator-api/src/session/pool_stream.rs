@@ -1,6 +1,5 @@
 //! Serves one `Pools.JoinPool` call. pool.proto has the protocol.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::{Stream, stream};
@@ -15,7 +14,7 @@ use quorate_server::status_message::millis;
 use quorate_state::feature;
 use quorate_types::{Epoch, Revision};
 use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::lifecycle::{
@@ -160,16 +159,11 @@ impl PoolStream {
                 };
                 outcome?.map_err(|_| fenced())?;
             }
-            let review_at = joined.orders.probation.review_at;
             // Requests come first, so that a keepalive never waits for orders.
             let request = tokio::select! {
                 biased;
                 () = joined.guard.registration.session_ended.cancelled() => return Err(fenced()),
                 request = self.receive(), if !joined.orders.is_full() => Some(request?),
-                () = sleep_until(review_at.unwrap_or_else(Instant::now)), if review_at.is_some() => {
-                    self.review_probation(&mut joined.orders)?;
-                    continue;
-                }
                 () = joined.updates.changed() => None,
                 () = std::future::ready(()), if !joined.orders.is_idle() => None,
             };
@@ -195,32 +189,6 @@ impl PoolStream {
                 return Ok(response);
             }
         }
-    }
-
-    fn review_probation(&self, orders: &mut PoolOrders) -> Result<(), StreamEnd> {
-        let (id, worker) = (orders.session.id, orders.session.worker_or_session_id());
-        let pool = self.pool(id)?;
-        let has_stable_peer = orders.probation.is_unstable() && self.has_stable_peer(&pool, id);
-        let withheld = orders.review_probation(&pool, has_stable_peer);
-        self.registry.set_unstable(id, orders.probation.is_unstable());
-        if !withheld.is_empty() {
-            // This fails only while the replica stops, which ends the stream.
-            let _ = self.context.replica().record_progress(worker, withheld);
-        }
-        Ok(())
-    }
-
-    /// Whether another worker could run the items of `session`.
-    fn has_stable_peer(&self, pool: &PoolView, session: LeaseId) -> bool {
-        let failing: BTreeSet<_> = pool
-            .worker_faults(pool.log_time())
-            .filter(|(_, faults)| faults.sick || faults.is_widespread())
-            .map(|(worker, _)| worker)
-            .collect();
-        pool.workers()
-            .filter(|peer| !peer.draining && !failing.contains(&peer.id))
-            .filter_map(|peer| peer.session)
-            .any(|peer| peer != session && self.registry.is_stable(peer))
     }
 
     async fn on_request(

@@ -65,8 +65,6 @@ struct Stream {
     stream_id: u64,
     epoch: Epoch,
     session_ended: CancellationToken,
-    /// See [`super::probation`].
-    is_unstable: bool,
 }
 
 /// Registers a stream for its session until it is dropped.
@@ -96,20 +94,6 @@ impl StreamRegistry {
         sleep_until(self.started + KEEPALIVE_BATCH_INTERVAL.saturating_mul(batches.saturating_add(1))).await;
     }
 
-    pub(super) fn set_unstable(&self, session: LeaseId, is_unstable: bool) {
-        if let Some(stream) = self.lock().streams.get_mut(&session) {
-            stream.is_unstable = is_unstable;
-        }
-    }
-
-    /// Whether the session has a stream, and its runs do not fail early.
-    pub(super) fn is_stable(&self, session: LeaseId) -> bool {
-        self.lock()
-            .streams
-            .get(&session)
-            .is_some_and(|stream| !stream.is_unstable)
-    }
-
     /// Registers a session's stream, replacing its previous stream.
     pub(crate) fn register(self: &Arc<Self>, session: LeaseId, epoch: Epoch) -> Registration {
         let mut state = self.lock();
@@ -121,7 +105,6 @@ impl StreamRegistry {
                 stream_id,
                 epoch,
                 session_ended: session_ended.clone(),
-                is_unstable: false,
             },
         );
         Registration {
@@ -218,6 +201,7 @@ impl StreamRegistry {
                 if let Some(session) = ended_session(change) {
                     self.end_stream(session);
                 }
+                log_health(&image, change);
                 let affected = image.worker_updates(change).into_iter();
                 updates.extend(affected.map(|(worker, update)| (set.revision, worker, update)));
             }
@@ -246,6 +230,19 @@ async fn recent_history(image: &StateImage) -> RecentHistory {
     RecentHistory {
         start: Revision(oldest_retained.0.saturating_sub(1)),
         last_change,
+    }
+}
+
+fn log_health(image: &StateImage, change: &Change) {
+    if let Some(new) = image.health_transition(change) {
+        tracing::info!(
+            pool = new.pool,
+            subject = new.subject,
+            state = new.state,
+            reason = new.reason,
+            last_error = new.last_error,
+            "health changed"
+        );
     }
 }
 

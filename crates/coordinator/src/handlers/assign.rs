@@ -4,10 +4,11 @@
 //! or the worker has left or is draining. A worker never serves two replicas of a collection, because its
 //! failure would affect both.
 
+use quorate_types::LogTime;
 use quorate_types::limits::{MANUAL_MOVE_PIN_MS, RECLAIMED_PER_COMMAND_MAX};
-use quorate_types::{Epoch, LogTime};
 
-use super::{blame, report};
+use super::legacy::blame;
+use super::{health, report};
 use crate::index::progress::has_failed;
 use crate::object_id::{CollectionId, WorkerId};
 use crate::txn::Txn;
@@ -54,6 +55,7 @@ fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, pinned_until: LogTime) -> O
     {
         after.previous = from;
     }
+    after.in_transit |= health::is_enabled(txn) && health::is_served_by_other(txn, work, &before, to);
     work::update::put(txn, work, Some(&before), after);
     Some(())
 }
@@ -114,15 +116,16 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
     if !work::worker::is_gone(txn, id) {
         return WorkReply::Reclaimed { done: 0, more: false };
     }
-    // `held_epoch` is 0 until the worker confirms that it has begun the item.
+    let (crash, mut waits) = (work::worker::get(txn, id).and_then(|worker| worker.crash), false);
     let mut batch: Vec<_> = ASSIGNMENTS
         .scan(txn, ASSIGNMENTS.prefix(id), None)
-        .map(|(_, assignment)| (assignment.work, assignment.held_epoch != Epoch(0)))
+        .map(|(_, assignment)| assignment)
         .take(RECLAIMED_PER_COMMAND_MAX + 1)
         .collect();
     let more = batch.len() > RECLAIMED_PER_COMMAND_MAX;
     batch.truncate(RECLAIMED_PER_COMMAND_MAX);
-    for &(work, had_begun) in &batch {
+    for run in &batch {
+        let (work, had_begun) = (run.work, run.was_confirmed());
         let before = WORK_ITEMS
             .get(txn, work)
             .expect("an assignment refers to an existing work item");
@@ -133,6 +136,9 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
             continue;
         }
         let mut after = before.clone();
+        if let Some(crash) = &crash {
+            crash.mark(txn, id, run, &mut after, &mut waits);
+        }
         after.unassign(id, txn.log_time);
         work::update::put(txn, work, Some(&before), after);
     }

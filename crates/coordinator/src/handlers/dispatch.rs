@@ -62,6 +62,9 @@ pub(crate) fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<R
             epoch,
             reports,
         } => pool::report(txn, *session, *epoch, reports),
+        PoolChange::SetPolicy(settings) => {
+            work::policy::set(txn, settings).map(|()| Reply::Work(WorkReply::Stepped { done: true }))
+        }
         PoolChange::Work(command) => execute_work(txn, command).map(Reply::Work),
     })
 }
@@ -129,8 +132,9 @@ fn execute_work(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkReply, R
             worker,
             advanced_at,
             items,
-        } => Ok(super::interruption::time_out(txn, *worker, *advanced_at, items)),
+        } => Ok(super::timeout::time_out(txn, *worker, *advanced_at, items)),
         WorkCommand::Retry { collection } => Ok(super::assign::retry(txn, *collection)),
+        WorkCommand::Review => Ok(super::health::review(txn)),
         WorkCommand::Step(job) => Ok(WorkReply::Stepped {
             done: job::step(txn, *job),
         }),

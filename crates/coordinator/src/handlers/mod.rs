@@ -4,17 +4,18 @@
 
 pub(crate) mod alias;
 pub(crate) mod assign;
-mod blame;
 pub(crate) mod channel;
 pub(crate) mod collection;
 pub(crate) mod compaction;
+mod crash;
 pub(crate) mod database;
 pub(crate) mod dispatch;
 pub(crate) mod drop_segments;
+mod health;
 pub(crate) mod id;
 pub(crate) mod index;
-mod interruption;
 pub(crate) mod job;
+mod legacy;
 pub(crate) mod load;
 pub(crate) mod partition;
 mod pool;
@@ -22,4 +23,5 @@ pub(crate) mod report;
 pub(crate) mod save_binlogs;
 pub(crate) mod segment_event;
 pub(crate) mod session;
+mod timeout;
 pub(crate) mod timestamp;

@@ -6,7 +6,7 @@
 use quorate_types::Epoch;
 use quorate_types::limits::{FAILURE_REASON_BYTES_MAX, INDEX_FAILURES_MAX};
 
-use super::blame::{self, Incident};
+use super::health;
 use crate::index::build;
 use crate::object_id::{LeaseId, WorkerId};
 use crate::query::handoff;
@@ -52,15 +52,14 @@ pub(super) fn apply_report(txn: &mut Txn<'_>, session: &Session, report: &WorkRe
     match &report.status {
         WorkStatus::Held { generation } => {
             let old = assignment;
+            if old.held_epoch != epoch && health::is_enabled(txn) {
+                assignment.ready_at = now;
+            }
             (assignment.held_epoch, assignment.held_generation) = (epoch, *generation);
             ASSIGNMENTS_WITH_TOKENS.put(txn, (worker, work), &WithToken(assignment, token));
             if assignment != old && !work.kind().is_task() {
                 let change = i64::from(assignment.is_pending(epoch)) - i64::from(old.is_pending(epoch));
-                work::worker::update_progress(txn, worker, |progress| {
-                    progress.record_success(work.kind(), now);
-                    progress.add_pending(change, now);
-                });
-                blame::record_success(txn, session, work.kind(), &before);
+                health::record_success(txn, session, work, &before, change);
             }
             if !assignment.is_held(epoch) || assignment.release {
                 return Some(());
@@ -70,6 +69,7 @@ pub(super) fn apply_report(txn: &mut Txn<'_>, session: &Session, report: &WorkRe
             }
             // If the item was moving to this worker, the worker now becomes its holder.
             after.record_held(work.kind().is_exclusive(), worker);
+            health::await_proof(txn, &mut after);
         }
         WorkStatus::Released => {
             work::worker::update_progress(txn, worker, |progress| {
@@ -93,8 +93,7 @@ pub(super) fn apply_report(txn: &mut Txn<'_>, session: &Session, report: &WorkRe
             return Some(());
         }
         WorkStatus::Built(built) => {
-            work::worker::update_progress(txn, worker, |progress| progress.record_success(work.kind(), now));
-            blame::record_success(txn, session, work.kind(), &before);
+            health::record_success(txn, session, work, &before, 0);
             let recorded = build::record_built(txn, work, built);
             // The task ends even if its result is no longer needed.
             work::update::delete_finished(txn, work);
@@ -117,15 +116,9 @@ pub(crate) fn fail(txn: &mut Txn<'_>, worker: WorkerId, work: WorkItemId, before
         && let Some(session) = &work::worker::session(txn, worker)
     {
         let now = txn.log_time;
-        let incident = Incident {
-            session,
-            progress,
-            fault: Fault::Failed,
-            why,
-        };
         // Work that is being dropped can fail on any worker, and a revoked item has failed already.
         if !before.retired && !before.revoked {
-            incident.record(txn, work, &mut after);
+            health::record_failure(txn, (session, progress), (Fault::Failed, why), work, &mut after);
         }
         work::worker::update_progress(txn, worker, |progress| progress.advanced_at = now);
         after.unassign(worker, now);

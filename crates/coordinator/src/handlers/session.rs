@@ -8,7 +8,7 @@ use quorate_types::limits::{
     WORKER_TEXT_BYTES_MAX,
 };
 
-use super::{blame, interruption};
+use super::{crash, health};
 use crate::command::{CloseSession, OpenSession};
 use crate::lease::{self, LEASES};
 use crate::object_id::{LeaseId, WorkerId};
@@ -50,7 +50,7 @@ pub(super) fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
 }
 
 /// Opens a session, which ends (fences) the worker's previous one. The new session inherits the worker id,
-/// and with it the assignments, unless either session is strict.
+/// and with it the assignments, unless either session is strict or the crash is not the first.
 pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Rejection> {
     let OpenSession { worker, ttl_ms } = command;
     worker.check(txn.scope() == Scope::ROOT)?;
@@ -73,11 +73,14 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
     {
         fence(txn, old);
     } else if let Some(old) = replaced {
-        interruption::record_crash(txn, old);
-        worker_id = remove(txn, old).and_then(|old| old.work_as);
+        if crash::record(txn, old, true) {
+            worker_id = remove(txn, old).and_then(|old| old.work_as);
+        } else {
+            end(txn, old);
+        }
         lease::revoke(txn, old);
     }
-    blame::record_restart(txn, worker);
+    health::record_join(txn, worker);
     let id = lease::grant(txn, *ttl_ms).id;
     if txn.counters.feature_level >= feature::WORK && worker.kind != WorkerKind::Proxy {
         worker_id = worker_id.or(Some(WorkerId(id.0)));
@@ -92,6 +95,7 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
     };
     if let Some(worker) = worker_id {
         work::worker::record_new_session(txn, worker, &session);
+        work::drains::restore(txn, &session);
     }
     SESSIONS.put(txn, session.id, &session);
     BY_WORKER.put(txn, (worker.kind, &worker.name), &session.id);
@@ -109,7 +113,7 @@ pub(crate) fn fence(txn: &mut Txn<'_>, id: LeaseId) -> Reply {
     let Some(session) = session::get(txn, id) else {
         return Reply::LeasesExpired { count: 0 };
     };
-    interruption::record_crash(txn, id);
+    crash::record(txn, id, false);
     end(txn, id);
     let has_work = work::worker::get(txn, session.worker_or_session_id()).is_some();
     if !(has_work && session.is_strict(txn.counters.feature_level)) {
@@ -174,7 +178,7 @@ pub(crate) fn expire_leases(txn: &mut Txn<'_>, ids: &[LeaseId]) -> Result<Reply,
     for &id in ids {
         if LEASES.has(txn, id) {
             with_session(txn, id, |txn| {
-                interruption::record_crash(txn, id);
+                crash::record(txn, id, false);
                 end(txn, id);
             });
             lease::revoke(txn, id);

@@ -9,6 +9,7 @@ use quorate_types::Epoch;
 use crate::object_id::LeaseId;
 use crate::session::Worker;
 use crate::work::command::{WorkCommand, WorkReport};
+use crate::work::policy::PolicySettings;
 
 /// A change to the pool with this name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +18,15 @@ use crate::work::command::{WorkCommand, WorkReport};
 pub struct PoolCommand {
     pub pool: String,
     pub change: PoolChange,
+}
+
+impl PoolCommand {
+    pub(crate) fn needs_lasting_runs(&self) -> bool {
+        matches!(
+            self.change,
+            PoolChange::SetPolicy(_) | PoolChange::Work(WorkCommand::Review)
+        )
+    }
 }
 
 /// What a [`PoolCommand`] does.
@@ -32,6 +42,8 @@ pub enum PoolChange {
     },
     /// Deletes the item with this key, if it exists.
     Delete(String),
+    /// Changes the settings that are present.
+    SetPolicy(PolicySettings),
     /// Opens the session of a worker, whose kind is ignored.
     Join { worker: Worker, ttl_ms: u64 },
     /// Records a worker's reports.
@@ -66,6 +78,7 @@ stored_enum! {
     PoolChange <=> StoredChange {
         Put { key, payload, weight } <=> Put(v1::PutPoolItem { key, payload, weight });
         Delete(key) <=> Delete(key);
+        SetPolicy(settings) <=> SetPolicy(settings);
         Join { worker, ttl_ms } <=> Join(v1::JoinPool { worker, ttl_ms });
         Report { session, epoch, reports } <=> Report(v1::ReportRuns { session_id: session, epoch, reports });
         Work(command) <=> Work(v1::WorkCommand { command });

@@ -6,7 +6,7 @@ use quorate_state::{Rows, Scope, Table, TableTag, stored_row};
 
 use crate::object_id::LeaseId;
 use crate::txn::Txn;
-use crate::work::faults;
+use crate::work::{drains, faults, policy};
 
 pub(crate) const POOLS_MAX: usize = 256;
 pub(crate) const ITEMS_MAX: usize = 100_000;
@@ -70,7 +70,7 @@ pub(crate) fn of_session(rows: &impl Rows, session: LeaseId) -> Option<Pool> {
     POOLS.get(rows, &POOL_SESSIONS.get(rows, session)?.pool)
 }
 
-/// Runs `handler` on a pool's tables. Then stores the pool, or deletes it if it has neither items nor workers.
+/// Runs `handler` on a pool's tables. Then stores the pool, or deletes it if it has no items, workers or policy.
 pub(crate) fn change<T>(
     txn: &mut Txn<'_>,
     mut pool: Pool,
@@ -78,12 +78,16 @@ pub(crate) fn change<T>(
 ) -> T {
     txn.within(Scope(pool.id), |txn| {
         let result = handler(txn, &mut pool);
-        if pool.items > 0 || txn.scan(vec![TableTag::Worker as u8], None).next().is_some() {
+        if pool.items > 0
+            || txn.scan(vec![TableTag::Worker as u8], None).next().is_some()
+            || policy::is_set(txn)
+        {
             POOLS.put(txn, &pool.name, &pool);
         } else {
             for left in faults::all(txn).collect::<Vec<_>>() {
                 faults::clear(txn, left.kind, &left.name);
             }
+            drains::keep_latest(txn, 0);
             POOLS.delete(txn, &pool.name);
         }
         result

@@ -9,6 +9,8 @@ use crate::state::CoordinatorState;
 use crate::work::failure::Fault;
 use crate::work::faults::{self, WorkerFaults};
 use crate::work::item::{WorkItemId, WorkKind};
+use crate::work::policy::{self, Policy};
+use crate::work::row::{IN_TRANSIT, REVIEWS, keys};
 use crate::{session, work};
 
 /// A live worker that fails work of a kind that others can do.
@@ -38,7 +40,41 @@ pub struct SetAsideWork {
 }
 
 impl CoordinatorState {
-    /// The live workers whose last outcome in a kind of work was a failure, whatever the cause.
+    /// The policy of a kind of work.
+    pub fn policy(&self, kind: WorkKind) -> Policy {
+        policy::get(&self.metadata.rows, kind)
+    }
+
+    /// The items that have not been ready since a move began, each with the worker that is to run it, or 0. `None`
+    /// below the feature level that tracks them.
+    pub fn work_in_transit(&self) -> Option<impl Iterator<Item = (WorkerId, WorkItemId)> + use<'_>> {
+        (self.feature_level() >= feature::LASTING_RUNS)
+            .then(|| keys(&self.metadata.rows, IN_TRANSIT.table_prefix()))
+    }
+
+    /// When the next run of an item that has failed will have lasted.
+    pub fn next_review_at(&self) -> Option<LogTime> {
+        keys(&self.metadata.rows, REVIEWS.table_prefix())
+            .next()
+            .map(LogTime)
+    }
+
+    /// When a worker's trial will have lasted; `None` unless one is ready.
+    pub fn proven_at(&self, faults: &WorkerFaults) -> Option<LogTime> {
+        faults.proven_at(&self.metadata.rows)
+    }
+
+    /// The records of the workers that have crashed, and have not returned under their names.
+    pub fn departed_workers(&self, now: LogTime) -> impl Iterator<Item = WorkerFaults> + use<'_> {
+        let rows = &self.metadata.rows;
+        faults::all(rows).filter(move |faults| {
+            faults.crashes > 0
+                && !faults.has_expired(now)
+                && !session::BY_WORKER.has(rows, (faults.kind.worker_kind(), &faults.name))
+        })
+    }
+
+    /// The live workers that have failed in a kind of work since their last lasting run, whatever the cause.
     pub fn worker_faults(&self, now: LogTime) -> impl Iterator<Item = (WorkerId, WorkerFaults)> + use<'_> {
         let rows = &self.metadata.rows;
         faults::all(rows)

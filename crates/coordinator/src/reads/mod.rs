@@ -11,5 +11,6 @@ mod metadata;
 pub(crate) mod pools;
 mod query;
 mod sessions;
+pub(crate) mod transitions;
 mod work;
 pub(crate) mod worker_updates;

@@ -47,6 +47,13 @@ impl CoordinatorState {
         Some(self.view(row::of_session(&self.metadata.rows, session)?))
     }
 
+    /// The grace for a restart, if the session is in a pool that sets one.
+    pub fn restart_grace_ms(&self, session: LeaseId) -> Option<u64> {
+        self.pool_of_session(session)?
+            .policy(WorkKind::DataChannel)
+            .restart_grace_ms
+    }
+
     fn view(&self, pool: Pool) -> PoolView {
         let mut state = self.clone();
         state.metadata.rows.read_in(Scope(pool.id));

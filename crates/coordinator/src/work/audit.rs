@@ -5,10 +5,15 @@ use std::collections::BTreeMap;
 
 use quorate_state::{FixedKey, Inconsistency, TableTag};
 
+use super::drains::DRAINS;
 use super::faults::FAULTS;
 use super::item::{WorkItemId, WorkKind};
 use super::job;
-use super::row::{ASSIGNMENTS, Assignment, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key};
+use super::policy::POLICY;
+use super::row::{
+    ASSIGNMENTS, Assignment, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key, review_key,
+    transit_key,
+};
 use super::state::WorkState;
 use super::worker::{self, WorkLoad, WorkerState};
 use crate::object_id::{LeaseId, WorkerId};
@@ -19,6 +24,7 @@ pub(crate) struct WorkAudit {
     assignments: BTreeMap<(WorkerId, WorkItemId), Assignment>,
     unassigned: Vec<Vec<u8>>,
     set_aside: Vec<Vec<u8>>,
+    in_transit_or_review: Vec<Vec<u8>>,
     workers: BTreeMap<WorkerId, WorkerState>,
 }
 
@@ -47,6 +53,12 @@ impl WorkAudit {
                 SET_ASIDE.decode(key, value)?;
                 self.set_aside.push(key.to_vec());
             }
+            TableTag::WorkInTransit | TableTag::WorkReview => {
+                IN_TRANSIT.decode(key, value).or(REVIEWS.decode(key, value))?;
+                self.in_transit_or_review.push(key.to_vec());
+            }
+            TableTag::Policy => POLICY.decode(key, value).map(drop)?,
+            TableTag::DrainedProcess => DRAINS.decode(key, value).map(drop)?,
             TableTag::Job => job::is_valid_row(key, value).then_some(())?,
             _ => return None,
         }
@@ -90,6 +102,15 @@ impl WorkAudit {
         let set_aside: Vec<_> = set_aside.map(|(work, _)| SET_ASIDE.key(*work)).collect();
         if set_aside != self.set_aside {
             return inconsistent("the list of work that is set aside", set_aside.len() as u64);
+        }
+        let mut listed = Vec::new();
+        for (work, state) in &self.work_items {
+            listed.extend(transit_key(*work, state).map(|key| IN_TRANSIT.key(key)));
+            listed.extend(review_key(*work, state).map(|key| REVIEWS.key(key)));
+        }
+        listed.sort_unstable();
+        if listed != self.in_transit_or_review {
+            return inconsistent("the lists of moves and reviews", listed.len() as u64);
         }
         unassigned.sort_unstable();
         if unassigned != self.unassigned {

@@ -53,6 +53,8 @@ pub enum WorkCommand {
     },
     /// Retries a batch of the work that is set aside, in one collection or in all.
     Retry { collection: Option<CollectionId> },
+    /// Forgets a batch of the failures that a lasting run has disproved. The reply is [`WorkReply::Stepped`].
+    Review,
 }
 
 /// A planned assignment of a work item.
@@ -126,6 +128,7 @@ stored_enum! {
         Report { session, epoch, reports } <=> Report(v1::ReportWork { session_id: session, epoch, reports });
         Reclaim { worker } <=> Reclaim(v1::ReclaimWork { worker_id: worker });
         Drain { worker, draining } <=> Drain(v1::DrainWorker { worker_id: worker, draining });
+        Review <=> Review;
         Step(job) <=> Step(job);
         CancelMoves { moves } <=> CancelMoves(v1::AssignWork { moves });
         RetryBuilds { items } <=> RetryBuilds(v1::RetryBuilds { items });

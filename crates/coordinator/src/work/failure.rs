@@ -2,7 +2,7 @@
 
 use quorate_format::v1;
 use quorate_state::{coded_enum, stored_struct};
-use quorate_types::LogTime;
+use quorate_types::{Epoch, LogTime};
 
 coded_enum! {
     /// How an assignment failed: with an error, without a report in time, or with the worker's process.
@@ -22,10 +22,66 @@ pub struct WorkFailure {
     pub fault: Fault,
     pub first_at: LogTime,
     pub last_at: LogTime,
+    /// Whether no other item can have caused the last one.
+    pub(crate) alone: bool,
+}
+
+/// How an item that has failed is tried again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Retry {
+    pub(crate) at: LogTime,
+    /// How long other items must run before this one starts, so that the next crash tells them apart.
+    pub wait_ms: u64,
+    /// How long a run must last to clear the failures, and when the current one will have.
+    pub(crate) proof_ms: u64,
+    pub(crate) review_at: Option<LogTime>,
+    /// The number of missed deadlines.
+    pub timeouts: u32,
+}
+
+impl Retry {
+    /// Whether the item was not ready when it last failed.
+    pub fn was_loading(&self) -> bool {
+        self.proof_ms == proof_ms(0)
+    }
+}
+
+/// How a session ended. Its items are marked in batches, as they are reclaimed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Crash {
+    pub(crate) name: String,
+    pub(crate) epoch: Epoch,
+    pub(crate) opened_at: LogTime,
+    pub(crate) at: LogTime,
+    /// The number of items that may have caused it.
+    pub(crate) involved: u64,
+    /// The most earlier interruptions of any of them, and how many have that many.
+    pub(crate) most: u32,
+    pub(crate) tied: u64,
+    pub(crate) has_witness: bool,
+}
+
+/// A run that has been ready for this long has lasted, whatever came before.
+pub(crate) const LASTED_MS: u64 = 90_000;
+
+/// How long a run must last to disprove a failure that came after `age_ms`.
+pub(crate) fn proof_ms(age_ms: u64) -> u64 {
+    (age_ms.min(LASTED_MS) * 3 / 2 + 2_000).min(LASTED_MS)
+}
+
+pub(crate) fn after(time: LogTime, ms: u64) -> LogTime {
+    LogTime(time.0.saturating_add(ms))
+}
+
+pub(crate) fn elapsed_ms(since: LogTime, now: LogTime) -> u64 {
+    now.0.saturating_sub(since.0)
 }
 
 stored_struct! {
-    WorkFailure <=> v1::WorkFailure { worker, fault; first_at_ms: first_at, last_at_ms: last_at }
+    Retry <=> v1::WorkRetry { wait_ms, proof_ms, timeouts; at_ms: at, review_at_ms: review_at }
+    Crash <=> v1::WorkerCrash { name, epoch, involved, most, tied, has_witness; opened_at_ms: opened_at, at_ms: at }
+    WorkFailure <=> v1::WorkFailure { worker, fault, alone; first_at_ms: first_at, last_at_ms: last_at }
 }
 
 /// The end of a delay that is `first_ms` after one failure, and doubles with each further one up to `max_ms`.

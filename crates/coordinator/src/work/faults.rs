@@ -1,20 +1,21 @@
-//! Each worker's failures since its last success. They are stored by name, so that they outlast a crash.
+//! Each worker's failures since its last lasting run. They are stored by name, so that they outlast a crash.
 
 use quorate_format::v1;
 use quorate_state::{Rows, ScopedName, Table, TableTag, stored_row};
 use quorate_types::LogTime;
 
-use super::failure::{Fault, backoff_end};
+use super::failure::{Fault, after};
 use super::item::{WorkItemId, WorkKind};
+use super::row::ASSIGNMENTS;
+use crate::session;
 use crate::txn::Txn;
 
 pub(crate) const FAULTS: Table<ScopedName<WorkKind>, WorkerFaults> = Table::new(TableTag::WorkerFaults);
 
 /// Failures expire, because there may be no work with which a repaired worker can prove itself.
 const EXPIRY_MS: u64 = 900_000;
-const ITEMS_MAX: usize = 4;
 
-/// A worker's failures in one kind of work since its last success in that kind.
+/// A worker's failures in one kind of work since its last lasting run of that kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub struct WorkerFaults {
@@ -33,6 +34,14 @@ pub struct WorkerFaults {
     pub suspected_at: Option<LogTime>,
     /// Whether it has failed again since then, which the end of an outage does not explain.
     pub sick: bool,
+    pub crashes: u32,
+    /// The rounds in which it failed work that was not known to fail elsewhere.
+    pub(crate) failed_trials: u32,
+    pub(crate) next_trial_at: Option<LogTime>,
+    /// The run that clears this record if it lasts for `proof_ms`.
+    pub(crate) trial: Option<WorkItemId>,
+    pub(crate) trial_ready_at: LogTime,
+    pub proof_ms: u64,
 }
 
 impl WorkerFaults {
@@ -48,52 +57,45 @@ impl WorkerFaults {
             failed_at: now,
             suspected_at: None,
             sick: false,
+            crashes: 0,
+            failed_trials: 0,
+            next_trial_at: None,
+            trial: None,
+            trial_ready_at: LogTime(0),
+            proof_ms: 0,
         }
     }
 
-    pub(crate) fn add(&mut self, work: WorkItemId, fault: Fault, why: &str, now: LogTime) {
-        self.items.retain(|item| *item != work);
-        self.items.insert(0, work);
-        self.items.truncate(ITEMS_MAX);
-        if now >= self.urgent_retry_at() {
-            (self.rounds, self.failed_at) = (self.rounds.saturating_add(1), now);
-        }
-        (self.fault, self.why) = (fault, why.to_owned());
-    }
-
-    /// Whether so many items have failed that bad work is an unlikely cause.
-    pub fn is_widespread(&self) -> bool {
-        self.items.len() >= 3
-    }
-
-    /// When the worker may be tried again with work that no healthy worker can take.
-    pub fn urgent_retry_at(&self) -> LogTime {
-        backoff_end(self.failed_at, self.rounds, 250, 2_000)
-    }
-
-    /// When the worker may be tried again with any other work.
+    /// The earliest time of the worker's next trial.
     pub fn retry_at(&self) -> LogTime {
-        // A trial interrupts a data channel: briefly if it ends with an error, and otherwise for seconds.
-        let (first_ms, max_ms) = match (self.kind, self.fault) {
-            (WorkKind::DataChannel, Fault::Hung | Fault::Crashed) if self.sick => (60_000, 600_000),
-            (WorkKind::DataChannel, Fault::Hung) => (30_000, 30_000),
-            // An index is incomplete while a trial hangs, so the other nodes need time between trials to finish it.
-            (WorkKind::IndexTask, Fault::Hung) if self.sick => (15_000, 300_000),
-            (WorkKind::IndexTask, Fault::Hung) => (5_000, 5_000),
-            _ if self.sick => (1_000, 60_000),
-            _ => return self.urgent_retry_at(),
-        };
-        backoff_end(self.failed_at, self.rounds, first_ms, max_ms)
+        self.next_trial_at.unwrap_or_else(|| self.legacy_retry_at())
+    }
+
+    /// Whether the only failure is one lost session, which every healthy worker has now and then.
+    pub fn is_one_restart(&self) -> bool {
+        self.crashes == 1 && self.failed_trials <= 1
+    }
+
+    /// When the current trial will have lasted; `None` unless it still runs.
+    pub(crate) fn proven_at(&self, rows: &impl Rows) -> Option<LogTime> {
+        let work = self.trial?;
+        let session = session::of_worker(rows, self.kind.worker_kind(), &self.name)?;
+        let run = ASSIGNMENTS.get(rows, (session.work_as?, work))?;
+        (run.is_served(session.epoch) && run.ready_at <= self.trial_ready_at)
+            .then(|| after(self.trial_ready_at, self.proof_ms))
     }
 
     pub(crate) fn has_expired(&self, now: LogTime) -> bool {
-        now.0.saturating_sub(self.failed_at.0) >= EXPIRY_MS
+        // From feature level 13 on, a hang outlasts the longest attempt that can follow it.
+        let is_hang = self.fault == Fault::Hung && self.next_trial_at.is_some();
+        now.0.saturating_sub(self.failed_at.0) >= EXPIRY_MS << u32::from(is_hang)
     }
 }
 
 stored_row! {
     WorkerFaults <=> v1::WorkerFaultsRow {
-        items, fault, why, rounds, sick;
+        items, fault, why, rounds, sick, crashes, failed_trials, trial, proof_ms;
+        next_trial_at_ms: next_trial_at, trial_ready_at_ms: trial_ready_at,
         since_ms: since, failed_at_ms: failed_at, suspected_at_ms: suspected_at
     }
     key ScopedName<WorkKind> = ScopedName(kind, name) => [kind, name];

@@ -14,12 +14,16 @@
 
 pub(crate) mod audit;
 pub(crate) mod command;
+pub(crate) mod drains;
 pub(crate) mod failure;
 pub(crate) mod faults;
 pub(crate) mod item;
+pub(crate) mod item_health;
 pub(crate) mod job;
 pub(crate) mod leadership;
+mod legacy;
 pub(crate) mod name;
+pub(crate) mod policy;
 pub(crate) mod progress;
 pub(crate) mod row;
 pub(crate) mod served;
@@ -28,6 +32,7 @@ pub(crate) mod state;
 mod tests;
 pub(crate) mod update;
 pub(crate) mod worker;
+pub(crate) mod worker_health;
 
 pub(crate) use row::{next_after, of_collection, of_kind, of_scope, unassigned, work_state};
 pub(crate) use served::{

@@ -17,6 +17,10 @@ pub struct WorkerProgress {
     pub advanced_at: LogTime,
     /// The longest recent wait for a success.
     pub slowest_ms: u64,
+    /// The session's first success; `None` if that was below feature level 13.
+    pub first_success_at: Option<LogTime>,
+    /// The [throttled](crate::WorkState::is_throttled) items that have become ready since the last failure.
+    pub recovered: u64,
     channel_success_at: Option<LogTime>,
     segment_success_at: Option<LogTime>,
 }
@@ -29,6 +33,11 @@ impl WorkerProgress {
         } else {
             self.segment_success_at
         }
+    }
+
+    /// Whether the session has loaded or built anything.
+    pub fn has_succeeded(&self) -> bool {
+        self.channel_success_at.or(self.segment_success_at).is_some()
     }
 
     /// Changes the number of pending assignments.
@@ -61,7 +70,8 @@ impl WorkerProgress {
 
 stored_struct! {
     WorkerProgress <=> v1::WorkerProgress {
-        pending, slowest_ms;
+        pending, slowest_ms, recovered;
+        first_success_at_ms: first_success_at,
         busy_since_ms: busy_since, advanced_at_ms: advanced_at,
         channel_success_at_ms: channel_success_at, segment_success_at_ms: segment_success_at
     }

@@ -19,6 +19,12 @@ pub(crate) const ASSIGNMENTS_WITH_TOKENS: Table<(WorkerId, WorkItemId), WithToke
 pub(crate) const UNASSIGNED: Table<(WorkKind, (QueueOrder, WorkItemId)), ()> =
     Table::new(TableTag::UnassignedWork);
 pub(crate) const SET_ASIDE: Table<WorkItemId, ()> = Table::new(TableTag::SetAsideWork);
+/// The items that are in transit, by the worker that is to run them, or 0.
+pub(crate) const IN_TRANSIT: Table<(WorkerId, WorkItemId), ()> = Table::new(TableTag::WorkInTransit);
+/// The items that run after a failure, by the time at which the run will have lasted.
+pub(crate) const REVIEWS: Table<(u64, WorkItemId), ()> = Table::new(TableTag::WorkReview);
+/// In a [`QueueOrder`], the time's bits from here on hold [`UnassignedWork::lane`].
+const LANE_SHIFT: u32 = 62;
 
 /// The order of an unassigned item: `(u32::MAX - priority, earliest time at which it may be assigned)`.
 pub(crate) type QueueOrder = (u32, u64);
@@ -37,6 +43,10 @@ pub struct Assignment {
     pub held_epoch: Epoch,
     /// The generation that the worker confirmed.
     pub held_generation: u32,
+    /// When the worker was told to load, reload or release the item; 0 below feature level 13.
+    pub ordered_at: LogTime,
+    /// When the session with `held_epoch` first confirmed the item; 0 below feature level 13.
+    pub ready_at: LogTime,
 }
 
 impl Assignment {
@@ -62,16 +72,44 @@ impl Assignment {
 }
 
 pub(crate) fn queue_key(work: WorkItemId, work_state: &WorkState) -> (WorkKind, (QueueOrder, WorkItemId)) {
+    let lane = match work_state.retry {
+        Some(_) if work_state.is_throttled() => 2,
+        Some(_) if work_state.failures >= 3 => 1,
+        _ => 0,
+    };
     (
         work.kind(),
-        ((u32::MAX - work_state.priority, work_state.free_at.0), work),
+        (queue_order(work_state.priority, lane, work_state.free_at), work),
     )
+}
+
+fn queue_order(priority: u32, lane: u64, free_at: LogTime) -> QueueOrder {
+    (u32::MAX - priority, (lane << LANE_SHIFT) | free_at.0)
+}
+
+pub(crate) fn transit_key(work: WorkItemId, state: &WorkState) -> Option<(WorkerId, WorkItemId)> {
+    state
+        .in_transit
+        .then(|| (state.next.or(state.holder).unwrap_or(WorkerId(0)), work))
+}
+
+pub(crate) fn review_key(work: WorkItemId, state: &WorkState) -> Option<(u64, WorkItemId)> {
+    Some((state.retry?.review_at.filter(|_| !state.retired)?.0, work))
+}
+
+/// The keys of a table without values.
+pub(crate) fn keys<K: FixedKey, R: Rows>(
+    rows: &R,
+    prefix: Vec<u8>,
+) -> impl Iterator<Item = K> + use<'_, K, R> {
+    rows.scan(prefix, None)
+        .map(|(key, _)| K::read(&key[1..]).expect("a stored row decodes").0)
 }
 
 stored_row! {
     WorkState <=> v1::WorkRow {
         holder, next, former, retired, generation, weight, priority, failures, failure,
-        failed_on, interruptions, attempts, previous, revoked;
+        failed_on, interruptions, attempts, previous, revoked, in_transit, retry;
         free_at_ms: free_at, stays_until_ms: stays_until, failing_since_ms: failing_since
     }
     key WorkItemId = _ => [];
@@ -90,6 +128,8 @@ impl Value<(WorkerId, WorkItemId)> for WithToken {
             held_epoch: assignment.held_epoch.0,
             held_generation: assignment.held_generation,
             token,
+            ordered_at_ms: assignment.ordered_at.0,
+            ready_at_ms: assignment.ready_at.0,
         };
         row.encode_to_vec()
     }
@@ -102,6 +142,8 @@ impl Value<(WorkerId, WorkItemId)> for WithToken {
             generation: row.generation,
             held_epoch: Epoch(row.held_epoch),
             held_generation: row.held_generation,
+            ordered_at: LogTime(row.ordered_at_ms),
+            ready_at: LogTime(row.ready_at_ms),
         };
         Some(Self(assignment, row.token))
     }
@@ -157,8 +199,7 @@ pub(crate) fn of_scope<R: Rows>(
 }
 
 pub(crate) fn set_aside<R: Rows>(rows: &R) -> impl Iterator<Item = WorkItemId> + use<'_, R> {
-    rows.scan(SET_ASIDE.table_prefix(), None)
-        .map(|(key, _)| WorkItemId::read(&key[1..]).expect("a stored row decodes").0)
+    keys(rows, SET_ASIDE.table_prefix())
 }
 
 pub(crate) fn next_after(rows: &impl Rows, work: WorkItemId) -> Option<WorkItemId> {
@@ -183,6 +224,8 @@ fn scan<'a, R: Rows>(
 pub struct UnassignedWork {
     /// Items with a higher priority come first.
     pub priority: u32,
+    /// Within a priority, good items (0) come before those that keep failing (1) and those that are throttled (2).
+    pub lane: u64,
     /// The log time from which it can be assigned: when it became unassigned, or when its backoff ends.
     pub free_at: LogTime,
     /// The work item.
@@ -196,7 +239,7 @@ pub(crate) fn unassigned<R: Rows>(
     kind: WorkKind,
     after: Option<UnassignedWork>,
 ) -> impl Iterator<Item = UnassignedWork> + use<'_, R> {
-    let queue_key = |item: UnassignedWork| ((u32::MAX - item.priority, item.free_at.0), item.work);
+    let queue_key = |item: UnassignedWork| (queue_order(item.priority, item.lane, item.free_at), item.work);
     let after = after.map(|item| UNASSIGNED.key((kind, queue_key(item))));
     rows.scan(UNASSIGNED.prefix(kind), after.as_deref())
         .map(|(key, _)| {
@@ -204,7 +247,8 @@ pub(crate) fn unassigned<R: Rows>(
                 <(WorkKind, (QueueOrder, WorkItemId))>::read(&key[1..]).expect("a stored row decodes");
             UnassignedWork {
                 priority: u32::MAX - inverted_priority,
-                free_at: LogTime(assignable_at),
+                lane: assignable_at >> LANE_SHIFT,
+                free_at: LogTime(assignable_at & ((1 << LANE_SHIFT) - 1)),
                 work,
             }
         })

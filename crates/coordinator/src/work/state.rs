@@ -6,14 +6,9 @@
 
 use quorate_types::LogTime;
 
-use super::failure::{Fault, WorkFailure, backoff_end};
+use super::failure::{Fault, Retry, WorkFailure};
 use crate::object_id::WorkerId;
 
-/// The delay before a failed work item is assigned again. It doubles with each further failure.
-const BACKOFF_MS: u64 = 250;
-const BACKOFF_MS_MAX: u64 = 60_000;
-/// The longest delay after an error that may be due to an outage.
-const OUTAGE_BACKOFF_MS_MAX: u64 = 2_000;
 /// An item is set aside when it has used up this many attempts.
 pub(crate) const ATTEMPTS_MAX: u32 = 5;
 const FAILED_ON_MAX: usize = 8;
@@ -55,6 +50,10 @@ pub struct WorkState {
     pub previous: Option<WorkerId>,
     /// Whether the holder of an exclusive item has timed out, and must release it.
     pub revoked: bool,
+    /// Whether a move has begun, and the item has not been ready since.
+    pub in_transit: bool,
+    /// `None` without failures, and below feature level 13.
+    pub retry: Option<Retry>,
 }
 
 /// Why a move is rejected.
@@ -80,14 +79,14 @@ impl WorkState {
         self.attempts >= ATTEMPTS_MAX && !self.retired
     }
 
-    /// Whether the item is set aside, and has not failed again since.
-    pub fn is_newly_set_aside(&self) -> bool {
-        self.is_set_aside() && self.attempts == ATTEMPTS_MAX
+    /// Whether the item is likely to fail again, so that a worker gets only a few of its like at once.
+    pub fn is_throttled(&self) -> bool {
+        self.is_set_aside() || (self.interruptions >= 2 && self.retry.is_none_or(|retry| retry.timeouts >= 2))
     }
 
-    /// Whether the item may be what hangs or crashes its workers. Only a worker with nothing else to do can tell.
-    pub fn needs_idle_worker(&self) -> bool {
-        self.interruptions >= 2
+    /// How the item failed last.
+    pub fn last_fault(&self) -> Option<Fault> {
+        self.failed_on.last().map(|failure| failure.fault)
     }
 
     /// The item's failures on the worker with this name.
@@ -108,27 +107,14 @@ impl WorkState {
             fault,
             first_at,
             last_at: now,
+            alone: false,
         });
     }
 
     pub(crate) fn clear_failures(&mut self) {
         (self.failures, self.interruptions, self.attempts) = (0, 0, 0);
+        self.retry = None;
         (self.failure, self.failed_on, self.failing_since) = (String::new(), Vec::new(), None);
-    }
-
-    /// When the backoff ends. Even an item that is set aside is retried, because that verdict can be wrong.
-    fn retry_at(&self) -> Option<LogTime> {
-        let last = self.failing_since.and(self.failed_on.last())?;
-        let times_set_aside = self.attempts.saturating_sub(ATTEMPTS_MAX - 1);
-        let (failures, first_ms, max_ms) = match (last.fault, self.is_set_aside()) {
-            (Fault::Hung | Fault::Crashed, true) if self.interruptions > 2 => {
-                (times_set_aside.min(self.interruptions - 2), 600_000, 86_400_000)
-            }
-            (_, true) => (times_set_aside, 8_000, BACKOFF_MS_MAX),
-            (Fault::Crashed, false) => (self.interruptions, BACKOFF_MS, BACKOFF_MS_MAX),
-            (Fault::Failed | Fault::Hung, false) => (self.failures, BACKOFF_MS, OUTAGE_BACKOFF_MS_MAX),
-        };
-        Some(backoff_end(last.last_at, failures, first_ms, max_ms))
     }
 
     pub(crate) fn can_be_deleted(&self) -> bool {
@@ -182,7 +168,7 @@ impl WorkState {
             self.next = None;
         }
         self.previous = None;
-        self.clear_failures();
+        self.in_transit &= self.next.is_some();
     }
 
     /// Records that a worker has released the item, or is gone. If it was the holder, the next or the former
@@ -205,16 +191,6 @@ impl WorkState {
                 self.choose_holder(now);
             }
         }
-    }
-
-    /// Records a failure below feature level 11. If the item becomes unassigned, it waits for a backoff.
-    pub(crate) fn record_failure(&mut self, worker: WorkerId, failure: &str, now: LogTime) {
-        self.failures = self.failures.saturating_add(1);
-        failure.clone_into(&mut self.failure);
-        self.unassign(
-            worker,
-            backoff_end(now, self.failures, BACKOFF_MS, BACKOFF_MS_MAX),
-        );
     }
 
     pub(crate) fn retire(&mut self, exclusive: bool) {
@@ -240,7 +216,11 @@ impl WorkState {
             .or(self.former.take())
             .or_else(|| self.previous.take());
         if self.holder.is_none() {
-            self.free_at = self.retry_at().map_or(now, |retry_at| retry_at.max(now));
+            let retry_at = self
+                .retry
+                .map(|retry| retry.at)
+                .or_else(|| self.legacy_retry_at());
+            self.free_at = retry_at.map_or(now, |retry_at| retry_at.max(now));
         }
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! Every change to a [`WorkState`] goes through [`put`], which keeps all derived rows consistent with it.
 
-use quorate_state::feature;
+use quorate_state::{FixedKey, Table, feature};
 use quorate_types::{Epoch, LogTime};
 
 use super::item::WorkItemId;
 use super::row::{
-    ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, SET_ASIDE, UNASSIGNED, WORK_ITEMS, WithToken, queue_key,
+    ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED, WORK_ITEMS,
+    WithToken, queue_key, review_key, transit_key,
 };
 use super::state::WorkState;
 use super::{name, worker};
@@ -91,6 +92,7 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         after.unassign(gone, txn.log_time);
     }
     let exclusive = work.kind().is_exclusive();
+    after.in_transit &= !after.retired && !after.is_set_aside() && (exclusive || after.next.is_some());
     let old_weight = before.map(|before| before.weight);
     let old_workers: Vec<_> =
         before.map_or_else(Vec::new, |before| before.assigned_workers(exclusive).collect());
@@ -115,12 +117,25 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         let (confirmed_epoch, confirmed_generation) = existing.as_ref().map_or((Epoch(0), 0), |existing| {
             (existing.held_epoch, existing.held_generation)
         });
+        let is_same_order = |old: &Assignment| {
+            old.release == must_release
+                && (old.generation == after.generation
+                    || !old.was_confirmed()
+                    || old.held_generation != old.generation)
+        };
+        let ordered_at = match existing.filter(is_same_order) {
+            Some(old) => old.ordered_at,
+            None if txn.counters.feature_level >= feature::LASTING_RUNS => txn.log_time,
+            None => LogTime(0),
+        };
         let assignment = Assignment {
             work,
             release: must_release,
             generation: after.generation,
             held_epoch: confirmed_epoch,
             held_generation: confirmed_generation,
+            ordered_at,
+            ready_at: existing.map_or(LogTime(0), |old| old.ready_at),
         };
         worker::count_assignment(
             txn,
@@ -150,6 +165,18 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         (true, false) => SET_ASIDE.delete(txn, work),
         _ => {}
     }
+    move_key(
+        txn,
+        IN_TRANSIT,
+        before.and_then(|before| transit_key(work, before)),
+        transit_key(work, &after),
+    );
+    move_key(
+        txn,
+        REVIEWS,
+        before.and_then(|before| review_key(work, before)),
+        review_key(work, &after),
+    );
     if after.can_be_deleted() {
         if before.is_some() {
             WORK_ITEMS.delete(txn, work);
@@ -157,5 +184,17 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         }
     } else {
         WORK_ITEMS.replace(txn, work, before, &after);
+    }
+}
+
+fn move_key<K: FixedKey + PartialEq>(txn: &mut Txn<'_>, table: Table<K, ()>, old: Option<K>, new: Option<K>) {
+    if old == new {
+        return;
+    }
+    if let Some(key) = old {
+        table.delete(txn, key);
+    }
+    if let Some(key) = new {
+        table.put(txn, key, &());
     }
 }

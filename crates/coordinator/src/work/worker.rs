@@ -6,6 +6,7 @@
 use quorate_format::v1;
 use quorate_state::{Page, PageRequest, Rows, Table, TableTag, feature, stored_row, stored_struct};
 
+use super::failure::Crash;
 use super::item::{WorkItemId, WorkKind};
 use super::progress::WorkerProgress;
 use super::row::{ASSIGNMENTS, Assignment};
@@ -31,6 +32,7 @@ pub struct WorkerState {
     pub loads: Vec<WorkLoad>,
     /// `None` without a live session, and below feature level 11.
     pub progress: Option<WorkerProgress>,
+    pub(crate) crash: Option<Crash>,
 }
 
 /// A worker's load of one kind of work.
@@ -84,7 +86,7 @@ impl WorkerState {
 }
 
 stored_row! {
-    WorkerState <=> v1::WorkerRow { kind, draining, loads, progress; session_id: session }
+    WorkerState <=> v1::WorkerRow { kind, draining, loads, progress, crash; session_id: session }
     key WorkerId = id => [id];
 }
 
@@ -92,7 +94,7 @@ stored_struct! {
     WorkLoad <=> v1::WorkLoad { kind, count, weight }
 }
 
-fn put(txn: &mut Txn<'_>, worker: &WorkerState) {
+pub(crate) fn put(txn: &mut Txn<'_>, worker: &WorkerState) {
     if worker.can_be_deleted() {
         WORKERS.delete(txn, worker.id);
     } else {
@@ -113,6 +115,7 @@ pub(crate) fn record_new_session(txn: &mut Txn<'_>, id: WorkerId, session: &Sess
         session: Some(session.id),
         kind: session.worker.kind,
         draining: false,
+        crash: None,
         loads,
         progress: (txn.counters.feature_level >= feature::WORKER_HEALTH).then_some(progress),
     };

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use quorate_coordinator::{
     Binlog, BinlogFile, BinlogKind, BuiltIndex, CollectionId, CoordinatorCommand, CoordinatorReply,
     CreateIndex, DataCommand, DataReply, DataType, IndexCommand, IndexType, LoadCollection, OpenSession,
-    PoolChange, QueryCommand, RowRequest, RunReport, STRICT_CAPACITY, SaveBinlogPaths, SegmentId,
-    SegmentReport, SegmentState, Session, WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport,
+    PolicySettings, PoolChange, QueryCommand, RowRequest, RunReport, STRICT_CAPACITY, SaveBinlogPaths,
+    SegmentId, SegmentReport, SegmentState, Session, WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport,
     WorkStatus, Worker, WorkerKind,
 };
 use quorate_machine::{Command, Machine, Reply};
@@ -57,6 +57,7 @@ impl Script {
         for shard in 1..4 {
             self.attempt(&bad, channel(shard), failed());
             self.attempt(good, channel(shard), HELD);
+            self.apply(WorkCommand::Review);
         }
         assert_eq!(self.machine.image().sick_workers().count(), 1);
 
@@ -72,7 +73,7 @@ impl Script {
         // A new session under the same name means that the process has crashed.
         let repaired = self.open(WorkerKind::DataNode, "bad");
 
-        for (shard, node) in (7..16).zip([&repaired, good].into_iter().cycle()) {
+        for (shard, node) in (7..16).zip([&repaired, good, good].into_iter().cycle()) {
             if self.machine.image().set_aside_work().next().is_none() {
                 self.attempt(node, channel(6), failed());
                 self.attempt(node, channel(shard), HELD);
@@ -191,6 +192,9 @@ impl Script {
 
     /// Leaves a pool in which a fenced strict worker still has a deleted item.
     fn use_pool(&mut self) {
+        let mut settings = PolicySettings::default();
+        settings.move_budget_percent = Some(20);
+        self.apply(PoolChange::SetPolicy(settings).in_pool("p"));
         for key in ["kept", "deleted"] {
             self.apply(
                 PoolChange::Put {

@@ -13,9 +13,8 @@ use quorate_coordinator::{
 };
 use quorate_types::{Epoch, LogTime};
 
-use crate::balance::{better_worker, is_unbalanced};
+use crate::balance::{better_worker, is_failing, is_unbalanced};
 use crate::context::Context;
-use crate::early_retry::early_retry;
 use crate::limits::Limits;
 use crate::misplaced::{Misplacement, misplacement};
 use crate::selection::Ineligible;
@@ -185,12 +184,16 @@ fn explain_unassigned(
         }
     };
     if work_state.free_at > context.now {
-        let at = early_retry(context, work, work_state.free_at).map_or(work_state.free_at, |retry| retry.at);
-        let left_ms = at.0.saturating_sub(context.now.0);
+        let left_ms = work_state.free_at.0.saturating_sub(context.now.0);
         let sentence = format!("{no_holder}; it will be retried in {}.", seconds(left_ms));
         return (AssignmentState::AwaitingRetry, vec![sentence]);
     }
+    let wait_ms = work_state.retry.map_or(0, |retry| retry.wait_ms);
     let next = match context.choose_worker(work, work_state) {
+        Some(_) if wait_ms > 0 => format!(
+            "It starts {} after other work, to show whether it crashes workers.",
+            seconds(wait_ms)
+        ),
         Some(index) => format!(
             "It is queued for placement; {} would get it now.",
             worker_name(context, context.pool.live[index].id)
@@ -335,7 +338,7 @@ fn why_it_stays(context: &mut Context<'_>, work: WorkItemId, work_state: &WorkSt
     if is_paused {
         return "It stays there because balancing is paused.".to_owned();
     }
-    if work_state.failing_since.is_some() {
+    if is_failing(work_state) {
         return "It stays there until this attempt has ended.".to_owned();
     }
     let Some(to) = better_worker(context, work, work_state, index) else {

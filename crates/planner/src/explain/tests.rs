@@ -64,7 +64,11 @@ fn a_channel_is_explained_at_each_stage_of_its_life() {
          justify a move.",
     );
     check(
-        &mut |cluster| cluster.add_worker("d1", "", &[]),
+        &mut |cluster| {
+            // A restart does not count against a run that has lasted.
+            cluster.now_ms += 90_000;
+            cluster.add_worker("d1", "", &[]);
+        },
         "Assigned: Data node d1 held it before restarting and has not confirmed it again yet. It stays \
          there: no eligible worker has a load low enough to justify a move.",
     );

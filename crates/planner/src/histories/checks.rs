@@ -82,21 +82,22 @@ pub(super) fn assert_no_false_verdict(world: &World) {
     }
 }
 
-/// Runs until nothing has moved for longer than any retry delay, and checks that no move is still promised.
+/// Runs until nothing has moved for longer than a run needs to last and the balancer to notice, and checks
+/// that no move is still promised.
 pub(super) fn settle(world: &mut World) {
     let (mut moves, mut moved_at) = (world.moves, world.elapsed_ms);
     world.within(1_800, |world| {
         let (image, now) = (world.cluster.image(), world.cluster.now());
         let is_waiting = image
             .worker_faults(now)
-            .any(|(_, faults)| faults.retry_at() > now)
+            .any(|(_, faults)| faults.retry_at() > now || image.proven_at(&faults).is_some())
             || image
                 .workers()
                 .any(|worker| worker.progress.is_some_and(|progress| progress.pending > 0));
         if std::mem::replace(&mut moves, world.moves) != world.moves || is_waiting {
             moved_at = world.elapsed_ms;
         }
-        if world.elapsed_ms < moved_at + 70_000 {
+        if world.elapsed_ms < moved_at + 125_000 {
             return Err("moves do not stop".to_owned());
         }
         all_is_held(world)

@@ -126,7 +126,6 @@ fn time_spent_advancing_on_dropped_work_does_not_count_against_later_work() {
 
 #[test]
 fn a_drain_ends_although_its_targets_are_slow_and_report_no_progress() {
-    // The longest take outlasts the record of the worker's faults.
     for (drained, targets, seconds) in [
         ("d1", "d2", 200),
         ("d1", "d2 d3", 1_000),

@@ -105,6 +105,11 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
     ),
     (Access::Coordinator, "quorate.v1.Ids", "AllocID"),
     (
+        Access::User,
+        "quorate.v1.PoolPolicies",
+        "GetPoolPolicy SetPoolPolicy",
+    ),
+    (
         Access::Coordinator,
         "quorate.v1.Index",
         "CreateIndex AlterIndex DropIndex DescribeIndex ListIndexes GetIndexBuildProgress \

@@ -450,10 +450,20 @@ fn unassigned_work_gauge(image: &StateImage) -> Gauge {
             count as f64,
         )
     };
+    let in_pools = image.pools().fold(0, |sum, pool| {
+        sum + pool
+            .unassigned_work(WorkKind::DataChannel)
+            .take(UNASSIGNED_COUNTED_MAX - sum)
+            .count()
+    });
     Gauge {
         name: "free_works",
         help: "Assignments that no worker holds, by kind; the count stops at 100000",
-        values: WorkKind::ALL.iter().map(series).collect(),
+        values: WorkKind::ALL
+            .iter()
+            .map(series)
+            .chain([("kind=\"pool_item\"".to_owned(), in_pools as f64)])
+            .collect(),
     }
 }
 

@@ -111,6 +111,15 @@ impl Scenario {
         self.state.audit();
     }
 
+    /// Reviews the runs as if they had lasted, so that the next restart is not a second crash.
+    pub(super) fn let_runs_last(&mut self) {
+        let reviewed = self.state.change(|txn| {
+            txn.log_time.0 += crate::work::failure::LASTED_MS;
+            crate::handlers::dispatch::execute(txn, &Command::Work(WorkCommand::Review))
+        });
+        reviewed.expect("a review is accepted");
+    }
+
     pub(super) fn run_jobs(&mut self) {
         while let Some(job) = { self.image().jobs().next() } {
             self.run(&Command::Work(WorkCommand::Step(job)));

@@ -87,6 +87,7 @@ fn a_node_restart_interrupts_serving_but_a_flush_does_not() {
         (scenario.served(), scenario.load_percent()),
         (vec!["2: 10 20".into(), "2: 10 20".into()], 100)
     );
+    scenario.let_runs_last();
     // Only the shard leaders serve the new segment. After a restart, q1 serves it again once it reports.
     scenario.flush("p", 30);
     assert_eq!(scenario.load_percent(), 100);

@@ -59,6 +59,7 @@ fn rows() {
         fault: 2,
         first_at_ms: 3,
         last_at_ms: 4,
+        alone: false,
     };
     let work = WorkRow {
         failed_on: vec![failure],
@@ -77,6 +78,7 @@ fn rows() {
         slowest_ms: 4,
         channel_success_at_ms: 5,
         segment_success_at_ms: 6,
+        ..Default::default()
     });
     assert_bytes(
         &WorkerRow {
@@ -94,6 +96,66 @@ fn rows() {
         failed_at_ms: 6,
         suspected_at_ms: 7,
         sick: true,
+        ..Default::default()
     };
     assert_bytes(&faults, "0a0010021a017720042805300638074001");
+}
+
+#[test]
+fn lasting_runs_and_policies() {
+    use quorate_format::v1;
+    let retry = Some(v1::WorkRetry {
+        at_ms: 1,
+        wait_ms: 2,
+        proof_ms: 3,
+        review_at_ms: 4,
+        timeouts: 5,
+    });
+    assert_bytes(
+        &WorkRow {
+            in_transit: true,
+            retry,
+            ..Default::default()
+        },
+        "9001019a010a08011002180320042805",
+    );
+    let crash = Some(v1::WorkerCrash {
+        name: "w".into(),
+        epoch: 2,
+        opened_at_ms: 3,
+        at_ms: 4,
+        involved: 5,
+        most: 6,
+        tied: 7,
+        has_witness: true,
+    });
+    assert_bytes(
+        &WorkerRow {
+            crash,
+            ..Default::default()
+        },
+        "32110a01771002180320042805300638074001",
+    );
+    assert_bytes(
+        &v1::DrainedProcessRow {
+            process: 1,
+            ended_at_ms: 2,
+        },
+        "08011002",
+    );
+    let command = Some(v1::work_command::Command::Review(true));
+    assert_bytes(&v1::WorkCommand { command }, "5801");
+    let change = Some(v1::pool_command::Change::SetPolicy(v1::PolicySettings {
+        load_deadline_ms: Some(0),
+        move_budget_percent: Some(2),
+        max_items_per_worker: Some(3),
+        restart_grace_ms: Some(4),
+    }));
+    assert_bytes(
+        &v1::PoolCommand {
+            pool: String::new(),
+            change,
+        },
+        "62080800100218032004",
+    );
 }

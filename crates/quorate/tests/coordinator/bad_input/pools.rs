@@ -44,6 +44,9 @@ pub(super) fn cases() -> Vec<Case> {
         "a large capacity" JoinPoolRequest { kind: open(|open| open.capacity = u64::MAX) }
             => InvalidArgument, "open.capacity", "at most 1000000";
 
+        "a long pool" GetPoolPolicyRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
+        "no policy" SetPoolPolicyRequest { pool: string("p") } => InvalidArgument, "policy", "is missing";
+
         "an unknown session" GetTokensRequest { session_id: UNKNOWN } => Aborted, "SESSION_FENCED", "has ended";
         "too much work" GetTokensRequest { work: many(v1::Work::default()) } => InvalidArgument, "work", "512";
     }

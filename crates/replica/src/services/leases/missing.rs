@@ -80,7 +80,8 @@ fn shorten(lessor: &Lessor, state: &CoordinatorState, group: &[LeaseId], grace: 
     }
     for session in missing.into_iter().filter_map(|id| state.any_session(*id)) {
         if !session.is_strict(state.feature_level()) {
-            lessor.awaits_resume(session.id, Some(grace));
+            let own = Duration::from_millis(state.restart_grace_ms(session.id).unwrap_or(0));
+            lessor.awaits_resume(session.id, Some(grace.max(own)));
         }
     }
     true

@@ -131,7 +131,10 @@ impl Sessions {
             .is_some_and(|session| !session.is_strict(image.feature_level()))
             && let Some(lease) = image.lease(session)
         {
-            self.lessor.on_stream_broken(lease, self.grace);
+            let grace = image
+                .restart_grace_ms(session)
+                .map_or(self.grace, Duration::from_millis);
+            self.lessor.on_stream_broken(lease, grace);
         }
     }
 

@@ -19,23 +19,23 @@ use crate::work::served::LiveEpochs;
 use crate::work::state::{ATTEMPTS_MAX, WorkState};
 use crate::work::worker;
 
-pub(super) fn is_enabled(txn: &Txn<'_>) -> bool {
+pub(crate) fn is_enabled(txn: &Txn<'_>) -> bool {
     txn.counters.feature_level >= feature::WORKER_HEALTH
 }
 
 /// A failure of one or more assignments of a session.
-pub(super) struct Incident<'a> {
-    pub(super) session: &'a Session,
+pub(crate) struct Incident<'a> {
+    pub(crate) session: &'a Session,
     /// The session's progress before the failure.
-    pub(super) progress: WorkerProgress,
-    pub(super) fault: Fault,
-    pub(super) why: &'a str,
+    pub(crate) progress: WorkerProgress,
+    pub(crate) fault: Fault,
+    pub(crate) why: &'a str,
 }
 
 impl Incident<'_> {
     /// Records the failure of an item in `state`, and against the worker unless the item is to blame. The
     /// caller ends the assignment and stores `state`.
-    pub(super) fn record(&self, txn: &mut Txn<'_>, work: WorkItemId, state: &mut WorkState) {
+    pub(crate) fn record(&self, txn: &mut Txn<'_>, work: WorkItemId, state: &mut WorkState) {
         let (id, name) = (self.session.worker_or_session_id(), &self.session.worker.name);
         let is_served = is_served_by_other(txn, work, id);
         let failing_since = if is_served {
@@ -147,7 +147,7 @@ fn has_working_peer(txn: &Txn<'_>, failing: &WorkerFaults, needs_new_success: bo
 }
 
 /// Clears the worker that has loaded or built an item, and suspects those that failed it.
-pub(super) fn record_success(txn: &mut Txn<'_>, session: &Session, kind: WorkKind, state: &WorkState) {
+pub(crate) fn record_success(txn: &mut Txn<'_>, session: &Session, kind: WorkKind, state: &WorkState) {
     faults::clear(txn, kind, &session.worker.name);
     for failure in &state.failed_on {
         if let Some(mut faults) = faults::get(txn, kind, &failure.worker)
@@ -161,7 +161,7 @@ pub(super) fn record_success(txn: &mut Txn<'_>, session: &Session, kind: WorkKin
 
 /// Clears a restarted worker's errors, because a restart is the usual repair. Hangs and crashes are kept,
 /// because they cause restarts themselves.
-pub(super) fn record_restart(txn: &mut Txn<'_>, worker: &session::Worker) {
+pub(crate) fn record_restart(txn: &mut Txn<'_>, worker: &session::Worker) {
     for kind in WorkKind::ALL
         .iter()
         .filter(|kind| kind.worker_kind() == worker.kind)

@@ -1,0 +1,61 @@
+//! `quorate pool policy`.
+
+use quorate_client::{Client, v1};
+use quorate_config::value::millis;
+use quorate_types::limits::SESSION_TTL_MS_MAX;
+use serde_json::json;
+
+use crate::exit::Failure;
+use crate::output::Output;
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    /// Name of the pool
+    pool: String,
+    /// How long a worker may load without finishing an item or reporting progress
+    #[arg(long, value_name = "MS", value_parser = |text: &str| millis(text, 0..=SESSION_TTL_MS_MAX))]
+    load_deadline_ms: Option<u64>,
+    /// Share of the items that moves may keep out of service
+    #[arg(long, value_name = "N")]
+    move_budget_percent: Option<u64>,
+    /// A worker with this many items gets no more
+    #[arg(long, value_name = "N")]
+    max_items_per_worker: Option<u64>,
+    /// How long a worker keeps its items after its connection has closed, within its TTL
+    #[arg(long, value_name = "MS", value_parser = |text: &str| millis(text, 0..=SESSION_TTL_MS_MAX))]
+    restart_grace_ms: Option<u64>,
+}
+
+pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output) -> Result<(), Failure> {
+    let (pool, mut change) = (client.pool(&arguments.pool), v1::PoolPolicy::default());
+    change.load_deadline_ms = arguments.load_deadline_ms;
+    change.move_budget_percent = arguments.move_budget_percent;
+    change.max_items_per_worker = arguments.max_items_per_worker;
+    change.restart_grace_ms = arguments.restart_grace_ms;
+    if change != v1::PoolPolicy::default() {
+        pool.set_policy(change).await?;
+    }
+    let policy = pool.policy().await?;
+    let fields = json!({
+        "load_deadline_ms": policy.load_deadline_ms,
+        "move_budget_percent": policy.move_budget_percent,
+        "max_items_per_worker": policy.max_items_per_worker,
+        "restart_grace_ms": policy.restart_grace_ms,
+    });
+    output.print(&fields, || {
+        format!(
+            "load deadline: {} ms\nmove budget: {}%\nitems per worker: {}\nrestart grace: {}\n",
+            policy.load_deadline_ms(),
+            policy.move_budget_percent(),
+            policy
+                .max_items_per_worker
+                .map_or("no limit".to_owned(), |max| format!("at most {max}")),
+            policy
+                .restart_grace_ms
+                .map_or("the leader's session_grace_ms".to_owned(), |ms| format!(
+                    "{ms} ms"
+                ))
+        )
+    })
+}

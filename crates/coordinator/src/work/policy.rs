@@ -1,0 +1,101 @@
+//! The policy of each kind of work, which users can change for a pool.
+
+use quorate_format::v1;
+use quorate_state::{Rows, Table, TableTag, check_range, stored_row, stored_struct};
+use quorate_types::limits::SESSION_TTL_MS_MAX;
+
+use super::item::WorkKind;
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::txn::Txn;
+
+pub(crate) const POLICY: Table<WorkKind, PolicySettings> = Table::new(TableTag::Policy);
+/// The kind under which a pool stores its items.
+const POOL_KIND: WorkKind = WorkKind::DataChannel;
+
+/// The limits within which one kind of work is placed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Policy {
+    /// How long a worker may load or build without an outcome or a progress report.
+    pub load_deadline_ms: u64,
+    /// The share of the items that moves may keep out of service. One item may always move.
+    pub move_budget_percent: u64,
+    /// A worker with this many items gets no more.
+    pub max_items_per_worker: Option<u64>,
+    /// How long a worker keeps its items after its connection has closed; `None` for the leader's setting.
+    pub restart_grace_ms: Option<u64>,
+}
+
+/// Changes to a [`Policy`]. `None` changes nothing, and 0 selects the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[allow(missing_docs)] // `Policy` describes the fields.
+#[non_exhaustive]
+pub struct PolicySettings {
+    pub load_deadline_ms: Option<u64>,
+    pub move_budget_percent: Option<u64>,
+    pub max_items_per_worker: Option<u64>,
+    pub restart_grace_ms: Option<u64>,
+}
+
+stored_struct! {
+    PolicySettings <=> v1::PolicySettings { load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms }
+}
+
+stored_row! {
+    PolicySettings <=> v1::PolicySettings { load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms }
+    key WorkKind = _ => [];
+}
+
+pub(crate) fn get(rows: &impl Rows, kind: WorkKind) -> Policy {
+    let set = POLICY.get(rows, kind).unwrap_or_default();
+    Policy {
+        load_deadline_ms: set
+            .load_deadline_ms
+            .unwrap_or(if kind.is_task() { 60_000 } else { 30_000 }),
+        move_budget_percent: set.move_budget_percent.unwrap_or(10),
+        max_items_per_worker: set.max_items_per_worker,
+        restart_grace_ms: set.restart_grace_ms,
+    }
+}
+
+pub(crate) fn is_set(rows: &impl Rows) -> bool {
+    POLICY.has(rows, POOL_KIND)
+}
+
+pub(crate) fn set(txn: &mut Txn<'_>, change: &PolicySettings) -> Result<(), Rejection> {
+    let mut set = POLICY.get(txn, POOL_KIND).unwrap_or_default();
+    let merge = |name: &str, field: &mut Option<u64>, new: Option<u64>, (min, max): (u64, u64)| {
+        *field = new.or(*field).filter(|value| *value != 0);
+        field.map_or(Ok(()), |value| check_range(name, value, min, max))
+    };
+    merge(
+        "load_deadline_ms",
+        &mut set.load_deadline_ms,
+        change.load_deadline_ms,
+        (5_000, SESSION_TTL_MS_MAX),
+    )?;
+    merge(
+        "move_budget_percent",
+        &mut set.move_budget_percent,
+        change.move_budget_percent,
+        (1, 100),
+    )?;
+    merge(
+        "max_items_per_worker",
+        &mut set.max_items_per_worker,
+        change.max_items_per_worker,
+        (1, 100_000),
+    )?;
+    merge(
+        "restart_grace_ms",
+        &mut set.restart_grace_ms,
+        change.restart_grace_ms,
+        (1, SESSION_TTL_MS_MAX),
+    )?;
+    if set != PolicySettings::default() {
+        POLICY.put(txn, POOL_KIND, &set);
+    } else if is_set(txn) {
+        POLICY.delete(txn, POOL_KIND);
+    }
+    Ok(())
+}

@@ -1,0 +1,152 @@
+//! Runs random schedules of faults on a pool, beside a planner without health logic and one that knows what is bad.
+//!
+//! `QUORATE_SCHEDULES=0..1000` selects the seeds. The default is two small schedules of each kind.
+
+#![allow(clippy::unwrap_used)]
+
+mod baseline;
+mod control;
+mod promises;
+mod real;
+mod schedule;
+mod world;
+
+use quorate_coordinator::{PoolChange, WorkCommand};
+use quorate_state::feature::FEATURE_LEVEL_MAX;
+
+use baseline::Baseline;
+use control::Control;
+use real::Real;
+use schedule::{KINDS, Kind, Schedule};
+use world::World;
+
+/// A few seeds cannot show a mean to one point, so the short run allows this many more.
+const SHORT_RUN_SLACK: f64 = 3.0;
+
+struct Outcome {
+    seed: u64,
+    schedule: Schedule,
+    /// Ours, the baseline's and the oracle's.
+    scores: [f64; 3],
+    is_balanced: bool,
+}
+
+/// The percentage of the time in which good items run, from the first fault until 60 s after the last.
+fn score<C: Control>(control: C, schedule: &Schedule) -> (f64, World<C>) {
+    let mut world = World::new(control, schedule.setup);
+    world.run(schedule.calm_ms);
+    let (start, mut events) = (world.now, schedule.events.iter().peekable());
+    let (mut sum, mut steps) = (0.0, 0.0);
+    while world.now < start + schedule.events.last().unwrap().0 + 60_000 {
+        while let Some((_, event)) = events.next_if(|(at, _)| start + at <= world.now) {
+            world.apply(*event);
+        }
+        world.step();
+        (sum, steps) = (sum + world.running(), steps + 1.0);
+    }
+    (100.0 * sum / steps, world)
+}
+
+fn run(seed: u64, items_max: usize) -> Outcome {
+    let schedule = Schedule::new(seed, items_max);
+    let (ours, mut world) = score(Real::new(FEATURE_LEVEL_MAX), &schedule);
+    quorate_coordinator::audit_rows(&world.control.state.metadata).unwrap();
+    world.repair_items();
+    world
+        .control
+        .change(PoolChange::Work(WorkCommand::Retry { collection: None }));
+    let is_balanced = world.within(600_000, World::is_balanced);
+    let [baseline, oracle] = [false, true].map(|is_oracle| score(Baseline::new(is_oracle), &schedule).0);
+    Outcome {
+        seed,
+        schedule,
+        scores: [ours, baseline, oracle],
+        is_balanced,
+    }
+}
+
+/// Prints the means of the chosen outcomes, and returns whether ours is at least `floor` of the baseline's.
+fn passes(
+    name: &str,
+    outcomes: &[Outcome],
+    choose: impl Fn(&Schedule) -> bool,
+    floor: impl Fn(f64) -> f64,
+) -> bool {
+    let chosen: Vec<_> = outcomes
+        .iter()
+        .filter(|outcome| choose(&outcome.schedule))
+        .collect();
+    if chosen.is_empty() {
+        return true;
+    }
+    let [ours, baseline, oracle] = [0, 1, 2]
+        .map(|at| chosen.iter().map(|outcome| outcome.scores[at]).sum::<f64>() / chosen.len() as f64);
+    let passes = ours >= floor(baseline);
+    println!(
+        "{name:24} {:5} {ours:6.1} {baseline:8.1} {oracle:6.1} {}",
+        chosen.len(),
+        if passes { "" } else { "FAILS" }
+    );
+    passes
+}
+
+#[test]
+fn random_schedules_are_no_worse_than_without_health_logic() {
+    let (seeds, items_max, slack) =
+        std::env::var_os("QUORATE_SCHEDULES").map_or((0..28, 30, SHORT_RUN_SLACK), |text| {
+            let (first, end) = text
+                .to_str()
+                .and_then(|text| text.split_once(".."))
+                .expect("a range of seeds");
+            (first.parse().unwrap()..end.parse().unwrap(), usize::MAX, 0.0)
+        });
+    let mut outcomes: Vec<_> = seeds.map(|seed| run(seed, items_max)).collect();
+    println!("{:24} seeds   ours baseline oracle", "");
+    let mut is_good = true;
+    for kind in KINDS {
+        let least = if kind == Kind::FailingItems { 95.0 } else { 0.0 };
+        is_good &= passes(
+            &format!("{kind:?}"),
+            &outcomes,
+            |schedule| schedule.kind == kind,
+            |baseline| (baseline - 1.0).max(least) - slack,
+        );
+    }
+    for kind in [
+        Kind::FailingWorker,
+        Kind::HangingWorker,
+        Kind::SlowWorker,
+        Kind::CrashingWorker,
+    ] {
+        is_good &= passes(
+            &format!("{kind:?} of five"),
+            &outcomes,
+            |schedule| (schedule.kind, schedule.setup.workers) == (kind, 5),
+            |_| 95.0 - slack,
+        );
+    }
+    outcomes.sort_by(|a, b| (a.scores[0] - a.scores[1]).total_cmp(&(b.scores[0] - b.scores[1])));
+    for Outcome {
+        seed,
+        schedule,
+        scores,
+        ..
+    } in outcomes.iter().take(5)
+    {
+        let first: Vec<_> = schedule.events.iter().take(3).collect();
+        println!(
+            "seed {seed}: {scores:.1?} {:?} {:?} {first:?}",
+            schedule.kind, schedule.setup
+        );
+    }
+    let unbalanced: Vec<_> = outcomes
+        .iter()
+        .filter(|outcome| !outcome.is_balanced)
+        .map(|outcome| outcome.seed)
+        .collect();
+    assert!(
+        unbalanced.is_empty(),
+        "these seeds do not end balanced: {unbalanced:?}"
+    );
+    assert!(is_good, "a mean is too low");
+}

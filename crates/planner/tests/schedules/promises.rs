@@ -1,0 +1,256 @@
+//! Each promise of docs/placement.md by itself, with tighter bounds than a mean can give.
+
+use quorate_coordinator::{PolicySettings, PoolChange, WorkKind};
+use quorate_state::feature::{FEATURE_LEVEL_MAX, POOLS};
+
+use crate::real::Real;
+use crate::schedule::{Defect, Event, Setup};
+use crate::world::World;
+
+fn setup(workers: usize, items: usize) -> Setup {
+    Setup {
+        workers,
+        items,
+        is_strict: false,
+        renames: false,
+        reports_progress: false,
+        load_ms: 100,
+        loaders: usize::MAX,
+        restart_ms: 2_000,
+    }
+}
+
+fn start(setup: Setup) -> World<Real> {
+    let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup);
+    world.run(10_000);
+    world
+}
+
+fn all_run(world: &World<Real>) -> bool {
+    world.running() == 1.0
+}
+
+fn set_policy(world: &mut World<Real>, change: impl Fn(&mut PolicySettings)) {
+    let mut settings = PolicySettings::default();
+    change(&mut settings);
+    world.control.change(PoolChange::SetPolicy(settings));
+}
+
+#[test]
+fn bad_items_are_set_aside_and_delay_no_failover() {
+    let mut world = start(setup(3, 30));
+    world.apply(Event::Put(100, Defect::FailsAtOnce));
+    world.run(10_000);
+    let summary = world.control.pool().summary();
+    assert_eq!((summary.set_aside, summary.sick_workers), (100, 0));
+    world.apply(Event::Kill(0));
+    assert!(world.within(1_500, all_run));
+    world.repair_items();
+    assert!(world.within(6_000, |world| world.control.pool().summary().set_aside == 0));
+}
+
+#[test]
+fn a_worker_that_keeps_crashing_gets_only_trials_under_any_name_and_leader() {
+    for (renames, delay_ms) in [(false, 2_000), (true, 2_000), (false, 20_000), (true, 20_000)] {
+        let mut world = start(Setup {
+            renames,
+            is_strict: true,
+            restart_ms: 200,
+            ..setup(4, 60)
+        });
+        world.apply(Event::Set(0, Some(Defect::CrashesAfter(delay_ms))));
+        world.run(100_000);
+        for _ in 0..10 {
+            world.apply(Event::NewLeader);
+            assert!(
+                !world.within(20_000, |world| world.counts()[0] > 1),
+                "{renames} {delay_ms}"
+            );
+        }
+        assert_eq!(world.control.pool().summary().set_aside, 0);
+        world.apply(Event::Set(0, None));
+        assert!(world.within(400_000, World::is_balanced));
+    }
+}
+
+#[test]
+fn moves_keep_to_the_budget_under_changing_leaders() {
+    for (percent, most) in [(0, 10), (1, 1), (25, 25)] {
+        let mut world = start(Setup {
+            load_ms: 1_000,
+            loaders: 4,
+            ..setup(1, 100)
+        });
+        set_policy(&mut world, |policy| policy.move_budget_percent = Some(percent));
+        world.apply(Event::Start(None));
+        let mut stopped = 0;
+        while !world.within(700, |world| {
+            stopped = stopped.max(100 - world.counts().iter().sum::<usize>());
+            world.is_balanced()
+        }) {
+            assert!(world.now < 200_000);
+            world.apply(Event::NewLeader);
+        }
+        assert_eq!(stopped, most);
+    }
+}
+
+#[test]
+fn a_stuck_move_is_undone_at_the_deadline_of_the_policy() {
+    for (deadline_ms, trial_ms) in [(0, 10_000), (6_000, 2_000), (300_000, 100_000)] {
+        let mut world = start(setup(1, 6));
+        set_policy(&mut world, |policy| policy.load_deadline_ms = Some(deadline_ms));
+        world.apply(Event::Start(None));
+        world.apply(Event::Set(1, Some(Defect::Hangs)));
+        assert!(!world.within(trial_ms, all_run) && world.within(2_500, all_run));
+        world.apply(Event::Start(None));
+        assert!(world.within(3_000, |world| world.counts() == [3, 0, 3]));
+    }
+}
+
+#[test]
+fn a_full_worker_gets_no_more_items() {
+    let mut world = start(Setup {
+        restart_ms: 20_000,
+        ..setup(3, 30)
+    });
+    set_policy(&mut world, |policy| policy.max_items_per_worker = Some(12));
+    world.apply(Event::Kill(0));
+    world.run(10_000);
+    assert_eq!(world.counts(), [0, 12, 12]);
+    assert!(world.within(20_000, World::is_balanced));
+}
+
+#[test]
+fn poison_costs_a_logarithmic_number_of_crashes() {
+    for (workers, items) in [(1, 16), (2, 16), (2, 256), (5, 64)] {
+        for (delay_ms, renames, is_strict, restart_ms) in [
+            (0, false, false, 200),
+            (3_000, true, false, 20_000),
+            (3_000, false, true, 2_000),
+            (45_000, true, true, 200),
+        ] {
+            let setup = Setup {
+                renames,
+                is_strict,
+                restart_ms,
+                ..setup(workers, items)
+            };
+            let mut world = start(setup);
+            world.apply(Event::Spoil(7, Defect::CrashesAfter(delay_ms)));
+            let is_found = world.within(2_000_000, |world| {
+                world.control.pool().set_aside_work().next().is_some()
+            });
+            assert!(
+                is_found && world.crashes <= items.ilog2() as usize + 6,
+                "{} crashes: {setup:?}",
+                world.crashes
+            );
+            assert!(
+                world
+                    .control
+                    .pool()
+                    .set_aside_work()
+                    .map(|item| item.work)
+                    .eq([world.control.items[7]]),
+                "{setup:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn everything_runs_within_seconds_after_an_outage() {
+    for defect in [
+        Defect::FailsAtOnce,
+        Defect::FailsAfter(3_000),
+        Defect::CrashesAfter(0),
+        Defect::CrashesAfter(3_000),
+    ] {
+        let mut world = start(setup(3, 15));
+        (0..3).for_each(|index| world.apply(Event::Set(index, Some(defect))));
+        let has_verdict = world.within(200_000, |world| {
+            let summary = world.control.pool().summary();
+            summary.set_aside + summary.sick_workers > 0
+        });
+        (0..3).for_each(|index| world.apply(Event::Set(index, None)));
+        assert!(
+            !has_verdict && world.within(12_000, all_run),
+            "{defect:?} {has_verdict}"
+        );
+    }
+}
+
+#[test]
+fn heavy_items_are_separated() {
+    let mut world = start(setup(1, 12));
+    for key in ["10", "11"] {
+        world.control.change(PoolChange::Put {
+            key: key.into(),
+            payload: Default::default(),
+            weight: 1_000,
+        });
+    }
+    world.apply(Event::Start(None));
+    world.run(20_000);
+    assert!(
+        world
+            .control
+            .pool()
+            .workers()
+            .all(|worker| worker.load(WorkKind::DataChannel).weight >= 1_000)
+    );
+}
+
+#[test]
+fn work_is_placed_before_during_and_after_an_upgrade() {
+    for defect in [Defect::FailsAtOnce, Defect::Hangs, Defect::CrashesAfter(0)] {
+        let mut world = World::new(Real::new(POOLS), setup(3, 30));
+        for event in [
+            Event::Put(1, Defect::FailsAtOnce),
+            Event::Set(0, Some(defect)),
+            Event::Kill(0),
+            Event::Start(None),
+            Event::Deploy(1, None),
+        ] {
+            world.apply(event);
+        }
+        assert!(
+            world.within(120_000, |world| all_run(world)
+                && world.counts()[1..].iter().all(|count| *count >= 9)),
+            "{defect:?} {:?}",
+            world.counts()
+        );
+        world.control.state.raise_feature_level(FEATURE_LEVEL_MAX);
+        world.run(20_000);
+        world.apply(Event::Set(0, None));
+        world.repair_items();
+        assert!(
+            world.within(300_000, |world| world.is_balanced()
+                && world.counts().iter().sum::<usize>() == 31),
+            "{defect:?}"
+        );
+        quorate_coordinator::audit_rows(&world.control.state.metadata).unwrap();
+    }
+}
+
+#[test]
+#[ignore = "a measurement"]
+fn cost_of_a_start_a_failover_and_a_return() {
+    let cpu_ms = || {
+        std::fs::read_to_string("/proc/thread-self/schedstat")
+            .unwrap()
+            .split(' ')
+            .next()
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
+            / 1_000_000
+    };
+    for items in [1_000, 10_000, 100_000] {
+        let (before, mut world) = (cpu_ms(), start(setup(5, items)));
+        world.apply(Event::Kill(0));
+        assert!(world.within(900_000, World::is_balanced));
+        println!("{items} items: {} ms of CPU time", cpu_ms() - before);
+    }
+}

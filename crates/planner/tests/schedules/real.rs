@@ -1,0 +1,197 @@
+//! One pool on the real planner and state machine, including the handlers of sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_coordinator::{
+    CloseSession, CoordinatorCommand as Command, CoordinatorState, LeaseId, PoolChange, PoolView, RunReport,
+    STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
+    WorkerUpdate,
+};
+use quorate_planner::{Limits, PlannerState, plan};
+use quorate_types::LogTime;
+
+use crate::control::{Control, Order, Report, SessionId, TTL_MS, Truth};
+
+const START_MS: u64 = 1_000_000;
+/// The plans that a leader can commit in one step.
+const PLANS_PER_STEP: usize = 3;
+
+#[derive(Default)]
+pub(crate) struct Real {
+    pub(crate) state: CoordinatorState,
+    planner: PlannerState,
+    plan_at: LogTime,
+    pub(crate) items: Vec<WorkItemId>,
+    sessions: BTreeMap<SessionId, Session>,
+    ended: Vec<SessionId>,
+    changed: BTreeSet<(WorkerId, WorkItemId)>,
+}
+
+impl Real {
+    pub(crate) fn new(level: u32) -> Self {
+        let mut state = CoordinatorState::genesis();
+        state.metadata.log_time = LogTime(START_MS);
+        state.raise_feature_level(level);
+        Self {
+            state,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn pool(&self) -> PoolView {
+        self.state.pool("p").unwrap()
+    }
+
+    pub(crate) fn change(&mut self, change: PoolChange) {
+        self.apply(&Command::Pool(change.in_pool("p")));
+    }
+
+    fn apply(&mut self, command: &Command) {
+        assert!(
+            command.feature_level() <= self.state.feature_level(),
+            "{command:?}"
+        );
+        let (_, set) = self.state.apply(command).unwrap();
+        for change in set.iter().flat_map(|set| &set.changes) {
+            if let Some(session) = PoolView::ended_session(change) {
+                self.sessions.remove(&session.0);
+                self.ended.push(session.0);
+            }
+            for (worker, update) in self.state.worker_updates(change) {
+                if let WorkerUpdate::Assignment(work) = update {
+                    self.changed.insert((worker, work));
+                }
+            }
+        }
+        self.state.metadata.rows.clear_history();
+        self.plan_at = LogTime(0);
+    }
+}
+
+impl Control for Real {
+    fn put(&mut self) {
+        let key = self.items.len().to_string();
+        self.change(PoolChange::Put {
+            key: key.clone(),
+            payload: Default::default(),
+            weight: 1,
+        });
+        self.items.push(self.pool().work_of(&key).unwrap());
+    }
+
+    fn join(&mut self, name: &str, is_strict: bool) -> SessionId {
+        let worker = Worker {
+            kind: WorkerKind::DataNode,
+            name: name.to_owned(),
+            address: String::new(),
+            zone: String::new(),
+            resource_group: String::new(),
+            capacity: [(STRICT_CAPACITY.to_owned(), is_strict.into())].into(),
+        };
+        self.change(PoolChange::Join {
+            worker,
+            ttl_ms: TTL_MS,
+        });
+        let pool = self.pool();
+        let session = pool.session_of(WorkerKind::DataNode, name).unwrap();
+        let (id, worker) = (session.id.0, session.worker_or_session_id());
+        self.changed
+            .extend(pool.assignments(worker).map(|run| (worker, run.work)));
+        self.sessions.insert(id, session);
+        id
+    }
+
+    fn take_ended(&mut self) -> Vec<SessionId> {
+        std::mem::take(&mut self.ended)
+    }
+
+    fn expire(&mut self, session: SessionId) {
+        self.apply(&Command::ExpireLeases {
+            ids: vec![LeaseId(session)],
+        });
+    }
+
+    fn close(&mut self, session: SessionId) {
+        if let Some(&Session { id, epoch, .. }) = self.sessions.get(&session) {
+            self.apply(&Command::CloseSession(CloseSession { session: id, epoch }));
+        }
+    }
+
+    fn drain(&mut self, session: SessionId) {
+        if let Some(worker) = self.sessions.get(&session).map(Session::worker_or_session_id) {
+            self.change(PoolChange::Work(WorkCommand::Drain {
+                worker,
+                draining: true,
+            }));
+        }
+    }
+
+    fn report(&mut self, session: SessionId, all: &[(usize, u64, Report)]) {
+        let Some(session) = self.sessions.get(&session) else {
+            return;
+        };
+        let mut reports = Vec::new();
+        for &(item, token, report) in all {
+            let work = self.items[item];
+            let status = match report {
+                Report::Loading => {
+                    self.planner.record_progress(session.worker_or_session_id(), work);
+                    continue;
+                }
+                Report::Ready => WorkStatus::Held { generation: 0 },
+                Report::Stopped => WorkStatus::Released,
+                Report::Failed => WorkStatus::Failed { why: "no".to_owned() },
+            };
+            reports.push(RunReport {
+                token,
+                report: WorkReport { work, status },
+            });
+        }
+        if !reports.is_empty() {
+            self.change(PoolChange::Report {
+                session: session.id,
+                epoch: session.epoch,
+                reports,
+            });
+        }
+    }
+
+    fn change_leader(&mut self) {
+        self.planner = PlannerState::default();
+    }
+
+    fn plan(&mut self, now: u64, _: &Truth<'_>) -> Vec<Order> {
+        let now = LogTime(START_MS + now);
+        self.state.metadata.log_time = now;
+        for _ in 0..PLANS_PER_STEP {
+            if now < self.plan_at {
+                break;
+            }
+            let plan = plan(&self.pool(), now, &mut self.planner, &Limits::default());
+            self.plan_at = plan.next_run_at.filter(|_| !plan.must_run_again).unwrap_or(now);
+            for command in plan.commands {
+                match command {
+                    Command::Work(work) => self.change(PoolChange::Work(work)),
+                    other => self.apply(&other),
+                }
+            }
+        }
+        let pool = self.pool();
+        let orders = std::mem::take(&mut self.changed)
+            .into_iter()
+            .filter_map(|(worker, work)| {
+                let stops = pool.assignment(worker, work)?.release;
+                let session = self
+                    .sessions
+                    .values()
+                    .find(|session| session.work_as == Some(worker))?;
+                Some(Order {
+                    session: session.id.0,
+                    item: self.items.binary_search(&work).unwrap(),
+                    token: pool.token(session, work)?,
+                    stops,
+                })
+            });
+        orders.collect()
+    }
+}

@@ -1,0 +1,317 @@
+//! Worker processes, their supervisor and the timers of their leases, in virtual time.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::control::{Control, Order, Report, SessionId, TTL_MS, Truth};
+use crate::schedule::{Defect, Event, Setup};
+
+const STEP_MS: u64 = 100;
+const GRACE_MS: u64 = 1_000;
+const DRAIN_MS: u64 = 30_000;
+
+#[derive(Default)]
+struct Runs {
+    tokens: BTreeMap<usize, u64>,
+    queue: VecDeque<(usize, u64)>,
+    /// When each load began.
+    loading: BTreeMap<usize, u64>,
+    ready: BTreeSet<usize>,
+    /// When a ready run meets its defect, with its item and token.
+    timers: BTreeSet<(u64, usize, u64)>,
+    reports: Vec<(usize, u64, Report)>,
+}
+
+impl Runs {
+    fn end(&mut self, item: usize, token: u64, report: Report) {
+        self.tokens.remove(&item);
+        self.loading.remove(&item);
+        self.ready.remove(&item);
+        self.reports.push((item, token, report));
+    }
+
+    fn arm(&mut self, item: usize, defect: Option<Defect>, now: u64) {
+        let delay_ms = match defect {
+            Some(Defect::FailsAfter(ms) | Defect::CrashesAfter(ms)) => ms,
+            Some(Defect::FailsAtOnce) => 0,
+            _ => return,
+        };
+        self.timers.insert((now + delay_ms, item, self.tokens[&item]));
+    }
+}
+
+#[derive(Default)]
+struct Process {
+    name: String,
+    shares_name: bool,
+    defect: Option<Defect>,
+    session: Option<SessionId>,
+    starts_at: u64,
+    /// When its drain ends at the latest, and the defect of its successor.
+    deploy: Option<(u64, Option<Defect>)>,
+    runs: Runs,
+}
+
+pub(crate) struct World<C> {
+    pub(crate) control: C,
+    pub(crate) now: u64,
+    pub(crate) crashes: usize,
+    setup: Setup,
+    processes: Vec<Process>,
+    items: usize,
+    bad_items: BTreeMap<usize, Defect>,
+    expiries: BTreeSet<(u64, SessionId)>,
+}
+
+impl<C: Control> World<C> {
+    /// Returns once all items run.
+    pub(crate) fn new(mut control: C, setup: Setup) -> Self {
+        (0..setup.items).for_each(|_| control.put());
+        let mut world = Self {
+            control,
+            now: 0,
+            crashes: 0,
+            setup,
+            processes: Vec::new(),
+            items: setup.items,
+            bad_items: BTreeMap::new(),
+            expiries: BTreeSet::new(),
+        };
+        (0..setup.workers).for_each(|_| world.apply(Event::Start(None)));
+        assert!(world.within(60_000, |world| world.running() == 1.0));
+        world
+    }
+
+    /// The share of the good items that run.
+    pub(crate) fn running(&self) -> f64 {
+        let spoiled = self.bad_items.range(..self.setup.items).map(|(item, _)| item);
+        let good = |process: &Process| {
+            let ready = &process.runs.ready;
+            ready.len()
+                - ready.range(self.setup.items..).count()
+                - spoiled.clone().filter(|item| ready.contains(item)).count()
+        };
+        self.processes.iter().map(good).sum::<usize>() as f64 / (self.setup.items - spoiled.count()) as f64
+    }
+
+    /// The number of items that each worker with a name of its own runs.
+    pub(crate) fn counts(&self) -> Vec<usize> {
+        self.processes
+            .iter()
+            .filter(|process| !process.shares_name)
+            .map(|process| process.runs.ready.len())
+            .collect()
+    }
+
+    pub(crate) fn is_balanced(&self) -> bool {
+        let counts = self.counts();
+        let (Some(least), Some(most)) = (counts.iter().min(), counts.iter().max()) else {
+            return true;
+        };
+        self.running() == 1.0 && most - least <= 1 + most / 10
+    }
+
+    pub(crate) fn repair_items(&mut self) {
+        self.bad_items.clear();
+    }
+
+    pub(crate) fn within(&mut self, ms: u64, mut is_done: impl FnMut(&Self) -> bool) -> bool {
+        (0..ms / STEP_MS).any(|_| {
+            self.step();
+            is_done(self)
+        })
+    }
+
+    pub(crate) fn run(&mut self, ms: u64) {
+        self.within(ms, |_| false);
+    }
+
+    pub(crate) fn apply(&mut self, event: Event) {
+        match event {
+            Event::Put(count, defect) => {
+                for _ in 0..count {
+                    self.control.put();
+                    self.bad_items.insert(self.items, defect);
+                    self.items += 1;
+                }
+            }
+            Event::Spoil(item, defect) => {
+                self.bad_items.insert(item, defect);
+                for process in self
+                    .processes
+                    .iter_mut()
+                    .filter(|process| process.runs.ready.contains(&item))
+                {
+                    process.runs.arm(item, Some(defect), self.now);
+                }
+            }
+            Event::Set(index, defect) => {
+                let process = &mut self.processes[index];
+                (process.defect, process.deploy) = (defect, process.deploy.map(|(at, _)| (at, defect)));
+                for item in process.runs.ready.clone() {
+                    process.runs.arm(item, defect, self.now);
+                }
+            }
+            Event::Deploy(index, defect) => {
+                self.processes[index].deploy = Some((self.now + DRAIN_MS, defect));
+                if let Some(session) = self.processes[index].session {
+                    self.control.drain(session);
+                }
+            }
+            Event::Kill(index) => self.end(index, self.setup.restart_ms),
+            Event::Start(twin) => {
+                let mut name = format!("w{}", self.processes.len());
+                if let Some(twin) = twin {
+                    self.processes[twin].shares_name = true;
+                    name.clone_from(&self.processes[twin].name);
+                }
+                self.processes.push(Process {
+                    name,
+                    shares_name: twin.is_some(),
+                    ..Process::default()
+                });
+            }
+            Event::NewLeader => self.control.change_leader(),
+        }
+    }
+
+    fn end(&mut self, index: usize, down_ms: u64) {
+        let process = &mut self.processes[index];
+        let expires_at = self.now + if self.setup.is_strict { TTL_MS } else { GRACE_MS };
+        self.expiries
+            .extend(process.session.take().map(|session| (expires_at, session)));
+        (process.runs, process.starts_at) = (Runs::default(), self.now + down_ms);
+        if let Some((_, defect)) = process.deploy.take() {
+            process.defect = defect;
+        }
+        if self.setup.renames && !process.shares_name {
+            process.name = format!("w{index}-{}", self.now);
+        }
+    }
+
+    fn index_of(&self, session: SessionId) -> Option<usize> {
+        self.processes
+            .iter()
+            .position(|process| process.session == Some(session))
+    }
+
+    pub(crate) fn step(&mut self) {
+        self.now += STEP_MS;
+        while self.expiries.first().is_some_and(|(at, _)| *at <= self.now) {
+            self.control.expire(self.expiries.pop_first().unwrap().1);
+        }
+        for process in self
+            .processes
+            .iter_mut()
+            .filter(|process| process.session.is_none() && process.starts_at <= self.now)
+        {
+            process.session = Some(self.control.join(&process.name, self.setup.is_strict));
+        }
+        let truth = Truth {
+            is_bad_item: &|item| self.bad_items.contains_key(&item),
+            is_bad_session: &|id| {
+                !self.processes.iter().any(|process| {
+                    process.session == Some(id) && process.defect.is_none() && !process.shares_name
+                })
+            },
+        };
+        let orders = self.control.plan(self.now, &truth);
+        for session in self.control.take_ended() {
+            if let Some(index) = self.index_of(session) {
+                self.end(index, 1_000);
+            }
+        }
+        orders.into_iter().for_each(|order| self.obey(order));
+        for index in 0..self.processes.len() {
+            let Some(session) = self.processes[index].session else {
+                continue;
+            };
+            if !self.work(index) {
+                self.crashes += 1;
+                self.end(index, self.setup.restart_ms);
+                continue;
+            }
+            let process = &mut self.processes[index];
+            self.control
+                .report(session, &std::mem::take(&mut process.runs.reports));
+            if process
+                .deploy
+                .is_some_and(|(at, _)| at <= self.now || process.runs.tokens.is_empty())
+            {
+                self.control.close(session);
+                self.end(index, self.setup.restart_ms);
+            }
+        }
+    }
+
+    fn obey(
+        &mut self,
+        Order {
+            session,
+            item,
+            token,
+            stops,
+        }: Order,
+    ) {
+        let Some(index) = self.index_of(session) else {
+            return;
+        };
+        if stops {
+            return self.processes[index].runs.end(item, token, Report::Stopped);
+        }
+        assert!(
+            self.processes
+                .iter()
+                .all(|process| !process.runs.tokens.contains_key(&item)),
+            "item {item} has two runs"
+        );
+        let process = &mut self.processes[index];
+        process.runs.tokens.insert(item, token);
+        match self.bad_items.get(&item).copied().or(process.defect) {
+            Some(Defect::FailsAtOnce) => process.runs.end(item, token, Report::Failed),
+            _ => process.runs.queue.push_back((item, token)),
+        }
+    }
+
+    /// Returns whether the process is still alive.
+    fn work(&mut self, index: usize) -> bool {
+        let (Process { runs, defect, .. }, now) = (&mut self.processes[index], self.now);
+        let defect = |item: usize| self.bad_items.get(&item).copied().or(*defect);
+        let mut loaded = Vec::new();
+        for (&item, since) in &runs.loading {
+            let extra_ms = match defect(item) {
+                Some(Defect::Hangs) => continue,
+                Some(Defect::Slow(ms)) => ms,
+                _ => 0,
+            };
+            if now >= since + self.setup.load_ms + extra_ms {
+                loaded.push(item);
+            } else if self.setup.reports_progress && now.is_multiple_of(1_000) {
+                runs.reports.push((item, runs.tokens[&item], Report::Loading));
+            }
+        }
+        for item in loaded {
+            runs.loading.remove(&item);
+            runs.ready.insert(item);
+            runs.arm(item, defect(item), now);
+            if defect(item) != Some(Defect::FailsAfter(0)) {
+                runs.reports.push((item, runs.tokens[&item], Report::Ready));
+            }
+        }
+        while runs.timers.first().is_some_and(|(at, ..)| *at <= now) {
+            let (_, item, token) = runs.timers.pop_first().unwrap();
+            match defect(item).filter(|_| runs.tokens.get(&item) == Some(&token)) {
+                Some(Defect::CrashesAfter(_)) => return false,
+                Some(Defect::FailsAtOnce | Defect::FailsAfter(_)) => runs.end(item, token, Report::Failed),
+                _ => {}
+            }
+        }
+        while runs.loading.len() < self.setup.loaders
+            && let Some((item, token)) = runs.queue.pop_front()
+        {
+            if runs.tokens.get(&item) == Some(&token) {
+                runs.loading.insert(item, now);
+            }
+        }
+        true
+    }
+}
