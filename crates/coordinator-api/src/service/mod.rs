@@ -2,11 +2,13 @@
 //! replica and converts the result; anything more complex has its own module.
 
 mod cluster;
+mod fenced_programs;
 mod handler;
 mod ids;
 mod login;
 mod members;
 mod policies;
+mod pool_items;
 mod pools;
 mod roles;
 mod sessions;
@@ -58,8 +60,10 @@ pub fn start(
         .tasks
         .spawn(Arc::clone(&registry).watch_state(replica, lifecycle.abort.clone()));
 
+    let fenced = fenced_programs::FencedPrograms(context.clone());
     let ids = ids::Ids(context.clone());
     let members = members::Members(context.clone());
+    let pool_items = pool_items::PoolItems(context.clone());
     let pools = pools::Pools {
         context: context.clone(),
         registry: Arc::clone(&registry),
@@ -81,9 +85,11 @@ pub fn start(
     let writes = writes::Writes(context.clone());
     let routes = routes
         .add_service(with_limit!(cluster_server::ClusterServer, cluster))
+        .add_service(with_limit!(fenced_programs_server::FencedProgramsServer, fenced))
         .add_service(with_limit!(ids_server::IdsServer, ids))
         .add_service(with_limit!(members_server::MembersServer, members.clone()))
         .add_service(with_limit!(pending_members_server::PendingMembersServer, members))
+        .add_service(with_limit!(pool_items_server::PoolItemsServer, pool_items))
         .add_service(with_limit!(pools_server::PoolsServer, pools))
         .add_service(with_limit!(roles_server::RolesServer, roles))
         .add_service(with_limit!(pool_policies_server::PoolPoliciesServer, policies))

@@ -18,7 +18,7 @@ pub(crate) mod job;
 mod legacy;
 pub(crate) mod load;
 pub(crate) mod partition;
-mod pool;
+pub(crate) mod pool;
 pub(crate) mod report;
 pub(crate) mod save_binlogs;
 pub(crate) mod segment_event;
