@@ -22,6 +22,7 @@ use crate::context::Context;
 use crate::moves::{can_start_move, movable};
 use crate::profile::Utilization;
 use crate::state::PlannerState;
+use crate::workers::LiveWorker;
 
 /// Two workers are balanced if their utilizations differ by at most `higher / TOLERANCE_DIVISOR`.
 const TOLERANCE_DIVISOR: u64 = 10;
@@ -81,12 +82,10 @@ fn hash_targets(context: &Context<'_>) -> u64 {
             (worker.id, admits, context.group(index)).hash(&mut hasher);
         }
     }
-    context
-        .pool
-        .live
-        .iter()
-        .any(|worker| worker.accepts(WorkKind::DataChannel) && worker.pending() > 0)
-        .hash(&mut hasher);
+    // An item becomes movable when it has loaded, and when its run has lasted.
+    let is_loading = |worker: &LiveWorker| worker.accepts(WorkKind::DataChannel) && worker.pending() > 0;
+    context.pool.live.iter().any(is_loading).hash(&mut hasher);
+    context.image.next_review_at().is_some().hash(&mut hasher);
     hasher.finish()
 }
 
@@ -217,11 +216,15 @@ fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, 
     let loaded = batch
         .into_iter()
         .filter(|run| !run.work.kind().is_exclusive() || run.is_served(epoch));
-    for (work, work_state) in movable(context, state, loaded) {
-        if !context.has_budget(work.kind()) {
+    let mut good = movable(context, state, loaded);
+    good.retain(|(_, work_state)| !is_failing(work_state));
+    let mut left = good.len();
+    for (work, work_state) in good {
+        // The last good run stays, because it shows whether the worker or its other items are at fault.
+        if !context.has_budget(work.kind()) || (left == 1 && work.kind().is_exclusive()) {
             return;
         }
-        if work_state.stays_until > context.now || is_failing(&work_state) {
+        if work_state.stays_until > context.now {
             continue;
         }
         let Some(to) = better_worker(context, work, &work_state, from) else {
@@ -236,6 +239,7 @@ fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, 
             .count();
         if arriving < context.limits.moves_per_worker && can_start_move(context, state) {
             context.start_move(state, work, worker, to, work_state.weight);
+            left -= 1;
         }
     }
 }

@@ -10,7 +10,6 @@ use crate::deadline::{CONCURRENT_ITEMS, TRIAL_DIVISOR, deadline_ms, stalled_ms};
 use crate::moves::move_away;
 use crate::progress::waited_ms;
 use crate::state::PlannerState;
-use crate::workers::LiveWorker;
 
 /// One item gets so many times its deadline while its worker finishes others.
 const STRAGGLER_FACTOR: u64 = 6;
@@ -24,16 +23,13 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
     // Workers cannot report without a leader, so each leader gives them the full time.
     let started_at = *state.started_at.get_or_insert(now);
     state.hang_check_at.retain(|_, at| *at > now);
-    let is_short = |worker: &LiveWorker| (1..=CONCURRENT_ITEMS as u64).contains(&worker.pending());
-    let short = context.pool.live.iter().filter(|worker| is_short(worker));
-    state.short_since = short
-        .map(|worker| {
-            (
-                worker.id,
-                state.short_since.get(&worker.id).copied().unwrap_or(now),
-            )
-        })
-        .collect();
+    let was_short_since = std::mem::take(&mut state.short_since);
+    for worker in &context.pool.live {
+        if (1..=CONCURRENT_ITEMS as u64).contains(&worker.pending()) {
+            let since = was_short_since.get(&worker.id).unwrap_or(&now);
+            state.short_since.insert(worker.id, *since);
+        }
+    }
     let shortest_ms = context.image.policy(WorkKind::DataChannel).load_deadline_ms / TRIAL_DIVISOR;
     state.releases.retain(|id, (work, _)| {
         context
@@ -116,10 +112,14 @@ fn check(
             })
         });
     }
-    fence
-        .into_iter()
-        .chain(revoke(context, &worker, &overdue))
-        .collect()
+    let timeouts = overdue.chunks(context.limits.moves_per_command).map(|batch| {
+        CoordinatorCommand::Work(WorkCommand::TimeOut {
+            worker: worker.id,
+            advanced_at: worker.progress.unwrap_or_default().advanced_at,
+            items: batch.iter().map(|assignment| assignment.work).collect(),
+        })
+    });
+    fence.into_iter().chain(timeouts).collect()
 }
 
 fn apply_reports(context: &mut Context<'_>, state: &mut PlannerState) {
@@ -180,21 +180,4 @@ fn fence(
     Some(CoordinatorCommand::ExpireLeases {
         ids: vec![worker.profile.session],
     })
-}
-
-fn revoke(context: &Context<'_>, worker: &LiveWorker, pending: &[Assignment]) -> Vec<CoordinatorCommand> {
-    let Some(progress) = worker.progress else {
-        return Vec::new();
-    };
-    let command = |batch: &[Assignment]| {
-        CoordinatorCommand::Work(WorkCommand::TimeOut {
-            worker: worker.id,
-            advanced_at: progress.advanced_at,
-            items: batch.iter().map(|assignment| assignment.work).collect(),
-        })
-    };
-    pending
-        .chunks(context.limits.moves_per_command)
-        .map(command)
-        .collect()
 }

@@ -91,18 +91,15 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
 /// worker, because the others could not run before.
 fn must_wait(context: &Context<'_>, state: &mut PlannerState, work: WorkItemId, item: &WorkState) -> bool {
     let wait_ms = item.retry.map_or(0, |retry| retry.wait_ms);
-    let Some((since, last)) = item
-        .failing_since
-        .zip(item.failed_on.last())
-        .filter(|_| wait_ms > 0)
-    else {
+    let (1.., Some(since), Some(last)) = (wait_ms, item.failing_since, item.failed_on.last()) else {
         return false;
     };
     // One item cannot crash several workers at once. Half of the wait is about the length of its last run.
     let began_at = LogTime(last.last_at.0.saturating_sub(wait_ms.saturating_sub(2_000) / 2));
-    if context.now.0.saturating_sub(since.0) < OUTAGE_MS
-        && context.pool.have_most_crashed(work.kind(), began_at)
-    {
+    let earlier = item.failed_on.iter().nth_back(1);
+    let began_at = earlier.map_or(began_at, |earlier| earlier.last_at.max(began_at));
+    let may_be_outage = last.alone || context.now.0.saturating_sub(since.0) < OUTAGE_MS;
+    if may_be_outage && context.pool.have_most_crashed(work.kind(), began_at) {
         return false;
     }
     let end = LogTime(context.now.0.saturating_add(wait_ms));

@@ -77,6 +77,12 @@ impl Context<'_> {
         let tries_all =
             state.failures - state.interruptions.min(state.failures) >= FAILURES_BEFORE_LAST_RESORT;
         let is_busy = |index: usize| state.is_throttled() && !live[index].admits_throttled(state);
+        // Only a worker that runs other items can show whether this one is the cause.
+        let needs_witness = state.interruptions >= 2
+            && state
+                .failed_on
+                .last()
+                .is_some_and(|last| last.alone && last.fault == Fault::Crashed);
         let mut best = None;
         // A task frees its slot, so a better worker is worth the wait.
         for index in eligible().filter(|index| kind.is_task() || has_slot(index)) {
@@ -86,12 +92,12 @@ impl Context<'_> {
                 is_last_resort && !tries_all,
                 !tries_all && worker.faults_in(kind).is_some_and(|faults| faults.sick),
                 is_busy(index) && !kind.is_task(),
+                needs_witness && !worker.is_proven(kind),
                 self.suspects.get(&(state.interruptions, index)).copied(),
                 worker
                     .last_failed(state)
                     .map(|at| (worker.pending() / (2 * SHORT_QUEUE), at)),
                 is_last_resort,
-                worker.is_stuck(kind, now),
                 !has_slot(&index),
                 channel_workers.contains(&index),
             );

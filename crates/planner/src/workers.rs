@@ -256,14 +256,14 @@ impl WorkerPool {
         }
     }
 
-    /// Whether several workers, and more than half as many as are live, have crashed after this time.
+    /// Whether several workers have crashed after this time, and more than have kept their work since.
     pub(crate) fn have_most_crashed(&self, kind: WorkKind, after: LogTime) -> bool {
-        let crashed = self
-            .crashed
-            .iter()
-            .filter(|faults| faults.kind == kind && faults.failed_at > after)
-            .count();
-        crashed > 1 && 2 * crashed > self.live.iter().filter(|worker| worker.accepts(kind)).count()
+        let is_recent = |faults: &&WorkerFaults| faults.kind == kind && faults.failed_at > after;
+        let has_survived = |worker: &&LiveWorker| {
+            worker.count(kind) > 0 && self.now.0.saturating_sub(worker.working_ms(self.now)) <= after.0
+        };
+        let crashed = self.crashed.iter().filter(is_recent).count();
+        crashed > self.live.iter().filter(has_survived).count().max(1)
     }
 
     fn count_transit(&mut self, image: &CoordinatorState, budget_percent: u64) {

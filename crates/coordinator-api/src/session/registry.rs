@@ -197,11 +197,11 @@ impl StreamRegistry {
         let image = image().ok_or(WatchCancelled::Stopped)?;
         let mut updates = Vec::new();
         loop {
+            log_health(&image, &set.changes);
             for change in &set.changes {
                 if let Some(session) = ended_session(change) {
                     self.end_stream(session);
                 }
-                log_health(&image, change);
                 let affected = image.worker_updates(change).into_iter();
                 updates.extend(affected.map(|(worker, update)| (set.revision, worker, update)));
             }
@@ -233,11 +233,12 @@ async fn recent_history(image: &StateImage) -> RecentHistory {
     }
 }
 
-fn log_health(image: &StateImage, change: &Change) {
-    if let Some(new) = image.health_transition(change) {
+fn log_health(image: &StateImage, changes: &[Change]) {
+    for new in image.health_transitions(changes) {
         tracing::info!(
             pool = new.pool,
-            subject = new.subject,
+            subject = new.subjects.join(", "),
+            count = new.count,
             state = new.state,
             reason = new.reason,
             last_error = new.last_error,

@@ -2,20 +2,22 @@
 //!
 //! A crash counts against each item whose run had not lasted, so the cause is always among those with the highest
 //! count. The planner spreads these over the workers. If that does not separate them, half of them start later than
-//! the rest. Either way each crash halves them, until one is left.
+//! the rest. Either way each crash halves them, until one is left. An item is set aside only if no other can
+//! have caused the crash.
 
 use super::{health, legacy};
 use crate::object_id::{LeaseId, WorkerId};
 use crate::session;
 use crate::txn::Txn;
-use crate::work::failure::{Crash, Fault, LASTED_MS, elapsed_ms, proof_ms};
-use crate::work::item_health::{self, Evidence, Failure, INTERRUPTIONS_MAX};
+use crate::work::failure::{Crash, Failure, Fault, LASTED_MS, elapsed_ms, proof_ms};
+use crate::work::item_health::{self, Evidence, INTERRUPTIONS_MAX};
 use crate::work::row::Assignment;
 use crate::work::state::WorkState;
 use crate::work::worker_health::{Event, transition};
 use crate::work::{drains, faults, update, work_state, worker};
 
-const WHY: &str = "its worker was gone before it was done";
+/// After so many crashes, spreading and late starts have failed to separate an item from the others.
+const LONG_SEARCH: u32 = 3 * INTERRUPTIONS_MAX;
 /// A restart that keeps its items marks them at once, and so only if they are this few.
 const MARKED_AT_ONCE_MAX: usize = 512;
 
@@ -40,50 +42,38 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
         epoch: session.epoch,
         opened_at: session.opened_at,
         at: txn.log_time,
-        involved: 0,
-        most: 0,
-        tied: 0,
-        has_witness: false,
+        ..Crash::default()
     };
-    let mut runs: Vec<_> = worker::assignments(txn, worker.id)
-        .filter(|run| !run.release)
-        .collect();
+    let mut runs = Vec::from_iter(worker::assignments(txn, worker.id).filter(|run| !run.release));
     let oldest_ms = runs.iter().map(|run| crash.age_ms(run)).max()?;
+    let ordered_at = runs.iter().map(|run| run.ordered_at).min();
+    crash.opened_at = crash.opened_at.max(ordered_at.unwrap_or_default());
     runs.retain(|run| crash.involves(run));
     crash.involved = runs.len() as u64;
-    let mut doubtful = 0;
+    let (mut doubtful_ages, mut likeliest_ms) = (Vec::new(), 0);
     for run in &runs {
         let (state, kind) = (work_state(txn, run.work)?, run.work.kind());
-        if crash.tied == 0 || state.interruptions > crash.most {
-            (crash.most, crash.tied) = (state.interruptions, 0);
+        let (is_loading, retry) = (run.is_pending(crash.epoch), state.retry.unwrap_or_default());
+        if state.interruptions > crash.most {
+            (crash.most, likeliest_ms) = (state.interruptions, crash.age_ms(run));
             crash.has_witness = if kind.is_task() {
                 worker.progress?.succeeded_at(kind) > state.failing_since
             } else {
-                oldest_ms >= proof_ms(crash.age_ms(run)).max(state.retry.map_or(0, |retry| retry.proof_ms))
+                // An item that has now loaded has overcome whatever ended its earlier loads.
+                (is_loading || !retry.was_loading())
+                    && oldest_ms >= proof_ms(likeliest_ms).max(retry.proof_ms)
             };
         }
-        crash.tied += u64::from(state.interruptions == crash.most);
-        doubtful += u64::from(state.interruptions > 0 || run.is_pending(crash.epoch));
+        doubtful_ages.extend((state.interruptions > 0 || is_loading).then(|| crash.age_ms(run)));
     }
-    // There may be several causes, so the likeliest item must be the only doubtful one, unless crashes go on and on.
-    crash.has_witness &= doubtful == 1 || crash.most >= 3 * INTERRUPTIONS_MAX;
+    // On a single worker no run ever lasts, so in the end it is enough to outlast the likeliest cause.
+    doubtful_ages.retain(|age_ms| crash.most < LONG_SEARCH || *age_ms < proof_ms(likeliest_ms));
+    crash.doubtful = doubtful_ages.len() as u64;
     let mut keeps_items = has_successor && crash.most == 0;
-    if !crash.has_culprit() {
-        let age_ms = elapsed_ms(crash.opened_at, crash.at);
-        for load in &worker.loads {
-            keeps_items &= faults::get(txn, load.kind, &crash.name).is_none_or(|record| record.crashes == 0);
-            transition(
-                txn,
-                load.kind,
-                &crash.name,
-                Event::Failed {
-                    fault: Fault::Crashed,
-                    why: WHY,
-                    age_ms,
-                    is_fair: true,
-                },
-            );
-        }
+    let failure = crash.failure(elapsed_ms(session.opened_at, crash.at));
+    for load in worker.loads.iter().filter(|_| !crash.has_culprit()) {
+        keeps_items &= faults::get(txn, load.kind, &crash.name).is_none_or(|record| record.crashes == 0);
+        transition(txn, load.kind, &crash.name, Event::Failed(&failure));
     }
     if !keeps_items {
         worker.crash = Some(crash);
@@ -116,7 +106,18 @@ impl Crash {
     }
 
     fn has_culprit(&self) -> bool {
-        self.tied == 1 && self.has_witness && self.most >= INTERRUPTIONS_MAX - 1
+        self.doubtful == 1 && self.has_witness && self.most >= INTERRUPTIONS_MAX - 1
+    }
+
+    fn failure(&self, age_ms: u64) -> Failure<'_> {
+        Failure {
+            worker: &self.name,
+            fault: Fault::Crashed,
+            why: "its worker was gone before it was done",
+            at: self.at,
+            age_ms,
+            alone: self.involved == 1,
+        }
     }
 
     /// Counts the crash against an item, if it is involved. `waits` alternates among the likeliest causes.
@@ -131,42 +132,35 @@ impl Crash {
         if !self.involves(run) {
             return;
         }
-        let (is_likeliest, alone) = (state.interruptions == self.most, self.involved == 1);
+        let is_likeliest = state.interruptions == self.most;
         let evidence = if health::is_served_by_other(txn, run.work, state, id) {
             Evidence::Served
         } else if is_likeliest && self.has_culprit() {
             Evidence::Against
+        } else if self.has_witness && state.interruptions >= LONG_SEARCH {
+            Evidence::Shared
         } else {
             Evidence::Unclear
         };
         *waits ^= is_likeliest;
+        let mut age_ms = self.age_ms(run);
+        if state.interruptions >= LONG_SEARCH - 1 {
+            // The next witness must outlast this whole session, which none does if all work crashes workers.
+            age_ms = elapsed_ms(self.opened_at, self.at);
+        }
         let mut wait_ms = 0;
         if is_likeliest && *waits && self.most >= INTERRUPTIONS_MAX - 1 {
-            // With no other item to compare it with, an item can only be made to crash workers less often.
-            let failing_ms = state
-                .failing_since
-                .filter(|_| alone)
-                .map_or(0, |since| elapsed_ms(since, self.at));
-            wait_ms = proof_ms(elapsed_ms(run.ordered_at.max(self.opened_at), self.at).max(failing_ms / 8));
+            wait_ms = proof_ms(age_ms.max(elapsed_ms(run.ordered_at.max(self.opened_at), self.at)));
         }
-        item_health::transition(
-            state,
-            &Failure {
-                worker: &self.name,
-                fault: Fault::Crashed,
-                why: WHY,
-                at: self.at,
-                age_ms: self.age_ms(run),
-                alone,
-                evidence,
-                wait_ms,
-            },
-        );
-        if evidence == Evidence::Served
-            && alone
-            && let Some(failure) = state.failed_on.last()
-        {
-            transition(txn, run.work.kind(), &self.name, Event::RunsElsewhere(failure));
+        let failure = self.failure(age_ms);
+        item_health::transition(state, &failure, evidence, wait_ms);
+        if evidence == Evidence::Served && failure.alone {
+            transition(
+                txn,
+                run.work.kind(),
+                &self.name,
+                Event::RunsElsewhere(self.at, true),
+            );
         }
     }
 }

@@ -8,9 +8,9 @@ use crate::object_id::WorkerId;
 use crate::session::{self, Session, Worker};
 use crate::txn::Txn;
 use crate::work::command::WorkReply;
-use crate::work::failure::{Fault, LASTED_MS, after, elapsed_ms, proof_ms};
+use crate::work::failure::{Failure, Fault, LASTED_MS, after, elapsed_ms, proof_ms};
 use crate::work::item::{WorkItemId, WorkKind};
-use crate::work::item_health::{self, Evidence, Failure};
+use crate::work::item_health::{self, Evidence};
 use crate::work::progress::WorkerProgress;
 use crate::work::row::{self, REVIEWS};
 use crate::work::state::WorkState;
@@ -33,20 +33,10 @@ pub(super) fn record_failure(
     state: &mut WorkState,
 ) {
     if !is_enabled(txn) {
-        return blame::Incident {
-            session,
-            progress,
-            fault,
-            why,
-        }
-        .record(txn, work, state);
+        return blame::record_failure(txn, (session, progress), (fault, why), work, state);
     }
-    let (id, name, kind, now) = (
-        session.worker_or_session_id(),
-        &session.worker.name,
-        work.kind(),
-        txn.log_time,
-    );
+    let (id, name) = (session.worker_or_session_id(), &session.worker.name);
+    let (kind, now) = (work.kind(), txn.log_time);
     let run = worker::assignment(txn, id, work).filter(|run| run.is_held(session.epoch) && !kind.is_task());
     let age_ms = run
         .map(|run| elapsed_ms(run.ready_at, now))
@@ -81,42 +71,24 @@ pub(super) fn record_failure(
         Evidence::Unclear
     };
     let is_repeat = state.failure_on(name).is_some();
-    item_health::transition(
-        state,
-        &Failure {
-            worker: name,
-            fault,
-            why,
-            at: now,
-            age_ms,
-            alone,
-            evidence,
-            wait_ms: 0,
-        },
-    );
-    if progress.recovered > 0 {
-        worker::update_progress(txn, id, |progress| progress.recovered = 0);
-    }
-    if !state.is_set_aside() {
-        let is_fair = evidence == Evidence::Served || state.previous.is_some() || state.failed_on.len() == 1;
-        transition(
-            txn,
-            kind,
-            name,
-            Event::Failed {
-                fault,
-                why,
-                age_ms,
-                is_fair,
-            },
-        );
+    let failure = Failure {
+        worker: name,
+        fault,
+        why,
+        at: now,
+        age_ms,
+        alone,
+    };
+    item_health::transition(state, &failure, evidence, 0);
+    worker::update_progress(txn, id, |progress| progress.recovered = 0);
+    match evidence == Evidence::Served || state.previous.is_some() || state.failed_on.len() == 1 {
+        _ if state.is_set_aside() => {}
+        true => transition(txn, kind, name, Event::Failed(&failure)),
+        false => transition(txn, kind, name, Event::FailedLikeOthers(&failure)),
     }
     // Each item counts once, because its files may have been damaged since the other worker loaded them.
-    if evidence == Evidence::Served
-        && !is_repeat
-        && let Some(failure) = state.failed_on.last()
-    {
-        transition(txn, kind, name, Event::RunsElsewhere(failure));
+    if evidence == Evidence::Served && !is_repeat {
+        transition(txn, kind, name, Event::RunsElsewhere(now, alone));
     }
 }
 
@@ -179,12 +151,11 @@ pub(super) fn await_proof(txn: &Txn<'_>, state: &mut WorkState) {
 
 fn suspect_others(txn: &mut Txn<'_>, kind: WorkKind, state: &WorkState, name: &str) {
     // An item that was set aside has probably been repaired.
-    for failure in state
-        .failed_on
-        .iter()
-        .filter(|failure| failure.worker != name && !state.is_set_aside())
-    {
-        transition(txn, kind, &failure.worker, Event::RunsElsewhere(failure));
+    for failure in &state.failed_on {
+        if failure.worker != name && !state.is_set_aside() {
+            let event = Event::RunsElsewhere(failure.last_at, failure.alone);
+            transition(txn, kind, &failure.worker, event);
+        }
     }
 }
 

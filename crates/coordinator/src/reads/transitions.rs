@@ -1,78 +1,112 @@
 //! Describes changes of health for the log.
 
+use std::collections::BTreeMap;
+
 use quorate_state::{Change, FixedKey, Scope, TableTag};
 
 use crate::pool::row;
 use crate::state::CoordinatorState;
+use crate::work::failure::Fault;
 use crate::work::faults::{FAULTS, WorkerFaults};
 use crate::work::item::WorkItemId;
+use crate::work::row::WORK_ITEMS;
+use crate::work::state::WorkState;
 use crate::work::worker_health::WorkerHealth;
 
-/// A worker or an item has entered another state.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A worker's crash can change thousands of items alike.
+const NAMED_MAX: usize = 8;
+
+/// A state and its reason.
+type Verdict = (&'static str, &'static str);
+
+/// Workers or items that have entered the same state for the same reason.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 #[non_exhaustive]
 pub struct HealthTransition {
     pub pool: Option<String>,
-    pub subject: String,
+    /// The first few of `count`.
+    pub subjects: Vec<String>,
+    pub count: usize,
     pub state: &'static str,
     pub reason: &'static str,
     pub last_error: String,
 }
 
+enum Subject {
+    Worker(String),
+    Item(WorkItemId),
+}
+
 impl CoordinatorState {
-    /// The transition that a change stands for. This state must include the change.
-    pub fn health_transition(&self, change: &Change) -> Option<HealthTransition> {
-        let (scope, key) = Scope::split(&change.key).unwrap_or((Scope::ROOT, &change.key));
-        let pool = || {
-            self.pool(
-                &row::all(&self.metadata.rows)
-                    .find(|pool| pool.id == scope.0)?
-                    .name,
-            )
-        };
-        let (subject, (state, reason), last_error) = match TableTag::of(key)? {
-            TableTag::WorkerFaults => {
-                let [old, new] =
-                    [&change.before, &change.after].map(|row| FAULTS.decode(key, &row.as_ref()?.value));
-                let [from, to] = [&old, &new].map(|record| {
-                    record
-                        .as_ref()
-                        .map_or(WorkerHealth::Healthy, WorkerFaults::health)
+    /// The transitions among these changes, which this state must include.
+    pub fn health_transitions(&self, changes: &[Change]) -> Vec<HealthTransition> {
+        let mut groups = BTreeMap::<_, HealthTransition>::new();
+        for change in changes {
+            let (scope, key) = Scope::split(&change.key).unwrap_or((Scope::ROOT, &change.key));
+            let Some((subject, verdict, error)) = transition(key, change) else {
+                continue;
+            };
+            let group = groups.entry((scope, key[0], verdict)).or_default();
+            group.count += 1;
+            if group.count <= NAMED_MAX {
+                let pool = row::all(&self.metadata.rows).find(|pool| pool.id == scope.0);
+                group.pool = pool.map(|pool| pool.name);
+                ((group.state, group.reason), group.last_error) = (verdict, error);
+                let key_of = |work| self.pool(group.pool.as_ref()?)?.key_of(work);
+                group.subjects.push(match subject {
+                    Subject::Worker(name) => format!("worker {name}"),
+                    Subject::Item(work) => key_of(work).map_or(work.to_string(), |key| format!("item {key}")),
                 });
-                let record = new.or(old).filter(|_| from != to)?;
-                let text = match to {
-                    WorkerHealth::Healthy => ("healthy", "a run has lasted, or its failures have expired"),
-                    WorkerHealth::Failing => ("failing", "a run has failed"),
-                    WorkerHealth::Suspect => ("suspect", "another worker runs what it failed"),
-                    WorkerHealth::Sick => ("sick", "it has again failed what another worker runs"),
-                };
-                (format!("worker {}", record.name), text, record.why)
             }
-            TableTag::SetAsideWork => {
-                let (work, pool) = (WorkItemId::read(&key[1..])?.0, pool());
-                let item = pool.as_deref().unwrap_or(self).work_state(work)?;
-                let text = match change.after {
-                    Some(_) => ("set aside", "it keeps failing on workers that run other items"),
-                    None if item.retired => return None,
-                    None if item.failures > 0 => ("failing", "no other item runs either"),
-                    None => ("good", "a run has lasted, or the item was changed or retried"),
-                };
-                let key = pool.and_then(|pool| pool.key_of(work));
-                (
-                    key.map_or_else(|| work.to_string(), |key| format!("item {key}")),
-                    text,
-                    item.failure,
-                )
-            }
-            _ => return None,
-        };
-        Some(HealthTransition {
-            pool: pool().map(|pool| pool.name().to_owned()),
-            subject,
-            state,
-            reason,
-            last_error,
-        })
+        }
+        groups.into_values().collect()
+    }
+}
+
+fn transition(key: &[u8], change: &Change) -> Option<(Subject, Verdict, String)> {
+    let rows = [&change.before, &change.after];
+    match TableTag::of(key)? {
+        TableTag::WorkerFaults => {
+            let [old, new] = rows.map(|row| FAULTS.decode(key, &row.as_ref()?.value));
+            let (from, to) = (of_worker(old.as_ref()), of_worker(new.as_ref()));
+            let record = new.or(old).filter(|_| from != to)?;
+            Some((Subject::Worker(record.name), to, record.why))
+        }
+        TableTag::Work => {
+            let [old, new] = rows.map(|row| WORK_ITEMS.decode(key, &row.as_ref()?.value));
+            let (old, new, work) = (old?, new?, WorkItemId::read(&key[1..])?.0);
+            let to = of_item(&new);
+            (!new.retired && of_item(&old) != to).then_some((Subject::Item(work), to, new.failure))
+        }
+        _ => None,
+    }
+}
+
+fn of_worker(record: Option<&WorkerFaults>) -> Verdict {
+    match record.map(|record| (record.health(), record.fault)) {
+        None => ("healthy", "a run has lasted, or its failures have expired"),
+        Some((WorkerHealth::Sick, _)) => ("sick", "it has again failed what another worker runs"),
+        Some((WorkerHealth::Suspect, _)) => ("suspect", "another worker runs what it failed"),
+        Some((_, fault)) => failing(fault),
+    }
+}
+
+fn of_item(item: &WorkState) -> Verdict {
+    let waits = item.retry.is_some_and(|retry| retry.wait_ms > 0);
+    match item.last_fault() {
+        None => ("good", "a run has lasted, or the item was changed or retried"),
+        _ if item.is_set_aside() => ("set aside", "it keeps failing on workers that run other items"),
+        _ if item.is_throttled() => ("suspect", "it keeps hanging or crashing, so it loads alone"),
+        _ if waits => ("suspect", "its workers keep crashing, so it may start late"),
+        Some(fault) => failing(fault),
+    }
+}
+
+fn failing(fault: Fault) -> Verdict {
+    match fault {
+        Fault::Failed => ("failing", "a run has returned an error"),
+        Fault::Hung => ("failing", "a load has missed its deadline"),
+        Fault::Crashed => ("failing", "the worker has lost its session"),
     }
 }

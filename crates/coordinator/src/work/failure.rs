@@ -13,6 +13,17 @@ coded_enum! {
     }
 }
 
+/// The end of one run or session.
+pub(crate) struct Failure<'a> {
+    pub(crate) worker: &'a str,
+    pub(crate) fault: Fault,
+    pub(crate) why: &'a str,
+    pub(crate) at: LogTime,
+    /// How long it had worked.
+    pub(crate) age_ms: u64,
+    pub(crate) alone: bool,
+}
+
 /// The failures of one work item on one worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
@@ -23,7 +34,7 @@ pub struct WorkFailure {
     pub first_at: LogTime,
     pub last_at: LogTime,
     /// Whether no other item can have caused the last one.
-    pub(crate) alone: bool,
+    pub alone: bool,
 }
 
 /// How an item that has failed is tried again.
@@ -48,17 +59,18 @@ impl Retry {
 }
 
 /// How a session ended. Its items are marked in batches, as they are reclaimed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Crash {
     pub(crate) name: String,
     pub(crate) epoch: Epoch,
+    /// When the session opened, or got the oldest of its items if that was later.
     pub(crate) opened_at: LogTime,
     pub(crate) at: LogTime,
     /// The number of items that may have caused it.
     pub(crate) involved: u64,
-    /// The most earlier interruptions of any of them, and how many have that many.
+    /// The most earlier interruptions of any of them, and how many are not ruled out.
     pub(crate) most: u32,
-    pub(crate) tied: u64,
+    pub(crate) doubtful: u64,
     pub(crate) has_witness: bool,
 }
 
@@ -80,7 +92,7 @@ pub(crate) fn elapsed_ms(since: LogTime, now: LogTime) -> u64 {
 
 stored_struct! {
     Retry <=> v1::WorkRetry { wait_ms, proof_ms, timeouts; at_ms: at, review_at_ms: review_at }
-    Crash <=> v1::WorkerCrash { name, epoch, involved, most, tied, has_witness; opened_at_ms: opened_at, at_ms: at }
+    Crash <=> v1::WorkerCrash { name, epoch, involved, most, doubtful, has_witness; opened_at_ms: opened_at, at_ms: at }
     WorkFailure <=> v1::WorkFailure { worker, fault, alone; first_at_ms: first_at, last_at_ms: last_at }
 }
 

@@ -1,9 +1,7 @@
 //! What a failure does to an item. A good item becomes failing, and a failing one may be set aside. Only a run that
 //! lasts, a new payload or an operator's retry makes it good again.
 
-use quorate_types::LogTime;
-
-use super::failure::{Fault, after, backoff_end, elapsed_ms, proof_ms};
+use super::failure::{Failure, Fault, after, backoff_end, elapsed_ms, proof_ms};
 use super::state::{ATTEMPTS_MAX, WorkState};
 
 /// Fewer hangs or crashes can be chance.
@@ -19,30 +17,15 @@ pub(crate) enum Evidence {
     /// Nothing else runs either.
     Outage,
     Unclear,
+    /// It keeps crashing workers that run other items, but never as the only suspect. So it must load alone.
+    Shared,
     /// The worker runs other items, and none of them is as likely a cause.
     Against,
 }
 
-pub(crate) struct Failure<'a> {
-    pub(crate) worker: &'a str,
-    pub(crate) fault: Fault,
-    pub(crate) why: &'a str,
-    pub(crate) at: LogTime,
-    /// How long the item had been ready.
-    pub(crate) age_ms: u64,
-    pub(crate) alone: bool,
-    pub(crate) evidence: Evidence,
-    pub(crate) wait_ms: u64,
-}
-
-pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>) {
-    let &Failure {
-        fault, at, evidence, ..
-    } = failure;
-    state.add_failure(failure.worker, fault, failure.why, at);
-    if let Some(last) = state.failed_on.last_mut() {
-        last.alone = failure.alone;
-    }
+pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence: Evidence, wait_ms: u64) {
+    let &Failure { fault, at, .. } = failure;
+    state.add_failure(failure.worker, fault, failure.why, at, failure.alone);
     if evidence != Evidence::Served {
         state.failing_since.get_or_insert(at);
         state.interruptions = state
@@ -54,6 +37,7 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>) {
     state.attempts = match evidence {
         Evidence::Against if is_costly => state.attempts.saturating_add(1).max(ATTEMPTS_MAX),
         Evidence::Against if fault == Fault::Failed && !state.is_set_aside() => state.attempts + 1,
+        Evidence::Shared => state.attempts.max(1),
         Evidence::Outage => 0,
         _ => state.attempts,
     };
@@ -70,7 +54,7 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>) {
         (false, _) if fault == Fault::Crashed => at,
         (false, _) => soon.max(after(at, share_ms.min(4_000))),
     };
-    retry.wait_ms = if state.is_set_aside() { 0 } else { failure.wait_ms };
+    retry.wait_ms = if state.is_set_aside() { 0 } else { wait_ms };
     retry.timeouts = retry.timeouts.saturating_add((fault == Fault::Hung).into());
     retry.proof_ms = proof_ms(failure.age_ms).max(if state.attempts > 0 { retry.proof_ms } else { 0 });
     retry.review_at = None;

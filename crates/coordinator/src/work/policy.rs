@@ -63,35 +63,20 @@ pub(crate) fn is_set(rows: &impl Rows) -> bool {
 }
 
 pub(crate) fn set(txn: &mut Txn<'_>, change: &PolicySettings) -> Result<(), Rejection> {
-    let mut set = POLICY.get(txn, POOL_KIND).unwrap_or_default();
-    let merge = |name: &str, field: &mut Option<u64>, new: Option<u64>, (min, max): (u64, u64)| {
-        *field = new.or(*field).filter(|value| *value != 0);
-        field.map_or(Ok(()), |value| check_range(name, value, min, max))
+    let old = POLICY.get(txn, POOL_KIND).unwrap_or_default();
+    let merge = |name: &str, field: fn(&PolicySettings) -> Option<u64>, min: u64, max: u64| {
+        let value = field(change).or(field(&old)).filter(|value| *value != 0);
+        value
+            .map_or(Ok(()), |value| check_range(name, value, min, max))
+            .map(|()| value)
     };
-    merge(
-        "load_deadline_ms",
-        &mut set.load_deadline_ms,
-        change.load_deadline_ms,
-        (5_000, SESSION_TTL_MS_MAX),
-    )?;
-    merge(
-        "move_budget_percent",
-        &mut set.move_budget_percent,
-        change.move_budget_percent,
-        (1, 100),
-    )?;
-    merge(
-        "max_items_per_worker",
-        &mut set.max_items_per_worker,
-        change.max_items_per_worker,
-        (1, 100_000),
-    )?;
-    merge(
-        "restart_grace_ms",
-        &mut set.restart_grace_ms,
-        change.restart_grace_ms,
-        (1, SESSION_TTL_MS_MAX),
-    )?;
+    let ms_max = SESSION_TTL_MS_MAX;
+    let set = PolicySettings {
+        load_deadline_ms: merge("load_deadline_ms", |set| set.load_deadline_ms, 5_000, ms_max)?,
+        move_budget_percent: merge("move_budget_percent", |set| set.move_budget_percent, 1, 100)?,
+        max_items_per_worker: merge("max_items_per_worker", |set| set.max_items_per_worker, 1, 100_000)?,
+        restart_grace_ms: merge("restart_grace_ms", |set| set.restart_grace_ms, 1, ms_max)?,
+    };
     if set != PolicySettings::default() {
         POLICY.put(txn, POOL_KIND, &set);
     } else if is_set(txn) {

@@ -81,7 +81,8 @@ impl WorkState {
 
     /// Whether the item is likely to fail again, so that a worker gets only a few of its like at once.
     pub fn is_throttled(&self) -> bool {
-        self.is_set_aside() || (self.interruptions >= 2 && self.retry.is_none_or(|retry| retry.timeouts >= 2))
+        let is_suspect = self.attempts > 0 || self.retry.is_none_or(|retry| retry.timeouts >= 2);
+        self.is_set_aside() || (self.interruptions >= 2 && is_suspect)
     }
 
     /// How the item failed last.
@@ -94,7 +95,7 @@ impl WorkState {
         self.failed_on.iter().find(|failure| failure.worker == worker)
     }
 
-    pub(crate) fn add_failure(&mut self, worker: &str, fault: Fault, why: &str, now: LogTime) {
+    pub(crate) fn add_failure(&mut self, worker: &str, fault: Fault, why: &str, now: LogTime, alone: bool) {
         self.failures = self.failures.saturating_add(1);
         why.clone_into(&mut self.failure);
         let first_at = self.failure_on(worker).map_or(now, |failure| failure.first_at);
@@ -107,7 +108,7 @@ impl WorkState {
             fault,
             first_at,
             last_at: now,
-            alone: false,
+            alone,
         });
     }
 

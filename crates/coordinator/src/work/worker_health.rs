@@ -2,7 +2,7 @@
 
 use quorate_types::LogTime;
 
-use super::failure::{Fault, WorkFailure, backoff_end, proof_ms};
+use super::failure::{Failure, Fault, backoff_end, proof_ms};
 use super::faults::{self, WorkerFaults};
 use super::item::{WorkItemId, WorkKind};
 use crate::session;
@@ -38,14 +38,11 @@ impl WorkerFaults {
 
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
-    /// A run or a session has ended after `age_ms`. A test is fair unless the work is known to fail elsewhere.
-    Failed {
-        fault: Fault,
-        why: &'a str,
-        age_ms: u64,
-        is_fair: bool,
-    },
-    RunsElsewhere(&'a WorkFailure),
+    Failed(&'a Failure<'a>),
+    /// It has failed work that also fails elsewhere, which is no fair trial.
+    FailedLikeOthers(&'a Failure<'a>),
+    /// Another worker runs what it failed at this time; true if no other item can have caused that failure.
+    RunsElsewhere(LogTime, bool),
     Ready(WorkItemId),
     Lasted,
     Rejoined,
@@ -55,10 +52,9 @@ pub(crate) fn transition(txn: &mut Txn<'_>, kind: WorkKind, name: &str, event: E
     let (now, before) = (txn.log_time, faults::get(txn, kind, name));
     let mut record = match (&before, event) {
         (Some(record), _) => record.clone(),
-        (None, Event::Failed { .. }) => {
+        (None, Event::Failed(_) | Event::FailedLikeOthers(_)) => {
             prune(txn);
             WorkerFaults {
-                rounds: 0,
                 next_trial_at: Some(now),
                 proof_ms: proof_ms(0),
                 ..WorkerFaults::new(kind, name, now)
@@ -68,29 +64,22 @@ pub(crate) fn transition(txn: &mut Txn<'_>, kind: WorkKind, name: &str, event: E
     };
     match (record.health(), event) {
         (_, Event::Lasted) => return faults::clear(txn, kind, name),
-        (
-            _,
-            Event::Failed {
-                fault,
-                why,
-                age_ms,
-                is_fair,
-            },
-        ) => {
+        (_, Event::Failed(failure) | Event::FailedLikeOthers(failure)) => {
+            let is_fair = matches!(event, Event::Failed(_));
             if is_fair || before.is_none() {
-                (record.fault, record.why) = (fault, why.to_owned());
+                (record.fault, record.why) = (failure.fault, failure.why.to_owned());
             }
-            if before.is_none() || now >= backoff_end(record.failed_at, record.rounds, 250, 2_000) {
+            if now >= backoff_end(record.failed_at, record.rounds, 250, 2_000) {
                 (record.rounds, record.failed_at) = (record.rounds.saturating_add(1), now);
             }
             if is_fair {
-                delay_trial(&mut record, age_ms, now);
+                delay_trial(&mut record, failure.age_ms, now);
             }
         }
-        (_, Event::RunsElsewhere(failure)) if failure.last_at < record.since || record.is_one_restart() => {}
-        (WorkerHealth::Failing, Event::RunsElsewhere(_)) => record.suspected_at = Some(now),
-        (WorkerHealth::Suspect, Event::RunsElsewhere(failure)) => {
-            record.sick = failure.alone && Some(failure.last_at) > record.suspected_at
+        (_, Event::RunsElsewhere(at, _)) if at < record.since || record.is_one_restart() => {}
+        (WorkerHealth::Failing, Event::RunsElsewhere(..)) => record.suspected_at = Some(now),
+        (WorkerHealth::Suspect, Event::RunsElsewhere(at, true)) => {
+            record.sick = Some(at) > record.suspected_at
         }
         (_, Event::Ready(work)) if record.proven_at(txn).is_none() => {
             (record.trial, record.trial_ready_at) = (Some(work), now)

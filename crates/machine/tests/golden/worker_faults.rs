@@ -205,6 +205,9 @@ impl Script {
                 .in_pool("p"),
             );
         }
+        for key in ["kept", "missing"].map(String::from) {
+            self.apply(PoolChange::SetWeight { key, weight: 3 }.in_pool("p"));
+        }
         let mut worker = self.open(WorkerKind::DataNode, "pooled").worker;
         worker.capacity.insert(STRICT_CAPACITY.into(), 1);
         let join = PoolChange::Join {

@@ -82,8 +82,7 @@ pub(super) fn assert_no_false_verdict(world: &World) {
     }
 }
 
-/// Runs until nothing has moved for longer than a run needs to last and the balancer to notice, and checks
-/// that no move is still promised.
+/// Runs until nothing has moved for longer than any retry delay, and checks that no move is still promised.
 pub(super) fn settle(world: &mut World) {
     let (mut moves, mut moved_at) = (world.moves, world.elapsed_ms);
     world.within(1_800, |world| {
@@ -97,7 +96,7 @@ pub(super) fn settle(world: &mut World) {
         if std::mem::replace(&mut moves, world.moves) != world.moves || is_waiting {
             moved_at = world.elapsed_ms;
         }
-        if world.elapsed_ms < moved_at + 125_000 {
+        if world.elapsed_ms < moved_at + 70_000 {
             return Err("moves do not stop".to_owned());
         }
         all_is_held(world)

@@ -239,7 +239,7 @@ fn random_histories_end_well() {
 
 #[test]
 fn histories_that_once_failed_end_well() {
-    for seed in [66, 203, 713, 826, 934] {
+    for seed in [50, 66, 160, 203, 280, 404, 432, 713, 826, 934] {
         History::new(seed).run();
     }
 }

@@ -123,7 +123,7 @@ fn a_full_worker_gets_no_more_items() {
 
 #[test]
 fn poison_costs_a_logarithmic_number_of_crashes() {
-    for (workers, items) in [(1, 16), (2, 16), (2, 256), (5, 64)] {
+    for (workers, items) in [(1, 16), (2, 16), (2, 256), (5, 64), (20, 8)] {
         for (delay_ms, renames, is_strict, restart_ms) in [
             (0, false, false, 200),
             (3_000, true, false, 20_000),
@@ -179,6 +179,60 @@ fn everything_runs_within_seconds_after_an_outage() {
             "{defect:?} {has_verdict}"
         );
     }
+}
+
+#[test]
+fn a_long_outage_of_crashes_does_not_lengthen_the_recovery() {
+    for (workers, items, delay_ms) in [
+        (1, 1, 0),
+        (3, 3, 0),
+        (20, 4, 0),
+        (20, 4, 30_000),
+        (3, 15, 0),
+        (3, 15, 3_000),
+    ] {
+        let mut world = start(setup(workers, items));
+        (0..workers).for_each(|index| world.apply(Event::Set(index, Some(Defect::CrashesAfter(delay_ms)))));
+        let has_verdict = world.within(600_000, |world| world.control.pool().summary().set_aside > 0);
+        assert!(!has_verdict, "{workers} {items} {delay_ms}");
+        assert!(world.within(60_000, |world| !all_run(world)));
+        (0..workers).for_each(|index| world.apply(Event::Set(index, None)));
+        assert!(world.within(12_000, all_run), "{workers} {items} {delay_ms}");
+    }
+}
+
+#[test]
+fn each_transition_is_logged_once_with_its_reason() {
+    let mut world = start(setup(3, 60));
+    world.control.log = Some(Vec::new());
+    world.apply(Event::Kill(0));
+    world.run(30_000);
+    let crash = world.control.log.replace(Vec::new()).unwrap();
+    let lines = crash
+        .iter()
+        .filter(|line| line.reason == "the worker has lost its session");
+    assert_eq!(
+        Vec::from_iter(lines.map(|line| (line.count, line.subjects.len()))),
+        [(1, 1), (20, 8)]
+    );
+    let mut states_of = |subject: &str, event| {
+        world.apply(event);
+        world.run(60_000);
+        world.repair_items();
+        world.apply(Event::Set(1, None));
+        world.run(90_000);
+        let mut log = world.control.log.replace(Vec::new()).unwrap();
+        log.retain(|line| line.subjects.iter().any(|named| named == subject));
+        Vec::from_iter(log.iter().map(|line| line.state))
+    };
+    assert_eq!(
+        states_of("worker w1", Event::Set(1, Some(Defect::FailsAtOnce))),
+        ["failing", "suspect", "sick", "healthy"]
+    );
+    assert_eq!(
+        states_of("item 60", Event::Put(1, Defect::FailsAtOnce)),
+        ["failing", "set aside", "good"]
+    );
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_coordinator::{
-    CloseSession, CoordinatorCommand as Command, CoordinatorState, LeaseId, PoolChange, PoolView, RunReport,
-    STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
-    WorkerUpdate,
+    CloseSession, CoordinatorCommand as Command, CoordinatorState, HealthTransition, LeaseId, PoolChange,
+    PoolView, RunReport, STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker,
+    WorkerId, WorkerKind, WorkerUpdate,
 };
 use quorate_planner::{Limits, PlannerState, plan};
 use quorate_types::LogTime;
@@ -21,6 +21,8 @@ pub(crate) struct Real {
     pub(crate) state: CoordinatorState,
     planner: PlannerState,
     plan_at: LogTime,
+    /// What a replica would log; `None` to save the time.
+    pub(crate) log: Option<Vec<HealthTransition>>,
     pub(crate) items: Vec<WorkItemId>,
     sessions: BTreeMap<SessionId, Session>,
     ended: Vec<SessionId>,
@@ -52,6 +54,9 @@ impl Real {
             "{command:?}"
         );
         let (_, set) = self.state.apply(command).unwrap();
+        if let (Some(log), Some(set)) = (&mut self.log, &set) {
+            log.extend(self.state.health_transitions(&set.changes));
+        }
         for change in set.iter().flat_map(|set| &set.changes) {
             if let Some(session) = PoolView::ended_session(change) {
                 self.sessions.remove(&session.0);

@@ -32,6 +32,22 @@ pub(crate) struct Incident<'a> {
     pub(crate) why: &'a str,
 }
 
+pub(crate) fn record_failure(
+    txn: &mut Txn<'_>,
+    (session, progress): (&Session, WorkerProgress),
+    (fault, why): (Fault, &str),
+    work: WorkItemId,
+    state: &mut WorkState,
+) {
+    let incident = Incident {
+        session,
+        progress,
+        fault,
+        why,
+    };
+    incident.record(txn, work, state);
+}
+
 impl Incident<'_> {
     /// Records the failure of an item in `state`, and against the worker unless the item is to blame. The
     /// caller ends the assignment and stores `state`.
@@ -49,7 +65,7 @@ impl Incident<'_> {
         // A hang or a crash hits all pending items, and a rolling restart looks like one crash of each worker.
         let is_specific = self.fault == Fault::Failed
             || (self.progress.pending == 1 && state.needs_idle_worker() && state.failure_on(name).is_some());
-        state.add_failure(name, self.fault, self.why, txn.log_time);
+        state.add_failure(name, self.fault, self.why, txn.log_time, false);
         if !is_served {
             state.failing_since.get_or_insert(txn.log_time);
             state.interruptions = state

@@ -126,7 +126,7 @@ fn lasting_runs_and_policies() {
         at_ms: 4,
         involved: 5,
         most: 6,
-        tied: 7,
+        doubtful: 7,
         has_witness: true,
     });
     assert_bytes(
