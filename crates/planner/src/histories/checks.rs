@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_coordinator::{CollectionId, QueryReplica, WorkItemId, WorkKind};
+use quorate_coordinator::{CollectionId, QueryReplica, WorkItemId, WorkKind, WorkState};
 
 use super::world::World;
 use crate::{PlannerState, explain};
@@ -87,9 +87,24 @@ pub(super) fn settle(world: &mut World) {
     let (mut moves, mut moved_at) = (world.moves, world.elapsed_ms);
     world.within(1_800, |world| {
         let (image, now) = (world.cluster.image(), world.cluster.now());
-        let is_waiting = image
-            .worker_faults(now)
-            .any(|(_, faults)| faults.retry_at() > now || image.proven_at(&faults).is_some())
+        // The time does not count while an item, or a worker that follows a crashed one, has yet to last.
+        let proof_ms = image.departed_workers(now).map(|faults| faults.proof_ms).max();
+        let mut starts = image
+            .workers()
+            .filter_map(|worker| worker.progress?.first_success_at);
+        let is_on_trial = |work, item: &WorkState| {
+            let run = item
+                .retry
+                .and(item.holder)
+                .and_then(|id| image.assignment(id, work));
+            run.is_some_and(|run| now.0 < run.ready_at.0 + 90_000)
+        };
+        let is_waiting = (image.next_review_at().is_some()
+            && world.items().iter().any(|(work, item)| is_on_trial(*work, item)))
+            || starts.any(|at| now.0 < at.0 + proof_ms.unwrap_or(0))
+            || image
+                .worker_faults(now)
+                .any(|(_, faults)| faults.retry_at() > now || image.proven_at(&faults).is_some())
             || image
                 .workers()
                 .any(|worker| worker.progress.is_some_and(|progress| progress.pending > 0));
