@@ -71,7 +71,7 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, response any,
 	var trailer metadata.MD
 	headers, _ := metadata.FromOutgoingContext(ctx)
 	repeatable := value(headers, requestIDHeader) != "" || method == registerMethod ||
-		strings.HasPrefix(method, poolsService) || strings.HasPrefix(method, itemsService)
+		strings.HasPrefix(method, poolsService) || strings.HasPrefix(method, itemsService) || strings.HasPrefix(method, policiesService)
 	if c.config.RequestIDs && !repeatable && !isBuiltIn(method) {
 		slot := c.slots.take()
 		ctx, repeatable = metadata.AppendToOutgoingContext(ctx, requestIDHeader, slot.String()), true

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"quorate/clients/go/internal/wire"
@@ -49,7 +50,8 @@ func (i Item) Loading() {
 	})
 }
 
-// Ready reports that the item is in service. Without a call of Loading, that happens after a second.
+// Ready reports that the item is in service. Without a call of Loading, that happens after a second, unless the
+// item comes from [ItemCopy.Ownership].
 func (i Item) Ready() {
 	i.run.whileStarting(func() { i.run.set(wire.RunReport_STATE_READY) })
 }
@@ -69,6 +71,12 @@ type run struct {
 	failure   string
 	loadingAt time.Time
 	queued    bool
+	ended     chan struct{}
+
+	// Only the runs of a worker that prepares have these. While isCopy is set, the token is the copy's id.
+	isCopy               bool
+	owned, previousEnded chan struct{}
+	hasToken             atomic.Bool
 }
 
 func (r *run) whileStarting(change func()) {
@@ -100,27 +108,30 @@ type runTable struct {
 	log          *slog.Logger
 	changed      chan struct{}
 	strict       bool
+	prepares     bool
 	stopTimeout  time.Duration
 	endedOrStuck chan struct{}
 
 	mu         sync.Mutex
 	runs       map[runID]*run
 	unreported []*run
+	// The last run of each key, until it ends, if the worker prepares.
+	newest map[string]*run
 	// The number of runs whose handlers have not ended, and those of them that were cancelled too long ago.
 	running int
 	stuck   map[*run]struct{}
 	// Only a strict worker has these.
 	deadline time.Time
 	expiry   *time.Timer
-	// Runs that start with the next renewal. Giving them back would put more orders ahead of that renewal.
+	// Runs that start, or get their tokens, with the next renewal. Giving them back would put more orders ahead of that renewal.
 	deferred map[*run]Item
 }
 
 func newRunTable(ctx context.Context, handler Handler, w Worker) *runTable {
 	t := &runTable{
-		handler: handler, log: w.Logger, strict: w.Strict, stopTimeout: w.StopTimeout,
+		handler: handler, log: w.Logger, strict: w.Strict, prepares: w.prepares, stopTimeout: w.StopTimeout,
 		changed: make(chan struct{}, 1), endedOrStuck: make(chan struct{}, 1),
-		runs: map[runID]*run{}, stuck: map[*run]struct{}{}, deferred: map[*run]Item{},
+		runs: map[runID]*run{}, newest: map[string]*run{}, stuck: map[*run]struct{}{}, deferred: map[*run]Item{},
 	}
 	t.ctx, t.cancel = context.WithCancel(ctx)
 	return t
@@ -138,10 +149,10 @@ func (t *runTable) obey(order *wire.RunOrder) {
 		delete(t.runs, id)
 	case r != nil && order.Action == wire.RunOrder_ACTION_STOP:
 		t.stop(r)
+	case r == nil && t.prepares && t.ctx.Err() == nil && order.Action != wire.RunOrder_ACTION_STOP:
+		t.startPrepared(order)
 	case r == nil && (start || order.Action == wire.RunOrder_ACTION_STOP):
-		r = &run{runID: id, table: t, state: wire.RunReport_STATE_STARTED}
-		r.ctx, r.cancel = context.WithCancel(t.ctx)
-		t.runs[id] = r
+		r = t.add(order)
 		t.deferred[r] = Item{order.Key, order.Payload, order.Weight, order.Token, r}
 		if !start || t.ctx.Err() != nil {
 			t.stop(r)
@@ -151,17 +162,28 @@ func (t *runTable) obey(order *wire.RunOrder) {
 	}
 }
 
-// The callers of stop, startDeferred, expired and stuckKeys hold the lock.
+// The callers of add, stop, startDeferred, expired and stuckKeys hold the lock.
+func (t *runTable) add(order *wire.RunOrder) *run {
+	r := &run{runID: runID{order.Key, order.Token}, table: t, state: wire.RunReport_STATE_STARTED, ended: make(chan struct{})}
+	r.ctx, r.cancel = context.WithCancel(t.ctx)
+	t.runs[r.runID] = r
+	return r
+}
+
 func (t *runTable) stop(r *run) {
 	r.cancel()
-	if _, deferred := t.deferred[r]; deferred {
-		delete(t.deferred, r)
+	if _, deferred := t.deferred[r]; deferred && r.owned == nil {
 		r.set(wire.RunReport_STATE_STOPPED)
 	}
+	delete(t.deferred, r)
 }
 
 func (t *runTable) startDeferred() {
-	for _, item := range t.deferred {
+	for r, item := range t.deferred {
+		if r.owned != nil {
+			close(r.owned)
+			continue
+		}
 		t.running++
 		go t.execute(item)
 	}
@@ -169,12 +191,12 @@ func (t *runTable) startDeferred() {
 }
 
 func (t *runTable) execute(item Item) {
-	r, ended := item.run, make(chan struct{})
-	defer close(ended)
-	context.AfterFunc(r.ctx, func() { t.watchStop(r, ended) })
+	r := item.run
+	defer close(r.ended)
+	context.AfterFunc(r.ctx, func() { t.watchStop(r) })
 	ready := time.AfterFunc(readyAfter, func() {
 		r.whileStarting(func() {
-			if r.loadingAt.IsZero() {
+			if r.loadingAt.IsZero() && !t.prepares {
 				r.set(wire.RunReport_STATE_READY)
 			}
 		})
@@ -199,6 +221,9 @@ func (t *runTable) execute(item Item) {
 		r.set(state)
 		t.running--
 		delete(t.stuck, r)
+		if t.newest[r.key] == r {
+			delete(t.newest, r.key)
+		}
 		notify(t.endedOrStuck)
 	}()
 	if err = t.handler(r.ctx, item); err == nil {
@@ -208,10 +233,10 @@ func (t *runTable) execute(item Item) {
 }
 
 // watchStop marks a cancelled run as stuck unless it ends in time.
-func (t *runTable) watchStop(r *run, ended <-chan struct{}) {
+func (t *runTable) watchStop(r *run) {
 	timeout := cmp.Or(t.stopTimeout, stuckAfter)
 	select {
-	case <-ended:
+	case <-r.ended:
 		return
 	case <-time.After(timeout):
 	}
@@ -284,7 +309,9 @@ func (t *runTable) expire() {
 	defer t.mu.Unlock()
 	if t.expired() && t.ctx.Err() == nil {
 		for _, r := range t.runs {
-			t.stop(r)
+			if !r.isCopy {
+				t.stop(r)
+			}
 		}
 		t.log.Warn("the session was not renewed in time; stopping all items")
 	}

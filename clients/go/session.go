@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"quorate/clients/go/internal/wire"
@@ -53,6 +54,9 @@ func (s *session) keep(ctx context.Context) error {
 		}
 		err = s.attach(attempt)
 		attempt.cancel()
+		if time.Since(attempt.began) > redialMax {
+			call.delay = 0
+		}
 		switch status.Code(err) {
 		case codes.OK, codes.InvalidArgument, codes.PermissionDenied, codes.Unimplemented:
 			return err
@@ -90,6 +94,12 @@ func (s *session) attach(a *attempt) error {
 		sleep(ctx, jitter(s.resumeWithin), nil)
 	}
 	s.leader = a.route.node
+	if s.prepares {
+		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-prepares", "1")
+	}
+	if s.Zone != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-zone-bin", s.Zone)
+	}
 
 	// The send time of each open or keep_alive that awaits its response, and of the last that got it.
 	pending, renewedAt := make(chan time.Time, keepalivesMax), time.Now()

@@ -20,8 +20,9 @@ import (
 
 const (
 	// A replica repeats its topology at least every five seconds.
-	silenceMax           = 12 * time.Second
-	redialMin, redialMax = 50 * time.Millisecond, time.Second
+	silenceMax = 12 * time.Second
+	// A worker must be back before the leader promotes the standbys of its items.
+	redialMin, redialMax = 20 * time.Millisecond, time.Second
 )
 
 // A route is a connection to the leader. Its context ends when the connection breaks or another replica leads.

@@ -38,6 +38,10 @@ type Worker struct {
 	StopTimeout time.Duration
 	// Monitor, if set, shows this worker's state.
 	Monitor *Monitor
+	// Zone is the worker's failure domain, in at most 63 visible ASCII characters. Standbys avoid their owner's zone.
+	Zone string
+
+	prepares bool
 }
 
 // Run calls the handler in a goroutine for each item that the worker is given. It survives failovers, and opens a new

@@ -18,13 +18,17 @@ import (
 func main() {
 	conn, err := quorate.NewConnFromEnv(quorate.Config{})
 	check(err)
+	if len(os.Args) == 3 && os.Args[2] == "policy" {
+		changePolicy(conn.Pool(os.Args[1]))
+		return
+	}
 	if len(os.Args) == 3 {
 		callPool(conn.Pool(os.Args[1]), os.Args[2])
 		return
 	}
 	ttl, err := time.ParseDuration(os.Args[3] + "ms")
 	check(err)
-	worker := quorate.Worker{Pool: os.Args[1], Name: os.Args[2], TTL: ttl, Strict: os.Args[4] == "strict"}
+	worker := quorate.Worker{Pool: os.Args[1], Name: os.Args[2], TTL: ttl, Strict: os.Args[4] == "strict", Zone: os.Getenv("ZONE")}
 	if os.Getenv("LEAVES_AT_ONCE") == "" {
 		worker.DrainTimeout = 30 * time.Second
 	}
@@ -33,6 +37,10 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
+	if slices.Contains(os.Args[5:], "prepares") {
+		check(worker.RunPrepared(ctx, conn, prepare))
+		return
+	}
 	check(worker.Run(ctx, conn, handle))
 }
 
