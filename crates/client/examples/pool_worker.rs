@@ -1,27 +1,28 @@
 //! A pool worker that prints when each item starts and stops. The payload selects how the item behaves.
 //!
-//! Usage: `pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
+//! Usage: `pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout|prepares]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
 //! `QUORATE_USER` say. SIGTERM drains it, and SIGINT closes it.
 
 use std::env;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use quorate_client::{Client, Credentials, HandlerError, Item, TlsFiles, Worker};
+use quorate_client::{Client, Credentials, HandlerError, Item, ItemCopy, TlsFiles, Worker};
 use tokio::signal::unix::{SignalKind, signal};
 
-struct PrintOnStop(Item);
+struct PrintOnStop(String);
 
 impl Drop for PrintOnStop {
     fn drop(&mut self) {
-        println!("stop {} {}", self.0.key, self.0.token);
+        println!("{}", self.0);
     }
 }
 
 async fn handle(item: Item, is_broken: bool) -> Result<(), HandlerError> {
     let payload = String::from_utf8_lossy(&item.payload);
     println!("start {} {} {payload}", item.key, item.token);
-    let stop = PrintOnStop(item.clone());
+    let stop = PrintOnStop(format!("stop {} {}", item.key, item.token));
     match if is_broken { "fail" } else { &*payload } {
         "fail" => return Err(format!("cannot run {}", item.key).into()),
         "panic" => panic!("cannot run {}", item.key),
@@ -50,6 +51,23 @@ async fn handle(item: Item, is_broken: bool) -> Result<(), HandlerError> {
     std::future::pending().await
 }
 
+async fn prepare(copy: ItemCopy) -> Result<(), HandlerError> {
+    let payload = String::from_utf8_lossy(&copy.payload);
+    println!("prepare {} 0 {payload}", copy.key);
+    let _discard = PrintOnStop(format!("discard {} 0", copy.key));
+    while env::var_os("LOADS_WHILE").is_some_and(|file| Path::new(&file).exists()) {
+        copy.loading();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    match &*payload {
+        "fail-early" => return Err(format!("cannot prepare {}", copy.key).into()),
+        "return-early" => return Ok(()),
+        _ => println!("prepared {} 0", copy.key),
+    }
+    let item = copy.ownership().await?;
+    handle(item, false).await
+}
+
 fn connect() -> Result<Client, HandlerError> {
     let seeds = env::var("QUORATE_SEEDS").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
     let mut builder = Client::builder(seeds.split(','));
@@ -67,7 +85,7 @@ fn connect() -> Result<Client, HandlerError> {
 async fn run() -> Result<(), HandlerError> {
     let arguments: Vec<_> = env::args().skip(1).collect();
     let [pool, name, ttl_ms, mode, rest @ ..] = &arguments[..] else {
-        return Err("usage: pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout]".into());
+        return Err("usage: pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout|prepares]".into());
     };
     let is_broken = rest == ["broken"];
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
@@ -78,7 +96,12 @@ async fn run() -> Result<(), HandlerError> {
     if rest == ["stop-timeout"] {
         builder = builder.stop_timeout(Duration::from_secs(1));
     }
-    let mut worker = builder.start(move |item| handle(item, is_broken)).await?;
+    builder = builder.zone(&env::var("ZONE").unwrap_or_default());
+    let mut worker = if rest == ["prepares"] {
+        builder.start_prepared(prepare).await?
+    } else {
+        builder.start(move |item| handle(item, is_broken)).await?
+    };
     tokio::select! {
         error = worker.failed() => return Err(error.into()),
         _ = terminate.recv() => worker.drain(Duration::from_secs(30)).await.map(drop)?,

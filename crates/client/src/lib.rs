@@ -90,7 +90,9 @@ pub use ids::Ids;
 pub use indexes::Indexes;
 pub use leader_channel::LeaderChannel;
 pub use pool::Pool;
-pub use pool_worker::{Item, ItemGuard, PoolWorker, PoolWorkerBuilder, PoolWorkerMonitor, PoolWorkerState};
+pub use pool_worker::{
+    Item, ItemCopy, ItemGuard, PoolWorker, PoolWorkerBuilder, PoolWorkerMonitor, PoolWorkerState,
+};
 pub use query::Query;
 pub use roles::{Campaign, Candidate, Grant, ROLE_TTL_DEFAULT, RoleState, Roles};
 pub use root::Root;

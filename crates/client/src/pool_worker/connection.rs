@@ -1,4 +1,4 @@
-//! Keeps one session of a pool worker connected to the leader: rules 1 and 4 of pool.proto.
+//! Keeps one session of a pool worker connected to the leader: rules 1, 4 and 10 of pool.proto.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,6 +20,8 @@ use crate::error::{Error, Outcome};
 use crate::session::{CloseReason, RESPONSE_TIMEOUT, close_reason, failover_delay, resume_delay};
 use crate::status_text::describe_status;
 use crate::topology::{Route, Topology};
+
+pub(super) const PREPARES_HEADER: &str = "quorate-prepares";
 
 pub(super) enum Event {
     /// A new stream is open, and takes these requests.
@@ -64,14 +66,20 @@ impl Connection {
     /// Opens a session, and returns when the cluster has closed or fenced it, or after a final error.
     pub(super) async fn run(mut self, topology: &Topology) -> Result<(), Error> {
         let mut router = Router::new(topology, Target::Leader).with_longer_pause();
-        let mut leader_version = None;
+        let (mut leader_version, mut served_by) = (None, None);
         while let Some(route) = router.next_route().await {
-            let delay = if leader_version.replace(route.leader_version) == Some(route.leader_version) {
+            let mut delay = if leader_version.replace(route.leader_version) == Some(route.leader_version) {
                 resume_delay(self.failures, self.ttl(), entropy::random_fraction())
             } else {
                 self.failures = 0;
                 failover_delay(self.resume_within.min(self.ttl() / 3), entropy::random_fraction())
             };
+            if self.failures == 0
+                && served_by == Some(route.node)
+                && self.metadata.contains_key(PREPARES_HEADER)
+            {
+                delay = Duration::ZERO;
+            }
             if !matches!(
                 router.delay_attempt(&route, delay).await,
                 AttemptResult::Completed(())
@@ -81,6 +89,7 @@ impl Connection {
             self.failures = self.failures.saturating_add(1);
             let ended = router.run_attempt(&route, Box::pin(self.serve(&route))).await;
             if self.failures == 0 {
+                served_by = Some(route.node);
                 router.reset_backoff();
             }
             match ended {

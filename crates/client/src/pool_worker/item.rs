@@ -30,7 +30,7 @@ pub struct Item {
 /// Keeps an item from counting as stopped, until it and its clones are dropped. See [`Item::guard`].
 #[derive(Debug, Clone)]
 #[must_use = "dropping the guard lets the item move"]
-pub struct ItemGuard(watch::Receiver<bool>);
+pub struct ItemGuard(pub(super) watch::Receiver<bool>);
 
 impl ItemGuard {
     /// Whether the work must end, because the item is taken away or its handler has failed.
@@ -84,16 +84,25 @@ impl Item {
         self.is_ready.send_modify(|_| {});
     }
 
-    /// Reports that the item works. A handler that has not called [`Self::loading`] is ready after one second.
+    /// Reports that the item works. A handler that has not called [`Self::loading`] is ready after one second,
+    /// unless the item comes from [`ItemCopy::ownership`](crate::ItemCopy::ownership).
     pub fn ready(&self) {
         self.is_ready.send_replace(true);
     }
 }
 
+/// Like [`report_progress`], but a handler that stays silent is ready too.
+pub(super) async fn report_until_ready(is_ready: watch::Receiver<bool>, report: impl Fn(State)) {
+    if timeout(READY_AFTER, is_ready.clone().changed()).await.is_ok() {
+        report_progress(is_ready, report).await;
+    } else {
+        report(State::Ready);
+    }
+}
+
 /// Reports an item's progress, and returns after reporting it as ready.
-pub(super) async fn report_until_ready(mut is_ready: watch::Receiver<bool>, report: impl Fn(State)) {
-    let mut is_loading = timeout(READY_AFTER, is_ready.changed()).await.is_ok();
-    while is_loading && !*is_ready.borrow_and_update() {
+pub(super) async fn report_progress(mut is_ready: watch::Receiver<bool>, report: impl Fn(State)) {
+    while is_ready.changed().await.is_ok() && !*is_ready.borrow_and_update() {
         report(State::Loading);
         let mut meanwhile = is_ready.clone();
         tokio::select! {
@@ -101,7 +110,6 @@ pub(super) async fn report_until_ready(mut is_ready: watch::Receiver<bool>, repo
             _ = meanwhile.wait_for(|is_ready| *is_ready) => {}
             () = sleep(PROGRESS_INTERVAL) => {}
         }
-        is_loading = is_ready.changed().await.is_ok();
     }
     report(State::Ready);
 }

@@ -1,6 +1,10 @@
 //! The worker of a pool, which runs one handler for each item that it owns.
 
 mod connection;
+mod copy;
+#[cfg(test)]
+mod copy_tests;
+mod deadline;
 mod driver;
 mod item;
 mod monitor;
@@ -12,7 +16,6 @@ mod tasks;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use quorate_api::v1;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -24,12 +27,15 @@ use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::session::millis;
 use crate::worker::{HandlerError, TTL_DEFAULT, Worker};
+use connection::PREPARES_HEADER;
+pub use copy::ItemCopy;
 use driver::{Driver, Goal};
 pub use item::{Item, ItemGuard};
 pub use monitor::{PoolWorkerMonitor, PoolWorkerState};
 use runs::{Handler, Runs};
 use tasks::Tasks;
 
+const ZONE_HEADER: &str = "quorate-zone-bin";
 const STOP_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 impl Worker {
@@ -101,6 +107,18 @@ impl PoolWorkerBuilder {
         self
     }
 
+    /// Sets the worker's failure domain, in at most 63 visible ASCII characters; empty means none. Standbys avoid their
+    /// owner's zone.
+    pub fn zone(mut self, zone: &str) -> Self {
+        if zone.is_empty() {
+            self.metadata.remove_bin(ZONE_HEADER);
+        } else {
+            self.metadata
+                .insert_bin(ZONE_HEADER, MetadataValue::from_bytes(zone.as_bytes()));
+        }
+        self
+    }
+
     /// Sets a label, such as the worker's rack, for a program that embeds the replicas. A worker may have 32. Key and
     /// value together have fewer than 200 visible ASCII characters, and no `=`.
     pub fn label(mut self, key: &str, value: &str) -> Self {
@@ -132,13 +150,7 @@ impl PoolWorkerBuilder {
         F: Fn(Item) -> R + Send + Sync + 'static,
         R: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        let mut worker = self.spawn(Arc::new(move |item| handler(item).boxed()));
-        let joining = async { worker.joined.wait_for(Result::is_ok).await.is_ok() };
-        match timeout(worker.handle.call_timeout(), joining).await {
-            Ok(true) => Ok(worker),
-            Ok(false) => Err(worker.failed().await),
-            Err(_) => Err(worker.timed_out("join")),
-        }
+        self.spawn(Handler::of_items(handler)).join().await
     }
 
     /// Like [`Self::start`], but waits for the cluster without a limit, and works until an error that no retry can fix.
@@ -147,10 +159,7 @@ impl PoolWorkerBuilder {
         F: Fn(Item) -> R + Send + Sync + 'static,
         R: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        Err(self
-            .spawn(Arc::new(move |item| handler(item).boxed()))
-            .failed()
-            .await)
+        Err(self.spawn(Handler::of_items(handler)).failed().await)
     }
 
     /// Like [`Self::run`], until `shutdown` completes, for example on SIGTERM. Then it [drains](PoolWorker::drain) the
@@ -164,20 +173,68 @@ impl PoolWorkerBuilder {
         F: Fn(Item) -> R + Send + Sync + 'static,
         R: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        let mut worker = self.spawn(Arc::new(move |item| handler(item).boxed()));
-        let within = tokio::select! {
-            biased;
-            error = worker.failed() => return Err(error),
-            within = shutdown => within,
-        };
-        // A worker that has never joined has nothing to hand over, and must not wait for a cluster that is down.
-        if worker.joined.borrow().is_err() {
-            return Ok(());
-        }
-        worker.drain(within).await.map(drop)
+        self.spawn(Handler::of_items(handler)).work_until(shutdown).await
     }
 
-    fn spawn(self, handler: Handler) -> PoolWorker {
+    /// Like [`Self::start`], for a handler that prepares its item before it owns it. See [`Self::run_prepared`].
+    pub async fn start_prepared<F, R>(self, handler: F) -> Result<PoolWorker, Error>
+    where
+        F: Fn(ItemCopy) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        self.spawn(Handler::of_copies(handler)).join().await
+    }
+
+    /// Like [`Self::run`], for a handler that prepares its item before it owns it. The worker then loads an item before
+    /// a planned move, and can hold standbys. It runs one handler for a key at a time. A handler that returns before it
+    /// has become the owner has failed.
+    ///
+    /// ```no_run
+    /// # use quorate_client::{Client, Error, HandlerError, Worker};
+    /// # struct Shard;
+    /// # impl Shard {
+    /// #     async fn load(_: &str) -> Result<Self, HandlerError> { Ok(Self) }
+    /// #     async fn catch_up(&mut self, _: u64) -> Result<(), HandlerError> { Ok(()) }
+    /// #     async fn serve(self) -> Result<(), HandlerError> { Ok(()) }
+    /// # }
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// Worker::pool(&client, "shards", "worker-1")
+    ///     .run_prepared(|copy| async move {
+    ///         let mut shard = Shard::load(&copy.key).await?;
+    ///         let item = copy.ownership().await?;
+    ///         shard.catch_up(item.token).await?;
+    ///         item.ready();
+    ///         shard.serve().await
+    ///     })
+    ///     .await
+    /// # }
+    /// ```
+    pub async fn run_prepared<F, R>(self, handler: F) -> Result<(), Error>
+    where
+        F: Fn(ItemCopy) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        Err(self.spawn(Handler::of_copies(handler)).failed().await)
+    }
+
+    /// Like [`Self::run_until`], for a handler that prepares its item before it owns it. See [`Self::run_prepared`].
+    pub async fn run_prepared_until<F, R>(
+        self,
+        shutdown: impl Future<Output = Duration>,
+        handler: F,
+    ) -> Result<(), Error>
+    where
+        F: Fn(ItemCopy) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        self.spawn(Handler::of_copies(handler)).work_until(shutdown).await
+    }
+
+    fn spawn(mut self, handler: Handler) -> PoolWorker {
+        if matches!(handler, Handler::Copies(_)) {
+            self.metadata
+                .insert(PREPARES_HEADER, MetadataValue::from_static("1"));
+        }
         let goal = watch::Sender::new(Goal::Work);
         let (joined_sender, joined) = watch::channel(Err("no leader has responded".to_owned()));
         let driver = Driver {
@@ -235,6 +292,28 @@ impl PoolWorker {
             .await
             .err()
             .unwrap_or_else(|| Error::closed(Outcome::NotExecuted))
+    }
+
+    async fn join(mut self) -> Result<Self, Error> {
+        let joining = async { self.joined.wait_for(Result::is_ok).await.is_ok() };
+        match timeout(self.handle.call_timeout(), joining).await {
+            Ok(true) => Ok(self),
+            Ok(false) => Err(self.failed().await),
+            Err(_) => Err(self.timed_out("join")),
+        }
+    }
+
+    async fn work_until(mut self, shutdown: impl Future<Output = Duration>) -> Result<(), Error> {
+        let within = tokio::select! {
+            biased;
+            error = self.failed() => return Err(error),
+            within = shutdown => within,
+        };
+        // A worker that has never joined has nothing to hand over, and must not wait for a cluster that is down.
+        if self.joined.borrow().is_err() {
+            return Ok(());
+        }
+        self.drain(within).await.map(drop)
     }
 
     async fn leave(mut self) -> Result<usize, Error> {

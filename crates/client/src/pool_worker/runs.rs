@@ -1,29 +1,59 @@
-//! The table of a pool worker's runs: rules 2, 3 and 6 of pool.proto.
+//! The table of a pool worker's runs: rules 2, 3, 6 and 9 of pool.proto.
 
 use std::collections::BTreeMap;
-use std::future::{pending, poll_fn};
+use std::future::pending;
 use std::sync::Arc;
-use std::task::Poll;
 
-use futures_util::future::BoxFuture;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use prost::Message;
 use quorate_api::v1;
+use quorate_api::v1::copy_order::Action as CopyAction;
 use quorate_api::v1::run_order::Action;
 use quorate_api::v1::run_report::State;
 use quorate_types::limits::FAILURE_REASON_BYTES_MAX;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
+use super::copy::{CopyHandler, ItemCopy, run_copy};
+use super::deadline::{has_passed, run_unless};
 use super::item::{Item, report_until_ready};
 use super::monitor::RunId;
 use super::tasks::Tasks;
 use crate::error::Error;
 use crate::worker::HandlerError;
 
-pub(super) type Handler = Arc<dyn Fn(Item) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
+type ItemHandler = Arc<dyn Fn(Item) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
+
+#[derive(Clone)]
+pub(super) enum Handler {
+    Items(ItemHandler),
+    Copies(CopyHandler),
+}
+
+impl Handler {
+    pub(super) fn of_items<F, R>(handler: F) -> Self
+    where
+        F: Fn(Item) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        Self::Items(Arc::new(move |item| handler(item).boxed()))
+    }
+
+    pub(super) fn of_copies<F, R>(handler: F) -> Self
+    where
+        F: Fn(ItemCopy) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        Self::Copies(Arc::new(move |copy| handler(copy).boxed()))
+    }
+}
 
 pub(super) struct Runs {
     handler: Handler,
     table: BTreeMap<RunId, v1::RunReport>,
+    /// The live copies. Each gets its token through its channel.
+    copies: BTreeMap<RunId, oneshot::Sender<u64>>,
     tasks: Tasks,
     state_sender: mpsc::UnboundedSender<(RunId, State)>,
     states: mpsc::UnboundedReceiver<(RunId, State)>,
@@ -32,16 +62,13 @@ pub(super) struct Runs {
     is_deadline_handled: bool,
 }
 
-fn has_passed(deadline: Option<Instant>) -> bool {
-    deadline.is_some_and(|deadline| deadline <= Instant::now())
-}
-
 impl Runs {
     pub(super) fn new(handler: Handler, tasks: Tasks) -> Self {
         let (state_sender, states) = mpsc::unbounded_channel();
         Self {
             handler,
             table: BTreeMap::new(),
+            copies: BTreeMap::new(),
             tasks,
             state_sender,
             states,
@@ -66,7 +93,10 @@ impl Runs {
 
     /// Carries out an order, and returns the report that it needs at once.
     pub(super) fn on_order(&mut self, order: v1::RunOrder) -> Option<v1::RunReport> {
-        let (id, action) = ((order.key.clone(), order.token), order.action());
+        let (id, action) = (
+            (order.key.clone(), order.token),
+            Action::try_from(order.action).ok()?,
+        );
         if matches!(action, Action::Stop | Action::Forget) {
             self.tasks.cancel(&id);
         }
@@ -74,13 +104,13 @@ impl Runs {
             self.table.remove(&id);
         }
         let state = match action {
-            Action::Forget | Action::Unspecified => return None,
+            Action::Forget => return None,
             _ if self.table.contains_key(&id) => return None,
             // A forgotten run that is still stopping.
             _ if self.tasks.is_live(&id) => State::Started,
             Action::Stop => State::Stopped,
-            Action::Run => {
-                self.spawn(id.clone(), order);
+            Action::Run | Action::Unspecified => {
+                self.start(&id, order)?;
                 State::Started
             }
         };
@@ -95,27 +125,79 @@ impl Runs {
         stopped
     }
 
-    fn spawn(&mut self, id: RunId, order: v1::RunOrder) {
-        let (handler, deadline) = (Arc::clone(&self.handler), self.deadline.subscribe());
+    /// Returns `None` for an order that this worker does not know.
+    fn start(&mut self, id: &RunId, mut order: v1::RunOrder) -> Option<()> {
+        let is_plain = order.action() == Action::Run;
+        let handler = match self.handler.clone() {
+            Handler::Items(handler) => return is_plain.then(|| self.spawn(handler, id.clone(), order)),
+            Handler::Copies(handler) => handler,
+        };
+        let (mut action, mut copy) = (CopyAction::Promote, id.clone());
+        if !is_plain {
+            let inner = v1::CopyOrder::decode(&order.payload[..]).ok()?;
+            (action, copy.1, order.payload) = (inner.action(), inner.copy, inner.payload);
+        }
+        match action {
+            CopyAction::Unspecified => return None,
+            CopyAction::Prepare => {
+                let (promoter, promotion) = oneshot::channel();
+                self.copies.insert(id.clone(), promoter);
+                self.spawn_copy(handler, order, promotion);
+            }
+            CopyAction::Promote if self.promote(&copy, id) => {}
+            CopyAction::Promote => {
+                // The token is sent first, or the task could report the run as ready when it is only prepared.
+                let (promoter, promotion) = oneshot::channel();
+                let _ = promoter.send(id.1);
+                self.spawn_copy(handler, order, promotion);
+            }
+        }
+        Some(())
+    }
+
+    /// Returns whether the copy still worked, and has become the run.
+    fn promote(&mut self, copy: &RunId, run: &RunId) -> bool {
+        let is_promoted = self.tasks.is_working(copy)
+            && self
+                .copies
+                .remove(copy)
+                .is_some_and(|promoter| promoter.send(run.1).is_ok());
+        if is_promoted {
+            self.table.remove(copy);
+            self.tasks.rename(copy, run.clone());
+        }
+        is_promoted
+    }
+
+    fn spawn_copy(&mut self, handler: CopyHandler, order: v1::RunOrder, promotion: oneshot::Receiver<u64>) {
+        let (id, older) = (
+            (order.key.clone(), order.token),
+            self.tasks.cancel_key(&order.key),
+        );
+        let (key, states) = (order.key.clone(), self.state_sender.clone());
+        let report = move |token, state| drop(states.send(((key.clone(), token), state)));
+        let (is_cancelled, deadline) = (watch::Sender::new(false), self.deadline.subscribe());
+        self.tasks.spawn(id, is_cancelled.clone(), async move {
+            join_all(older).await;
+            if *is_cancelled.borrow() {
+                return None;
+            }
+            run_copy(handler, order, promotion, is_cancelled, deadline, report).await
+        });
+    }
+
+    fn spawn(&mut self, handler: ItemHandler, id: RunId, order: v1::RunOrder) {
+        let deadline = self.deadline.subscribe();
         let (states, own_id) = (self.state_sender.clone(), id.clone());
         let (is_ready, readiness) = watch::channel(false);
         let (is_cancelled, mut renewals) = (watch::Sender::new(false), deadline.clone());
         let item = Item::new(order, is_ready.clone(), is_cancelled.clone());
-        let mut work = Box::pin(async move {
+        let guarded = run_unless(move || has_passed(*deadline.borrow()), async move {
             if let Err(error) = handler(item).await {
-                return Some(error.to_string());
+                return error.to_string();
             }
             is_ready.send_replace(true);
             pending().await
-        });
-        // After a pause of the whole process, the handler may be woken before the deadline's timer is.
-        let guarded = poll_fn(move |context| {
-            let is_late = has_passed(*deadline.borrow());
-            if is_late {
-                Poll::Ready(None)
-            } else {
-                work.as_mut().poll(context)
-            }
         });
         self.tasks.spawn(id, is_cancelled, async move {
             // Giving a late order back would put more orders ahead of the renewal.
@@ -135,6 +217,7 @@ impl Runs {
     /// Cancels all runs, waits until they have ended, and forgets them.
     pub(super) async fn clear(&mut self) -> Result<(), Error> {
         self.table.clear();
+        self.copies.clear();
         self.tasks.stop_all().await
     }
 
@@ -147,7 +230,7 @@ impl Runs {
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
                     tracing::warn!(items = self.tasks.running(), "the session was not renewed in time; stopping all items");
                     self.is_deadline_handled = true;
-                    self.tasks.cancel_all();
+                    self.tasks.cancel_if(|id| !self.copies.contains_key(id));
                     None
                 }
                 ended = self.tasks.advance() => ended.and_then(|(id, error)| self.on_ended(&id, error)),
@@ -172,6 +255,7 @@ impl Runs {
     }
 
     fn on_ended(&mut self, id: &RunId, error: Option<String>) -> Option<v1::RunReport> {
+        self.copies.remove(id);
         let report = self.table.get_mut(id)?;
         match error {
             Some(mut error) => {

@@ -1,9 +1,7 @@
 //! Tests of the table of runs, in virtual time.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use quorate_api::v1;
 use quorate_api::v1::run_order::Action;
 use quorate_api::v1::run_report::State;
@@ -12,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::item::{Item, ItemGuard};
 use super::monitor::{PoolWorkerMonitor, PoolWorkerState};
-use super::runs::Runs;
+use super::runs::{Handler, Runs};
 use super::tasks::Tasks;
 use crate::error::Error;
 
@@ -27,14 +25,13 @@ struct Test {
 impl Test {
     fn new(stop_timeout: Option<Duration>) -> Self {
         let (monitor, (sender, guards)) = (PoolWorkerMonitor::new(), unbounded_channel());
-        let handler = Arc::new(move |item: Item| {
+        let handler = Handler::of_items(move |item: Item| {
             sender.send(item.guard()).unwrap();
             std::future::ready(if item.key == "bad" {
                 Err("bad".into())
             } else {
                 Ok(())
             })
-            .boxed()
         });
         let runs = Runs::new(handler, Tasks::new(stop_timeout, monitor.clone()));
         Self {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
@@ -19,6 +19,8 @@ struct LiveRun {
     is_cancelled: watch::Sender<bool>,
     /// Set only if the handler failed before it was cancelled.
     error: Option<String>,
+    /// Dropped when the run has ended.
+    end_waiters: Vec<oneshot::Sender<()>>,
 }
 
 pub(super) struct Tasks {
@@ -71,6 +73,7 @@ impl Tasks {
                 task,
                 is_cancelled,
                 error: None,
+                end_waiters: Vec::new(),
             },
         );
     }
@@ -86,15 +89,45 @@ impl Tasks {
         }
     }
 
-    pub(super) fn cancel_all(&mut self) {
-        for id in self.live.keys().cloned().collect::<Vec<_>>() {
+    /// Gives a working run another id.
+    pub(super) fn rename(&mut self, from: &RunId, to: RunId) {
+        if let Some(run) = self.live.remove(from) {
+            self.task_runs.insert(run.task.id(), to.clone());
+            self.live.insert(to, run);
+        }
+    }
+
+    /// Cancels the runs of a key. Each of the returned channels closes when one has ended.
+    pub(super) fn cancel_key(&mut self, key: &str) -> Vec<oneshot::Receiver<()>> {
+        let runs = self
+            .live
+            .range_mut((key.to_owned(), 0)..=(key.to_owned(), u64::MAX));
+        let (ids, ends): (Vec<_>, _) = runs
+            .map(|(id, run)| {
+                let (waiter, end) = oneshot::channel();
+                run.end_waiters.push(waiter);
+                (id.clone(), end)
+            })
+            .unzip();
+        ids.iter().for_each(|id| self.cancel(id));
+        ends
+    }
+
+    pub(super) fn cancel_if(&mut self, selects: impl Fn(&RunId) -> bool) {
+        for id in self
+            .live
+            .keys()
+            .filter(|id| selects(id))
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             self.cancel(&id);
         }
     }
 
     /// Cancels all runs, and succeeds only once they have ended. Cancel-safe.
     pub(super) async fn stop_all(&mut self) -> Result<(), Error> {
-        self.cancel_all();
+        self.cancel_if(|_| true);
         while !self.live.is_empty() {
             if self.stop_timeout.is_some() && self.stopping.is_empty() {
                 return Err(Error::StopTimeout {

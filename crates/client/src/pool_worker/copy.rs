@@ -1,0 +1,134 @@
+//! A copy of an item, which a handler prepares before it owns the item: rule 8 of pool.proto.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::future::BoxFuture;
+use quorate_api::v1;
+use quorate_api::v1::run_report::State;
+use tokio::sync::{oneshot, watch};
+
+use super::deadline::{Deadline, has_passed, run_unless};
+use super::item::{Item, ItemGuard, report_progress};
+use crate::worker::HandlerError;
+
+pub(super) type CopyHandler =
+    Arc<dyn Fn(ItemCopy) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
+
+/// An item of a pool that this worker prepares. Another worker may own it, so the handler must only read.
+#[derive(Debug, Clone)]
+pub struct ItemCopy {
+    /// The item's key.
+    pub key: String,
+    /// The item's payload. A new payload starts a new handler.
+    pub payload: Vec<u8>,
+    /// The item's weight when the handler started.
+    pub weight: u64,
+    signals: Arc<Signals>,
+}
+
+#[derive(Debug, Default)]
+struct Signals {
+    is_prepared: watch::Sender<bool>,
+    token: watch::Sender<Option<u64>>,
+    is_token_taken: AtomicBool,
+    is_ready: watch::Sender<bool>,
+    is_cancelled: watch::Sender<bool>,
+}
+
+impl ItemCopy {
+    /// Reports progress. Call it after each step of a long load, which otherwise counts as hung.
+    pub fn loading(&self) {
+        self.signals.is_prepared.send_modify(|_| {});
+        self.signals.is_ready.send_modify(|_| {});
+    }
+
+    /// Like [`Item::guard`]. The guard stays valid when this worker becomes the owner.
+    pub fn guard(&self) -> ItemGuard {
+        ItemGuard(self.signals.is_cancelled.subscribe())
+    }
+
+    /// Reports that the copy is prepared, and waits until this worker owns the item. The item then counts as loading:
+    /// catch up with the previous owner's writes, and call [`Item::ready`]. Callers are routed to it only after that.
+    ///
+    /// It fails if the handler is cancelled. It is cancel-safe, so a `select!` can follow a source meanwhile.
+    pub async fn ownership(&self) -> Result<Item, HandlerError> {
+        let signals = &self.signals;
+        signals.is_prepared.send_replace(true);
+        let (guard, mut token) = (self.guard(), signals.token.subscribe());
+        let token = tokio::select! {
+            biased;
+            () = guard.cancelled() => None,
+            token = token.wait_for(Option::is_some) => *token?,
+        };
+        let order = v1::RunOrder {
+            token: token.ok_or("the copy was cancelled")?,
+            key: self.key.clone(),
+            payload: self.payload.clone(),
+            weight: self.weight,
+            ..Default::default()
+        };
+        signals.is_token_taken.store(true, Ordering::Relaxed);
+        Ok(Item::new(
+            order,
+            signals.is_ready.clone(),
+            signals.is_cancelled.clone(),
+        ))
+    }
+}
+
+/// Runs the handler, and returns its error. `report` gets the copy's id until `promotion` delivers the token.
+pub(super) async fn run_copy(
+    handler: CopyHandler,
+    order: v1::RunOrder,
+    promotion: oneshot::Receiver<u64>,
+    is_cancelled: watch::Sender<bool>,
+    deadline: Deadline,
+    report: impl Fn(u64, State),
+) -> Option<String> {
+    let signals = Arc::new(Signals {
+        is_cancelled,
+        ..Default::default()
+    });
+    let copy = ItemCopy {
+        key: order.key,
+        payload: order.payload,
+        weight: order.weight,
+        signals: Arc::clone(&signals),
+    };
+    let (preparation, mut renewals) = (signals.is_prepared.subscribe(), deadline.clone());
+    let reporting = async {
+        let as_copy = async {
+            report_progress(preparation, |state| report(order.token, state)).await;
+            pending().await
+        };
+        let token = tokio::select! {
+            biased;
+            Ok(token) = promotion => token,
+            never = as_copy => never,
+        };
+        let readiness = signals.is_ready.subscribe();
+        if renewals.wait_for(|deadline| !has_passed(*deadline)).await.is_ok() {
+            signals.token.send_replace(Some(token));
+        }
+        report_progress(readiness, |state| report(token, state)).await;
+        pending().await
+    };
+    let work = async {
+        if let Err(error) = handler(copy).await {
+            return error.to_string();
+        }
+        if !signals.is_token_taken.load(Ordering::Relaxed) {
+            return "the handler returned before it owned the item".to_owned();
+        }
+        signals.is_ready.send_replace(true);
+        pending().await
+    };
+    let is_late = || signals.token.borrow().is_some() && has_passed(*deadline.borrow());
+    tokio::select! {
+        biased;
+        never = reporting => never,
+        ended = run_unless(is_late, work) => ended,
+    }
+}

@@ -1,0 +1,27 @@
+//! The deadline of a strict worker: rule 6 of pool.proto.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+pub(super) type Deadline = watch::Receiver<Option<Instant>>;
+
+pub(super) fn has_passed(deadline: Option<Instant>) -> bool {
+    deadline.is_some_and(|deadline| deadline <= Instant::now())
+}
+
+/// Checks before each step, because after a pause of the whole process, `work` may be woken before the deadline's timer is.
+pub(super) async fn run_unless<T>(is_late: impl Fn() -> bool, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    poll_fn(|context| {
+        if is_late() {
+            Poll::Ready(None)
+        } else {
+            work.as_mut().poll(context).map(Some)
+        }
+    })
+    .await
+}
