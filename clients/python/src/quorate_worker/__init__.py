@@ -8,6 +8,7 @@ from .assignments import Handler, Job
 from .channel import LeaderChannel
 from .config import Login, Tls
 from .coordinator import CHANNEL_OPTIONS, Coordinator
+from .copies import ItemCopy
 from .errors import Rejected, StopTimeout
 from .pool import PoolWorker, WorkerState
 from .pool_items import Pool
@@ -20,6 +21,7 @@ __all__ = [
     "Coordinator",
     "Handler",
     "Item",
+    "ItemCopy",
     "Job",
     "LeaderChannel",
     "Login",

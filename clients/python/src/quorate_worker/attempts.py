@@ -11,7 +11,7 @@ from quorate.v1.error_pb2 import LeaderHint
 
 from .errors import Rejected, is_too_large, outcome_of, reason_of, rpc_error, trailer
 from .login import Token
-from .topology import Route, Topology, wait_at_most
+from .topology import REDIAL_SECONDS_MAX, Route, Topology, wait_at_most
 
 # The server keeps a stored response for longer than this.
 RESEND_SECONDS = 60.0
@@ -39,7 +39,7 @@ class Attempts:
         self.needs_login = False
         # Set by the first attempt whose outcome is unknown.
         self._resend_until: float | None = None
-        self._delay = 0.0
+        self._delay = self._failed_at = 0.0
         self._last_error = ""
 
     async def call(self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
@@ -133,5 +133,10 @@ class Attempts:
             self.needs_login |= error.code() == StatusCode.UNAUTHENTICATED
             node_id, term = (int(trailer(error, name) or 0) for name in ("leader-id", "leader-term"))
             self._topology.follow(LeaderHint(node_id=node_id, address=trailer(error, "leader-address"), term=term))
+        # A stream that has lasted is resumed at once.
+        now = asyncio.get_running_loop().time()
+        if now - self._failed_at > REDIAL_SECONDS_MAX:
+            self._delay = 0
+        self._failed_at = now
         self._delay = min(max(2 * self._delay, RETRY_SECONDS_MIN), RETRY_SECONDS_MAX)
         await wait_at_most(failed.ended, random.uniform(self._delay / 2, self._delay))

@@ -8,6 +8,7 @@ from typing import Any
 from quorate.v1.pool_pb2 import OpenPoolSession
 
 from .channel import LeaderChannel
+from .copies import CopyHandler, as_item_handler
 from .pool_session import PoolSession
 from .runs import ItemHandler
 
@@ -35,6 +36,7 @@ class PoolWorker:
     move for the whole TTL. If handlers end within the last third, two workers never run one item at once.
 
     `capacity` is this worker's share of the weight, relative to other workers. `address` is listed with its items.
+    `zone` is its failure domain, in at most 63 visible ASCII characters. Standbys avoid their owner's zone.
 
     A worker that leaves or has lost its session waits for its handlers. With `stop_timeout`, each handler has that
     many seconds from its cancellation, and then `run` raises `StopTimeout`. Its item is never reported as stopped.
@@ -51,12 +53,13 @@ class PoolWorker:
         capacity: int = 1,
         address: str = "",
         stop_timeout: float | None = None,
+        zone: str = "",
     ) -> None:
         if not 1 <= ttl <= 86_400:
             raise ValueError(f"the TTL must be between 1 and 86400 seconds, not {ttl}")
         if stop_timeout is not None and not stop_timeout > 0:
             raise ValueError(f"the stop timeout must be positive or None, not {stop_timeout}")
-        self._channel, self._stop_timeout = channel, stop_timeout
+        self._channel, self._stop_timeout, self._zone = channel, stop_timeout, zone
         self._session: PoolSession | None = None
         self._opening = OpenPoolSession(
             pool=pool, name=name, ttl_ms=round(ttl * 1000), strict=strict, capacity=capacity, address=address
@@ -80,8 +83,19 @@ class PoolWorker:
         The worker survives failovers, and opens a new session if it is fenced. It leaves the pool after `drain`, or at
         once if this call is cancelled. It raises `Rejected` if no retry can help.
         """
+        await self._run(handler, prepares=False)
+
+    async def run_prepared(self, handler: CopyHandler) -> None:
+        """Like `run`, for a handler that prepares its item, awaits `ownership`, catches up, calls `ready` and serves.
+
+        The worker then loads an item before a planned move, and can hold standbys. It runs one handler for a key at a
+        time. A handler that returns before it has become the owner has failed.
+        """
+        await self._run(as_item_handler(handler), prepares=True)
+
+    async def _run(self, handler: ItemHandler, prepares: bool) -> None:
         while not self._drain_within.done():
-            self._session = PoolSession(self._opening, handler, self._stop_timeout)
+            self._session = PoolSession(self._opening, handler, self._stop_timeout, self._zone, prepares)
             await self._run_session(self._session)
             await asyncio.wait([self._drain_within], timeout=1)
 

@@ -12,6 +12,7 @@ from quorate.v1.pool_pb2_grpc import PoolsStub
 from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed
 
 from .attempts import FINAL_CODES, Headers
+from .copies import CopyTable
 from .errors import reason_of
 from .runs import ItemHandler, RunTable
 from .topology import SILENCE_SECONDS, Route
@@ -77,8 +78,13 @@ class Outbox:
 
 
 class PoolSession:
-    def __init__(self, opening: OpenPoolSession, handler: ItemHandler, stop_timeout: float | None) -> None:
-        self.runs = RunTable(handler, self._wake_outbox, opening.strict, stop_timeout)
+    def __init__(
+        self, opening: OpenPoolSession, handler: ItemHandler, stop_timeout: float | None, zone: str, prepares: bool
+    ) -> None:
+        self.runs = (CopyTable if prepares else RunTable)(handler, self._wake_outbox, opening.strict, stop_timeout)
+        self._headers: Headers = (("quorate-prepares", "1"),) if prepares else ()
+        if zone:
+            self._headers += (("quorate-zone-bin", zone.encode()),)
         self.drained: asyncio.Future[None] = asyncio.Future()
         self._opening = JoinPoolRequest(open=opening)
         self._ttl = opening.ttl_ms / 1000
@@ -120,7 +126,7 @@ class PoolSession:
             window = int(self._ttl / 2 * READS_PER_SECOND_MIN)
             headers += (("quorate-order-window", str(window)),)
         outbox = self._outbox = Outbox(self.runs, self._leaving, self._ttl / 6, window)
-        stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening), metadata=headers)
+        stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening), metadata=headers + self._headers)
         try:
             # A new session waits for the replicas' disks, and has nothing to lose.
             async with asyncio.timeout(max(self._ttl / 3, 0 if self.is_open else SILENCE_SECONDS)) as late:

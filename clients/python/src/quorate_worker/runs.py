@@ -7,6 +7,7 @@ import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from functools import partial
 
 from quorate.v1.pool_pb2 import RunOrder, RunReport
 
@@ -38,7 +39,10 @@ class Item:
             run.loop.call_soon_threadsafe(run.advance, RunReport.STATE_LOADING)
 
     def ready(self) -> None:
-        """Reports that the item is in service. Without a call of `loading`, that happens after a second."""
+        """Reports that the item is in service. Without a call of `loading`, that happens after a second.
+
+        An item from `ItemCopy.ownership` always needs this call.
+        """
         if self._run:
             self._run.loop.call_soon_threadsafe(self._run.advance, RunReport.STATE_READY)
 
@@ -53,12 +57,17 @@ class Run:
         self.loop = asyncio.get_running_loop()
         self.loading_at: float | None = None
         self.key, self.token = order.key, order.token
+        self.is_copy = False
         self._item = Item(order.key, order.payload, order.weight, order.token, self)
         self._table = table
         self._state, self._error = RunReport.STATE_STARTED, ""
         self._task: asyncio.Task[None] | None = None
         self._cancelled = False
         self._stuck_timer: asyncio.TimerHandle | None = None
+
+    @property
+    def is_working(self) -> bool:
+        return bool(self._task and not self._task.done() and not self._cancelled)
 
     def start(self, handler: ItemHandler) -> None:
         if not self._cancelled:
@@ -79,8 +88,7 @@ class Run:
             self._stuck_timer = self.loop.call_later(self._table.stuck_after, self._table.on_stuck, self)
 
     def advance(self, state: RunReport.State.ValueType) -> None:
-        running = self._task and not self._task.done() and not self._cancelled
-        if running and self._state != RunReport.STATE_READY:
+        if self.is_working and self._state != RunReport.STATE_READY:
             self._state = state
             self._table.report(self)
 
@@ -134,8 +142,8 @@ class RunTable:
         self._stopping = False
         self._deadline = -math.inf if strict else math.inf
         self._expiry: asyncio.TimerHandle | None = None
-        # Runs that start with the next renewal. Giving them back would put more orders ahead of that renewal.
-        self._deferred: list[Run] = []
+        # Starts runs with the next renewal. Giving them back would put more orders ahead of that renewal.
+        self._deferred: list[Callable[[], None]] = []
 
     def obey(self, order: RunOrder) -> None:
         """Follows rule 2."""
@@ -149,10 +157,8 @@ class RunTable:
             run = self._runs[run_id] = Run(order, self)
             if order.action == RunOrder.ACTION_STOP or self._stopping:
                 run.cancel()
-            elif run.loop.time() < self._deadline:
-                run.start(self._handler)
             else:
-                self._deferred.append(run)
+                self._when_renewed(partial(run.start, self._handler))
 
     def report(self, run: Run) -> None:
         self._unreported[run] = None
@@ -177,8 +183,8 @@ class RunTable:
         if self._expiry:
             self._expiry.cancel()
         self._deadline, self._expiry = deadline, loop.call_at(deadline, self._expire)
-        for run in self._deferred:
-            run.start(self._handler)
+        for start in self._deferred:
+            start()
         self._deferred.clear()
 
     def on_stuck(self, run: Run) -> None:
@@ -207,8 +213,15 @@ class RunTable:
             self._ended_or_stuck.clear()
             await self._ended_or_stuck.wait()
 
+    def _when_renewed(self, start: Callable[[], None]) -> None:
+        if asyncio.get_running_loop().time() < self._deadline:
+            start()
+        else:
+            self._deferred.append(start)
+
     def _expire(self) -> None:
         if not self._stopping:
             for run in self._runs.values():
-                run.cancel()
+                if not run.is_copy:
+                    run.cancel()
             log.warning("the session was not renewed in time; stopping all items")

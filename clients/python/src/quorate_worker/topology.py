@@ -19,7 +19,8 @@ from .errors import leader_changed
 log = logging.getLogger(__name__)
 # A replica repeats its topology at least every five seconds.
 SILENCE_SECONDS = 12
-REDIAL_SECONDS_MIN, REDIAL_SECONDS_MAX = 0.05, 1.0
+# A worker must be back before the leader promotes the standbys of its items.
+REDIAL_SECONDS_MIN, REDIAL_SECONDS_MAX = 0.02, 1.0
 WARNING_SECONDS = 5
 
 
