@@ -24,6 +24,8 @@ class Pool:
     def __init__(self, cluster, program):
         self.cluster, self.name = cluster, uuid.uuid4().hex
         self.workers, self.events = {}, []
+        # With the events of copies.
+        self.all_events = []
         self._program, self._labels = program, {}
         # The workers whose runs may overlap with their successors'.
         self.may_overlap = set()
@@ -41,7 +43,7 @@ class Pool:
         self._output.sendto(b"", self._output.getsockname())
         self._reader.join()
         self._output.close()
-        print(*self.events, sep="\n")
+        print(*self.all_events, sep="\n")
         tokens, owners = Counter(), {}
         for event in self.events:
             if event.what == "start":
@@ -93,6 +95,16 @@ class Pool:
             runs = {run for run in runs if run[0] != worker} if what == "exit" else runs ^ {(worker, key, token)}
         return runs
 
+    def standbys(self):
+        """The (worker, key) of each handler that waits to become the owner."""
+        waiting = set()
+        for worker, what, key, *_ in list(self.all_events):
+            if what == "prepared":
+                waiting.add((worker, key))
+            else:
+                waiting = {copy for copy in waiting if copy[0] != worker or (what != "exit" and copy[1] != key)}
+        return waiting
+
     def settle(self, **counts):
         """Waits until these workers run that many ready items, and the cluster lists the same runs."""
 
@@ -108,4 +120,7 @@ class Pool:
             data, sender = received
             *lines, partial[sender] = (partial[sender] + data.decode()).split("\n")
             for what, key, token, *payload in map(str.split, lines):
-                self.events.append(Event(self._labels[sender], what, key, int(token), *payload))
+                event = Event(self._labels[sender], what, key, int(token), *payload)
+                self.all_events.append(event)
+                if what not in ("prepare", "prepared", "discard"):
+                    self.events.append(event)

@@ -50,6 +50,21 @@ async def handle(item):
         print("stop", item.key, item.token, flush=True)
 
 
+async def prepare(copy):
+    print("prepare", copy.key, 0, copy.payload.decode(), flush=True)
+    try:
+        while os.path.exists(os.environ.get("LOADS_WHILE", "")):
+            copy.loading()
+            await asyncio.sleep(0.02)
+        if copy.payload == b"fail-early":
+            raise RuntimeError(f"cannot prepare {copy.key}")
+        if copy.payload != b"return-early":
+            print("prepared", copy.key, 0, flush=True)
+            await handle(await copy.ownership())
+    finally:
+        print("discard", copy.key, 0, flush=True)
+
+
 def stay_busy():
     time.sleep(0.005)
     asyncio.get_running_loop().call_soon(stay_busy)
@@ -60,11 +75,12 @@ async def main(pool, name, ttl_ms, mode):
         stay_busy()
     timeout = 1 if "stop-timeout" in sys.argv[5:] else None
     async with LeaderChannel.from_env() as channel:
-        worker = PoolWorker(channel, pool, name, strict=mode == "strict", ttl=int(ttl_ms) / 1000, stop_timeout=timeout)
+        options = {"stop_timeout": timeout, "zone": os.environ.get("ZONE", "")}
+        worker = PoolWorker(channel, pool, name, strict=mode == "strict", ttl=int(ttl_ms) / 1000, **options)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, worker.drain)
         asyncio.get_running_loop().add_signal_handler(signal.SIGINT, asyncio.current_task().cancel)
         with contextlib.suppress(asyncio.CancelledError):
-            await worker.run(handle)
+            await (worker.run_prepared(prepare) if "prepares" in sys.argv[5:] else worker.run(handle))
 
 
 if __name__ == "__main__":
