@@ -20,6 +20,7 @@ const SERVICES: &[&str] = &[
     "member",
     "pool",
     "query",
+    "pool_routes",
     "role",
     "root",
     "session",

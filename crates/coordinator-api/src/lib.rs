@@ -5,6 +5,7 @@
 //!
 //! - `service` has the gRPC handlers.
 //! - `session` serves the streams of workers.
+//! - `routes` keeps the routing tables of pools.
 //! - `context` runs reads and writes on the leader, and redirects clients to it.
 //! - `status` maps errors to gRPC statuses.
 //! - `convert` validates requests and builds responses.
@@ -14,6 +15,7 @@ mod context;
 mod convert;
 mod deadline;
 mod limits;
+mod routes;
 mod service;
 mod session;
 mod status;

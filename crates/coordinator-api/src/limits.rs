@@ -17,6 +17,8 @@ pub(crate) const PAGE_BYTES_MAX: usize = (4 << 20) - (64 << 10);
 pub(crate) const PAGE_TOKEN_BYTES_MAX: usize = 1_024;
 /// The maximum number of items in one batch put, which is one log entry.
 pub(crate) const BATCH_ITEMS_MAX: usize = 256;
+/// The maximum number of pools whose routes are watched, including pools that do not exist.
+pub(crate) const ROUTED_POOLS_MAX: usize = 1_024;
 
 /// The programs in one response of `FencedPrograms`, the keys of each, and the bytes of each key.
 pub(crate) const FENCED_PROGRAMS_MAX: usize = 1_000;

@@ -39,6 +39,7 @@ const SERVICES: &[&str] = &[
     "quorate.v1.PendingMembers",
     "quorate.v1.PoolItems",
     "quorate.v1.Pools",
+    "quorate.v1.PoolRoutes",
     "quorate.v1.Query",
     "quorate.v1.Roles",
     "quorate.v1.Root",

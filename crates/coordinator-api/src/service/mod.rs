@@ -8,6 +8,7 @@ mod ids;
 mod login;
 mod members;
 mod pool_items;
+mod pool_routes;
 mod pools;
 mod roles;
 mod sessions;
@@ -98,6 +99,7 @@ pub fn start(
         .add_service(with_limit!(workers_server::WorkersServer, workers))
         .add_service(with_limit!(writes_server::WritesServer, writes));
     let router = unary::routes(routes.into_axum_router(), &context);
+    let router = pool_routes::add(router, context, Arc::clone(&authorizer), lifecycle);
     let router = router.layer(MapResponseLayer::new(status::add_error_detail::<Body>));
     Services {
         routes: login::require_login(router, authorizer).into(),

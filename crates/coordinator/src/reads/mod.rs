@@ -10,6 +10,7 @@ mod index;
 mod metadata;
 pub(crate) mod pools;
 mod query;
+mod routes;
 mod sessions;
 mod work;
 pub(crate) mod worker_updates;

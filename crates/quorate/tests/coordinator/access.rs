@@ -103,6 +103,7 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
         "quorate.v1.PoolItems",
         "PutPoolItems SetPoolItemWeight",
     ),
+    (Access::User, "quorate.v1.PoolRoutes", "WatchRoutes"),
     (
         Access::User,
         "quorate.v1.Pools",

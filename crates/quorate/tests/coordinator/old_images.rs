@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use quorate_api::etcdserverpb::CompactionRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::v1::WatchRoutesRequest;
+use quorate_api::v1::pool_routes_client::PoolRoutesClient;
 use quorate_kv::KvRange;
 use tokio::time::Instant;
 
@@ -29,6 +31,7 @@ async fn a_compacted_value_is_freed_after_a_restart_a_catalog_change_and_an_elec
         ..KvRange::default()
     };
     let mut old_rows = Vec::new();
+    let mut unread_streams = Vec::new();
     for number in 0..3 {
         let image = cluster
             .replica(number)
@@ -37,6 +40,11 @@ async fn a_compacted_value_is_freed_after_a_restart_a_catalog_change_and_an_elec
         old_rows.push(Arc::downgrade(
             &image.unwrap().kv_range(&range).unwrap().rows[0].row,
         ));
+        let request = WatchRoutesRequest {
+            pool: "p".to_owned(),
+            position: Vec::new(),
+        };
+        unread_streams.push(rpc(PoolRoutesClient::new(cluster.channel(number)).watch_routes(request)).await);
         for path in ["/metrics", "/console.json"] {
             get(cluster.http_address(number), path).await;
         }

@@ -40,6 +40,11 @@ pub(super) fn cases() -> Vec<Case> {
         "an unknown worker" DrainPoolWorkerRequest { pool: string("p"), name: string("w") }
             => NotFound, "WORKER_NOT_FOUND", "w in the pool p";
 
+        "no pool" WatchRoutesRequest {} => InvalidArgument, "pool", "1 to 255 visible ASCII";
+        "a long pool" WatchRoutesRequest { pool: long() } => InvalidArgument, "pool", "1 to 255 visible ASCII";
+        "a made-up position" WatchRoutesRequest { pool: string("p"), position: vec![1] }
+            => InvalidArgument, "position", "not from this cluster";
+
         "an empty request" JoinPoolRequest {} => InvalidArgument, "kind", "is missing";
         "no open" JoinPoolRequest { kind: Some(Kind::KeepAlive(v1::KeepAlive {})) }
             => InvalidArgument, "open", "must be the first request";
