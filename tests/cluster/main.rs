@@ -28,6 +28,7 @@ mod pool_and_table;
 mod proxy;
 mod quota;
 mod restart;
+mod routes;
 mod search;
 mod support;
 mod threads;

@@ -58,6 +58,13 @@ pub enum Error {
         /// The keys of their items.
         keys: Vec<String>,
     },
+    /// The item whose owner was requested is not in the pool.
+    #[error("the pool has no item {key:?}")]
+    #[non_exhaustive]
+    NoSuchItem {
+        /// The item's key.
+        key: String,
+    },
 }
 
 /// Whether a request that got no response may have been executed.
@@ -121,6 +128,7 @@ impl Error {
                 message: message.clone(),
             },
             Self::Protocol { message, .. } => Self::protocol(message),
+            Self::NoSuchItem { key } => Self::NoSuchItem { key: key.clone() },
             Self::StopTimeout { keys } => Self::StopTimeout { keys: keys.clone() },
         }
     }

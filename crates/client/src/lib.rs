@@ -54,6 +54,7 @@ mod range_batcher;
 mod request_ids;
 mod roles;
 mod root;
+mod routes;
 mod session;
 mod snapshots;
 mod stale;
@@ -94,6 +95,7 @@ pub use pool_worker::{Item, ItemGuard, PoolWorker, PoolWorkerBuilder, PoolWorker
 pub use query::Query;
 pub use roles::{Campaign, Candidate, Grant, ROLE_TTL_DEFAULT, RoleState, Roles};
 pub use root::Root;
+pub use routes::{Owner, Routes};
 pub use session::{OpenSession, Session, SessionState, Sessions};
 pub use snapshots::{SnapshotDownload, Snapshots};
 pub use stale::{Stale, StaleRoot};

@@ -17,8 +17,8 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// safe to repeat, and is retried until its deadline. A put or delete is applied at most once.
 #[derive(Debug, Clone)]
 pub struct Pool {
-    handle: Handle,
-    name: String,
+    pub(crate) handle: Handle,
+    pub(crate) name: String,
 }
 
 impl Pool {

@@ -29,6 +29,7 @@ mod redirect;
 mod released_api;
 mod request_ids;
 mod roles;
+mod routes;
 mod sessions;
 mod shard_views;
 mod slow_disks;

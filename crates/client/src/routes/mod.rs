@@ -1,0 +1,188 @@
+//! The routing table of a pool. See docs/routes.md.
+
+mod sync;
+mod table;
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::error::{Error, Outcome};
+use crate::pool::Pool;
+pub use table::Owner;
+use table::Table;
+
+/// How long a failed call waits for another owner before it gets the same one again.
+const SAME_OWNER_PAUSE: Duration = Duration::from_millis(100);
+
+/// The ready owners of a pool's items, in local memory. The table follows the cluster in the background, never goes
+/// back, and keeps its last state while the cluster is down. Clones share one table.
+///
+/// Each wait ends at the client's deadline with [`Error::Unavailable`], and with [`Error::NoSuchItem`] if the item
+/// does not exist.
+#[derive(Debug, Clone)]
+pub struct Routes {
+    pool: Pool,
+    table: watch::Receiver<Table>,
+}
+
+impl Pool {
+    /// Loads the routing table, which includes every change made before this call. Call it once, and keep the result.
+    pub async fn routes(&self) -> Result<Routes, Error> {
+        let (core, (sender, table)) = (self.handle.core(), watch::channel(Table::default()));
+        core.spawn(sync::run(Arc::clone(&core.topology), self.name.clone(), sender));
+        let routes = Routes {
+            pool: self.clone(),
+            table,
+        };
+        let loaded = timeout(
+            self.handle.call_timeout(),
+            routes.wait(|table| table.current_at.is_some()),
+        )
+        .await;
+        loaded
+            .map_err(|_| routes.timed_out("no replica sent the routes", None))?
+            .map_err(|closed| {
+                routes
+                    .table
+                    .borrow()
+                    .error
+                    .as_ref()
+                    .map_or(closed, Error::duplicate)
+            })?;
+        Ok(routes)
+    }
+}
+
+impl Routes {
+    /// Runs `attempt` with the item's owner until it returns `Ok`. It waits while there is no ready owner, and drops an
+    /// attempt once a later owner is ready, so the request must be safe to repeat.
+    ///
+    /// Every `Err` is retried. Return an error that no retry can fix inside `Ok`.
+    pub async fn call<T, E, F>(&self, key: &str, mut attempt: impl FnMut(Owner) -> F) -> Result<T, Error>
+    where
+        E: Display,
+        F: Future<Output = Result<T, E>>,
+    {
+        let mut last_error = None;
+        let attempts = async {
+            loop {
+                let owner = self.wait_for_owner(key).await?;
+                let token = owner.token;
+                last_error = Some("no response".to_owned());
+                tokio::select! {
+                    biased;
+                    result = attempt(owner) => match result {
+                        Ok(response) => return Ok(response),
+                        Err(error) => last_error = Some(error.to_string()),
+                    },
+                    Ok(()) = self.wait(|table| table.token(key) > Some(token)) => {}
+                }
+                self.pause(key, token).await;
+            }
+        };
+        let result = timeout(self.pool.handle.call_timeout(), attempts).await;
+        match result {
+            Ok(Err(Error::Unavailable { .. })) if last_error.is_some() => {
+                Err(Error::closed(Outcome::Unknown))
+            }
+            Ok(result) => result,
+            Err(_) => Err(self.timed_out(&format!("no owner served {key:?}"), last_error)),
+        }
+    }
+
+    /// The item's ready owner, without waiting. An item has none while it moves.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<Owner> {
+        self.table.borrow().owner(key)
+    }
+
+    /// Waits until the item has a ready owner.
+    pub async fn owner(&self, key: &str) -> Result<Owner, Error> {
+        let owner = timeout(self.pool.handle.call_timeout(), self.wait_for_owner(key)).await;
+        owner.map_err(|_| self.timed_out(&format!("{key:?} got no ready owner"), None))?
+    }
+
+    /// Waits for the owner to try after a failed call: a later one as soon as it is ready, or the same one after 100 ms.
+    pub async fn next_owner(&self, failed: &Owner) -> Result<Owner, Error> {
+        self.pause(&failed.key, failed.token).await;
+        self.owner(&failed.key).await
+    }
+
+    /// The same table, with another deadline for each wait and call.
+    #[must_use]
+    pub fn with_deadline(&self, deadline: Duration) -> Self {
+        let mut routes = self.clone();
+        routes.pool.handle = self.pool.handle.with_call_timeout(deadline);
+        routes
+    }
+
+    /// The time since a replica last confirmed that the table is current. Normally it is at most a second.
+    #[must_use]
+    pub fn staleness(&self) -> Duration {
+        self.table
+            .borrow()
+            .current_at
+            .map_or(Duration::MAX, |at| at.elapsed())
+    }
+
+    async fn wait_for_owner(&self, key: &str) -> Result<Owner, Error> {
+        loop {
+            if let Some(owner) = self.get(key) {
+                return Ok(owner);
+            }
+            self.wait(|table| table.token(key).is_some() || !table.has(key))
+                .await?;
+            tokio::select! {
+                biased;
+                known = self.wait(|table| table.has(key)) => known?,
+                () = Box::pin(self.confirm_missing(key)) => return Err(Error::NoSuchItem { key: key.to_owned() }),
+            }
+        }
+    }
+
+    /// Only the leader can tell a missing item from one that was just put.
+    async fn confirm_missing(&self, key: &str) {
+        while !matches!(self.pool.get(key).await, Ok(None) | Err(Error::Invalid { .. })) {
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn pause(&self, key: &str, failed: u64) {
+        tokio::select! {
+            biased;
+            Ok(()) = self.wait(|table| table.token(key) != Some(failed)) => {}
+            () = sleep(SAME_OWNER_PAUSE) => {}
+        }
+    }
+
+    async fn wait(&self, condition: impl FnMut(&Table) -> bool) -> Result<(), Error> {
+        let met = self.table.clone().wait_for(condition).await.map(drop);
+        met.map_err(|_| Error::closed(Outcome::NotExecuted))
+    }
+
+    fn timed_out(&self, what: &str, last_error: Option<String>) -> Error {
+        let handle = &self.pool.handle;
+        let (mut why, mut outcome) = (
+            format!("{what} within {:?}", handle.call_timeout()),
+            Outcome::NotExecuted,
+        );
+        if let Some(error) = last_error {
+            (why, outcome) = (format!("{why}: {error}"), Outcome::Unknown);
+        }
+        let replicas = handle.core().topology.describe();
+        let table = self.table.borrow();
+        match &table.error {
+            Some(Error::Unavailable { why: cause, .. }) => {
+                why += &format!("; the routes are not current: {cause}; {replicas}")
+            }
+            Some(error) => why += &format!("; the routes are not current: {error}"),
+            None if table.current_at.is_none() => why += &format!("; {replicas}"),
+            None => {}
+        }
+        Error::Unavailable { outcome, why }
+    }
+}
