@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"strings"
@@ -92,6 +93,28 @@ func (t *topology) wait(ctx context.Context) *route {
 		}
 	}
 	return nil
+}
+
+// replicaAfter returns the responding replica that follows this node, a random one for node 0, or nil if none responds.
+func (t *topology) replicaAfter(node uint64) (*grpc.ClientConn, uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	conns := map[uint64]*grpc.ClientConn{}
+	for _, r := range t.replicas {
+		if r.conn != nil {
+			conns[r.node] = r.conn
+		}
+	}
+	if len(conns) == 0 {
+		return nil, 0
+	}
+	nodes := slices.Sorted(maps.Keys(conns))
+	next, _ := slices.BinarySearch(nodes, node+1)
+	if node == 0 {
+		next = rand.N(len(nodes))
+	}
+	node = nodes[next%len(nodes)]
+	return conns[node], node
 }
 
 // describe gives the state of each address, for an error message.

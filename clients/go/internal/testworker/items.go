@@ -10,6 +10,10 @@ import (
 
 // callPool makes one call for tests/workers/test_pool_api.py, with JSON on the standard input and output.
 func callPool(pool *quorate.Pool, method string) {
+	if method == "routes" {
+		route(pool)
+		return
+	}
 	var given []quorate.ItemSpec
 	check(json.NewDecoder(os.Stdin).Decode(&given))
 	ctx, output := context.Background(), json.NewEncoder(os.Stdout)

@@ -11,6 +11,8 @@ from .coordinator import CHANNEL_OPTIONS, Coordinator
 from .errors import Rejected, StopTimeout
 from .pool import PoolWorker, WorkerState
 from .pool_items import Pool
+from .route_table import Owner
+from .routes import NoSuchItem, Routes
 from .runs import Item
 from .session import Session
 from .view import View
@@ -23,9 +25,12 @@ __all__ = [
     "Job",
     "LeaderChannel",
     "Login",
+    "NoSuchItem",
+    "Owner",
     "Pool",
     "PoolWorker",
     "Rejected",
+    "Routes",
     "Session",
     "StopTimeout",
     "Tls",

@@ -1,6 +1,8 @@
 """Changes and lists the items of a pool."""
 
-from collections.abc import Iterable, Iterator
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Iterable, Iterator
 
 from quorate.v1.common_pb2 import Page
 from quorate.v1.pool_pb2 import (
@@ -17,6 +19,8 @@ from quorate.v1.pool_pb2_grpc import PoolItemsStub, PoolsStub
 
 from .channel import LeaderChannel
 from .errors import Rejected
+from .route_table import RouteTable
+from .routes import Routes
 
 BATCH_ITEMS_MAX, BATCH_BYTES_MAX = 256, 1 << 20
 
@@ -87,6 +91,17 @@ class Pool:
             page = await self._page(prefix, Page(token=page.next_token))
             items += page.items
         return items
+
+    @contextlib.asynccontextmanager
+    async def routes(self) -> AsyncIterator[Routes]:
+        """Loads the routing table, with every change made before this call, and updates it until the block ends."""
+        table = RouteTable(self._channel._topology, self._channel._token, self._name)
+        try:
+            await table.wait(lambda: table.position)
+            yield Routes(table, self.get)
+        finally:
+            table.task.cancel()
+            await asyncio.wait([table.task])
 
     async def _page(self, prefix: str, page: Page) -> ListPoolItemsResponse:
         request = ListPoolItemsRequest(pool=self._name, prefix=prefix, page=page)

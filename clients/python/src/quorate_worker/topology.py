@@ -110,6 +110,14 @@ class Topology:
                 log.warning("no leader is reachable (%s)", self.describe())
         return self.route
 
+    def replica_after(self, node_id: int) -> tuple[int, grpc.aio.Channel] | None:
+        """The responding replica that follows this node, or a random one for node 0."""
+        channels = {each.node_id: each.channel for each in self._replicas.values() if each.channel}
+        if not channels:
+            return None
+        chosen = min(channels, key=lambda node: (node <= node_id, node)) if node_id else random.choice([*channels])
+        return chosen, channels[chosen]
+
     def describe(self) -> str:
         return "; ".join(f"{address}: {replica.state}" for address, replica in self._replicas.items())
 

@@ -1,0 +1,173 @@
+package quorate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// How long a failed call waits for another owner before it gets the same one again.
+const sameOwnerPause = 100 * time.Millisecond
+
+// ErrNoSuchItem means that the item whose owner was requested is not in the pool.
+var ErrNoSuchItem = errors.New("the pool has no such item")
+
+// Owner is the worker on which the item Key is ready. Each later owner has a higher Token.
+type Owner struct {
+	Key, Name, Address string
+	Token              uint64
+}
+
+// Routes holds the ready owners of a pool's items in local memory. It follows the cluster in the background, never goes
+// back, and keeps its last state while the cluster is down. It is safe for concurrent use.
+//
+// Each wait ends with its context, and with [ErrNoSuchItem] if the item does not exist.
+type Routes struct {
+	pool *Pool
+	ctx  context.Context
+	stop context.CancelCauseFunc
+
+	mu sync.RWMutex
+	// An item without a ready owner has the token 0. The map is nil until the first snapshot is complete.
+	items     map[string]Owner
+	currentAt time.Time
+	// Why the last stream ended, unless the table has been current since.
+	err error
+	// Closed and replaced at each update.
+	changed chan struct{}
+}
+
+// Routes loads the routing table, which includes every change made before this call. Call it once, and keep the result.
+// The context limits only the loading.
+func (p *Pool) Routes(ctx context.Context) (*Routes, error) {
+	r := &Routes{pool: p, changed: make(chan struct{})}
+	r.ctx, r.stop = context.WithCancelCause(p.conn.topology.ctx)
+	go (&subscription{routes: r, silence: routesSilenceMin}).follow()
+	if err := r.wait(ctx, func() bool { return r.items != nil }); err != nil {
+		r.Close()
+		return nil, r.explain("no replica sent the routes", err)
+	}
+	return r, nil
+}
+
+// Close stops the updates, and ends all waits. Closing the connection does so too.
+func (r *Routes) Close() {
+	r.stop(errors.New("the routes are closed"))
+}
+
+// Call runs the attempt with the item's owner, and repeats it while it returns an error with retry set. It waits while there
+// is no ready owner. Once a later owner is ready, it cancels the attempt's context and repeats the attempt after any error,
+// so the request must be safe to repeat.
+func (r *Routes) Call(ctx context.Context, key string, attempt func(context.Context, Owner) (retry bool, err error)) error {
+	var failure error
+	owner, err := r.Owner(ctx, key)
+	for ; err == nil; owner, err = r.NextOwner(ctx, owner) {
+		var retry bool
+		if retry, failure = r.try(ctx, owner, attempt); failure == nil || !retry {
+			return failure
+		}
+	}
+	return errors.Join(err, failure)
+}
+
+func (r *Routes) try(ctx context.Context, owner Owner, attempt func(context.Context, Owner) (bool, error)) (bool, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		if r.wait(ctx, func() bool { return r.items[owner.Key].Token > owner.Token }) == nil {
+			cancel()
+		}
+	}()
+	retry, err := attempt(ctx, owner)
+	return retry || ctx.Err() != nil, err
+}
+
+// Get returns the item's ready owner, without waiting. An item has none while it moves.
+func (r *Routes) Get(key string) (owner Owner, ready bool) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	owner = r.items[key]
+	return owner, owner.Token != 0
+}
+
+// Owner waits until the item has a ready owner.
+func (r *Routes) Owner(ctx context.Context, key string) (owner Owner, err error) {
+	for known := false; err == nil && !known; {
+		err = r.wait(ctx, func() bool {
+			owner, known = r.items[key]
+			return owner.Token != 0 || !known
+		})
+		if err == nil && !known {
+			err = r.waitForItem(ctx, key)
+		}
+	}
+	if err != nil {
+		return Owner{}, r.explain(fmt.Sprintf("no owner served %q", key), err)
+	}
+	return owner, nil
+}
+
+// NextOwner waits for the owner to try after a failed call: a later one as soon as it is ready, or the same one after 100 ms.
+func (r *Routes) NextOwner(ctx context.Context, failed Owner) (Owner, error) {
+	pause, cancel := context.WithTimeout(ctx, sameOwnerPause)
+	defer cancel()
+	// Owner reports every error except the end of the pause.
+	_ = r.wait(pause, func() bool { return r.items[failed.Key].Token != failed.Token })
+	return r.Owner(ctx, failed.Key)
+}
+
+// Staleness is the time since a replica last confirmed that the table is current. Normally it is at most a second.
+func (r *Routes) Staleness() time.Duration {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return time.Since(r.currentAt)
+}
+
+// waitForItem also asks the leader, which alone can tell a missing item from one that was just put.
+func (r *Routes) waitForItem(ctx context.Context, key string) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		for ; ctx.Err() == nil; sleep(ctx, time.Second, nil) {
+			if _, found, err := r.pool.Get(ctx, key); (err == nil && !found) || status.Code(err) == codes.InvalidArgument {
+				cancel(ErrNoSuchItem)
+			}
+		}
+	}()
+	return r.wait(ctx, func() bool { _, known := r.items[key]; return known })
+}
+
+// wait calls the condition with the lock held.
+func (r *Routes) wait(ctx context.Context, condition func() bool) error {
+	for ctx.Err() == nil {
+		if r.ctx.Err() != nil {
+			return context.Cause(r.ctx)
+		}
+		r.mu.RLock()
+		met, changed := condition(), r.changed
+		r.mu.RUnlock()
+		if met {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		case <-r.ctx.Done():
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (r *Routes) explain(what string, err error) error {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if r.err == nil || r.err == err {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	return fmt.Errorf("%s: %w (the routes are not current: %v)", what, err, r.err)
+}

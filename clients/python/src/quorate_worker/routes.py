@@ -1,0 +1,101 @@
+"""The routing table of a pool. See docs/routes.md."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from .errors import Rejected
+from .route_table import Owner, RouteTable
+
+# How long a failed call waits for another owner before it gets the same one again.
+SAME_OWNER_PAUSE_SECONDS = 0.1
+Result = TypeVar("Result")
+
+
+class NoSuchItem(LookupError):
+    """The item whose owner was requested is not in the pool."""
+
+
+class Routes:
+    """The ready owners of a pool's items, in local memory. `Pool.routes` creates it.
+
+    It follows the cluster in the background, never goes back, and keeps its last state while the cluster is down.
+    Bound each wait with `asyncio.timeout`. A wait raises `NoSuchItem` if the item does not exist.
+    """
+
+    def __init__(self, table: RouteTable, get_item: Callable[[str], Awaitable[object]]) -> None:
+        self._table, self._get_item = table, get_item
+
+    async def call(
+        self,
+        key: str,
+        attempt: Callable[[Owner], Awaitable[Result]],
+        *,
+        retry_on: type[Exception] | tuple[type[Exception], ...],
+    ) -> Result:
+        """Runs `attempt` with the item's owner, and repeats it while it raises one of `retry_on`.
+
+        It waits while there is no ready owner, and cancels an attempt once a later owner is ready, so the request must
+        be safe to repeat.
+        """
+        owner = await self.owner(key)
+
+        def is_replaced() -> bool:
+            return self._table.token(key) > owner.token
+
+        while True:
+            try:
+                if finished := await self._run_until(is_replaced, attempt(owner)):
+                    return finished.result()
+            except retry_on:
+                # In here, so that the traceback of a timeout shows the failure.
+                owner = await self.next_owner(owner)
+            else:
+                owner = await self.owner(key)
+
+    def get(self, key: str) -> Owner | None:
+        """The item's ready owner, without waiting. An item has none while it moves."""
+        return self._table.items.get(key)
+
+    async def owner(self, key: str) -> Owner:
+        """Waits until the item has a ready owner."""
+        while True:
+            await self._table.wait(lambda: self.get(key) or key not in self._table.items)
+            if owner := self.get(key):
+                return owner
+            if finished := await self._run_until(lambda: key in self._table.items, self._confirm_missing(key)):
+                finished.result()
+                raise NoSuchItem(f"the pool has no item {key!r}")
+
+    async def next_owner(self, failed: Owner) -> Owner:
+        """The owner to try after a failed call: a later one as soon as it is ready, or the same one after 100 ms."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(SAME_OWNER_PAUSE_SECONDS):
+                await self._table.wait(lambda: self._table.token(failed.key) != failed.token)
+        return await self.owner(failed.key)
+
+    def staleness(self) -> float:
+        """The seconds since a replica last confirmed that the table is current. Normally at most one."""
+        return time.monotonic() - self._table.current_at
+
+    async def _confirm_missing(self, key: str) -> None:
+        """Only the leader can tell a missing item from one that was just put."""
+        try:
+            while await self._get_item(key):
+                await asyncio.sleep(1)
+        except Rejected as error:
+            if error.reason != "INVALID_ARGUMENT":
+                raise
+
+    async def _run_until(self, condition: Callable[[], bool], work: Awaitable[Result]) -> asyncio.Future[Result] | None:
+        """Returns the finished work, or None if it was cancelled because the table met the condition."""
+        working, waiting = asyncio.ensure_future(work), asyncio.create_task(self._table.wait(condition))
+        try:
+            done, _ = await asyncio.wait([working, waiting], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            working.cancel()
+            waiting.cancel()
+            await asyncio.gather(working, waiting, return_exceptions=True)
+        return working if working in done else None
