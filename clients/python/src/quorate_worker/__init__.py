@@ -12,6 +12,8 @@ from .copies import ItemCopy
 from .errors import Rejected, StopTimeout
 from .pool import PoolWorker, WorkerState
 from .pool_items import Pool
+from .route_table import Owner
+from .routes import NoSuchItem, Routes
 from .runs import Item
 from .session import Session
 from .view import View
@@ -25,9 +27,12 @@ __all__ = [
     "Job",
     "LeaderChannel",
     "Login",
+    "NoSuchItem",
+    "Owner",
     "Pool",
     "PoolWorker",
     "Rejected",
+    "Routes",
     "Session",
     "StopTimeout",
     "Tls",
