@@ -52,6 +52,8 @@ fn a_thousand_routers_follow_the_death_of_a_worker_without_an_election() {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).unwrap();
+    // The workers must not wait behind the routers' tasks.
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     run_with_stable_leader(STALL_LIMIT, async |leader_check| {
         let cluster = TestCluster::start(3).await;
         let before = cluster.leader_and_term().await;
@@ -72,7 +74,9 @@ fn a_thousand_routers_follow_the_death_of_a_worker_without_an_election() {
         }
         assert!(lost.len() > ITEMS / 20);
         while routers.len() < ROUTERS {
-            routers.push(connect(&cluster).pool("p").routes().await.unwrap());
+            let builder = Client::builder(cluster.seeds()).deadline(LONG_TIMEOUT);
+            let opened = runtime.spawn(async { builder.connect()?.pool("p").routes().await });
+            routers.push(opened.await.unwrap().unwrap());
         }
 
         // Its connections close without a message, as after a kill.
@@ -81,7 +85,11 @@ fn a_thousand_routers_follow_the_death_of_a_worker_without_an_election() {
         let followers = routers.iter().map(async |routes| {
             for old in &lost {
                 while routes.get(&old.key).is_none_or(|new| new.token <= old.token) {
-                    assert!(died.elapsed() < LONG_TIMEOUT, "{old:?} has no successor");
+                    assert!(
+                        died.elapsed() < LONG_TIMEOUT,
+                        "{old:?} has no successor in a table that is {:?} old",
+                        routes.staleness()
+                    );
                     sleep(Duration::from_millis(200)).await;
                 }
             }

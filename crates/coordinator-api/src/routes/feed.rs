@@ -17,6 +17,9 @@ use super::table::{Cursor, Route, Table, Update};
 use crate::limits::ROUTED_POOLS_MAX;
 
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
+/// A change is sent at once, and the next waits this long for each reader. A failover is many small commits, and
+/// sending each to every router would take the time that the workers' streams need.
+const PAUSE_PER_READER: Duration = Duration::from_micros(50);
 /// A table is current if it has every change that was committed this long ago.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(2);
 
@@ -182,10 +185,13 @@ impl Feed {
             set = watcher.next().await.ok()?;
         }
         let updates = updates(pool, keys).await;
-        if lock(&self.table).advance(revision.0, updates) {
-            self.changed.send_replace(());
-        }
+        let has_changed = lock(&self.table).advance(revision.0, updates);
         self.revision.send_replace(Some(revision.0));
+        if has_changed {
+            self.changed.send_replace(());
+            let pause = PAUSE_PER_READER.mul_f64(self.changed.receiver_count() as f64);
+            sleep(pause.min(CONFIRM_INTERVAL)).await;
+        }
         Some(())
     }
 }
