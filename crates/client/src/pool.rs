@@ -196,7 +196,7 @@ impl Pool {
     }
 
     /// Unlike a read, a change that times out reports that its outcome is unknown.
-    async fn change<R: prost::Message + Default + 'static>(
+    pub(crate) async fn change<R: prost::Message + Default + 'static>(
         &self,
         path: &'static str,
         request: impl prost::Message,

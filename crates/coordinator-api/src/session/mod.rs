@@ -6,7 +6,6 @@ pub(crate) mod order_window;
 mod pending_updates;
 mod pool_orders;
 pub(crate) mod pool_stream;
-mod probation;
 pub(crate) mod registry;
 pub(crate) mod requests;
 pub(crate) mod stream;

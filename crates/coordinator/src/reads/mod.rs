@@ -12,5 +12,6 @@ pub(crate) mod pools;
 mod query;
 mod routes;
 mod sessions;
+pub(crate) mod transitions;
 mod work;
 pub(crate) mod worker_updates;

@@ -89,7 +89,7 @@ pub(super) fn settle(world: &mut World) {
         let (image, now) = (world.cluster.image(), world.cluster.now());
         let is_waiting = image
             .worker_faults(now)
-            .any(|(_, faults)| faults.retry_at() > now)
+            .any(|(_, faults)| faults.retry_at() > now || image.proven_at(&faults).is_some())
             || image
                 .workers()
                 .any(|worker| worker.progress.is_some_and(|progress| progress.pending > 0));
