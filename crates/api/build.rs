@@ -21,6 +21,7 @@ const SERVICES: &[&str] = &[
     "pool",
     "pool_policy",
     "query",
+    "pool_routes",
     "role",
     "root",
     "session",

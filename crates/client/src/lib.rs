@@ -55,6 +55,7 @@ mod range_batcher;
 mod request_ids;
 mod roles;
 mod root;
+mod routes;
 mod session;
 mod snapshots;
 mod stale;
@@ -91,10 +92,13 @@ pub use ids::Ids;
 pub use indexes::Indexes;
 pub use leader_channel::LeaderChannel;
 pub use pool::Pool;
-pub use pool_worker::{Item, ItemGuard, PoolWorker, PoolWorkerBuilder, PoolWorkerMonitor, PoolWorkerState};
+pub use pool_worker::{
+    Item, ItemCopy, ItemGuard, PoolWorker, PoolWorkerBuilder, PoolWorkerMonitor, PoolWorkerState,
+};
 pub use query::Query;
 pub use roles::{Campaign, Candidate, Grant, ROLE_TTL_DEFAULT, RoleState, Roles};
 pub use root::Root;
+pub use routes::{Owner, Routes};
 pub use session::{OpenSession, Session, SessionState, Sessions};
 pub use snapshots::{SnapshotDownload, Snapshots};
 pub use stale::{Stale, StaleRoot};
