@@ -59,6 +59,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         .btree_map(".")
         .message_attribute(".quorate.v1.PoolPolicy", "#[non_exhaustive]")
+        .message_attribute(".quorate.v1.PoolItemStandbys", "#[non_exhaustive]")
+        .message_attribute(".quorate.v1.PoolStandby", "#[non_exhaustive]")
         .codec_path("crate::SmallBufferCodec")
         // Keys and values pass from requests to the state, and from there to responses, without being copied.
         .bytes(".etcdserverpb")

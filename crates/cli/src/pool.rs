@@ -66,6 +66,9 @@ enum Command {
     /// Show or change a pool's policy; 0 selects a default
     #[command(after_help = "Example: quorate pool policy shards --load-deadline-ms 120s")]
     Policy(pool_policy::Arguments),
+    /// List the prepared copies of a pool's items
+    #[command(after_help = "Example: quorate pool standbys shards")]
+    Standbys(PoolName),
 }
 
 #[derive(Debug, clap::Args)]
@@ -126,6 +129,25 @@ json_view! {
         sick: bool,
         error: String,
     }
+}
+
+#[derive(serde::Serialize)]
+struct StandbyRow {
+    key: String,
+    worker: String,
+    zone: String,
+    ready: bool,
+}
+
+impl TableRow for StandbyRow {
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("KEY"), |row| row.key.clone()),
+        (left("WORKER"), |row| row.worker.clone()),
+        (left("STATE"), |row| {
+            if row.ready { "ready" } else { "preparing" }.to_owned()
+        }),
+        (left("ZONE"), |row| row.zone.clone()),
+    ];
 }
 
 impl TableRow for PoolRow {
@@ -226,6 +248,18 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             output.print(&json!({ "worker": worker, "draining": false }), || {
                 format!("{worker} takes items again\n")
             })
+        }
+        Command::Standbys(PoolName { pool }) => {
+            let mut rows = Vec::new();
+            for item in client.pool(pool).standbys().await? {
+                rows.extend(item.standbys.into_iter().map(|copy| StandbyRow {
+                    key: item.key.clone(),
+                    worker: copy.worker,
+                    zone: copy.zone,
+                    ready: copy.ready,
+                }));
+            }
+            output.print_rows(&rows)
         }
         Command::Policy(arguments) => pool_policy::run(arguments, client, output).await,
         Command::Retry(PoolName { pool }) => {

@@ -25,6 +25,9 @@ pub(crate) struct Arguments {
     /// How long a worker keeps its items after its connection has closed, within its TTL
     #[arg(long, value_name = "MS", value_parser = |text: &str| millis(text, 0..=SESSION_TTL_MS_MAX))]
     restart_grace_ms: Option<u64>,
+    /// Prepared copies of each item on other workers: 0 to 2
+    #[arg(long, value_name = "N")]
+    standbys: Option<u64>,
 }
 
 pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output) -> Result<(), Failure> {
@@ -33,6 +36,7 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
     change.move_budget_percent = arguments.move_budget_percent;
     change.max_items_per_worker = arguments.max_items_per_worker;
     change.restart_grace_ms = arguments.restart_grace_ms;
+    change.standbys = arguments.standbys;
     if change != v1::PoolPolicy::default() {
         pool.set_policy(change).await?;
     }
@@ -42,10 +46,11 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
         "move_budget_percent": policy.move_budget_percent,
         "max_items_per_worker": policy.max_items_per_worker,
         "restart_grace_ms": policy.restart_grace_ms,
+        "standbys": policy.standbys,
     });
     output.print(&fields, || {
         format!(
-            "load deadline: {} ms\nmove budget: {}%\nitems per worker: {}\nrestart grace: {}\n",
+            "load deadline: {} ms\nmove budget: {}%\nitems per worker: {}\nrestart grace: {}\nstandbys: {}\n",
             policy.load_deadline_ms(),
             policy.move_budget_percent(),
             policy
@@ -55,7 +60,8 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
                 .restart_grace_ms
                 .map_or("the leader's session_grace_ms".to_owned(), |ms| format!(
                     "{ms} ms"
-                ))
+                )),
+            policy.standbys()
         )
     })
 }

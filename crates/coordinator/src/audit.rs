@@ -216,6 +216,7 @@ impl Audit {
             | TableTag::SetAsideWork
             | TableTag::WorkInTransit
             | TableTag::WorkReview
+            | TableTag::WorkCopy
             | TableTag::Policy
             | TableTag::DrainedProcess
             | TableTag::Job => self.work_items.visit_row(key, value)?,

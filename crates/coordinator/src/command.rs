@@ -106,6 +106,11 @@ impl CoordinatorCommand {
                 WorkCommand::CancelMoves { .. } | WorkCommand::TimeOut { .. } | WorkCommand::Retry { .. },
             ) => feature::WORKER_HEALTH,
             Self::Work(WorkCommand::RetryBuilds { .. }) => feature::BUILD_RETRIES,
+            Self::Work(command)
+            | Self::Pool(PoolCommand {
+                change: PoolChange::Work(command),
+                ..
+            }) if command.is_about_copies() => feature::STANDBYS,
             Self::Work(WorkCommand::Review) => feature::LASTING_RUNS,
             Self::Pool(command) if command.needs_lasting_runs() => feature::LASTING_RUNS,
             Self::Data(DataCommand::AwaitPurge { .. }) => feature::PURGE_WAIT,

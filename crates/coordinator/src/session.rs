@@ -21,6 +21,8 @@ pub(crate) const BY_WORKER: Table<ScopedName<WorkerKind>, LeaseId> = Table::new(
 
 /// The key in [`Worker::capacity`] with which a worker promises to give up its work before its session can expire.
 pub const STRICT_CAPACITY: &str = "quorate.strict";
+/// The key in [`Worker::capacity`] with which a pool's worker asks for copies.
+pub const PREPARES_CAPACITY: &str = "quorate.prepares";
 
 coded_enum! {
     /// The kind of a worker.
@@ -52,6 +54,11 @@ pub struct Worker {
 }
 
 impl Worker {
+    /// Whether the worker can prepare an item without owning it.
+    pub fn prepares(&self) -> bool {
+        self.capacity.get(PREPARES_CAPACITY) == Some(&1)
+    }
+
     /// Whether the worker asks for the strict mode.
     pub fn is_strict(&self) -> bool {
         self.capacity.get(STRICT_CAPACITY) == Some(&1)

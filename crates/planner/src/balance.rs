@@ -224,7 +224,11 @@ fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, 
         if !context.has_budget(work.kind()) || (left == 1 && work.kind().is_exclusive()) {
             return;
         }
-        if work_state.stays_until > context.now {
+        let copy_at = work_state
+            .copy_failures
+            .as_ref()
+            .map(|failures| failures.retry_at);
+        if work_state.stays_until > context.now || copy_at > Some(context.now) {
             continue;
         }
         let Some(to) = better_worker(context, work, &work_state, from) else {
@@ -237,7 +241,9 @@ fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, 
             .values()
             .filter(|moving| moving.to == target)
             .count();
-        if arriving < context.limits.moves_per_worker && can_start_move(context, state) {
+        // A prepared move stays in flight during its load, so only the budget limits those.
+        let has_room = arriving < context.limits.moves_per_worker || context.pool.live[to].profile.prepares;
+        if has_room && can_start_move(context, state) {
             context.start_move(state, work, worker, to, work_state.weight);
             left -= 1;
         }

@@ -13,7 +13,7 @@ pub(crate) const CONCURRENT_ITEMS: usize = 16;
 /// A trial that keeps its item from running elsewhere gets this fraction of the policy's deadline.
 pub(crate) const TRIAL_DIVISOR: u64 = 3;
 /// The factor when a timeout would gain nothing.
-const PATIENT_FACTOR: u64 = 10;
+pub(crate) const PATIENT_FACTOR: u64 = 10;
 /// The factor for releasing an exclusive item. The worker may have rows to write first.
 const RELEASE_FACTOR: u64 = 4;
 /// An item that has timed out this often is unlikely to be faster elsewhere.
@@ -138,7 +138,7 @@ fn is_working_peer(peer: &LiveWorker, worker: &LiveWorker, now: LogTime) -> bool
 }
 
 /// How long a success has recently taken on this worker or on its median peer, whichever is longer.
-fn usual_ms(context: &Context<'_>, worker: &LiveWorker) -> u64 {
+pub(crate) fn usual_ms(context: &Context<'_>, worker: &LiveWorker) -> u64 {
     let slowest_ms = |worker: &LiveWorker| worker.progress.map_or(0, |progress| progress.slowest_ms);
     let peers = context.pool.live.iter().filter(|peer| peer.kind == worker.kind);
     let mut times: Vec<_> = peers.map(slowest_ms).filter(|ms| *ms > 0).collect();

@@ -7,13 +7,13 @@
 //! have waited.
 //!
 //! A run reads every worker, the unassigned work items (up to the [`Limits`]) and its own moves in flight. It
-//! never scans all assignments.
+//! never scans all assignments; it reads the items of a pool with copies a batch at a time.
 //!
 //! The caller decides when to plan. The planner enforces no memory limit: a worker that is full rejects
 //! the assignment, and the next worker is tried.
 //!
 //! The rules run in this order: `maintenance`, `placement`, `hangs`, `drain`, `misplaced`, `trial`,
-//! `queues`, `balance`. They share a `context`, and pick workers through `selection` and `admission`.
+//! `queues`, `balance`, `standbys`. They share a `context`, and pick workers through `selection` and `admission`.
 
 mod admission;
 mod backoff;
@@ -39,6 +39,7 @@ mod replica_split;
 #[cfg(test)]
 mod segments_tests;
 mod selection;
+mod standbys;
 mod state;
 mod trial;
 mod workers;
@@ -76,12 +77,14 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     for kind in WorkKind::ALL {
         placement::place(&mut context, state, *kind);
     }
+    standbys::note_progress(&context, state);
     commands.extend(hangs::time_out(&mut context, state));
     drain::drain(&mut context, state);
     misplaced::relocate(&mut context, state);
     trial::start_trials(&mut context, state);
     queues::share(&mut context, state);
     balance::balance(&mut context, state);
+    commands.extend(standbys::maintain(&mut context, state));
     let moves = context.moves.len();
     let assign = |moves: &[_]| {
         CoordinatorCommand::Work(WorkCommand::Assign {

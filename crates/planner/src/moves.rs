@@ -24,7 +24,15 @@ pub(crate) fn movable(
         .filter_map(|assignment| Some((assignment.work, context.image.work_state(assignment.work)?)))
         .filter(|(_, work_state)| !work_state.is_moving())
         .collect();
-    items.sort_by_key(|(_, work_state)| work_state.failed_on.last().map(|failure| failure.last_at));
+    items.sort_by_key(|(_, work_state)| {
+        let failed_at = work_state.failed_on.last().map(|failure| failure.last_at);
+        failed_at.max(
+            work_state
+                .copy_failures
+                .as_ref()
+                .map(|failures| failures.retry_at),
+        )
+    });
     items
 }
 

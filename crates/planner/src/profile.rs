@@ -16,6 +16,7 @@ pub(crate) struct WorkerProfile {
     pub(crate) ttl_ms: u64,
     pub(crate) name: String,
     pub(crate) zone: String,
+    pub(crate) prepares: bool,
     memory_mb: u64,
     pub(crate) slots: u64,
 }
@@ -31,6 +32,7 @@ impl WorkerProfile {
             epoch: session.epoch,
             opened_at: session.opened_at,
             ttl_ms: session.ttl_ms,
+            prepares: session.worker.prepares(),
             memory_mb: capacity("memory_mb", DEFAULT_MEMORY_MB),
             slots: capacity("slots", DEFAULT_SLOTS),
             name: session.worker.name,

@@ -48,6 +48,16 @@ impl Context<'_> {
                 .filter(|index| self.why_ineligible(*index, work, &split).is_none())
         };
         let has_slot = |index: &usize| live[*index].has_free_slot(kind);
+        let prepared = state.copies.iter().filter_map(|copy| {
+            let index = self.pool.index_of(copy.worker).filter(has_slot)?;
+            let worker = &live[index];
+            let is_sick = worker.faults_in(kind).is_some_and(|faults| faults.sick);
+            let cost = (!copy.ready, worker.is_avoided(kind), worker.utilization(kind));
+            (worker.accepts(kind) && !is_sick && (copy.ready || !cost.1)).then_some((cost, index))
+        });
+        if let Some((_, index)) = prepared.min().filter(|_| !state.is_throttled()) {
+            return Some(index);
+        }
         if state.failures > 0 && state.failed_on.is_empty() {
             return eligible()
                 .filter(has_slot)
@@ -98,6 +108,7 @@ impl Context<'_> {
                     .last_failed(state)
                     .map(|at| (worker.pending() / (2 * SHORT_QUEUE), at)),
                 is_last_resort,
+                worker.is_stuck(kind, now),
                 !has_slot(&index),
                 channel_workers.contains(&index),
             );
@@ -136,6 +147,7 @@ impl Context<'_> {
             let cost = (
                 worker.is_last_resort(kind),
                 failed_at,
+                !state.copies.is_empty() && !state.copy_on(worker.id).is_some_and(|copy| copy.ready),
                 channel_workers.contains(&index),
             );
             if is_candidate && best.is_none_or(|(least, _)| cost < least) {

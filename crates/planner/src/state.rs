@@ -50,6 +50,7 @@ pub struct PlannerState {
     pub(crate) purge_waits_since: Option<LogTime>,
     pub(crate) trials_at: LogTime,
     pub(crate) search: BalanceSearch,
+    pub(crate) copies: CopyScan,
     pub(crate) segment_scan_at: LogTime,
     pub(crate) backoff: BalanceBackoff,
 }
@@ -70,6 +71,20 @@ pub(crate) struct BalanceSearch {
     pub(crate) continues_at: LogTime,
     /// A hash of which workers can take moves, and in which groups.
     pub(crate) targets: u64,
+}
+
+/// The passes over a pool's items that keep their copies in order.
+#[derive(Debug, Default)]
+pub(crate) struct CopyScan {
+    /// The last item that the current pass has read; `None` between passes.
+    pub(crate) after: Option<WorkItemId>,
+    /// When the pass began, and a hash of the workers and the policy at that time.
+    pub(crate) began_at: LogTime,
+    pub(crate) inputs: u64,
+    /// When another pass is needed even if those stay the same.
+    pub(crate) due_at: LogTime,
+    /// When each worker last reported progress on a copy.
+    pub(crate) advanced_at: BTreeMap<WorkerId, LogTime>,
 }
 
 /// How far a pass has read one worker's assignments of one kind.
@@ -105,6 +120,14 @@ impl PlannerState {
 
     /// Drops the moves that have ended since the last run.
     pub(crate) fn update_moves(&mut self, image: &CoordinatorState, now: LogTime) {
+        // A move that an earlier leader began can take as long as a load.
+        let inherited = self.started_at.is_none().then(|| image.work_in_transit());
+        for (to, work) in inherited.flatten().into_iter().flatten() {
+            let item = image.work_state(work).unwrap_or_default();
+            if let (Some(from), weight, true) = (item.holder, item.weight, item.awaits_copy()) {
+                self.active_moves.insert(work, InFlightMove { from, to, weight });
+            }
+        }
         self.cooldowns.retain(|_, ends_at| *ends_at > now);
         self.active_moves.retain(|work, moving| {
             let Some(work_state) = image.work_state(*work) else {

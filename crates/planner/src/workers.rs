@@ -148,6 +148,8 @@ pub(crate) struct WorkerPool {
     now: LogTime,
     /// How many more items moves may stop. Only data channels and the items of pools stop when they move.
     pub(crate) move_budget: u64,
+    /// Whether any copies exist or are wanted.
+    pub(crate) has_copies: bool,
     /// The records of all workers that have crashed, the latest last.
     crashed: Vec<WorkerFaults>,
 }
@@ -156,14 +158,20 @@ impl WorkerPool {
     pub(crate) fn new(image: &CoordinatorState, now: LogTime, state: &mut PlannerState) -> Self {
         let (mut live, mut lost) = (Vec::new(), Vec::new());
         let policy = image.policy(WorkKind::DataChannel);
+        let mut has_copies = policy.standbys > 0;
         let mut profiles = std::mem::take(&mut state.profiles);
         for worker in image.workers() {
+            has_copies |= worker.copies > 0;
             let Some(session) = worker.session else {
                 if image.worker_is_gone(worker.id) {
                     lost.push((worker.id, worker.loads.iter().map(|load| load.count).sum()));
                 }
                 continue;
             };
+            // Its session is about to end or to be resumed, and nothing can move from it or to it until then.
+            if worker.disconnected {
+                continue;
+            }
             let cached = profiles
                 .remove(&worker.id)
                 .filter(|profile| profile.session == session);
@@ -186,6 +194,7 @@ impl WorkerPool {
             rankings: BTreeMap::new(),
             now,
             move_budget: 0,
+            has_copies,
             crashed: Vec::new(),
         };
         for (worker, faults) in image.worker_faults(now) {

@@ -62,6 +62,9 @@ pub const RESTORED_EPOCHS: u32 = 12;
 /// Forgets failures only after a lasting run, finds items that crash workers, and adds the policies of pools.
 pub const LASTING_RUNS: u32 = 13;
 
+/// Prepared copies of the items of pools.
+pub const STANDBYS: u32 = 13;
+
 /// Adds the transactions of embedding programs, which check whole ranges and can change pools.
 pub const CHECKED_TXNS: u32 = 13;
 

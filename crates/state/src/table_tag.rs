@@ -52,10 +52,11 @@ pub enum TableTag {
     WorkReview = 61,
     Policy = 62,
     DrainedProcess = 63,
+    WorkCopy = 64,
 }
 
 impl TableTag {
-    pub(crate) const ALL: [Self; 48] = [
+    pub(crate) const ALL: [Self; 49] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -104,6 +105,7 @@ impl TableTag {
         Self::WorkReview,
         Self::Policy,
         Self::DrainedProcess,
+        Self::WorkCopy,
     ];
 
     /// The table of a key.

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use quorate_coordinator::{PROCESS_CAPACITY, Worker};
+use quorate_coordinator::{PREPARES_CAPACITY, PROCESS_CAPACITY, Worker};
 use tonic::metadata::MetadataMap;
 
 const HEADER: &str = "quorate-label-bin";
 const PROCESS_HEADER: &str = "quorate-process";
+const PREPARES_HEADER: &str = "quorate-prepares";
+const ZONE_HEADER: &str = "quorate-zone-bin";
+const ZONE_BYTES_MAX: usize = 63;
 const PREFIX: &str = "label:";
 const LABELS_MAX: usize = 32;
 const LABEL_BYTES_MAX: usize = 200;
@@ -40,7 +43,24 @@ pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, S
             process.ok_or_else(|| format!("must have a 64-bit number in `{PROCESS_HEADER}`"))?,
         ));
     }
+    match metadata.get(PREPARES_HEADER) {
+        Some(value) if value == "1" => all.push((PREPARES_CAPACITY.to_owned(), 1)),
+        Some(_) => return Err(format!("must have 1 in `{PREPARES_HEADER}`")),
+        None => {}
+    }
     Ok(all)
+}
+
+/// The zone of a `JoinPool` call, which may have none, or the rule that it breaks.
+pub(crate) fn zone(metadata: &MetadataMap) -> Result<String, String> {
+    let Some(zone) = metadata.get_bin(ZONE_HEADER) else {
+        return Ok(String::new());
+    };
+    let zone = zone.to_bytes().unwrap_or_default();
+    if !(1..=ZONE_BYTES_MAX).contains(&zone.len()) || !zone.iter().all(u8::is_ascii_graphic) {
+        return Err(format!("must be 1 to {ZONE_BYTES_MAX} visible ASCII characters"));
+    }
+    Ok(String::from_utf8_lossy(&zone).into_owned())
 }
 
 /// The labels with which a pool's worker has joined.

@@ -21,6 +21,14 @@ impl v1::pool_policies_server::PoolPolicies for Policies {
         self.0.read(request).await
     }
 
+    async fn list_pool_standbys(
+        &self,
+        request: Request<v1::ListPoolStandbysRequest>,
+    ) -> RpcResult<v1::ListPoolStandbysResponse> {
+        self.0.require_user(request.metadata()).await?;
+        self.0.read(request).await
+    }
+
     async fn set_pool_policy(
         &self,
         request: Request<v1::SetPoolPolicyRequest>,

@@ -56,6 +56,8 @@ impl v1::pools_server::Pools for Pools {
         let labels = labels::capacities(request.metadata());
         let stream = PoolStream {
             labels: labels.map_err(|rule| status::malformed(Malformed::new("labels", rule)))?,
+            zone: labels::zone(request.metadata())
+                .map_err(|rule| status::malformed(Malformed::new("zone", rule)))?,
             window: OrderWindow::from_headers(request.metadata()).map_err(status::malformed)?,
             connection: request.extensions().get::<Connection>().cloned(),
             requests: Requests::new(request.into_inner()),

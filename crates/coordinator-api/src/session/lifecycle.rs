@@ -129,8 +129,11 @@ impl Drop for SessionGuard {
             && !self.ended_cleanly
             && let Ok(sessions) = self.context.replica().sessions()
         {
-            self.registration
-                .on_stream_broken(self.connection.take(), sessions);
+            self.registration.on_stream_broken(
+                self.connection.take(),
+                sessions,
+                self.context.replica().clone(),
+            );
         }
     }
 }

@@ -40,7 +40,7 @@ impl OrderWindow {
     }
 
     pub(super) fn is_receipt(&self, report: &v1::RunReport) -> bool {
-        self.size.is_some() && report.key.is_empty()
+        self.size.is_some() && report.key.is_empty() && report.state() != v1::run_report::State::Stopped
     }
 
     pub(super) fn on_receipt(&mut self, read: u64) {

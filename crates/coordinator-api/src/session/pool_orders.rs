@@ -4,11 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost::Message;
 use quorate_api::v1;
+use quorate_api::v1::copy_order::Action as CopyAction;
 use quorate_api::v1::join_pool_response::Kind as ResponseKind;
 use quorate_api::v1::run_order::Action;
 use quorate_api::v1::run_report::State;
-use quorate_coordinator::{PoolView, RunReport, Session, WorkItemId, WorkReport, WorkStatus, WorkerUpdate};
+use quorate_coordinator::{
+    PoolView, RunReport, Session, WorkCopy, WorkItemId, WorkReport, WorkStatus, WorkerId, WorkerUpdate,
+};
 use quorate_types::limits::{FAILURE_REASON_BYTES_MAX, REPORTS_PER_MESSAGE_MAX};
 
 use super::order_window::OrderWindow;
@@ -32,6 +36,13 @@ pub(super) struct PoolOrders {
     reports: BTreeMap<RunId, WorkReport>,
     sent_since_commit: usize,
     pub(super) may_be_drained: bool,
+    /// Whether the state has the worker as disconnected.
+    pub(super) must_reconnect: bool,
+    /// The entry that a worker which prepares has for each item. The state drops its copies, and the runs that their
+    /// standbys take over, without a `STOP`.
+    entries: BTreeMap<WorkItemId, RunId>,
+    /// The copies that the worker has not reported on this stream.
+    unconfirmed_copies: BTreeSet<WorkItemId>,
 }
 
 impl PoolOrders {
@@ -43,6 +54,9 @@ impl PoolOrders {
             .collect();
         Self {
             window: OrderWindow::default(),
+            must_reconnect: false,
+            entries: BTreeMap::new(),
+            unconfirmed_copies: pool.copies(session.worker_or_session_id()).collect(),
             session,
             changed: BTreeSet::new(),
             unconfirmed,
@@ -60,7 +74,12 @@ impl PoolOrders {
 
     pub(super) fn on_update(&mut self, pool: &PoolView, update: Update) {
         self.may_be_drained = true;
+        let id = self.session.worker_or_session_id();
+        self.must_reconnect = pool.worker(id).is_some_and(|worker| worker.disconnected);
         if update.full_state {
+            let is_preparing = |work: &WorkItemId| copy_of(pool, id, *work).is_some_and(|copy| !copy.ready);
+            self.changed.extend(pool.copies(id).filter(is_preparing));
+            self.changed.extend(self.entries.keys());
             let all = pool.assignments(self.session.worker_or_session_id());
             let pending = all.filter(|assignment| assignment.is_pending(self.session.epoch));
             self.changed.extend(pending.map(|assignment| assignment.work));
@@ -77,6 +96,7 @@ impl PoolOrders {
     pub(super) fn on_keepalive(&mut self) {
         if !std::mem::take(&mut self.is_reporting) {
             self.changed.extend(&self.unconfirmed);
+            self.changed.append(&mut self.unconfirmed_copies);
         }
     }
 
@@ -85,24 +105,18 @@ impl PoolOrders {
         self.is_reporting = true;
         let (state, run) = (report.state(), (report.key, report.token));
         let error = report.error;
-        let Some(work) = pool
-            .work_of(&run.0)
-            .filter(|work| pool.token(&self.session, *work) == Some(run.1))
-        else {
-            self.ended.push(run);
+        let Some((work, is_ready, generation)) = self.find(pool, &run) else {
+            self.forget(pool, run);
             return None;
         };
         self.unconfirmed.remove(&work);
-        let assignment = pool.assignment(self.session.worker_or_session_id(), work)?;
+        self.unconfirmed_copies.remove(&work);
+        self.set_entry(work, Some(&run));
         let status = match state {
             State::Unspecified | State::Started => return None,
             State::Loading => return Some(work),
-            State::Ready if assignment.is_held(self.session.epoch) || self.reports.contains_key(&run) => {
-                return None;
-            }
-            State::Ready => WorkStatus::Held {
-                generation: assignment.generation,
-            },
+            State::Ready if is_ready || self.reports.contains_key(&run) => return None,
+            State::Ready => WorkStatus::Held { generation },
             State::Stopped => WorkStatus::Released,
             State::Failed => {
                 let why = &error[..error.floor_char_boundary(FAILURE_REASON_BYTES_MAX)];
@@ -111,6 +125,40 @@ impl PoolOrders {
         };
         self.reports.insert(run, WorkReport { work, status });
         None
+    }
+
+    /// The item of a current run or copy, whether that is ready by the state, and its generation.
+    fn find(&self, pool: &PoolView, (key, token): &RunId) -> Option<(WorkItemId, bool, u32)> {
+        let (work, id) = (pool.work_of(key)?, self.session.worker_or_session_id());
+        if pool.token(&self.session, work) == Some(*token) {
+            let run = pool.assignment(id, work)?;
+            return Some((work, run.is_held(self.session.epoch), run.generation));
+        }
+        let copy = copy_of(pool, id, work).filter(|copy| copy.id == *token)?;
+        Some((work, copy.ready, 0))
+    }
+
+    fn forget(&mut self, pool: &PoolView, run: RunId) {
+        let is_promoted = |work: &WorkItemId| {
+            pool.work_state(*work)
+                .is_some_and(|item| item.promoted == Some(run.1))
+        };
+        match pool.work_of(&run.0).filter(is_promoted) {
+            // A `FORGET` ahead of the promotion would throw the copy away. It follows when the entry is replaced.
+            Some(work) if self.entries.get(&work).is_none_or(|entry| entry.1 <= run.1) => {
+                self.set_entry(work, Some(&run));
+                self.changed.insert(work);
+            }
+            _ => self.ended.push(run),
+        }
+    }
+
+    /// Has the worker forget its previous entry for the item.
+    fn set_entry(&mut self, work: WorkItemId, new: Option<&RunId>) {
+        if self.session.worker.prepares() && self.entries.get(&work) != new {
+            self.ended.extend(self.entries.remove(&work));
+            self.entries.extend(new.map(|new| (work, new.clone())));
+        }
     }
 
     /// Whether to read no more reports for now. The other queues are bounded by the worker's items.
@@ -128,7 +176,7 @@ impl PoolOrders {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        !self.has_orders() && self.reports.is_empty()
+        !self.has_orders() && self.reports.is_empty() && !self.must_reconnect
     }
 
     /// The next batch, if a commit is due. The caller must commit it before it asks for another order.
@@ -160,7 +208,15 @@ impl PoolOrders {
             return Some(ResponseKind::Order(order(Action::Forget, key, token)));
         }
         if let Some(work) = self.changed.pop_first() {
-            return self.order_for(pool, work).map(ResponseKind::Order);
+            let order = self.order_for(pool, work);
+            self.set_entry(
+                work,
+                order
+                    .as_ref()
+                    .map(|order| (order.key.clone(), order.token))
+                    .as_ref(),
+            );
+            return order.map(ResponseKind::Order);
         }
         self.may_be_drained = false;
         let worker = pool.worker(self.session.worker_or_session_id())?;
@@ -168,22 +224,46 @@ impl PoolOrders {
             .then_some(ResponseKind::Drained(v1::PoolSessionDrained {}))
     }
 
-    fn order_for(&self, pool: &PoolView, work: WorkItemId) -> Option<v1::RunOrder> {
-        let (key, token) = (pool.key_of(work)?, pool.token(&self.session, work)?);
-        if pool
-            .assignment(self.session.worker_or_session_id(), work)?
-            .release
-            || self.unconfirmed.contains(&work)
-        {
+    fn order_for(&mut self, pool: &PoolView, work: WorkItemId) -> Option<v1::RunOrder> {
+        let id = self.session.worker_or_session_id();
+        let run = pool.assignment(id, work);
+        if !run.is_some_and(|run| run.is_held(self.session.epoch)) {
+            self.unconfirmed.remove(&work);
+        }
+        let (key, item) = (pool.key_of(work)?, pool.work_state(work)?);
+        let (token, about_copy) = match run {
+            Some(_) => (
+                pool.token(&self.session, work)?,
+                item.promoted.map(|copy| (CopyAction::Promote, copy)),
+            ),
+            None => (item.copy_on(id)?.id, Some((CopyAction::Prepare, 0))),
+        };
+        if run.is_some_and(|run| run.release) || self.unconfirmed.contains(&work) {
             return Some(order(Action::Stop, key, token));
         }
-        let (payload, weight) = (pool.item(&key)?.payload.into(), pool.work_state(work)?.weight);
+        let (payload, weight) = (pool.item(&key)?.payload.into(), item.weight);
+        // A worker that does not prepare can inherit a promoted run from an earlier session.
+        let (action, payload) = match about_copy.filter(|_| self.session.worker.prepares()) {
+            Some((action, copy)) => {
+                let inner = v1::CopyOrder {
+                    action: action.into(),
+                    payload,
+                    copy,
+                };
+                (Action::Unspecified, inner.encode_to_vec())
+            }
+            None => (Action::Run, payload),
+        };
         Some(v1::RunOrder {
             payload,
             weight,
-            ..order(Action::Run, key, token)
+            ..order(action, key, token)
         })
     }
+}
+
+fn copy_of(pool: &PoolView, worker: WorkerId, work: WorkItemId) -> Option<WorkCopy> {
+    pool.work_state(work)?.copy_on(worker)
 }
 
 fn order(action: Action, key: String, token: u64) -> v1::RunOrder {

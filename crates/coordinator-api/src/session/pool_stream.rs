@@ -24,6 +24,7 @@ use super::lifecycle::{
 use super::order_window::OrderWindow;
 use super::pending_updates::Subscription;
 use super::pool_orders::PoolOrders;
+use super::probes::Probes;
 use super::registry::StreamRegistry;
 use super::requests::Requests;
 use crate::context::ServiceContext;
@@ -34,6 +35,7 @@ use crate::status;
 pub(crate) struct PoolStream {
     /// In their stored form, as capacities.
     pub(crate) labels: Vec<(String, u64)>,
+    pub(crate) zone: String,
     pub(crate) requests: Requests<v1::JoinPoolRequest>,
     pub(crate) window: OrderWindow,
     pub(crate) connection: Option<Connection>,
@@ -45,6 +47,7 @@ struct Joined {
     guard: SessionGuard,
     updates: Subscription,
     orders: PoolOrders,
+    probes: Probes,
 }
 
 impl PoolStream {
@@ -99,6 +102,7 @@ impl PoolStream {
         let pool = self.pool(id)?;
         let session = pool.session(id).ok_or_else(fenced)?;
         *joined = Some(Joined {
+            probes: registration.accept_probes(),
             guard: SessionGuard {
                 registration,
                 connection: self.connection.clone(),
@@ -136,6 +140,7 @@ impl PoolStream {
             OpenRequest::Resume { session, epoch } => return Ok((session, epoch)),
             OpenRequest::New { mut worker, ttl_ms } => {
                 worker.capacity.extend(self.labels.drain(..));
+                worker.zone = std::mem::take(&mut self.zone);
                 PoolChange::Join { worker, ttl_ms }
             }
         };
@@ -165,6 +170,10 @@ impl PoolStream {
             let request = tokio::select! {
                 biased;
                 () = joined.guard.registration.session_ended.cancelled() => return Err(fenced()),
+                Some(probe) = joined.probes.next(), if joined.orders.window.is_open() => {
+                    joined.orders.window.on_sent();
+                    return Ok(ResponseKind::Order(probe));
+                }
                 request = self.receive(), if !joined.orders.is_full() => Some(request?),
                 () = joined.updates.changed() => None,
                 () = std::future::ready(()), if !joined.orders.is_idle() => None,
@@ -174,6 +183,10 @@ impl PoolStream {
             }
             let response = if let Some(request) = request {
                 self.on_request(joined, request).await?
+            } else if std::mem::take(&mut joined.orders.must_reconnect) {
+                let worker = joined.orders.session.worker_or_session_id();
+                self.commit(id, PoolChange::Work(WorkCommand::Reconnect(worker)))?;
+                None
             } else if let Some(reports) = joined.orders.take_reports() {
                 self.commit(
                     id,
@@ -214,6 +227,7 @@ impl PoolStream {
             }
             RequestKind::Report(report) => {
                 pool::check_report(&report).map_err(malformed)?;
+                joined.probes.on_report(&report);
                 if let Some(work) = joined.orders.on_report(&self.pool(id)?, report) {
                     // This fails only while the replica stops, which ends the stream.
                     let _ = self.context.replica().record_progress(worker, [work]);

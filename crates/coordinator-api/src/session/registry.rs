@@ -27,6 +27,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::pending_updates::{PendingUpdates, RecentHistory};
+use super::probes::{Prober, Probes};
+use super::short_grace::promote_standbys;
 
 /// The delay before retrying when the replica is at its limit of watchers.
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -65,6 +67,8 @@ struct Stream {
     stream_id: u64,
     epoch: Epoch,
     session_ended: CancellationToken,
+    /// Only the streams of pools have one.
+    prober: Option<Prober>,
 }
 
 /// Registers a stream for its session until it is dropped.
@@ -105,6 +109,7 @@ impl StreamRegistry {
                 stream_id,
                 epoch,
                 session_ended: session_ended.clone(),
+                prober: None,
             },
         );
         Registration {
@@ -258,6 +263,16 @@ fn ended_session(change: &Change) -> Option<LeaseId> {
 }
 
 impl Registration {
+    pub(super) fn accept_probes(&self) -> Probes {
+        let (probes, prober) = Probes::new();
+        if let Some(stream) = self.registry.lock().streams.get_mut(&self.session)
+            && stream.stream_id == self.stream_id
+        {
+            stream.prober = Some(prober);
+        }
+        probes
+    }
+
     /// Whether the session has no newer stream.
     pub(crate) fn is_current(&self) -> bool {
         self.registry
@@ -282,7 +297,12 @@ impl Registration {
 
     /// Handles a broken stream after unregistering. Marks the session as suspect if the worker caused the
     /// break and has not reconnected since.
-    pub(crate) fn on_stream_broken(&self, connection: Option<Connection>, sessions: Sessions) {
+    pub(crate) fn on_stream_broken(
+        &self,
+        connection: Option<Connection>,
+        sessions: Sessions,
+        replica: Replica,
+    ) {
         let (registry, session) = (Arc::clone(&self.registry), self.session);
         let check = async move {
             if !worker_disconnected(connection).await {
@@ -293,6 +313,8 @@ impl Registration {
             } else if !registry.has_stream(session) {
                 tracing::info!(session = session.0, "a worker's stream broke");
                 sessions.suspect(session);
+                let prober = |id| registry.lock().streams.get(&id)?.prober.clone();
+                promote_standbys(&replica, session, prober).await;
             }
         };
         // Without a runtime, the process is shutting down.

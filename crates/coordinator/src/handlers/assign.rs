@@ -8,7 +8,7 @@ use quorate_types::LogTime;
 use quorate_types::limits::{MANUAL_MOVE_PIN_MS, RECLAIMED_PER_COMMAND_MAX};
 
 use super::legacy::blame;
-use super::{health, report};
+use super::{copies, health, report};
 use crate::index::progress::has_failed;
 use crate::object_id::{CollectionId, WorkerId};
 use crate::txn::Txn;
@@ -56,6 +56,7 @@ fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, pinned_until: LogTime) -> O
         after.previous = from;
     }
     after.in_transit |= health::is_enabled(txn) && health::is_served_by_other(txn, work, &before, to);
+    copies::prepare_move(txn, work, &mut after);
     work::update::put(txn, work, Some(&before), after);
     Some(())
 }

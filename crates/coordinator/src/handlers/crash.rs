@@ -10,6 +10,7 @@ use crate::object_id::{LeaseId, WorkerId};
 use crate::session;
 use crate::txn::Txn;
 use crate::work::failure::{Crash, Failure, Fault, LASTED_MS, elapsed_ms, proof_ms};
+use crate::work::item::WorkKind;
 use crate::work::item_health::{self, Evidence, INTERRUPTIONS_MAX};
 use crate::work::row::Assignment;
 use crate::work::state::WorkState;
@@ -45,7 +46,8 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
         ..Crash::default()
     };
     let mut runs = Vec::from_iter(worker::assignments(txn, worker.id).filter(|run| !run.release));
-    let oldest_ms = runs.iter().map(|run| crash.age_ms(run)).max()?;
+    let oldest_ms = runs.iter().map(|run| crash.age_ms(run)).max();
+    let oldest_ms = oldest_ms.or((worker.copies > 0 || worker.disconnected).then_some(0))?;
     let ordered_at = runs.iter().map(|run| run.ordered_at).min();
     crash.opened_at = crash.opened_at.max(ordered_at.unwrap_or_default());
     runs.retain(|run| crash.involves(run));
@@ -71,9 +73,12 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
     crash.doubtful = doubtful_ages.len() as u64;
     let mut keeps_items = has_successor && crash.most == 0;
     let failure = crash.failure(elapsed_ms(session.opened_at, crash.at));
-    for load in worker.loads.iter().filter(|_| !crash.has_culprit()) {
-        keeps_items &= faults::get(txn, load.kind, &crash.name).is_none_or(|record| record.crashes == 0);
-        transition(txn, load.kind, &crash.name, Event::Failed(&failure));
+    // Only a pool's worker gets here without any load.
+    let kinds = worker.loads.iter().map(|load| load.kind);
+    let kinds = kinds.chain(worker.loads.is_empty().then_some(WorkKind::DataChannel));
+    for kind in kinds.filter(|_| !crash.has_culprit()) {
+        keeps_items &= faults::get(txn, kind, &crash.name).is_none_or(|record| record.crashes == 0);
+        transition(txn, kind, &crash.name, Event::Failed(&failure));
     }
     if !keeps_items {
         worker.crash = Some(crash);

@@ -135,6 +135,9 @@ fn execute_work(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkReply, R
             items,
         } => Ok(super::timeout::time_out(txn, *worker, *advanced_at, items)),
         WorkCommand::Retry { collection } => Ok(super::assign::retry(txn, *collection)),
+        WorkCommand::ChangeCopies { changes } => Ok(super::copies::change(txn, changes)),
+        WorkCommand::Promote { moves } => Ok(super::copies::promote(txn, moves)),
+        WorkCommand::Reconnect(worker) => Ok(super::copies::reconnect(txn, *worker)),
         WorkCommand::Review => Ok(super::health::review(txn)),
         WorkCommand::Step(job) => Ok(WorkReply::Stepped {
             done: job::step(txn, *job),

@@ -7,6 +7,7 @@ pub(crate) mod assign;
 pub(crate) mod channel;
 pub(crate) mod collection;
 pub(crate) mod compaction;
+mod copies;
 mod crash;
 pub(crate) mod database;
 pub(crate) mod dispatch;

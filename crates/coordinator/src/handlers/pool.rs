@@ -142,6 +142,8 @@ pub(super) fn report(
     for RunReport { token, report } in reports {
         if work::row::token(txn, &session, report.work) == Some(*token) {
             super::report::apply_report(txn, &session, report);
+        } else {
+            super::copies::report(txn, &session, *token, report);
         }
     }
     Ok(DONE)

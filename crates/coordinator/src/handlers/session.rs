@@ -8,7 +8,7 @@ use quorate_types::limits::{
     WORKER_TEXT_BYTES_MAX,
 };
 
-use super::{crash, health};
+use super::{copies, crash, health};
 use crate::command::{CloseSession, OpenSession};
 use crate::lease::{self, LEASES};
 use crate::object_id::{LeaseId, WorkerId};
@@ -50,7 +50,7 @@ pub(super) fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
 }
 
 /// Opens a session, which ends (fences) the worker's previous one. The new session inherits the worker id,
-/// and with it the assignments, unless either session is strict or the crash is not the first.
+/// and with it the assignments, unless either session is strict, copies are in use, or the crash is not the first.
 pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Rejection> {
     let OpenSession { worker, ttl_ms } = command;
     worker.check(txn.scope() == Scope::ROOT)?;
@@ -73,7 +73,8 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
     {
         fence(txn, old);
     } else if let Some(old) = replaced {
-        if crash::record(txn, old, true) {
+        let may_inherit = !copies::are_used_by(txn, old);
+        if crash::record(txn, old, may_inherit) {
             worker_id = remove(txn, old).and_then(|old| old.work_as);
         } else {
             end(txn, old);

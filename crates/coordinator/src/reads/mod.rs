@@ -3,6 +3,7 @@
 //! A read is rejected if an object that it names does not exist, or if its page request is invalid.
 
 mod catalog;
+mod copies;
 mod data;
 mod elected_roles;
 pub(crate) mod health;

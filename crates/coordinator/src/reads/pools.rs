@@ -29,6 +29,8 @@ pub struct PoolSummary {
     pub set_aside: u64,
     pub workers: u64,
     pub sick_workers: u64,
+    /// The copies that are ready on live workers.
+    pub standbys: u64,
 }
 
 impl CoordinatorState {
@@ -89,6 +91,11 @@ impl PoolView {
             set_aside: work::row::set_aside(&self.metadata.rows).count() as u64,
             workers: self.workers().filter(|worker| worker.session.is_some()).count() as u64,
             sick_workers: self.sick_workers().count() as u64,
+            standbys: self
+                .workers()
+                .filter(|worker| worker.session.is_some())
+                .map(|worker| worker.copies - worker.preparing)
+                .sum(),
         }
     }
 

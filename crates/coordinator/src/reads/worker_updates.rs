@@ -18,9 +18,9 @@ use crate::work::state::WorkState;
 /// An update that a worker must be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WorkerUpdate {
-    /// The worker was added or removed, or started or stopped draining.
+    /// The worker was added or removed, or started or stopped draining or being disconnected.
     WorkerState,
-    /// The worker must load, reload or release this item, or no longer has it.
+    /// The worker must prepare, load, reload or release this item, or no longer has it.
     Assignment(WorkItemId),
     /// In a shard that the worker leads, the location of this segment may have changed.
     SegmentLocation(WorkItemId, SegmentId),
@@ -60,10 +60,15 @@ impl CoordinatorState {
                     self.notify_shard_leaders(work, updates);
                 }
             }
+            TableTag::WorkCopy => {
+                let ((worker, work), _) = <(WorkerId, WorkItemId)>::read(&change.key[1..])?;
+                updates.push((worker, WorkerUpdate::Assignment(work)));
+            }
             TableTag::Worker => {
                 let (old, new) = decode_both(change, work::worker::decode_row);
                 let (id, _) = WorkerId::read(&change.key[1..])?;
-                if old.as_ref().map(|worker| worker.draining) != new.as_ref().map(|worker| worker.draining) {
+                let flags = |worker: &work::worker::WorkerState| (worker.draining, worker.disconnected);
+                if old.as_ref().map(flags) != new.as_ref().map(flags) {
                     updates.push((id, WorkerUpdate::WorkerState));
                 }
                 let (old, new) = (old?.session?, new?.session?);

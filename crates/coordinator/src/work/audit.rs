@@ -11,8 +11,8 @@ use super::item::{WorkItemId, WorkKind};
 use super::job;
 use super::policy::POLICY;
 use super::row::{
-    ASSIGNMENTS, Assignment, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key, review_key,
-    transit_key,
+    ASSIGNMENTS, Assignment, COPIES, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key,
+    review_key, transit_key,
 };
 use super::state::WorkState;
 use super::worker::{self, WorkLoad, WorkerState};
@@ -24,7 +24,7 @@ pub(crate) struct WorkAudit {
     assignments: BTreeMap<(WorkerId, WorkItemId), Assignment>,
     unassigned: Vec<Vec<u8>>,
     set_aside: Vec<Vec<u8>>,
-    in_transit_or_review: Vec<Vec<u8>>,
+    listed: Vec<Vec<u8>>,
     workers: BTreeMap<WorkerId, WorkerState>,
 }
 
@@ -55,7 +55,11 @@ impl WorkAudit {
             }
             TableTag::WorkInTransit | TableTag::WorkReview => {
                 IN_TRANSIT.decode(key, value).or(REVIEWS.decode(key, value))?;
-                self.in_transit_or_review.push(key.to_vec());
+                self.listed.push(key.to_vec());
+            }
+            TableTag::WorkCopy => {
+                COPIES.decode(key, value)?;
+                self.listed.push(key.to_vec());
             }
             TableTag::Policy => POLICY.decode(key, value).map(drop)?,
             TableTag::DrainedProcess => DRAINS.decode(key, value).map(drop)?,
@@ -103,14 +107,23 @@ impl WorkAudit {
         if set_aside != self.set_aside {
             return inconsistent("the list of work that is set aside", set_aside.len() as u64);
         }
+        let mut copies: BTreeMap<WorkerId, (u64, u64)> = BTreeMap::new();
         let mut listed = Vec::new();
         for (work, state) in &self.work_items {
             listed.extend(transit_key(*work, state).map(|key| IN_TRANSIT.key(key)));
             listed.extend(review_key(*work, state).map(|key| REVIEWS.key(key)));
+            for copy in &state.copies {
+                if state.holder == Some(copy.worker) || !self.workers.contains_key(&copy.worker) {
+                    return inconsistent("a copy of worker", copy.worker.0);
+                }
+                listed.push(COPIES.key(((copy.worker, *work), copy.id)));
+                let counts = copies.entry(copy.worker).or_default();
+                *counts = (counts.0 + 1, counts.1 + u64::from(!copy.ready));
+            }
         }
         listed.sort_unstable();
-        if listed != self.in_transit_or_review {
-            return inconsistent("the lists of moves and reviews", listed.len() as u64);
+        if listed != self.listed {
+            return inconsistent("the lists of moves, reviews and copies", listed.len() as u64);
         }
         unassigned.sort_unstable();
         if unassigned != self.unassigned {
@@ -126,7 +139,9 @@ impl WorkAudit {
                 })
             };
             let counted: Vec<_> = WorkKind::ALL.iter().filter_map(load).collect();
-            if counted != worker.loads {
+            if counted != worker.loads
+                || copies.remove(id).unwrap_or_default() != (worker.copies, worker.preparing)
+            {
                 return inconsistent("the load of worker", id.0);
             }
         }

@@ -8,6 +8,7 @@ use quorate_format::v1::work_report::Said as StoredStatus;
 use quorate_state::{stored_enum, stored_required, stored_struct, stored_with};
 use quorate_types::{Epoch, LogTime};
 
+use super::copy::CopyAction;
 use super::item::{WorkItemId, WorkKind};
 use super::job::Job;
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
@@ -55,6 +56,30 @@ pub enum WorkCommand {
     Retry { collection: Option<CollectionId> },
     /// Forgets a batch of the failures that a lasting run has disproved. The reply is [`WorkReply::Stepped`].
     Review,
+    /// Adds and removes copies. The reply is [`WorkReply::Assigned`].
+    ChangeCopies { changes: Vec<CopyChange> },
+    /// Gives the items of a disconnected owner to their ready copies. The reply is [`WorkReply::Assigned`].
+    Promote { moves: Vec<WorkMove> },
+    /// Lets that owner get items again. The reply is [`WorkReply::Stepped`].
+    Reconnect(WorkerId),
+}
+
+impl WorkCommand {
+    pub(crate) fn is_about_copies(&self) -> bool {
+        matches!(
+            self,
+            Self::ChangeCopies { .. } | Self::Promote { .. } | Self::Reconnect(_)
+        )
+    }
+}
+
+/// A planned change to a worker's copy of an item.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub struct CopyChange {
+    pub work: WorkItemId,
+    pub worker: WorkerId,
+    pub action: CopyAction,
 }
 
 /// A planned assignment of a work item.
@@ -129,6 +154,9 @@ stored_enum! {
         Reclaim { worker } <=> Reclaim(v1::ReclaimWork { worker_id: worker });
         Drain { worker, draining } <=> Drain(v1::DrainWorker { worker_id: worker, draining });
         Review <=> Review;
+        ChangeCopies { changes } <=> ChangeCopies(v1::ChangeCopies { changes });
+        Promote { moves } <=> Promote(v1::AssignWork { moves });
+        Reconnect(worker) <=> Reconnect(worker);
         Step(job) <=> Step(job);
         CancelMoves { moves } <=> CancelMoves(v1::AssignWork { moves });
         RetryBuilds { items } <=> RetryBuilds(v1::RetryBuilds { items });
@@ -159,6 +187,7 @@ stored_enum! {
 }
 
 stored_struct! {
+    CopyChange <=> v1::CopyChange { work, worker, action }
     WorkMove <=> v1::WorkMove { work, from, to }
     WorkReport <=> v1::WorkReport { work; said: status }
     BuiltIndex <=> v1::BuiltIndex { files, bytes }

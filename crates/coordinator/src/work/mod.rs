@@ -14,6 +14,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod command;
+pub(crate) mod copy;
 pub(crate) mod drains;
 pub(crate) mod failure;
 pub(crate) mod faults;

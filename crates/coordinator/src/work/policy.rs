@@ -4,6 +4,7 @@ use quorate_format::v1;
 use quorate_state::{Rows, Table, TableTag, check_range, stored_row, stored_struct};
 use quorate_types::limits::SESSION_TTL_MS_MAX;
 
+use super::copy::STANDBYS_MAX;
 use super::item::WorkKind;
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::txn::Txn;
@@ -24,6 +25,8 @@ pub struct Policy {
     pub max_items_per_worker: Option<u64>,
     /// How long a worker keeps its items after its connection has closed; `None` for the leader's setting.
     pub restart_grace_ms: Option<u64>,
+    /// How many prepared copies each item has besides its run.
+    pub standbys: u64,
 }
 
 /// Changes to a [`Policy`]. `None` changes nothing, and 0 selects the default.
@@ -35,14 +38,15 @@ pub struct PolicySettings {
     pub move_budget_percent: Option<u64>,
     pub max_items_per_worker: Option<u64>,
     pub restart_grace_ms: Option<u64>,
+    pub standbys: Option<u64>,
 }
 
 stored_struct! {
-    PolicySettings <=> v1::PolicySettings { load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms }
+    PolicySettings <=> v1::PolicySettings { load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms, standbys }
 }
 
 stored_row! {
-    PolicySettings <=> v1::PolicySettings { load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms }
+    PolicySettings <=> v1::PolicySettings { load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms, standbys }
     key WorkKind = _ => [];
 }
 
@@ -55,6 +59,7 @@ pub(crate) fn get(rows: &impl Rows, kind: WorkKind) -> Policy {
         move_budget_percent: set.move_budget_percent.unwrap_or(10),
         max_items_per_worker: set.max_items_per_worker,
         restart_grace_ms: set.restart_grace_ms,
+        standbys: set.standbys.unwrap_or(0),
     }
 }
 
@@ -76,6 +81,7 @@ pub(crate) fn set(txn: &mut Txn<'_>, change: &PolicySettings) -> Result<(), Reje
         move_budget_percent: merge("move_budget_percent", |set| set.move_budget_percent, 1, 100)?,
         max_items_per_worker: merge("max_items_per_worker", |set| set.max_items_per_worker, 1, 100_000)?,
         restart_grace_ms: merge("restart_grace_ms", |set| set.restart_grace_ms, 1, ms_max)?,
+        standbys: merge("standbys", |set| set.standbys, 0, STANDBYS_MAX)?,
     };
     if set != PolicySettings::default() {
         POLICY.put(txn, POOL_KIND, &set);

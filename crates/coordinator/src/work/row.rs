@@ -23,6 +23,8 @@ pub(crate) const SET_ASIDE: Table<WorkItemId, ()> = Table::new(TableTag::SetAsid
 pub(crate) const IN_TRANSIT: Table<(WorkerId, WorkItemId), ()> = Table::new(TableTag::WorkInTransit);
 /// The items that run after a failure, by the time at which the run will have lasted.
 pub(crate) const REVIEWS: Table<(u64, WorkItemId), ()> = Table::new(TableTag::WorkReview);
+/// The copies of each worker, with their ids.
+pub(crate) const COPIES: Table<((WorkerId, WorkItemId), u64), ()> = Table::new(TableTag::WorkCopy);
 /// In a [`QueueOrder`], the time's bits from here on hold [`UnassignedWork::lane`].
 const LANE_SHIFT: u32 = 62;
 
@@ -109,7 +111,8 @@ pub(crate) fn keys<K: FixedKey, R: Rows>(
 stored_row! {
     WorkState <=> v1::WorkRow {
         holder, next, former, retired, generation, weight, priority, failures, failure,
-        failed_on, interruptions, attempts, previous, revoked, in_transit, retry;
+        failed_on, interruptions, attempts, previous, revoked, in_transit, retry,
+        copies, copy_failures, promoted;
         free_at_ms: free_at, stays_until_ms: stays_until, failing_since_ms: failing_since
     }
     key WorkItemId = _ => [];
@@ -208,7 +211,7 @@ pub(crate) fn next_after(rows: &impl Rows, work: WorkItemId) -> Option<WorkItemI
     following.next().map(|(work, _)| work)
 }
 
-fn scan<'a, R: Rows>(
+pub(crate) fn scan<'a, R: Rows>(
     rows: &'a R,
     prefix: Vec<u8>,
     after: Option<&[u8]>,

@@ -6,6 +6,7 @@
 
 use quorate_types::LogTime;
 
+use super::copy::{CopyFailures, WorkCopy};
 use super::failure::{Fault, Retry, WorkFailure};
 use crate::object_id::WorkerId;
 
@@ -54,6 +55,12 @@ pub struct WorkState {
     pub in_transit: bool,
     /// `None` without failures, and below feature level 13.
     pub retry: Option<Retry>,
+    /// The copies of a pool's item. The holder has none.
+    pub copies: Vec<WorkCopy>,
+    /// `None` unless a copy has failed.
+    pub copy_failures: Option<CopyFailures>,
+    /// The id of the copy from which the holder's run began.
+    pub promoted: Option<u64>,
 }
 
 /// Why a move is rejected.
@@ -83,6 +90,31 @@ impl WorkState {
     pub fn is_throttled(&self) -> bool {
         let is_suspect = self.attempts > 0 || self.retry.is_none_or(|retry| retry.timeouts >= 2);
         self.is_set_aside() || (self.interruptions >= 2 && is_suspect)
+    }
+
+    /// A worker's copy of the item.
+    pub fn copy_on(&self, worker: WorkerId) -> Option<WorkCopy> {
+        self.copies.iter().find(|copy| copy.worker == worker).copied()
+    }
+
+    /// Whether the holder keeps serving because the target of a move is still preparing.
+    pub fn awaits_copy(&self) -> bool {
+        self.copies
+            .iter()
+            .any(|copy| Some(copy.worker) == self.next && !copy.ready)
+    }
+
+    /// Removes a copy, and cancels a move that waits for it.
+    pub(crate) fn remove_copy(&mut self, worker: WorkerId) -> Option<WorkCopy> {
+        if self.next == Some(worker) && self.awaits_copy() {
+            self.cancel_move();
+        }
+        let at = self.copies.iter().position(|copy| copy.worker == worker)?;
+        Some(self.copies.remove(at))
+    }
+
+    pub(crate) fn cancel_move(&mut self) {
+        (self.next, self.previous, self.in_transit) = (None, None, false);
     }
 
     /// How the item failed last.
@@ -132,7 +164,7 @@ impl WorkState {
         let holder = self.holder.map(|worker| {
             (
                 worker,
-                self.retired || self.revoked || (exclusive && self.next.is_some()),
+                self.retired || self.revoked || (exclusive && self.next.is_some() && !self.awaits_copy()),
             )
         });
         let next = self
@@ -185,6 +217,10 @@ impl WorkState {
         }
         if self.holder == Some(worker) {
             (self.holder, self.revoked) = (None, false);
+            // A standby may be ready sooner than the target, so the planner chooses again.
+            if self.awaits_copy() {
+                self.cancel_move();
+            }
             if self.next.is_none() && self.previous == Some(worker) {
                 self.previous = None;
             }
@@ -196,6 +232,7 @@ impl WorkState {
 
     pub(crate) fn retire(&mut self, exclusive: bool) {
         self.retired = true;
+        self.copies.clear();
         if exclusive {
             self.next = None;
         }

@@ -5,10 +5,11 @@
 use quorate_state::{FixedKey, Table, feature};
 use quorate_types::{Epoch, LogTime};
 
+use super::copy::WorkCopy;
 use super::item::WorkItemId;
 use super::row::{
-    ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED, WORK_ITEMS,
-    WithToken, queue_key, review_key, transit_key,
+    ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, COPIES, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED,
+    WORK_ITEMS, WithToken, queue_key, review_key, transit_key,
 };
 use super::state::WorkState;
 use super::{name, worker};
@@ -48,12 +49,16 @@ pub(crate) fn retire(txn: &mut Txn<'_>, work: WorkItemId) {
     }
 }
 
-/// Makes the holder of an exclusive item release it, so that the item is assigned again with a new token.
+/// Makes the holder of an exclusive item release it, so that the item is assigned again with a new token. Its
+/// copies are out of date too.
 pub(crate) fn restart(txn: &mut Txn<'_>, work: WorkItemId) {
-    if let Some(before) = WORK_ITEMS.get(txn, work).filter(|before| before.holder.is_some()) {
+    if let Some(before) = WORK_ITEMS.get(txn, work) {
         let mut after = before.clone();
-        after.revoked = true;
-        put(txn, work, Some(&before), after);
+        after.revoked |= before.holder.is_some();
+        (after.copies, after.copy_failures) = (Vec::new(), None);
+        if after != before {
+            put(txn, work, Some(&before), after);
+        }
     }
 }
 
@@ -90,6 +95,11 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
     while let Some(gone) = after.holder.filter(|holder| !worker::exists(txn, *holder)) {
         after.previous = None;
         after.unassign(gone, txn.log_time);
+    }
+    if after.holder != before.and_then(|before| before.holder) {
+        after.promoted = after
+            .holder
+            .and_then(|holder| Some(after.remove_copy(holder)?.id));
     }
     let exclusive = work.kind().is_exclusive();
     after.in_transit &= !after.retired && !after.is_set_aside() && (exclusive || after.next.is_some());
@@ -150,6 +160,13 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
             &WithToken(assignment, token),
         );
     }
+    // This follows the assignments, because a departed worker is deleted with the last thing that it has.
+    update_copies(
+        txn,
+        work,
+        before.map_or(&[], |before| &before.copies),
+        &after.copies,
+    );
     let old_queue_key = before
         .filter(|before| before.needs_worker())
         .map(|before| queue_key(work, before));
@@ -184,6 +201,21 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         }
     } else {
         WORK_ITEMS.replace(txn, work, before, &after);
+    }
+}
+
+fn update_copies(txn: &mut Txn<'_>, work: WorkItemId, before: &[WorkCopy], after: &[WorkCopy]) {
+    for copy in after.iter().filter(|copy| !before.contains(copy)) {
+        worker::count_copy(txn, copy, 1);
+        if !before.iter().any(|old| old.id == copy.id) {
+            COPIES.put(txn, ((copy.worker, work), copy.id), &());
+        }
+    }
+    for copy in before.iter().filter(|copy| !after.contains(copy)) {
+        worker::count_copy(txn, copy, -1);
+        if !after.iter().any(|new| new.id == copy.id) {
+            COPIES.delete(txn, ((copy.worker, work), copy.id));
+        }
     }
 }
 

@@ -5,7 +5,9 @@
 
 use quorate_format::v1;
 use quorate_state::{Page, PageRequest, Rows, Table, TableTag, feature, stored_row, stored_struct};
+use quorate_types::LogTime;
 
+use super::copy::WorkCopy;
 use super::failure::Crash;
 use super::item::{WorkItemId, WorkKind};
 use super::progress::WorkerProgress;
@@ -33,6 +35,12 @@ pub struct WorkerState {
     /// `None` without a live session, and below feature level 11.
     pub progress: Option<WorkerProgress>,
     pub(crate) crash: Option<Crash>,
+    pub copies: u64,
+    /// How many of the copies are not ready, and when one last became ready.
+    pub preparing: u64,
+    pub prepared_at: LogTime,
+    /// Whether its standbys were promoted, and it has not resumed its session since. It gets no new assignments.
+    pub disconnected: bool,
 }
 
 /// A worker's load of one kind of work.
@@ -62,11 +70,11 @@ impl WorkerState {
 
     /// Whether the worker can get new assignments of this kind.
     pub fn accepts(&self, kind: WorkKind) -> bool {
-        self.session.is_some() && !self.draining && self.kind == kind.worker_kind()
+        self.session.is_some() && !self.draining && !self.disconnected && self.kind == kind.worker_kind()
     }
 
     fn can_be_deleted(&self) -> bool {
-        self.session.is_none() && self.loads.is_empty()
+        self.session.is_none() && self.loads.is_empty() && self.copies == 0
     }
 
     fn update_load(&mut self, kind: WorkKind, change: impl Fn(u64, u64) -> (u64, u64)) {
@@ -86,7 +94,10 @@ impl WorkerState {
 }
 
 stored_row! {
-    WorkerState <=> v1::WorkerRow { kind, draining, loads, progress, crash; session_id: session }
+    WorkerState <=> v1::WorkerRow {
+        kind, draining, loads, progress, crash, copies, preparing, disconnected;
+        session_id: session, prepared_at_ms: prepared_at
+    }
     key WorkerId = id => [id];
 }
 
@@ -116,6 +127,10 @@ pub(crate) fn record_new_session(txn: &mut Txn<'_>, id: WorkerId, session: &Sess
         kind: session.worker.kind,
         draining: false,
         crash: None,
+        copies: 0,
+        preparing: 0,
+        prepared_at: LogTime(0),
+        disconnected: false,
         loads,
         progress: (txn.counters.feature_level >= feature::WORKER_HEALTH).then_some(progress),
     };
@@ -170,6 +185,18 @@ pub(crate) fn count_assignment(
         };
         let change = i64::from(after.is_some_and(is_pending)) - i64::from(before.is_some_and(is_pending));
         progress.add_pending(change, txn.log_time);
+    }
+    put(txn, &worker);
+}
+
+/// Adds a copy to its worker's counts (1), or removes it (-1).
+pub(super) fn count_copy(txn: &mut Txn<'_>, copy: &WorkCopy, change: i64) {
+    let mut worker = get(txn, copy.worker).expect("a worker is in the table while it has copies");
+    worker.copies = worker.copies.saturating_add_signed(change);
+    if !copy.ready {
+        worker.preparing = worker.preparing.saturating_add_signed(change);
+    } else if change > 0 {
+        worker.prepared_at = txn.log_time;
     }
     put(txn, &worker);
 }

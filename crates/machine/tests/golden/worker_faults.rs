@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use quorate_coordinator::{
     Binlog, BinlogFile, BinlogKind, BuiltIndex, CollectionId, CoordinatorCommand, CoordinatorReply,
-    CreateIndex, DataCommand, DataReply, DataType, IndexCommand, IndexType, LoadCollection, OpenSession,
-    PolicySettings, PoolChange, QueryCommand, RowRequest, RunReport, STRICT_CAPACITY, SaveBinlogPaths,
-    SegmentId, SegmentReport, SegmentState, Session, WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport,
-    WorkStatus, Worker, WorkerKind,
+    CopyAction, CopyChange, CreateIndex, DataCommand, DataReply, DataType, IndexCommand, IndexType,
+    LoadCollection, OpenSession, PREPARES_CAPACITY, PolicySettings, PoolChange, QueryCommand, RowRequest,
+    RunReport, STRICT_CAPACITY, SaveBinlogPaths, SegmentId, SegmentReport, SegmentState, Session,
+    WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport, WorkStatus, Worker, WorkerKind,
 };
 use quorate_machine::{Command, Machine, Reply};
 use quorate_state::PageRequest;
@@ -46,6 +46,7 @@ pub(super) fn append_to(steps: Vec<LogStep>) -> Vec<LogStep> {
     script.fail_channels(&good, collection);
     script.interrupt_moves();
     script.use_pool();
+    script.use_copies();
     script.steps
 }
 
@@ -249,6 +250,64 @@ impl Script {
         self.apply(PoolChange::Delete("deleted".into()).in_pool("p"));
         self.apply(CoordinatorCommand::FenceSession(session.id));
         self.apply(join);
+    }
+
+    /// Leaves an item that has been promoted, and whose move back waits for a copy.
+    fn use_copies(&mut self) {
+        let mut settings = PolicySettings::default();
+        settings.standbys = Some(1);
+        self.apply(PoolChange::SetPolicy(settings).in_pool("c"));
+        let (key, payload, weight) = ("k".into(), "payload".into(), 1);
+        self.apply(PoolChange::Put { key, payload, weight }.in_pool("c"));
+        let pool = |script: &Self| script.machine.image().pool("c").unwrap();
+        let [first, second] = ["first", "second"].map(|name| {
+            let (mut worker, ttl_ms) = (self.open(WorkerKind::DataNode, name).worker, 5_000);
+            worker.capacity.insert(PREPARES_CAPACITY.into(), 1);
+            self.apply(PoolChange::Join { worker, ttl_ms }.in_pool("c"));
+            pool(self).session_of(WorkerKind::DataNode, name).unwrap()
+        });
+        let (owner, worker) = (first.worker_or_session_id(), second.worker_or_session_id());
+        let work = pool(self).work_of("k").unwrap();
+        let moves = |from, to| vec![WorkMove { work, from, to }];
+        let changes = [
+            CopyAction::Add,
+            CopyAction::TimeOut,
+            CopyAction::Add,
+            CopyAction::Remove,
+            CopyAction::Add,
+        ];
+        let changes = changes.map(|action| CopyChange { work, worker, action }).to_vec();
+        for command in [
+            WorkCommand::Assign {
+                moves: moves(None, owner),
+            },
+            WorkCommand::ChangeCopies { changes },
+            WorkCommand::Promote {
+                moves: moves(Some(owner), worker),
+            },
+            WorkCommand::Reconnect(owner),
+            WorkCommand::Assign {
+                moves: moves(Some(worker), owner),
+            },
+        ] {
+            self.apply(PoolChange::Work(command).in_pool("c"));
+            let copy = pool(self).work_state(work).unwrap().copy_on(worker);
+            let token = pool(self).token(&second, work).or(copy.map(|copy| copy.id));
+            let reports = Vec::from_iter(token.map(|token| RunReport {
+                token,
+                report: WorkReport { work, status: HELD },
+            }));
+            self.apply(
+                PoolChange::Report {
+                    session: second.id,
+                    epoch: second.epoch,
+                    reports,
+                }
+                .in_pool("c"),
+            );
+        }
+        let item = pool(self).work_state(work).unwrap();
+        assert!(item.promoted.is_some() && item.awaits_copy());
     }
 
     fn open(&mut self, kind: WorkerKind, name: &str) -> Session {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::control::{Control, Order, Report, SessionId, Truth};
+use crate::control::{Action, Control, Order, Report, SessionId, Truth};
 
 /// No simulated worker loads fewer items at once.
 const ORACLE_LOADS_MAX: usize = 4;
@@ -47,7 +47,7 @@ impl Baseline {
             session,
             item,
             token: self.tokens[item],
-            stops: true,
+            action: Action::Stop,
         })
     }
 
@@ -171,7 +171,7 @@ impl Control for Baseline {
                 session,
                 item,
                 token: self.tokens[item],
-                stops: false,
+                action: Action::Run(None),
             });
         }
         // Items that wait for their retry will fill the gaps.

@@ -15,7 +15,17 @@ pub(crate) struct Order {
     pub(crate) session: SessionId,
     pub(crate) item: usize,
     pub(crate) token: u64,
-    pub(crate) stops: bool,
+    pub(crate) action: Action,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Action {
+    /// With the id of the copy to promote.
+    Run(Option<u64>),
+    Stop,
+    Prepare,
+    /// Drops the worker's copy, if it has one.
+    Forget,
 }
 
 /// What is bad at this time. Only the oracle reads it.
@@ -34,6 +44,8 @@ pub(crate) trait Control {
     fn close(&mut self, session: SessionId);
     fn drain(&mut self, session: SessionId);
     fn report(&mut self, session: SessionId, reports: &[(usize, u64, Report)]);
+    /// The short grace of a closed connection has passed, and these sessions have responded to a probe.
+    fn disconnect(&mut self, _session: SessionId, _responded: &[SessionId]) {}
     fn change_leader(&mut self);
     fn plan(&mut self, now: u64, truth: &Truth<'_>) -> Vec<Order>;
 }

@@ -1,6 +1,6 @@
 //! Runs random schedules of faults on a pool, beside a planner without health logic and one that knows what is bad.
 //!
-//! `QUORATE_SCHEDULES=0..1000` selects the seeds. The default is two small schedules of each kind.
+//! `QUORATE_SCHEDULES=0..1000` selects the seeds. The default is a few small schedules.
 
 #![allow(clippy::unwrap_used)]
 
@@ -9,6 +9,7 @@ mod control;
 mod promises;
 mod real;
 mod schedule;
+mod standbys;
 mod world;
 
 use quorate_coordinator::{PoolChange, WorkCommand};
@@ -47,15 +48,24 @@ fn score<C: Control>(control: C, schedule: &Schedule) -> (f64, World<C>) {
     (100.0 * sum / steps, world)
 }
 
-fn run(seed: u64, items_max: usize) -> Outcome {
+fn run(seed: u64, items_max: usize, prepares: bool) -> Outcome {
     let schedule = Schedule::new(seed, items_max);
-    let (ours, mut world) = score(Real::new(FEATURE_LEVEL_MAX), &schedule);
+    let (mut real, standbys) = (Real::new(FEATURE_LEVEL_MAX), [1, 2, 1, 0, 1][seed as usize % 5]);
+    if prepares {
+        real = real.with_standbys(standbys);
+    }
+    let (ours, mut world) = score(real, &schedule);
     quorate_coordinator::audit_rows(&world.control.state.metadata).unwrap();
     world.repair_items();
     world
         .control
         .change(PoolChange::Work(WorkCommand::Retry { collection: None }));
-    let is_balanced = world.within(600_000, World::is_balanced);
+    let is_balanced = world.within(600_000, |world| {
+        // Two workers with one name have no lasting session.
+        let each = (standbys as usize).min(world.counts().len().saturating_sub(1));
+        world.is_balanced()
+            && (!prepares || world.standbys().iter().sum::<usize>() >= each * schedule.setup.items)
+    });
     let [baseline, oracle] = [false, true].map(|is_oracle| score(Baseline::new(is_oracle), &schedule).0);
     Outcome {
         seed,
@@ -92,15 +102,24 @@ fn passes(
 
 #[test]
 fn random_schedules_are_no_worse_than_without_health_logic() {
+    compare(false, 28);
+}
+
+#[test]
+fn random_schedules_with_copies_are_no_worse_either() {
+    compare(true, 13);
+}
+
+fn compare(prepares: bool, short_run: u64) {
     let (seeds, items_max, slack) =
-        std::env::var_os("QUORATE_SCHEDULES").map_or((0..28, 30, SHORT_RUN_SLACK), |text| {
+        std::env::var_os("QUORATE_SCHEDULES").map_or((0..short_run, 30, SHORT_RUN_SLACK), |text| {
             let (first, end) = text
                 .to_str()
                 .and_then(|text| text.split_once(".."))
                 .expect("a range of seeds");
             (first.parse().unwrap()..end.parse().unwrap(), usize::MAX, 0.0)
         });
-    let mut outcomes: Vec<_> = seeds.map(|seed| run(seed, items_max)).collect();
+    let mut outcomes: Vec<_> = seeds.map(|seed| run(seed, items_max, prepares)).collect();
     println!("{:24} seeds   ours baseline oracle", "");
     let mut is_good = true;
     for kind in KINDS {

@@ -7,7 +7,7 @@ use crate::real::Real;
 use crate::schedule::{Defect, Event, Setup};
 use crate::world::World;
 
-fn setup(workers: usize, items: usize) -> Setup {
+pub(crate) fn setup(workers: usize, items: usize) -> Setup {
     Setup {
         workers,
         items,
@@ -26,11 +26,11 @@ fn start(setup: Setup) -> World<Real> {
     world
 }
 
-fn all_run(world: &World<Real>) -> bool {
+pub(crate) fn all_run(world: &World<Real>) -> bool {
     world.running() == 1.0
 }
 
-fn set_policy(world: &mut World<Real>, change: impl Fn(&mut PolicySettings)) {
+pub(crate) fn set_policy(world: &mut World<Real>, change: impl Fn(&mut PolicySettings)) {
     let mut settings = PolicySettings::default();
     change(&mut settings);
     world.control.change(PoolChange::SetPolicy(settings));

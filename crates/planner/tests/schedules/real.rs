@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_coordinator::{
-    CloseSession, CoordinatorCommand as Command, CoordinatorState, HealthTransition, LeaseId, PoolChange,
-    PoolView, RunReport, STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker,
-    WorkerId, WorkerKind, WorkerUpdate,
+    CloseSession, CoordinatorCommand as Command, CoordinatorState, HealthTransition, LeaseId,
+    PREPARES_CAPACITY, PolicySettings, PoolChange, PoolView, RunReport, STRICT_CAPACITY, Session,
+    WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind, WorkerUpdate,
 };
 use quorate_planner::{Limits, PlannerState, plan};
 use quorate_types::LogTime;
 
-use crate::control::{Control, Order, Report, SessionId, TTL_MS, Truth};
+use crate::control::{Action, Control, Order, Report, SessionId, TTL_MS, Truth};
 
 const START_MS: u64 = 1_000_000;
 /// The plans that a leader can commit in one step.
@@ -21,6 +21,9 @@ pub(crate) struct Real {
     pub(crate) state: CoordinatorState,
     planner: PlannerState,
     plan_at: LogTime,
+    pub(crate) prepares: bool,
+    /// Workers get these zones in turn.
+    pub(crate) zones: Vec<&'static str>,
     /// What a replica would log; `None` to save the time.
     pub(crate) log: Option<Vec<HealthTransition>>,
     pub(crate) items: Vec<WorkItemId>,
@@ -38,6 +41,13 @@ impl Real {
             state,
             ..Self::default()
         }
+    }
+
+    pub(crate) fn with_standbys(mut self, standbys: u64) -> Self {
+        let mut settings = PolicySettings::default();
+        (settings.standbys, self.prepares) = (Some(standbys), true);
+        self.change(PoolChange::SetPolicy(settings));
+        self
     }
 
     pub(crate) fn pool(&self) -> PoolView {
@@ -89,9 +99,18 @@ impl Control for Real {
             kind: WorkerKind::DataNode,
             name: name.to_owned(),
             address: String::new(),
-            zone: String::new(),
+            zone: self
+                .zones
+                .iter()
+                .cycle()
+                .nth(self.sessions.len())
+                .map_or_else(String::new, |zone| (*zone).to_owned()),
             resource_group: String::new(),
-            capacity: [(STRICT_CAPACITY.to_owned(), is_strict.into())].into(),
+            capacity: [
+                (STRICT_CAPACITY.to_owned(), is_strict.into()),
+                (PREPARES_CAPACITY.to_owned(), self.prepares.into()),
+            ]
+            .into(),
         };
         self.change(PoolChange::Join {
             worker,
@@ -161,6 +180,16 @@ impl Control for Real {
         }
     }
 
+    fn disconnect(&mut self, session: SessionId, responded: &[SessionId]) {
+        let moves = self.pool().promotions(
+            LeaseId(session),
+            &responded.iter().map(|id| LeaseId(*id)).collect(),
+        );
+        if !moves.is_empty() {
+            self.change(PoolChange::Work(WorkCommand::Promote { moves }));
+        }
+    }
+
     fn change_leader(&mut self) {
         self.planner = PlannerState::default();
     }
@@ -185,16 +214,22 @@ impl Control for Real {
         let orders = std::mem::take(&mut self.changed)
             .into_iter()
             .filter_map(|(worker, work)| {
-                let stops = pool.assignment(worker, work)?.release;
                 let session = self
                     .sessions
                     .values()
                     .find(|session| session.work_as == Some(worker))?;
+                let item = pool.work_state(work).unwrap_or_default();
+                let (token, action) = match (pool.assignment(worker, work), item.copy_on(worker)) {
+                    (Some(run), _) if run.release => (pool.token(session, work)?, Action::Stop),
+                    (Some(_), _) => (pool.token(session, work)?, Action::Run(item.promoted)),
+                    (None, Some(copy)) => (copy.id, Action::Prepare),
+                    (None, None) => (0, Action::Forget),
+                };
                 Some(Order {
                     session: session.id.0,
                     item: self.items.binary_search(&work).unwrap(),
-                    token: pool.token(session, work)?,
-                    stops,
+                    token,
+                    action,
                 })
             });
         orders.collect()

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::control::{Control, Order, Report, SessionId, TTL_MS, Truth};
+use crate::control::{Action, Control, Order, Report, SessionId, TTL_MS, Truth};
 use crate::schedule::{Defect, Event, Setup};
 
 const STEP_MS: u64 = 100;
@@ -16,17 +16,28 @@ struct Runs {
     /// When each load began.
     loading: BTreeMap<usize, u64>,
     ready: BTreeSet<usize>,
+    /// The entries of `tokens` that are copies, and whether each is ready.
+    copies: BTreeMap<usize, bool>,
     /// When a ready run meets its defect, with its item and token.
     timers: BTreeSet<(u64, usize, u64)>,
     reports: Vec<(usize, u64, Report)>,
 }
 
 impl Runs {
-    fn end(&mut self, item: usize, token: u64, report: Report) {
+    fn forget(&mut self, item: usize) {
         self.tokens.remove(&item);
         self.loading.remove(&item);
         self.ready.remove(&item);
+        self.copies.remove(&item);
+    }
+
+    fn end(&mut self, item: usize, token: u64, report: Report) {
+        self.forget(item);
         self.reports.push((item, token, report));
+    }
+
+    fn owns(&self, item: usize) -> bool {
+        self.tokens.contains_key(&item) && !self.copies.contains_key(&item)
     }
 
     fn arm(&mut self, item: usize, defect: Option<Defect>, now: u64) {
@@ -60,6 +71,11 @@ pub(crate) struct World<C> {
     items: usize,
     bad_items: BTreeMap<usize, Defect>,
     expiries: BTreeSet<(u64, SessionId)>,
+    /// The sessions whose connections have closed since the last step.
+    broken: Vec<SessionId>,
+    last_tokens: BTreeMap<usize, u64>,
+    /// The cluster cannot tell a strict worker's end from a partition, in which it would run these items until then.
+    reserved_until: BTreeMap<usize, u64>,
 }
 
 impl<C: Control> World<C> {
@@ -75,6 +91,9 @@ impl<C: Control> World<C> {
             items: setup.items,
             bad_items: BTreeMap::new(),
             expiries: BTreeSet::new(),
+            broken: Vec::new(),
+            last_tokens: BTreeMap::new(),
+            reserved_until: BTreeMap::new(),
         };
         (0..setup.workers).for_each(|_| world.apply(Event::Start(None)));
         assert!(world.within(60_000, |world| world.running() == 1.0));
@@ -100,6 +119,18 @@ impl<C: Control> World<C> {
             .filter(|process| !process.shares_name)
             .map(|process| process.runs.ready.len())
             .collect()
+    }
+
+    /// The number of ready copies on each worker.
+    pub(crate) fn standbys(&self) -> Vec<usize> {
+        let count = |process: &Process| process.runs.copies.values().filter(|is_ready| **is_ready).count();
+        self.processes.iter().map(count).collect()
+    }
+
+    pub(crate) fn is_served(&self, item: usize) -> bool {
+        self.processes
+            .iter()
+            .any(|process| process.runs.ready.contains(&item))
     }
 
     pub(crate) fn is_balanced(&self) -> bool {
@@ -177,6 +208,15 @@ impl<C: Control> World<C> {
     fn end(&mut self, index: usize, down_ms: u64) {
         let process = &mut self.processes[index];
         let expires_at = self.now + if self.setup.is_strict { TTL_MS } else { GRACE_MS };
+        self.broken.extend(process.session);
+        if self.setup.is_strict {
+            let owned = process
+                .runs
+                .tokens
+                .keys()
+                .filter(|item| process.runs.owns(**item));
+            self.reserved_until.extend(owned.map(|item| (*item, expires_at)));
+        }
         self.expiries
             .extend(process.session.take().map(|session| (expires_at, session)));
         (process.runs, process.starts_at) = (Runs::default(), self.now + down_ms);
@@ -196,6 +236,10 @@ impl<C: Control> World<C> {
 
     pub(crate) fn step(&mut self) {
         self.now += STEP_MS;
+        for session in std::mem::take(&mut self.broken) {
+            let responded = Vec::from_iter(self.processes.iter().filter_map(|process| process.session));
+            self.control.disconnect(session, &responded);
+        }
         while self.expiries.first().is_some_and(|(at, _)| *at <= self.now) {
             self.control.expire(self.expiries.pop_first().unwrap().1);
         }
@@ -233,10 +277,10 @@ impl<C: Control> World<C> {
             let process = &mut self.processes[index];
             self.control
                 .report(session, &std::mem::take(&mut process.runs.reports));
-            if process
-                .deploy
-                .is_some_and(|(at, _)| at <= self.now || process.runs.tokens.is_empty())
-            {
+            if process.deploy.is_some_and(|(at, _)| {
+                at <= self.now || process.runs.tokens.len() == process.runs.copies.len()
+            }) {
+                process.runs = Runs::default();
                 self.control.close(session);
                 self.end(index, self.setup.restart_ms);
             }
@@ -249,22 +293,51 @@ impl<C: Control> World<C> {
             session,
             item,
             token,
-            stops,
+            action,
         }: Order,
     ) {
         let Some(index) = self.index_of(session) else {
             return;
         };
-        if stops {
-            return self.processes[index].runs.end(item, token, Report::Stopped);
+        if let Action::Run(_) = action {
+            assert!(
+                !self.processes.iter().any(|process| process.runs.owns(item)),
+                "item {item} has two runs"
+            );
+            assert!(
+                self.reserved_until.get(&item) <= Some(&self.now),
+                "strict owners of item {item} overlap"
+            );
+            assert!(
+                self.last_tokens.insert(item, token) < Some(token),
+                "the token of item {item} has not risen"
+            );
         }
-        assert!(
-            self.processes
-                .iter()
-                .all(|process| !process.runs.tokens.contains_key(&item)),
-            "item {item} has two runs"
-        );
         let process = &mut self.processes[index];
+        let runs = &mut process.runs;
+        assert!(
+            action == Action::Stop || !runs.owns(item),
+            "item {item} is taken from a connected owner"
+        );
+        match action {
+            Action::Stop => return runs.end(item, token, Report::Stopped),
+            Action::Forget => return runs.forget(item),
+            Action::Run(Some(copy)) if runs.tokens.get(&item) == Some(&copy) => {
+                runs.tokens.insert(item, token);
+                if runs.copies.remove(&item) == Some(true) {
+                    // Its load is long over.
+                    runs.loading.insert(item, 0);
+                } else if let Some(queued) = runs.queue.iter_mut().find(|queued| **queued == (item, copy)) {
+                    queued.1 = token;
+                }
+                return;
+            }
+            Action::Run(_) => runs.forget(item),
+            Action::Prepare => {
+                runs.forget(item);
+                runs.copies.insert(item, false);
+            }
+        }
         process.runs.tokens.insert(item, token);
         match self.bad_items.get(&item).copied().or(process.defect) {
             Some(Defect::FailsAtOnce) => process.runs.end(item, token, Report::Failed),
@@ -291,8 +364,16 @@ impl<C: Control> World<C> {
         }
         for item in loaded {
             runs.loading.remove(&item);
-            runs.ready.insert(item);
-            runs.arm(item, defect(item), now);
+            if let Some(is_ready) = runs.copies.get_mut(&item) {
+                *is_ready = true;
+                // A defect with a delay comes from serving.
+                let in_load =
+                    |defect: &Defect| matches!(defect, Defect::FailsAfter(0) | Defect::CrashesAfter(0));
+                runs.arm(item, defect(item).filter(in_load), now);
+            } else {
+                runs.ready.insert(item);
+                runs.arm(item, defect(item), now);
+            }
             if defect(item) != Some(Defect::FailsAfter(0)) {
                 runs.reports.push((item, runs.tokens[&item], Report::Ready));
             }

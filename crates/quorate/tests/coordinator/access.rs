@@ -114,7 +114,7 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
     (
         Access::User,
         "quorate.v1.PoolPolicies",
-        "GetPoolPolicy SetPoolPolicy",
+        "GetPoolPolicy SetPoolPolicy ListPoolStandbys",
     ),
     (
         Access::Coordinator,

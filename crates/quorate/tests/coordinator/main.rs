@@ -37,6 +37,7 @@ mod slow_links;
 mod snapshots;
 mod stale_dns;
 mod stale_reads;
+mod standbys;
 mod timestamps;
 mod tls;
 mod watch;

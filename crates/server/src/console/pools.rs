@@ -13,6 +13,7 @@ pub(super) fn table(image: &StateImage, hides_names: bool) -> Value {
             "items": summary.items,
             "waiting": summary.waiting,
             "set_aside": summary.set_aside,
+            "standbys": summary.standbys,
             "workers": summary.workers,
             "sick_workers": summary.sick_workers,
         })

@@ -150,12 +150,56 @@ fn lasting_runs_and_policies() {
         move_budget_percent: Some(2),
         max_items_per_worker: Some(3),
         restart_grace_ms: Some(4),
+        standbys: Some(5),
     }));
     assert_bytes(
         &v1::PoolCommand {
             pool: String::new(),
             change,
         },
-        "62080800100218032004",
+        "620a08001002180320042805",
     );
+}
+
+#[test]
+fn copies() {
+    let work = WorkRow {
+        copies: vec![WorkCopy {
+            worker: 1,
+            id: 2,
+            ordered_at_ms: 3,
+            ready: true,
+        }],
+        copy_failures: Some(CopyFailures {
+            count: 1,
+            retry_at_ms: 2,
+            workers: vec![3],
+        }),
+        promoted: 4,
+        ..Default::default()
+    };
+    assert_bytes(&work, "a201080801100218032001aa0107080110021a0103b00104");
+    let worker = WorkerRow {
+        copies: 1,
+        preparing: 2,
+        prepared_at_ms: 3,
+        disconnected: true,
+        ..Default::default()
+    };
+    assert_bytes(&worker, "3801400248035001");
+    let changes = vec![CopyChange {
+        work: Some(Work::default()),
+        worker: 2,
+        action: 3,
+    }];
+    for (command, want) in [
+        (
+            Some(Command::ChangeCopies(ChangeCopies { changes })),
+            "62080a060a0010021803",
+        ),
+        (Some(Command::Promote(AssignWork::default())), "6a00"),
+        (Some(Command::Reconnect(1)), "7001"),
+    ] {
+        assert_bytes(&WorkCommand { command }, want);
+    }
 }

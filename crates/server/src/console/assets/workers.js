@@ -68,6 +68,7 @@ export function poolsTable(cluster) {
     number("Items", "items"),
     number("Waiting", "waiting"),
     number("Set aside", "set_aside"),
+    ...(pools.rows.some((pool) => pool.standbys > 0) ? [number("Standbys", "standbys")] : []),
     number("Workers", "workers"),
     number("Sick", "sick_workers"),
   ];

@@ -1,0 +1,47 @@
+//! Finds out whether a pool's worker responds now. A probe is a `STOP` for a run that does not exist.
+
+use std::collections::BTreeMap;
+
+use quorate_api::v1;
+use tokio::sync::{mpsc, oneshot};
+
+/// A stream with more probes waiting than this does not respond anyway.
+const QUEUED_MAX: usize = 64;
+
+/// Sends probes on one stream. A probe's sender is dropped if that stream ends first.
+pub(super) type Prober = mpsc::Sender<oneshot::Sender<()>>;
+
+pub(super) struct Probes {
+    requests: mpsc::Receiver<oneshot::Sender<()>>,
+    sent: BTreeMap<u64, oneshot::Sender<()>>,
+}
+
+impl Probes {
+    pub(super) fn new() -> (Self, Prober) {
+        let ((prober, requests), sent) = (mpsc::channel(QUEUED_MAX), BTreeMap::new());
+        (Self { requests, sent }, prober)
+    }
+
+    /// Cancel-safe.
+    pub(super) async fn next(&mut self) -> Option<v1::RunOrder> {
+        let waiter = self.requests.recv().await?;
+        // A worker repeats its reports when it resumes, also those about the probes of another leader.
+        let token = quorate_host::entropy::random_u64();
+        self.sent.retain(|_, waiter| !waiter.is_closed());
+        self.sent.insert(token, waiter);
+        Some(v1::RunOrder {
+            action: v1::run_order::Action::Stop.into(),
+            token,
+            ..Default::default()
+        })
+    }
+
+    pub(super) fn on_report(&mut self, report: &v1::RunReport) {
+        if report.key.is_empty()
+            && let Some(waiter) = self.sent.remove(&report.token)
+        {
+            // The waiter may have given up.
+            let _ = waiter.send(());
+        }
+    }
+}

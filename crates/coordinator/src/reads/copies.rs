@@ -1,0 +1,78 @@
+//! Reads of the copies of a pool's items.
+
+use std::collections::BTreeSet;
+
+use crate::object_id::{LeaseId, WorkerId};
+use crate::session::Session;
+use crate::state::CoordinatorState;
+use crate::work::command::WorkMove;
+use crate::work::failure::Fault;
+use crate::work::item::{WorkItemId, WorkKind};
+use crate::work::item_health::INTERRUPTIONS_MAX;
+use crate::work::row::{COPIES, WORK_ITEMS, keys, scan};
+use crate::work::state::WorkState;
+
+const KIND: WorkKind = WorkKind::DataChannel;
+
+impl CoordinatorState {
+    /// The items of which a worker has a copy.
+    pub fn copies(&self, worker: WorkerId) -> impl Iterator<Item = WorkItemId> + use<'_> {
+        keys(&self.metadata.rows, COPIES.prefix(worker)).map(|(_, work): (WorkerId, _)| work)
+    }
+
+    /// All work items of a kind in key order, resuming after `after`.
+    pub fn work_items_after(
+        &self,
+        kind: WorkKind,
+        after: Option<WorkItemId>,
+    ) -> impl Iterator<Item = (WorkItemId, WorkState)> + use<'_> {
+        let after = after.map(|work| WORK_ITEMS.key(work));
+        scan(&self.metadata.rows, WORK_ITEMS.prefix(kind), after.as_deref())
+    }
+
+    /// The sessions to probe when this one's connection has closed; none if it gets only the ordinary grace.
+    pub fn standby_peers(&self, owner: LeaseId) -> Vec<Session> {
+        let is_eligible = |own: Session| own.worker.prepares() && !own.worker.is_strict();
+        if self.policy(KIND).standbys == 0 || !self.session(owner).is_some_and(is_eligible) {
+            return Vec::new();
+        }
+        let sessions = self.workers().filter_map(|worker| self.session(worker.session?));
+        sessions
+            .filter(|peer| peer.id != owner && peer.worker.prepares())
+            .collect()
+    }
+
+    /// The moves from a disconnected owner to the ready copies of the peers that have responded since.
+    pub fn promotions(&self, owner: LeaseId, responded: &BTreeSet<LeaseId>) -> Vec<WorkMove> {
+        let peers = self.standby_peers(owner);
+        let present = peers.iter().filter(|peer| responded.contains(&peer.id));
+        let mut targets: BTreeSet<_> = present.map(Session::worker_or_session_id).collect();
+        let from = self.session(owner).and_then(|session| session.work_as);
+        // When many connections close together, the workers are probably alive.
+        let Some(worker) = from.filter(|_| 2 * targets.len() > peers.len()) else {
+            return Vec::new();
+        };
+        for sick in self.sick_workers() {
+            targets.remove(&sick.worker);
+        }
+        let mut moves = Vec::new();
+        for work in self.assignments(worker).map(|run| run.work) {
+            let item = self.work_state(work).unwrap_or_default();
+            // The search for an item that kills workers must see all runs when the session ends.
+            if item.interruptions >= INTERRUPTIONS_MAX - 1 && item.last_fault() == Some(Fault::Crashed) {
+                return Vec::new();
+            }
+            let mut ready = item
+                .copies
+                .iter()
+                .filter(|copy| copy.ready)
+                .map(|copy| copy.worker);
+            moves.extend(
+                ready
+                    .find(|to| targets.contains(to))
+                    .map(|to| WorkMove { work, from, to }),
+            );
+        }
+        moves
+    }
+}
