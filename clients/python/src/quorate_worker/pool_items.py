@@ -16,6 +16,8 @@ from quorate.v1.pool_pb2 import (
     SetPoolItemWeightRequest,
 )
 from quorate.v1.pool_pb2_grpc import PoolItemsStub, PoolsStub
+from quorate.v1.pool_policy_pb2 import GetPoolPolicyRequest, PoolPolicy, SetPoolPolicyRequest
+from quorate.v1.pool_policy_pb2_grpc import PoolPoliciesStub
 
 from .channel import LeaderChannel
 from .errors import Rejected
@@ -37,6 +39,15 @@ def batches(items: Iterable[tuple[str, bytes, int]]) -> Iterator[list[PoolItemSp
         total += size
     if batch:
         yield batch
+
+
+def _millis(seconds: float | None) -> int | None:
+    """Only zero becomes zero, which selects the default."""
+    if seconds is None:
+        return None
+    if seconds < 0:
+        raise ValueError(f"a duration must not be negative, but is {seconds}")
+    return max(round(seconds * 1000), 1) if seconds else 0
 
 
 class Pool:
@@ -77,6 +88,36 @@ class Pool:
         """Deletes an item, if it exists. It does not wait for the owner to stop."""
         request = DeletePoolItemRequest(pool=self._name, key=key)
         await self._channel._writes.send(lambda route: PoolsStub(route.channel).DeletePoolItem, request)
+
+    async def set_policy(
+        self,
+        *,
+        standbys: int | None = None,
+        load_deadline: float | None = None,
+        move_budget_percent: int | None = None,
+        max_items_per_worker: int | None = None,
+        restart_grace: float | None = None,
+    ) -> None:
+        """Changes the given fields of the policy; 0 selects the default. Times are seconds. Needs feature level 13."""
+        policy = PoolPolicy(
+            standbys=standbys,
+            load_deadline_ms=_millis(load_deadline),
+            move_budget_percent=move_budget_percent,
+            max_items_per_worker=max_items_per_worker,
+            restart_grace_ms=_millis(restart_grace),
+        )
+        request = SetPoolPolicyRequest(pool=self._name, policy=policy)
+        await self._channel._on_leader(
+            lambda route, headers: PoolPoliciesStub(route.channel).SetPoolPolicy(request, metadata=headers)
+        )
+
+    async def policy(self) -> PoolPolicy:
+        """Returns the policy in effect."""
+        request = GetPoolPolicyRequest(pool=self._name)
+        response = await self._channel._on_leader(
+            lambda route, headers: PoolPoliciesStub(route.channel).GetPoolPolicy(request, metadata=headers)
+        )
+        return response.policy
 
     async def get(self, key: str) -> PoolItem | None:
         """Returns an item with its state and owner."""
