@@ -126,3 +126,12 @@ async fn the_one_per_process_example_survives_the_death_of_its_leader() {
         assert_eq!(program.exit_code().await, Some(0));
     }
 }
+
+#[tokio::test]
+async fn the_sharded_cache_example_fails_no_call_and_loses_no_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut program = Example::start("sharded_cache", &[], directory.path());
+    program.wait_for_line("kill -9 of a worker: all").await;
+    program.wait_for_line("rolling restart: all").await;
+    assert_eq!(program.exit_code().await, Some(0));
+}
