@@ -34,7 +34,7 @@ const (
 type drillConfig struct {
 	Scheduler, Directory string
 	Replicas, Faults     int
-	Seed                 uint64
+	Seed, Standbys       uint64
 	// Control makes the mistakes that the rules must catch.
 	Control bool
 }
@@ -63,6 +63,9 @@ func runDrill(config drillConfig) (err error) {
 		return err
 	}
 	if err := d.startReplicas(); err != nil {
+		return err
+	}
+	if err := d.setStandbys(); err != nil {
 		return err
 	}
 	if err := d.startWorkers(); err != nil {
@@ -98,6 +101,20 @@ func (d *drill) startReplicas() (err error) {
 		"--auto-compaction-retention=1000h")
 }
 
+func (d *drill) setStandbys() error {
+	if d.Standbys == 0 {
+		return nil
+	}
+	conn, err := quorate.NewConn(quorate.Config{Seeds: launcher.Endpoints(d.replicas)})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
+	defer cancel()
+	return conn.Pool(testbed.Pool).SetPolicy(ctx, quorate.Standbys(d.Standbys))
+}
+
 func (d *drill) startWorkers() (err error) {
 	listener, err := net.Listen("tcp", storeAddress)
 	if err != nil {
@@ -112,6 +129,7 @@ func (d *drill) startWorkers() (err error) {
 	return testbed.Each(d.workers, func(n *testbed.Node) error {
 		n.Command = testbed.Command("worker", workerConfig{
 			Name: n.Name, Journal: d.journal.file.Name(), Store: storeAddress, Seeds: launcher.Endpoints(d.replicas), Control: d.Control,
+			Prepares: d.Standbys > 0,
 		})
 		return n.Start()
 	})

@@ -37,8 +37,8 @@ func main() {
 func withFlags() error {
 	binary := flag.String("scheduler", "scheduler", "the example's binary")
 	out := flag.String("out", "target/scheduler-faults", "the directory for logs and histories")
-	names := flag.String("runs", "three,five,control", "which runs to make")
-	faults := flag.Int("faults", 100, "the number of faults on three replicas, and again on five")
+	names := flag.String("runs", "three,five,three-standbys,five-standbys,control", "which runs to make")
+	faults := flag.Int("faults", 100, "the number of faults in each run but the control")
 	seed := flag.Uint64("seed", 1, "decides the order and the length of the faults")
 	flag.Parse()
 	if flag.NArg() > 0 {
@@ -50,12 +50,14 @@ func withFlags() error {
 	var configs []drillConfig
 	for name := range strings.SplitSeq(*names, ",") {
 		config, known := map[string]drillConfig{
-			"three":   {Replicas: 3, Faults: *faults},
-			"five":    {Replicas: 5, Faults: *faults},
-			"control": {Replicas: 3, Faults: controlFaults, Control: true},
+			"three":          {Replicas: 3, Faults: *faults},
+			"five":           {Replicas: 5, Faults: *faults},
+			"three-standbys": {Replicas: 3, Faults: *faults, Standbys: 1},
+			"five-standbys":  {Replicas: 5, Faults: *faults, Standbys: 2},
+			"control":        {Replicas: 3, Faults: controlFaults, Control: true},
 		}[name]
 		if !known {
-			return fmt.Errorf("-runs: %q is not three, five or control", name)
+			return fmt.Errorf("-runs: %q is not three, five, three-standbys, five-standbys or control", name)
 		}
 		config.Scheduler, config.Seed, config.Directory = *binary, *seed, filepath.Join(*out, name)
 		configs = append(configs, config)
@@ -76,8 +78,8 @@ func run(config drillConfig) error {
 	if err := testbed.Isolate(testbed.Command("drill", config), time.Duration(config.Faults+5)*recoveryTimeout, &r); err != nil {
 		return err
 	}
-	fmt.Printf("%s: %d faults, %d leaders, %d jobs, %d claims, %d owners (%d replaced while frozen), %d writes stored, %d fenced\n",
-		filepath.Base(config.Directory), config.Faults, r.Leaders, r.Jobs, r.Claims, r.Runs, r.FrozenOverlaps, r.Stored, r.Fenced)
+	fmt.Printf("%s: %d faults, %d leaders, %d jobs, %d claims, %d owners (%d promoted, %d replaced while frozen), %d writes stored, %d fenced\n",
+		filepath.Base(config.Directory), config.Faults, r.Leaders, r.Jobs, r.Claims, r.Runs, r.Promotions, r.FrozenOverlaps, r.Stored, r.Fenced)
 	var errs []error
 	for _, rule := range check.Rules {
 		violations := r.Violations[rule]
@@ -90,6 +92,9 @@ func run(config drillConfig) error {
 	}
 	if !config.Control && (r.Leaders <= config.Faults/4 || r.Fenced == 0) {
 		errs = append(errs, errors.New("the run shows too little: it needs more changes of the leader, and a fenced write"))
+	}
+	if config.Standbys > 0 && r.Promotions <= config.Faults/10 {
+		errs = append(errs, errors.New("the run shows too little: it needs more promoted standbys"))
 	}
 	return errors.Join(errs...)
 }

@@ -27,7 +27,7 @@ const (
 type workerConfig struct {
 	Name, Journal, Store string
 	Seeds                []string
-	Control              bool
+	Control, Prepares    bool
 }
 
 type worker struct {
@@ -51,7 +51,26 @@ func runWorker(config workerConfig) (err error) {
 		return err
 	}
 	w.scheduler = pb.NewSchedulerClient(conn)
-	return quorate.Worker{Pool: testbed.Pool, Name: w.Name, Strict: !w.Control, TTL: ttl}.Run(context.Background(), conn, w.runShard)
+	member := quorate.Worker{Pool: testbed.Pool, Name: w.Name, Strict: !w.Control, TTL: ttl}
+	if !w.Prepares {
+		return member.Run(context.Background(), conn, w.runShard)
+	}
+	return member.RunPrepared(context.Background(), conn, w.prepareShard)
+}
+
+func (w *worker) prepareShard(ctx context.Context, shard quorate.ItemCopy) error {
+	// A handler that waits this long for its token counts as a standby.
+	brief, cancel := context.WithTimeout(ctx, ttl/3)
+	defer cancel()
+	item, err := shard.Ownership(brief)
+	if err != nil {
+		if item, err = shard.Ownership(ctx); err != nil {
+			return err
+		}
+		w.journal.add(check.Event{Kind: check.Promoted, Host: w.Name})
+	}
+	item.Ready()
+	return w.runShard(ctx, item)
 }
 
 func (w *worker) runShard(ctx context.Context, item quorate.Item) error {

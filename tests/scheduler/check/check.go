@@ -20,11 +20,11 @@ var Rules = []Rule{LostJob, AcceptedTwice, LostClaim, FailedCall, DeposedLeader,
 type Result struct {
 	Violations map[Rule][]string
 	// The counts show how much the rules were exercised.
-	Jobs, Claims, Leaders, Runs, FrozenOverlaps, Stored, Fenced int
+	Jobs, Claims, Leaders, Runs, Promotions, FrozenOverlaps, Stored, Fenced int
 }
 
 func Check(h History) Result {
-	r := Result{Violations: map[Rule][]string{}}
+	r := Result{Violations: map[Rule][]string{}, Promotions: len(h.events(Promoted))}
 	r.checkJobs(h)
 	r.checkClaims(h)
 	r.checkLeaders(h)

@@ -15,6 +15,8 @@ const (
 	// A worker's handler began, and returned.
 	Started Kind = "started"
 	Ended   Kind = "ended"
+	// A standby became the owner.
+	Promoted Kind = "promoted"
 	// A Claim returned a job, or was still in flight when its run was cancelled.
 	Claimed        Kind = "claimed"
 	ClaimCancelled Kind = "claim-cancelled"
