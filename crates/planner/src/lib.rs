@@ -7,20 +7,20 @@
 //! have waited.
 //!
 //! A run reads every worker, the unassigned work items (up to the [`Limits`]) and its own moves in flight. It
-//! never scans all assignments.
+//! never scans all assignments; it reads the items of a pool with copies a batch at a time.
 //!
 //! The caller decides when to plan. The planner enforces no memory limit: a worker that is full rejects
 //! the assignment, and the next worker is tried.
 //!
 //! The rules run in this order: `maintenance`, `placement`, `hangs`, `drain`, `misplaced`, `trial`,
-//! `balance`. They share a `context`, and pick workers through `selection` and `admission`.
+//! `queues`, `balance`, `standbys`. They share a `context`, and pick workers through `selection` and `admission`.
 
 mod admission;
 mod backoff;
 mod balance;
 mod context;
+mod deadline;
 mod drain;
-mod early_retry;
 mod explain;
 #[cfg(test)]
 mod fixture;
@@ -34,11 +34,12 @@ mod moves;
 mod placement;
 mod profile;
 mod progress;
+mod queues;
 mod replica_split;
 #[cfg(test)]
 mod segments_tests;
 mod selection;
-mod slow_moves;
+mod standbys;
 mod state;
 mod trial;
 mod workers;
@@ -72,14 +73,18 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     let mut commands = maintenance::reclaim_from_lost_workers(&mut context);
     commands.extend(maintenance::advance_jobs(&mut context));
     commands.extend(maintenance::seal_and_purge(&mut context, state));
+    commands.extend(maintenance::review(&mut context));
     for kind in WorkKind::ALL {
         placement::place(&mut context, state, *kind);
     }
+    standbys::note_progress(&context, state);
     commands.extend(hangs::time_out(&mut context, state));
     drain::drain(&mut context, state);
     misplaced::relocate(&mut context, state);
     trial::start_trials(&mut context, state);
+    queues::share(&mut context, state);
     balance::balance(&mut context, state);
+    commands.extend(standbys::maintain(&mut context, state));
     let moves = context.moves.len();
     let assign = |moves: &[_]| {
         CoordinatorCommand::Work(WorkCommand::Assign {

@@ -1,7 +1,7 @@
 //! The state that the planner keeps from one run to the next.
 //!
 //! Losing it costs some work, but does not change the final placement. Its size is bounded by the number of
-//! workers, of assignments in progress, and of moves that are in flight or have timed out.
+//! workers, of assignments in progress, of moves in flight, and of items that wait after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,6 @@ use quorate_types::LogTime;
 use crate::backoff::BalanceBackoff;
 use crate::profile::WorkerProfile;
 use crate::progress::{NewReports, ReportedProgress};
-use crate::slow_moves::SlowMove;
 
 /// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
@@ -36,17 +35,22 @@ pub struct PlannerState {
     pub(crate) started_at: Option<LogTime>,
     /// The workers whose assignments are not checked for a hang until the given time.
     pub(crate) hang_check_at: BTreeMap<WorkerId, LogTime>,
-    /// The few pending assignments of each worker that has long been busy, and when each was first seen.
-    pub(crate) stragglers: BTreeMap<WorkerId, Vec<(Assignment, LogTime)>>,
+    /// Since when each busy worker has had so few pending assignments that none is likely to be queued.
+    pub(crate) short_since: BTreeMap<WorkerId, LogTime>,
+    /// The items that start late after a crash: when each became unassigned, and when its wait ends.
+    pub(crate) waits: BTreeMap<(WorkItemId, LogTime), LogTime>,
+    /// The current second, and the number of retries in it.
+    pub(crate) retries: (u64, u64),
+    pub(crate) queues_at: LogTime,
     /// An exclusive item that each slow worker must release, and when that was first seen.
     pub(crate) releases: BTreeMap<WorkerId, (WorkItemId, LogTime)>,
     pub(crate) new_reports: NewReports,
     pub(crate) reported: BTreeMap<WorkerId, ReportedProgress>,
-    pub(crate) slow_moves: BTreeMap<WorkItemId, SlowMove>,
     /// Since when a purge has been overdue without that time being recorded.
     pub(crate) purge_waits_since: Option<LogTime>,
     pub(crate) trials_at: LogTime,
     pub(crate) search: BalanceSearch,
+    pub(crate) copies: CopyScan,
     pub(crate) segment_scan_at: LogTime,
     pub(crate) backoff: BalanceBackoff,
 }
@@ -67,6 +71,20 @@ pub(crate) struct BalanceSearch {
     pub(crate) continues_at: LogTime,
     /// A hash of which workers can take moves, and in which groups.
     pub(crate) targets: u64,
+}
+
+/// The passes over a pool's items that keep their copies in order.
+#[derive(Debug, Default)]
+pub(crate) struct CopyScan {
+    /// The last item that the current pass has read; `None` between passes.
+    pub(crate) after: Option<WorkItemId>,
+    /// When the pass began, and a hash of the workers and the policy at that time.
+    pub(crate) began_at: LogTime,
+    pub(crate) inputs: u64,
+    /// When another pass is needed even if those stay the same.
+    pub(crate) due_at: LogTime,
+    /// When each worker last reported progress on a copy.
+    pub(crate) advanced_at: BTreeMap<WorkerId, LogTime>,
 }
 
 /// How far a pass has read one worker's assignments of one kind.
@@ -102,6 +120,14 @@ impl PlannerState {
 
     /// Drops the moves that have ended since the last run.
     pub(crate) fn update_moves(&mut self, image: &CoordinatorState, now: LogTime) {
+        // A move that an earlier leader began can take as long as a load.
+        let inherited = self.started_at.is_none().then(|| image.work_in_transit());
+        for (to, work) in inherited.flatten().into_iter().flatten() {
+            let item = image.work_state(work).unwrap_or_default();
+            if let (Some(from), weight, true) = (item.holder, item.weight, item.awaits_copy()) {
+                self.active_moves.insert(work, InFlightMove { from, to, weight });
+            }
+        }
         self.cooldowns.retain(|_, ends_at| *ends_at > now);
         self.active_moves.retain(|work, moving| {
             let Some(work_state) = image.work_state(*work) else {

@@ -8,9 +8,12 @@ from .assignments import Handler, Job
 from .channel import LeaderChannel
 from .config import Login, Tls
 from .coordinator import CHANNEL_OPTIONS, Coordinator
+from .copies import ItemCopy
 from .errors import Rejected, StopTimeout
 from .pool import PoolWorker, WorkerState
 from .pool_items import Pool
+from .route_table import Owner
+from .routes import NoSuchItem, Routes
 from .runs import Item
 from .session import Session
 from .view import View
@@ -20,12 +23,16 @@ __all__ = [
     "Coordinator",
     "Handler",
     "Item",
+    "ItemCopy",
     "Job",
     "LeaderChannel",
     "Login",
+    "NoSuchItem",
+    "Owner",
     "Pool",
     "PoolWorker",
     "Rejected",
+    "Routes",
     "Session",
     "StopTimeout",
     "Tls",

@@ -1,6 +1,8 @@
 """Changes and lists the items of a pool."""
 
-from collections.abc import Iterable, Iterator
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Iterable, Iterator
 
 from quorate.v1.common_pb2 import Page
 from quorate.v1.pool_pb2 import (
@@ -14,9 +16,13 @@ from quorate.v1.pool_pb2 import (
     SetPoolItemWeightRequest,
 )
 from quorate.v1.pool_pb2_grpc import PoolItemsStub, PoolsStub
+from quorate.v1.pool_policy_pb2 import GetPoolPolicyRequest, PoolPolicy, SetPoolPolicyRequest
+from quorate.v1.pool_policy_pb2_grpc import PoolPoliciesStub
 
 from .channel import LeaderChannel
 from .errors import Rejected
+from .route_table import RouteTable
+from .routes import Routes
 
 BATCH_ITEMS_MAX, BATCH_BYTES_MAX = 256, 1 << 20
 
@@ -33,6 +39,15 @@ def batches(items: Iterable[tuple[str, bytes, int]]) -> Iterator[list[PoolItemSp
         total += size
     if batch:
         yield batch
+
+
+def _millis(seconds: float | None) -> int | None:
+    """Only zero becomes zero, which selects the default."""
+    if seconds is None:
+        return None
+    if seconds < 0:
+        raise ValueError(f"a duration must not be negative, but is {seconds}")
+    return max(round(seconds * 1000), 1) if seconds else 0
 
 
 class Pool:
@@ -74,6 +89,36 @@ class Pool:
         request = DeletePoolItemRequest(pool=self._name, key=key)
         await self._channel._writes.send(lambda route: PoolsStub(route.channel).DeletePoolItem, request)
 
+    async def set_policy(
+        self,
+        *,
+        standbys: int | None = None,
+        load_deadline: float | None = None,
+        move_budget_percent: int | None = None,
+        max_items_per_worker: int | None = None,
+        restart_grace: float | None = None,
+    ) -> None:
+        """Changes the given fields of the policy; 0 selects the default. Times are seconds. Needs feature level 13."""
+        policy = PoolPolicy(
+            standbys=standbys,
+            load_deadline_ms=_millis(load_deadline),
+            move_budget_percent=move_budget_percent,
+            max_items_per_worker=max_items_per_worker,
+            restart_grace_ms=_millis(restart_grace),
+        )
+        request = SetPoolPolicyRequest(pool=self._name, policy=policy)
+        await self._channel._on_leader(
+            lambda route, headers: PoolPoliciesStub(route.channel).SetPoolPolicy(request, metadata=headers)
+        )
+
+    async def policy(self) -> PoolPolicy:
+        """Returns the policy in effect."""
+        request = GetPoolPolicyRequest(pool=self._name)
+        response = await self._channel._on_leader(
+            lambda route, headers: PoolPoliciesStub(route.channel).GetPoolPolicy(request, metadata=headers)
+        )
+        return response.policy
+
     async def get(self, key: str) -> PoolItem | None:
         """Returns an item with its state and owner."""
         page = await self._page(key, Page(rows=1))
@@ -87,6 +132,17 @@ class Pool:
             page = await self._page(prefix, Page(token=page.next_token))
             items += page.items
         return items
+
+    @contextlib.asynccontextmanager
+    async def routes(self) -> AsyncIterator[Routes]:
+        """Loads the routing table, with every change made before this call, and updates it until the block ends."""
+        table = RouteTable(self._channel._topology, self._channel._token, self._name)
+        try:
+            await table.wait(lambda: table.position)
+            yield Routes(table, self.get)
+        finally:
+            table.task.cancel()
+            await asyncio.wait([table.task])
 
     async def _page(self, prefix: str, page: Page) -> ListPoolItemsResponse:
         request = ListPoolItemsRequest(pool=self._name, prefix=prefix, page=page)

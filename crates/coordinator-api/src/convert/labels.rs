@@ -2,15 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use quorate_coordinator::Worker;
+use quorate_coordinator::{PREPARES_CAPACITY, PROCESS_CAPACITY, Worker};
 use tonic::metadata::MetadataMap;
 
 const HEADER: &str = "quorate-label-bin";
+const PROCESS_HEADER: &str = "quorate-process";
+const PREPARES_HEADER: &str = "quorate-prepares";
+const ZONE_HEADER: &str = "quorate-zone-bin";
+const ZONE_BYTES_MAX: usize = 63;
 const PREFIX: &str = "label:";
 const LABELS_MAX: usize = 32;
 const LABEL_BYTES_MAX: usize = 200;
 
-/// The capacities that store the labels of a `JoinPool` call, or the rule that the labels break.
+/// The capacities that store the labels and the process of a `JoinPool` call, or the rule that they break.
 pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, String> {
     let mut labels = BTreeMap::new();
     for label in metadata.get_all_bin(HEADER) {
@@ -31,7 +35,32 @@ pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, S
     if labels.len() > LABELS_MAX {
         return Err(format!("must be at most {LABELS_MAX}"));
     }
-    Ok(labels.into_values().collect())
+    let mut all: Vec<_> = labels.into_values().collect();
+    if let Some(process) = metadata.get(PROCESS_HEADER) {
+        let process = process.to_str().ok().and_then(|text| text.parse().ok());
+        all.push((
+            PROCESS_CAPACITY.to_owned(),
+            process.ok_or_else(|| format!("must have a 64-bit number in `{PROCESS_HEADER}`"))?,
+        ));
+    }
+    match metadata.get(PREPARES_HEADER) {
+        Some(value) if value == "1" => all.push((PREPARES_CAPACITY.to_owned(), 1)),
+        Some(_) => return Err(format!("must have 1 in `{PREPARES_HEADER}`")),
+        None => {}
+    }
+    Ok(all)
+}
+
+/// The zone of a `JoinPool` call, which may have none, or the rule that it breaks.
+pub(crate) fn zone(metadata: &MetadataMap) -> Result<String, String> {
+    let Some(zone) = metadata.get_bin(ZONE_HEADER) else {
+        return Ok(String::new());
+    };
+    let zone = zone.to_bytes().unwrap_or_default();
+    if !(1..=ZONE_BYTES_MAX).contains(&zone.len()) || !zone.iter().all(u8::is_ascii_graphic) {
+        return Err(format!("must be 1 to {ZONE_BYTES_MAX} visible ASCII characters"));
+    }
+    Ok(String::from_utf8_lossy(&zone).into_owned())
 }
 
 /// The labels with which a pool's worker has joined.

@@ -27,6 +27,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::pending_updates::{PendingUpdates, RecentHistory};
+use super::probes::{Prober, Probes};
+use super::short_grace::promote_standbys;
 
 /// The delay before retrying when the replica is at its limit of watchers.
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -65,8 +67,8 @@ struct Stream {
     stream_id: u64,
     epoch: Epoch,
     session_ended: CancellationToken,
-    /// See [`super::probation`].
-    is_unstable: bool,
+    /// Only the streams of pools have one.
+    prober: Option<Prober>,
 }
 
 /// Registers a stream for its session until it is dropped.
@@ -96,20 +98,6 @@ impl StreamRegistry {
         sleep_until(self.started + KEEPALIVE_BATCH_INTERVAL.saturating_mul(batches.saturating_add(1))).await;
     }
 
-    pub(super) fn set_unstable(&self, session: LeaseId, is_unstable: bool) {
-        if let Some(stream) = self.lock().streams.get_mut(&session) {
-            stream.is_unstable = is_unstable;
-        }
-    }
-
-    /// Whether the session has a stream, and its runs do not fail early.
-    pub(super) fn is_stable(&self, session: LeaseId) -> bool {
-        self.lock()
-            .streams
-            .get(&session)
-            .is_some_and(|stream| !stream.is_unstable)
-    }
-
     /// Registers a session's stream, replacing its previous stream.
     pub(crate) fn register(self: &Arc<Self>, session: LeaseId, epoch: Epoch) -> Registration {
         let mut state = self.lock();
@@ -121,7 +109,7 @@ impl StreamRegistry {
                 stream_id,
                 epoch,
                 session_ended: session_ended.clone(),
-                is_unstable: false,
+                prober: None,
             },
         );
         Registration {
@@ -214,6 +202,7 @@ impl StreamRegistry {
         let image = image().ok_or(WatchCancelled::Stopped)?;
         let mut updates = Vec::new();
         loop {
+            log_health(&image, &set.changes);
             for change in &set.changes {
                 if let Some(session) = ended_session(change) {
                     self.end_stream(session);
@@ -249,6 +238,20 @@ async fn recent_history(image: &StateImage) -> RecentHistory {
     }
 }
 
+fn log_health(image: &StateImage, changes: &[Change]) {
+    for new in image.health_transitions(changes) {
+        tracing::info!(
+            pool = new.pool,
+            subject = new.subjects.join(", "),
+            count = new.count,
+            state = new.state,
+            reason = new.reason,
+            last_error = new.last_error,
+            "health changed"
+        );
+    }
+}
+
 fn ended_session(change: &Change) -> Option<LeaseId> {
     if change.kind() != Some(ResourceKind::Session) || change.after.is_some() {
         return PoolView::ended_session(change);
@@ -260,6 +263,16 @@ fn ended_session(change: &Change) -> Option<LeaseId> {
 }
 
 impl Registration {
+    pub(super) fn accept_probes(&self) -> Probes {
+        let (probes, prober) = Probes::new();
+        if let Some(stream) = self.registry.lock().streams.get_mut(&self.session)
+            && stream.stream_id == self.stream_id
+        {
+            stream.prober = Some(prober);
+        }
+        probes
+    }
+
     /// Whether the session has no newer stream.
     pub(crate) fn is_current(&self) -> bool {
         self.registry
@@ -284,7 +297,12 @@ impl Registration {
 
     /// Handles a broken stream after unregistering. Marks the session as suspect if the worker caused the
     /// break and has not reconnected since.
-    pub(crate) fn on_stream_broken(&self, connection: Option<Connection>, sessions: Sessions) {
+    pub(crate) fn on_stream_broken(
+        &self,
+        connection: Option<Connection>,
+        sessions: Sessions,
+        replica: Replica,
+    ) {
         let (registry, session) = (Arc::clone(&self.registry), self.session);
         let check = async move {
             if !worker_disconnected(connection).await {
@@ -295,6 +313,8 @@ impl Registration {
             } else if !registry.has_stream(session) {
                 tracing::info!(session = session.0, "a worker's stream broke");
                 sessions.suspect(session);
+                let prober = |id| registry.lock().streams.get(&id)?.prober.clone();
+                promote_standbys(&replica, session, prober).await;
             }
         };
         // Without a runtime, the process is shutting down.

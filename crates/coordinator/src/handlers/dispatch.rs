@@ -63,6 +63,9 @@ pub(crate) fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<R
             epoch,
             reports,
         } => pool::report(txn, *session, *epoch, reports),
+        PoolChange::SetPolicy(settings) => {
+            work::policy::set(txn, settings).map(|()| Reply::Work(WorkReply::Stepped { done: true }))
+        }
         PoolChange::Work(command) => execute_work(txn, command).map(Reply::Work),
     })
 }
@@ -130,8 +133,12 @@ fn execute_work(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkReply, R
             worker,
             advanced_at,
             items,
-        } => Ok(super::interruption::time_out(txn, *worker, *advanced_at, items)),
+        } => Ok(super::timeout::time_out(txn, *worker, *advanced_at, items)),
         WorkCommand::Retry { collection } => Ok(super::assign::retry(txn, *collection)),
+        WorkCommand::ChangeCopies { changes } => Ok(super::copies::change(txn, changes)),
+        WorkCommand::Promote { moves } => Ok(super::copies::promote(txn, moves)),
+        WorkCommand::Reconnect(worker) => Ok(super::copies::reconnect(txn, *worker)),
+        WorkCommand::Review => Ok(super::health::review(txn)),
         WorkCommand::Step(job) => Ok(WorkReply::Stepped {
             done: job::step(txn, *job),
         }),

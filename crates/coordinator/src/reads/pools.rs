@@ -29,6 +29,8 @@ pub struct PoolSummary {
     pub set_aside: u64,
     pub workers: u64,
     pub sick_workers: u64,
+    /// The copies that are ready on live workers.
+    pub standbys: u64,
 }
 
 impl CoordinatorState {
@@ -45,6 +47,13 @@ impl CoordinatorState {
     /// The pool in which a session is live.
     pub fn pool_of_session(&self, session: LeaseId) -> Option<PoolView> {
         Some(self.view(row::of_session(&self.metadata.rows, session)?))
+    }
+
+    /// The grace for a restart, if the session is in a pool that sets one.
+    pub fn restart_grace_ms(&self, session: LeaseId) -> Option<u64> {
+        self.pool_of_session(session)?
+            .policy(WorkKind::DataChannel)
+            .restart_grace_ms
     }
 
     fn view(&self, pool: Pool) -> PoolView {
@@ -82,6 +91,11 @@ impl PoolView {
             set_aside: work::row::set_aside(&self.metadata.rows).count() as u64,
             workers: self.workers().filter(|worker| worker.session.is_some()).count() as u64,
             sick_workers: self.sick_workers().count() as u64,
+            standbys: self
+                .workers()
+                .filter(|worker| worker.session.is_some())
+                .map(|worker| worker.copies - worker.preparing)
+                .sum(),
         }
     }
 

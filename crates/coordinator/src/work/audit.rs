@@ -5,10 +5,15 @@ use std::collections::BTreeMap;
 
 use quorate_state::{FixedKey, Inconsistency, TableTag};
 
+use super::drains::DRAINS;
 use super::faults::FAULTS;
 use super::item::{WorkItemId, WorkKind};
 use super::job;
-use super::row::{ASSIGNMENTS, Assignment, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key};
+use super::policy::POLICY;
+use super::row::{
+    ASSIGNMENTS, Assignment, COPIES, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key,
+    review_key, transit_key,
+};
 use super::state::WorkState;
 use super::worker::{self, WorkLoad, WorkerState};
 use crate::object_id::{LeaseId, WorkerId};
@@ -19,6 +24,7 @@ pub(crate) struct WorkAudit {
     assignments: BTreeMap<(WorkerId, WorkItemId), Assignment>,
     unassigned: Vec<Vec<u8>>,
     set_aside: Vec<Vec<u8>>,
+    listed: Vec<Vec<u8>>,
     workers: BTreeMap<WorkerId, WorkerState>,
 }
 
@@ -47,6 +53,16 @@ impl WorkAudit {
                 SET_ASIDE.decode(key, value)?;
                 self.set_aside.push(key.to_vec());
             }
+            TableTag::WorkInTransit | TableTag::WorkReview => {
+                IN_TRANSIT.decode(key, value).or(REVIEWS.decode(key, value))?;
+                self.listed.push(key.to_vec());
+            }
+            TableTag::WorkCopy => {
+                COPIES.decode(key, value)?;
+                self.listed.push(key.to_vec());
+            }
+            TableTag::Policy => POLICY.decode(key, value).map(drop)?,
+            TableTag::DrainedProcess => DRAINS.decode(key, value).map(drop)?,
             TableTag::Job => job::is_valid_row(key, value).then_some(())?,
             _ => return None,
         }
@@ -91,6 +107,24 @@ impl WorkAudit {
         if set_aside != self.set_aside {
             return inconsistent("the list of work that is set aside", set_aside.len() as u64);
         }
+        let mut copies: BTreeMap<WorkerId, (u64, u64)> = BTreeMap::new();
+        let mut listed = Vec::new();
+        for (work, state) in &self.work_items {
+            listed.extend(transit_key(*work, state).map(|key| IN_TRANSIT.key(key)));
+            listed.extend(review_key(*work, state).map(|key| REVIEWS.key(key)));
+            for copy in &state.copies {
+                if state.holder == Some(copy.worker) || !self.workers.contains_key(&copy.worker) {
+                    return inconsistent("a copy of worker", copy.worker.0);
+                }
+                listed.push(COPIES.key(((copy.worker, *work), copy.id)));
+                let counts = copies.entry(copy.worker).or_default();
+                *counts = (counts.0 + 1, counts.1 + u64::from(!copy.ready));
+            }
+        }
+        listed.sort_unstable();
+        if listed != self.listed {
+            return inconsistent("the lists of moves, reviews and copies", listed.len() as u64);
+        }
         unassigned.sort_unstable();
         if unassigned != self.unassigned {
             return inconsistent("the list of unassigned work", unassigned.len() as u64);
@@ -105,7 +139,9 @@ impl WorkAudit {
                 })
             };
             let counted: Vec<_> = WorkKind::ALL.iter().filter_map(load).collect();
-            if counted != worker.loads {
+            if counted != worker.loads
+                || copies.remove(id).unwrap_or_default() != (worker.copies, worker.preparing)
+            {
                 return inconsistent("the load of worker", id.0);
             }
         }

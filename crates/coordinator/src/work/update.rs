@@ -2,12 +2,14 @@
 //!
 //! Every change to a [`WorkState`] goes through [`put`], which keeps all derived rows consistent with it.
 
-use quorate_state::feature;
+use quorate_state::{FixedKey, Table, feature};
 use quorate_types::{Epoch, LogTime};
 
+use super::copy::WorkCopy;
 use super::item::WorkItemId;
 use super::row::{
-    ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, SET_ASIDE, UNASSIGNED, WORK_ITEMS, WithToken, queue_key,
+    ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, COPIES, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED,
+    WORK_ITEMS, WithToken, queue_key, review_key, transit_key,
 };
 use super::state::WorkState;
 use super::{name, worker};
@@ -47,12 +49,16 @@ pub(crate) fn retire(txn: &mut Txn<'_>, work: WorkItemId) {
     }
 }
 
-/// Makes the holder of an exclusive item release it, so that the item is assigned again with a new token.
+/// Makes the holder of an exclusive item release it, so that the item is assigned again with a new token. Its
+/// copies are out of date too.
 pub(crate) fn restart(txn: &mut Txn<'_>, work: WorkItemId) {
-    if let Some(before) = WORK_ITEMS.get(txn, work).filter(|before| before.holder.is_some()) {
+    if let Some(before) = WORK_ITEMS.get(txn, work) {
         let mut after = before.clone();
-        after.revoked = true;
-        put(txn, work, Some(&before), after);
+        after.revoked |= before.holder.is_some();
+        (after.copies, after.copy_failures) = (Vec::new(), None);
+        if after != before {
+            put(txn, work, Some(&before), after);
+        }
     }
 }
 
@@ -90,7 +96,13 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         after.previous = None;
         after.unassign(gone, txn.log_time);
     }
+    if after.holder != before.and_then(|before| before.holder) {
+        after.promoted = after
+            .holder
+            .and_then(|holder| Some(after.remove_copy(holder)?.id));
+    }
     let exclusive = work.kind().is_exclusive();
+    after.in_transit &= !after.retired && !after.is_set_aside() && (exclusive || after.next.is_some());
     let old_weight = before.map(|before| before.weight);
     let old_workers: Vec<_> =
         before.map_or_else(Vec::new, |before| before.assigned_workers(exclusive).collect());
@@ -115,12 +127,25 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         let (confirmed_epoch, confirmed_generation) = existing.as_ref().map_or((Epoch(0), 0), |existing| {
             (existing.held_epoch, existing.held_generation)
         });
+        let is_same_order = |old: &Assignment| {
+            old.release == must_release
+                && (old.generation == after.generation
+                    || !old.was_confirmed()
+                    || old.held_generation != old.generation)
+        };
+        let ordered_at = match existing.filter(is_same_order) {
+            Some(old) => old.ordered_at,
+            None if txn.counters.feature_level >= feature::LASTING_RUNS => txn.log_time,
+            None => LogTime(0),
+        };
         let assignment = Assignment {
             work,
             release: must_release,
             generation: after.generation,
             held_epoch: confirmed_epoch,
             held_generation: confirmed_generation,
+            ordered_at,
+            ready_at: existing.map_or(LogTime(0), |old| old.ready_at),
         };
         worker::count_assignment(
             txn,
@@ -135,6 +160,13 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
             &WithToken(assignment, token),
         );
     }
+    // This follows the assignments, because a departed worker is deleted with the last thing that it has.
+    update_copies(
+        txn,
+        work,
+        before.map_or(&[], |before| &before.copies),
+        &after.copies,
+    );
     let old_queue_key = before
         .filter(|before| before.needs_worker())
         .map(|before| queue_key(work, before));
@@ -150,6 +182,18 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         (true, false) => SET_ASIDE.delete(txn, work),
         _ => {}
     }
+    move_key(
+        txn,
+        IN_TRANSIT,
+        before.and_then(|before| transit_key(work, before)),
+        transit_key(work, &after),
+    );
+    move_key(
+        txn,
+        REVIEWS,
+        before.and_then(|before| review_key(work, before)),
+        review_key(work, &after),
+    );
     if after.can_be_deleted() {
         if before.is_some() {
             WORK_ITEMS.delete(txn, work);
@@ -157,5 +201,32 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         }
     } else {
         WORK_ITEMS.replace(txn, work, before, &after);
+    }
+}
+
+fn update_copies(txn: &mut Txn<'_>, work: WorkItemId, before: &[WorkCopy], after: &[WorkCopy]) {
+    for copy in after.iter().filter(|copy| !before.contains(copy)) {
+        worker::count_copy(txn, copy, 1);
+        if !before.iter().any(|old| old.id == copy.id) {
+            COPIES.put(txn, ((copy.worker, work), copy.id), &());
+        }
+    }
+    for copy in before.iter().filter(|copy| !after.contains(copy)) {
+        worker::count_copy(txn, copy, -1);
+        if !after.iter().any(|new| new.id == copy.id) {
+            COPIES.delete(txn, ((copy.worker, work), copy.id));
+        }
+    }
+}
+
+fn move_key<K: FixedKey + PartialEq>(txn: &mut Txn<'_>, table: Table<K, ()>, old: Option<K>, new: Option<K>) {
+    if old == new {
+        return;
+    }
+    if let Some(key) = old {
+        table.delete(txn, key);
+    }
+    if let Some(key) = new {
+        table.put(txn, key, &());
     }
 }

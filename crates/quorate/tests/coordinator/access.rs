@@ -103,6 +103,7 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
         "quorate.v1.PoolItems",
         "PutPoolItems SetPoolItemWeight",
     ),
+    (Access::User, "quorate.v1.PoolRoutes", "WatchRoutes"),
     (
         Access::User,
         "quorate.v1.Pools",
@@ -110,6 +111,11 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
          RetryPoolItems JoinPool",
     ),
     (Access::Coordinator, "quorate.v1.Ids", "AllocID"),
+    (
+        Access::User,
+        "quorate.v1.PoolPolicies",
+        "GetPoolPolicy SetPoolPolicy ListPoolStandbys",
+    ),
     (
         Access::Coordinator,
         "quorate.v1.Index",

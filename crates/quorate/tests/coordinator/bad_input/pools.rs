@@ -40,6 +40,11 @@ pub(super) fn cases() -> Vec<Case> {
         "an unknown worker" DrainPoolWorkerRequest { pool: string("p"), name: string("w") }
             => NotFound, "WORKER_NOT_FOUND", "w in the pool p";
 
+        "no pool" WatchRoutesRequest {} => InvalidArgument, "pool", "1 to 255 visible ASCII";
+        "a long pool" WatchRoutesRequest { pool: long() } => InvalidArgument, "pool", "1 to 255 visible ASCII";
+        "a made-up position" WatchRoutesRequest { pool: string("p"), position: vec![1] }
+            => InvalidArgument, "position", "not from this cluster";
+
         "an empty request" JoinPoolRequest {} => InvalidArgument, "kind", "is missing";
         "no open" JoinPoolRequest { kind: Some(Kind::KeepAlive(v1::KeepAlive {})) }
             => InvalidArgument, "open", "must be the first request";
@@ -49,6 +54,10 @@ pub(super) fn cases() -> Vec<Case> {
             => InvalidArgument, "INVALID_PARAMETER", "ttl_ms must be from 1000";
         "a large capacity" JoinPoolRequest { kind: open(|open| open.capacity = u64::MAX) }
             => InvalidArgument, "open.capacity", "at most 1000000";
+
+        "a long pool" GetPoolPolicyRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
+        "a long pool" ListPoolStandbysRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
+        "no policy" SetPoolPolicyRequest { pool: string("p") } => InvalidArgument, "policy", "is missing";
 
         "an unknown session" GetTokensRequest { session_id: UNKNOWN } => Aborted, "SESSION_FENCED", "has ended";
         "too much work" GetTokensRequest { work: many(v1::Work::default()) } => InvalidArgument, "work", "512";
