@@ -12,17 +12,11 @@ const NEW_WORKER_WAIT_MS: u64 = 5_000;
 
 /// So many loads are assumed to run at once on any worker.
 pub(crate) const SHORT_QUEUE: u64 = 4;
-const STUCK_MS: u64 = 10_000;
 
 impl LiveWorker {
     /// Whether an item would be out of service behind loads that no budget covers.
     pub(crate) fn has_queue(&self, kind: WorkKind) -> bool {
         kind == WorkKind::DataChannel && self.pending() >= self.arriving + SHORT_QUEUE
-    }
-
-    pub(crate) fn is_stuck(&self, kind: WorkKind, now: LogTime) -> bool {
-        let advanced_at = self.progress.unwrap_or_default().advanced_at;
-        self.has_queue(kind) && now.0.saturating_sub(advanced_at.0) >= STUCK_MS
     }
 
     /// Whether a failure on this worker is likely or costly.

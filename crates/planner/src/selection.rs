@@ -108,7 +108,6 @@ impl Context<'_> {
                     .last_failed(state)
                     .map(|at| (worker.pending() / (2 * SHORT_QUEUE), at)),
                 is_last_resort,
-                worker.is_stuck(kind, now),
                 !has_slot(&index),
                 channel_workers.contains(&index),
             );

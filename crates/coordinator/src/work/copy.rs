@@ -42,12 +42,10 @@ impl CopyFailures {
         self.count = self.count.saturating_add(1);
         self.retry_at = match fault {
             // The copy may be the cause. Different delays separate it from those that were loading beside it.
-            Fault::Crashed => backoff_end(
-                now,
-                self.count.saturating_mul(3),
-                250 + copy.id % 32 * 8,
-                86_400_000,
-            ),
+            Fault::Crashed => {
+                let unit_ms = 250 + copy.id % 32 * 4;
+                backoff_end(now, self.count.saturating_mul(3), unit_ms, 1_000 * unit_ms)
+            }
             Fault::Failed | Fault::Hung => backoff_end(now, self.count, 500, 30_000),
         };
         self.workers.retain(|worker| *worker != copy.worker);
