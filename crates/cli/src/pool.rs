@@ -11,6 +11,7 @@ use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, or_dash, right};
 use crate::output::{Output, TableRow, enum_name};
+use crate::pool_policy;
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -62,6 +63,12 @@ enum Command {
     /// Retry the items that are set aside
     #[command(after_help = "Example: quorate pool retry shards")]
     Retry(PoolName),
+    /// Show or change a pool's policy; 0 selects a default
+    #[command(after_help = "Example: quorate pool policy shards --load-deadline-ms 120s")]
+    Policy(pool_policy::Arguments),
+    /// List the prepared copies of a pool's items
+    #[command(after_help = "Example: quorate pool standbys shards")]
+    Standbys(PoolName),
 }
 
 #[derive(Debug, clap::Args)]
@@ -122,6 +129,25 @@ json_view! {
         sick: bool,
         error: String,
     }
+}
+
+#[derive(serde::Serialize)]
+struct StandbyRow {
+    key: String,
+    worker: String,
+    zone: String,
+    ready: bool,
+}
+
+impl TableRow for StandbyRow {
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("KEY"), |row| row.key.clone()),
+        (left("WORKER"), |row| row.worker.clone()),
+        (left("STATE"), |row| {
+            if row.ready { "ready" } else { "preparing" }.to_owned()
+        }),
+        (left("ZONE"), |row| row.zone.clone()),
+    ];
 }
 
 impl TableRow for PoolRow {
@@ -223,6 +249,19 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 format!("{worker} takes items again\n")
             })
         }
+        Command::Standbys(PoolName { pool }) => {
+            let mut rows = Vec::new();
+            for item in client.pool(pool).standbys().await? {
+                rows.extend(item.standbys.into_iter().map(|copy| StandbyRow {
+                    key: item.key.clone(),
+                    worker: copy.worker,
+                    zone: copy.zone,
+                    ready: copy.ready,
+                }));
+            }
+            output.print_rows(&rows)
+        }
+        Command::Policy(arguments) => pool_policy::run(arguments, client, output).await,
         Command::Retry(PoolName { pool }) => {
             let retried = client.pool(pool).retry().await?;
             output.print(&json!({ "retried": retried }), || {

@@ -1,6 +1,5 @@
 //! Serves one `Pools.JoinPool` call. pool.proto has the protocol.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::{Stream, stream};
@@ -15,7 +14,7 @@ use quorate_server::status_message::millis;
 use quorate_state::feature;
 use quorate_types::{Epoch, Revision};
 use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::lifecycle::{
@@ -25,6 +24,7 @@ use super::lifecycle::{
 use super::order_window::OrderWindow;
 use super::pending_updates::Subscription;
 use super::pool_orders::PoolOrders;
+use super::probes::Probes;
 use super::registry::StreamRegistry;
 use super::requests::Requests;
 use crate::context::ServiceContext;
@@ -35,6 +35,7 @@ use crate::status;
 pub(crate) struct PoolStream {
     /// In their stored form, as capacities.
     pub(crate) labels: Vec<(String, u64)>,
+    pub(crate) zone: String,
     pub(crate) requests: Requests<v1::JoinPoolRequest>,
     pub(crate) window: OrderWindow,
     pub(crate) connection: Option<Connection>,
@@ -46,6 +47,7 @@ struct Joined {
     guard: SessionGuard,
     updates: Subscription,
     orders: PoolOrders,
+    probes: Probes,
 }
 
 impl PoolStream {
@@ -100,6 +102,7 @@ impl PoolStream {
         let pool = self.pool(id)?;
         let session = pool.session(id).ok_or_else(fenced)?;
         *joined = Some(Joined {
+            probes: registration.accept_probes(),
             guard: SessionGuard {
                 registration,
                 connection: self.connection.clone(),
@@ -137,6 +140,7 @@ impl PoolStream {
             OpenRequest::Resume { session, epoch } => return Ok((session, epoch)),
             OpenRequest::New { mut worker, ttl_ms } => {
                 worker.capacity.extend(self.labels.drain(..));
+                worker.zone = std::mem::take(&mut self.zone);
                 PoolChange::Join { worker, ttl_ms }
             }
         };
@@ -162,16 +166,15 @@ impl PoolStream {
                 };
                 outcome?.map_err(|_| fenced())?;
             }
-            let review_at = joined.orders.probation.review_at;
             // Requests come first, so that a keepalive never waits for orders.
             let request = tokio::select! {
                 biased;
                 () = joined.guard.registration.session_ended.cancelled() => return Err(fenced()),
-                request = self.receive(), if !joined.orders.is_full() => Some(request?),
-                () = sleep_until(review_at.unwrap_or_else(Instant::now)), if review_at.is_some() => {
-                    self.review_probation(&mut joined.orders)?;
-                    continue;
+                Some(probe) = joined.probes.next(), if joined.orders.window.is_open() => {
+                    joined.orders.window.on_sent();
+                    return Ok(ResponseKind::Order(probe));
                 }
+                request = self.receive(), if !joined.orders.is_full() => Some(request?),
                 () = joined.updates.changed() => None,
                 () = std::future::ready(()), if !joined.orders.is_idle() => None,
             };
@@ -180,6 +183,10 @@ impl PoolStream {
             }
             let response = if let Some(request) = request {
                 self.on_request(joined, request).await?
+            } else if std::mem::take(&mut joined.orders.must_reconnect) {
+                let worker = joined.orders.session.worker_or_session_id();
+                self.commit(id, PoolChange::Work(WorkCommand::Reconnect(worker)))?;
+                None
             } else if let Some(reports) = joined.orders.take_reports() {
                 self.commit(
                     id,
@@ -202,32 +209,6 @@ impl PoolStream {
         }
     }
 
-    fn review_probation(&self, orders: &mut PoolOrders) -> Result<(), StreamEnd> {
-        let (id, worker) = (orders.session.id, orders.session.worker_or_session_id());
-        let pool = self.pool(id)?;
-        let has_stable_peer = orders.probation.is_unstable() && self.has_stable_peer(&pool, id);
-        let withheld = orders.review_probation(&pool, has_stable_peer);
-        self.registry.set_unstable(id, orders.probation.is_unstable());
-        if !withheld.is_empty() {
-            // This fails only while the replica stops, which ends the stream.
-            let _ = self.context.replica().record_progress(worker, withheld);
-        }
-        Ok(())
-    }
-
-    /// Whether another worker could run the items of `session`.
-    fn has_stable_peer(&self, pool: &PoolView, session: LeaseId) -> bool {
-        let failing: BTreeSet<_> = pool
-            .worker_faults(pool.log_time())
-            .filter(|(_, faults)| faults.sick || faults.is_widespread())
-            .map(|(worker, _)| worker)
-            .collect();
-        pool.workers()
-            .filter(|peer| !peer.draining && !failing.contains(&peer.id))
-            .filter_map(|peer| peer.session)
-            .any(|peer| peer != session && self.registry.is_stable(peer))
-    }
-
     async fn on_request(
         &mut self,
         joined: &mut Joined,
@@ -246,6 +227,7 @@ impl PoolStream {
             }
             RequestKind::Report(report) => {
                 pool::check_report(&report).map_err(malformed)?;
+                joined.probes.on_report(&report);
                 if let Some(work) = joined.orders.on_report(&self.pool(id)?, report) {
                     // This fails only while the replica stops, which ends the stream.
                     let _ = self.context.replica().record_progress(worker, [work]);

@@ -6,14 +6,10 @@
 
 use quorate_types::LogTime;
 
-use super::failure::{Fault, WorkFailure, backoff_end};
+use super::copy::{CopyFailures, WorkCopy};
+use super::failure::{Fault, Retry, WorkFailure};
 use crate::object_id::WorkerId;
 
-/// The delay before a failed work item is assigned again. It doubles with each further failure.
-const BACKOFF_MS: u64 = 250;
-const BACKOFF_MS_MAX: u64 = 60_000;
-/// The longest delay after an error that may be due to an outage.
-const OUTAGE_BACKOFF_MS_MAX: u64 = 2_000;
 /// An item is set aside when it has used up this many attempts.
 pub(crate) const ATTEMPTS_MAX: u32 = 5;
 const FAILED_ON_MAX: usize = 8;
@@ -55,6 +51,16 @@ pub struct WorkState {
     pub previous: Option<WorkerId>,
     /// Whether the holder of an exclusive item has timed out, and must release it.
     pub revoked: bool,
+    /// Whether a move has begun, and the item has not been ready since.
+    pub in_transit: bool,
+    /// `None` without failures, and below feature level 13.
+    pub retry: Option<Retry>,
+    /// The copies of a pool's item. The holder has none.
+    pub copies: Vec<WorkCopy>,
+    /// `None` unless a copy has failed.
+    pub copy_failures: Option<CopyFailures>,
+    /// The id of the copy from which the holder's run began.
+    pub promoted: Option<u64>,
 }
 
 /// Why a move is rejected.
@@ -80,14 +86,40 @@ impl WorkState {
         self.attempts >= ATTEMPTS_MAX && !self.retired
     }
 
-    /// Whether the item is set aside, and has not failed again since.
-    pub fn is_newly_set_aside(&self) -> bool {
-        self.is_set_aside() && self.attempts == ATTEMPTS_MAX
+    /// Whether the item is likely to fail again, so that a worker gets only a few of its like at once.
+    pub fn is_throttled(&self) -> bool {
+        let is_suspect = self.attempts > 0 || self.retry.is_none_or(|retry| retry.timeouts >= 2);
+        self.is_set_aside() || (self.interruptions >= 2 && is_suspect)
     }
 
-    /// Whether the item may be what hangs or crashes its workers. Only a worker with nothing else to do can tell.
-    pub fn needs_idle_worker(&self) -> bool {
-        self.interruptions >= 2
+    /// A worker's copy of the item.
+    pub fn copy_on(&self, worker: WorkerId) -> Option<WorkCopy> {
+        self.copies.iter().find(|copy| copy.worker == worker).copied()
+    }
+
+    /// Whether the holder keeps serving because the target of a move is still preparing.
+    pub fn awaits_copy(&self) -> bool {
+        self.copies
+            .iter()
+            .any(|copy| Some(copy.worker) == self.next && !copy.ready)
+    }
+
+    /// Removes a copy, and cancels a move that waits for it.
+    pub(crate) fn remove_copy(&mut self, worker: WorkerId) -> Option<WorkCopy> {
+        if self.next == Some(worker) && self.awaits_copy() {
+            self.cancel_move();
+        }
+        let at = self.copies.iter().position(|copy| copy.worker == worker)?;
+        Some(self.copies.remove(at))
+    }
+
+    pub(crate) fn cancel_move(&mut self) {
+        (self.next, self.previous, self.in_transit) = (None, None, false);
+    }
+
+    /// How the item failed last.
+    pub fn last_fault(&self) -> Option<Fault> {
+        self.failed_on.last().map(|failure| failure.fault)
     }
 
     /// The item's failures on the worker with this name.
@@ -95,7 +127,7 @@ impl WorkState {
         self.failed_on.iter().find(|failure| failure.worker == worker)
     }
 
-    pub(crate) fn add_failure(&mut self, worker: &str, fault: Fault, why: &str, now: LogTime) {
+    pub(crate) fn add_failure(&mut self, worker: &str, fault: Fault, why: &str, now: LogTime, alone: bool) {
         self.failures = self.failures.saturating_add(1);
         why.clone_into(&mut self.failure);
         let first_at = self.failure_on(worker).map_or(now, |failure| failure.first_at);
@@ -108,27 +140,14 @@ impl WorkState {
             fault,
             first_at,
             last_at: now,
+            alone,
         });
     }
 
     pub(crate) fn clear_failures(&mut self) {
         (self.failures, self.interruptions, self.attempts) = (0, 0, 0);
+        self.retry = None;
         (self.failure, self.failed_on, self.failing_since) = (String::new(), Vec::new(), None);
-    }
-
-    /// When the backoff ends. Even an item that is set aside is retried, because that verdict can be wrong.
-    fn retry_at(&self) -> Option<LogTime> {
-        let last = self.failing_since.and(self.failed_on.last())?;
-        let times_set_aside = self.attempts.saturating_sub(ATTEMPTS_MAX - 1);
-        let (failures, first_ms, max_ms) = match (last.fault, self.is_set_aside()) {
-            (Fault::Hung | Fault::Crashed, true) if self.interruptions > 2 => {
-                (times_set_aside.min(self.interruptions - 2), 600_000, 86_400_000)
-            }
-            (_, true) => (times_set_aside, 8_000, BACKOFF_MS_MAX),
-            (Fault::Crashed, false) => (self.interruptions, BACKOFF_MS, BACKOFF_MS_MAX),
-            (Fault::Failed | Fault::Hung, false) => (self.failures, BACKOFF_MS, OUTAGE_BACKOFF_MS_MAX),
-        };
-        Some(backoff_end(last.last_at, failures, first_ms, max_ms))
     }
 
     pub(crate) fn can_be_deleted(&self) -> bool {
@@ -145,7 +164,7 @@ impl WorkState {
         let holder = self.holder.map(|worker| {
             (
                 worker,
-                self.retired || self.revoked || (exclusive && self.next.is_some()),
+                self.retired || self.revoked || (exclusive && self.next.is_some() && !self.awaits_copy()),
             )
         });
         let next = self
@@ -182,7 +201,7 @@ impl WorkState {
             self.next = None;
         }
         self.previous = None;
-        self.clear_failures();
+        self.in_transit &= self.next.is_some();
     }
 
     /// Records that a worker has released the item, or is gone. If it was the holder, the next or the former
@@ -198,6 +217,10 @@ impl WorkState {
         }
         if self.holder == Some(worker) {
             (self.holder, self.revoked) = (None, false);
+            // A standby may be ready sooner than the target, so the planner chooses again.
+            if self.awaits_copy() {
+                self.cancel_move();
+            }
             if self.next.is_none() && self.previous == Some(worker) {
                 self.previous = None;
             }
@@ -207,18 +230,9 @@ impl WorkState {
         }
     }
 
-    /// Records a failure below feature level 11. If the item becomes unassigned, it waits for a backoff.
-    pub(crate) fn record_failure(&mut self, worker: WorkerId, failure: &str, now: LogTime) {
-        self.failures = self.failures.saturating_add(1);
-        failure.clone_into(&mut self.failure);
-        self.unassign(
-            worker,
-            backoff_end(now, self.failures, BACKOFF_MS, BACKOFF_MS_MAX),
-        );
-    }
-
     pub(crate) fn retire(&mut self, exclusive: bool) {
         self.retired = true;
+        self.copies.clear();
         if exclusive {
             self.next = None;
         }
@@ -240,7 +254,11 @@ impl WorkState {
             .or(self.former.take())
             .or_else(|| self.previous.take());
         if self.holder.is_none() {
-            self.free_at = self.retry_at().map_or(now, |retry_at| retry_at.max(now));
+            let retry_at = self
+                .retry
+                .map(|retry| retry.at)
+                .or_else(|| self.legacy_retry_at());
+            self.free_at = retry_at.map_or(now, |retry_at| retry_at.max(now));
         }
     }
 }
