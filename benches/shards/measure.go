@@ -106,7 +106,7 @@ func (b *bench) round() (round, error) {
 	time.Sleep(rand.N(ttl / 2))
 	if b.Fault == rollingRestart {
 		if err = testbed.Each(b.workers, b.restart); err == nil {
-			err = b.settle()
+			err = launcher.Await(settleTimeout, func() error { _, err := b.balance(); return err })
 		}
 	} else {
 		err = b.crash(c, b.workers[rand.N(workerCount)], b.Fault == powerOff)
@@ -146,6 +146,7 @@ func (b *bench) crash(c *caller, victim *testbed.Node, isSilent bool) (err error
 
 // restart returns once the new process owns a shard.
 func (b *bench) restart(n *testbed.Node) error {
+	log.Printf("restarting %s, which owns %d shards", n.Name, len(b.shardsOf(n)))
 	if err := errors.Join(launcher.Stop(syscall.SIGTERM, n.Process), n.Start()); err != nil {
 		return err
 	}
@@ -162,18 +163,16 @@ func (b *bench) settle() error {
 	var before map[string]int
 	since := time.Now()
 	return launcher.Await(settleTimeout, func() error {
-		owned, loaded := map[string]int{}, 0
-		for _, shard := range shardKeys {
-			owned[b.router.owner(shard)]++
-		}
+		owned, unbalanced := b.balance()
+		loaded := 0
 		err := testbed.Each(b.workers, func(n *testbed.Node) error {
 			status, err := b.status(n)
-			if loaded += status.Loaded; err == nil && (status.Loading > 0 || owned[n.Endpoint()] < shardCount/workerCount*3/4) {
+			if loaded += status.Loaded; err == nil && status.Loading > 0 {
 				return fmt.Errorf("it has %+v", status)
 			}
 			return err
 		})
-		if err != nil || owned[""] > 0 || loaded != shardCount*(1+b.Copies) || !maps.Equal(owned, before) {
+		if err != nil || unbalanced != nil || loaded != shardCount*(1+b.Copies) || !maps.Equal(owned, before) {
 			before, since = owned, time.Now()
 		}
 		if time.Since(since) < 500*time.Millisecond {
@@ -181,6 +180,20 @@ func (b *bench) settle() error {
 		}
 		return nil
 	})
+}
+
+// balance counts the shards by owner. It fails unless each has one, and every worker owns about its share.
+func (b *bench) balance() (map[string]int, error) {
+	owned := map[string]int{}
+	for _, shard := range shardKeys {
+		owned[b.router.owner(shard)]++
+	}
+	for _, n := range b.workers {
+		if owned[""] > 0 || owned[n.Endpoint()] < shardCount/workerCount*3/4 {
+			return owned, fmt.Errorf("the shards are not balanced: %v", owned)
+		}
+	}
+	return owned, nil
 }
 
 func (b *bench) status(n *testbed.Node) (Status, error) {
