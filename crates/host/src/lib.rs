@@ -32,7 +32,7 @@ pub use dial::dial_any;
 pub use files::open_files_max;
 pub use grpc::{channel_endpoint, connect, connect_lazy, connect_lazy_with_keepalive, incoming};
 pub use keepalive::{KeepaliveStream, PING_TIMEOUT_OFF, TrafficCounter};
-pub use memory::{ResidentMemory, memory_limit_bytes};
+pub use memory::{ResidentMemory, hard_memory_limit_bytes, memory_limit_bytes};
 pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream};
 pub use priority::lower_thread_priority;
 pub use socket::{Socket, TcpCounters};

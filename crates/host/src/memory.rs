@@ -7,9 +7,9 @@ use std::path::{Component, Path};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
-/// Each file, with the text before its limit. Above `memory.high` the kernel throttles a process, and a replica
-/// stalls.
+/// Each file, with the text before its limit. Above the second the kernel throttles a process, and a replica stalls.
 const V2_LIMITS: [(&str, &str); 2] = [("memory.max", ""), ("memory.high", "")];
+const V2_HARD_LIMITS: &[(&str, &str)] = &[V2_LIMITS[0]];
 /// The second includes the ancestors that a container cannot see.
 const V1_LIMITS: [(&str, &str); 2] = [
     ("memory.limit_in_bytes", ""),
@@ -21,12 +21,23 @@ const V1_LIMITS: [(&str, &str); 2] = [
 #[must_use]
 pub fn memory_limit_bytes() -> u64 {
     static LAST_KNOWN: AtomicU64 = AtomicU64::new(u64::MAX);
-    let groups = read_if_present(Path::new("/proc/self/cgroup"));
     // A lack of file descriptors must not lift the limit, which would clear the memory alarm.
-    if let Ok(limit) = groups.and_then(|groups| cgroup_limit(Path::new(CONTROL_GROUPS), &groups)) {
+    if let Ok(limit) = own_limit(&V2_LIMITS) {
         LAST_KNOWN.store(limit.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
     LAST_KNOWN.load(Ordering::Relaxed).min(physical_memory_bytes())
+}
+
+/// Like [`memory_limit_bytes`], but without the limit at which the kernel only throttles the process.
+#[must_use]
+pub fn hard_memory_limit_bytes() -> u64 {
+    let limit = own_limit(V2_HARD_LIMITS).ok().flatten();
+    limit.unwrap_or(u64::MAX).min(physical_memory_bytes())
+}
+
+fn own_limit(v2_files: &[(&str, &str)]) -> io::Result<Option<u64>> {
+    let groups = read_if_present(Path::new("/proc/self/cgroup"))?;
+    cgroup_limit(Path::new(CONTROL_GROUPS), &groups, v2_files)
 }
 
 /// Measures the anonymous memory of this process. The page cache does not count, because the kernel reclaims it.
@@ -66,14 +77,14 @@ fn sysconf(name: libc::c_int) -> u64 {
 
 /// The lowest memory limit of the cgroups that `/proc/self/cgroup` lists, and of their ancestors. Supports
 /// cgroup v1 and v2.
-fn cgroup_limit(root: &Path, groups: &str) -> io::Result<Option<u64>> {
+fn cgroup_limit(root: &Path, groups: &str, v2_files: &[(&str, &str)]) -> io::Result<Option<u64>> {
     let mut limits = Vec::new();
     for line in groups.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
         let (root, files) = match controllers {
-            "" => (root.to_owned(), V2_LIMITS),
-            _ if controllers.split(',').any(|name| name == "memory") => (root.join("memory"), V1_LIMITS),
+            "" => (root.to_owned(), v2_files),
+            _ if controllers.split(',').any(|name| name == "memory") => (root.join("memory"), &V1_LIMITS[..]),
             _ => continue,
         };
         // In a container, the path may be the host's and not exist here. Then only the root's limit is found.
@@ -123,7 +134,8 @@ mod tests {
         write("pods/throttled/memory.high", "1500\n");
         write("memory/pod/memory.stat", "rss 1\nhierarchical_memory_limit 600\n");
         write("unreadable/memory.max/file", "");
-        cgroup_limit(&root, "0::/unreadable\n").expect_err("the limit is unknown, and not absent");
+        cgroup_limit(&root, "0::/unreadable\n", &V2_LIMITS)
+            .expect_err("the limit is unknown, and not absent");
         let cases = [
             ("systemd's MemoryHigh", "0::/pods/throttled\n", Some(1_500)),
             ("a hidden ancestor in v1", "9:memory:/pod\n", Some(600)),
@@ -146,8 +158,14 @@ mod tests {
             ("a malformed cgroup list", "\n:\n::\nabc", None),
         ];
         for (name, groups, want) in cases {
-            assert_eq!(cgroup_limit(&root, groups).expect(name), want, "{name}");
+            assert_eq!(
+                cgroup_limit(&root, groups, &V2_LIMITS).expect(name),
+                want,
+                "{name}"
+            );
         }
+        let hard = |groups| cgroup_limit(&root, groups, V2_HARD_LIMITS).expect("readable");
+        assert_eq!(hard("0::/pods/throttled\n"), hard("0::/pods\n"));
         fs::remove_dir_all(&root).expect("removed");
     }
 

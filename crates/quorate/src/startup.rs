@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_etcd::TokenChecker;
 use quorate_etcd::limits::TOKEN_TTL;
-use quorate_host::{Clock, Network, SystemClock, Tcp, memory_limit_bytes};
+use quorate_host::{Clock, Network, SystemClock, Tcp, hard_memory_limit_bytes};
 use quorate_replica::{
     AutoCompaction, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery, may_repair,
 };
@@ -242,7 +242,7 @@ impl StartOptions {
             orphan_grace: self.etcd.leases.checked()?.orphan_grace,
             kv_quota_bytes: self
                 .kv_quota_bytes
-                .unwrap_or_else(|| quorate_replica::default_quota(memory_limit_bytes())),
+                .unwrap_or_else(|| quorate_replica::default_quota(hard_memory_limit_bytes())),
             version: self.version.clone(),
         };
         let config = config.checked_for_start()?;
