@@ -62,13 +62,26 @@ impl TlsSettings {
             &self.client_rules
         };
         let replica = match &self.replica {
-            Some(files) => Some(ReplicaTls::load_with_dial_identity(
-                files,
-                self.dial_identity.as_ref(),
-                addresses,
-                &self.peer_rules,
-                client_rules,
-            )?),
+            Some(files) => {
+                let load = |identity| {
+                    let addresses = addresses.iter().copied();
+                    ReplicaTls::load_with_dial_identity(
+                        files,
+                        identity,
+                        addresses,
+                        &self.peer_rules,
+                        client_rules,
+                    )
+                };
+                Some(match load(self.dial_identity.as_ref()) {
+                    // Releases up to 0.4 ignore the separate certificate, and their configurations must keep working.
+                    Err(error) if self.dial_identity.is_some() => {
+                        tracing::warn!(%error, "trying to dial other members with the peer certificate instead");
+                        load(None).map_err(|_| error)?
+                    }
+                    loaded => loaded?,
+                })
+            }
             None => self.peer_auto.then(ReplicaTls::unauthenticated).transpose()?,
         };
         let clients = self

@@ -94,3 +94,12 @@ async fn members_dial_each_other_with_a_separate_certificate() {
     );
     three_members_detect_a_crash("https", &flags("client"), &host).await;
 }
+
+#[tokio::test]
+async fn the_peer_certificate_replaces_an_unusable_one_for_dialling() {
+    let host = EtcdHost::new();
+    let _ = Authority::new("peers").write(&host.path("both"), &CertificateOptions::LOOPBACK);
+    let flags = "--peer-cert-file both/cert.pem --peer-key-file both/key.pem --peer-trusted-ca-file both/ca.pem \
+                 --peer-client-cert-file missing/cert.pem --peer-client-key-file missing/key.pem";
+    three_members_detect_a_crash("https", flags, &host).await;
+}
