@@ -99,7 +99,8 @@ fn must_wait(context: &Context<'_>, state: &mut PlannerState, work: WorkItemId, 
     let earlier = item.failed_on.iter().nth_back(1);
     let began_at = earlier.map_or(began_at, |earlier| earlier.last_at.max(began_at));
     let may_be_outage = last.alone || context.now.0.saturating_sub(since.0) < OUTAGE_MS;
-    if may_be_outage && context.pool.have_most_crashed(work.kind(), began_at) {
+    let is_only_item = context.image.work_items_after(work.kind(), None).nth(1).is_none();
+    if is_only_item || (may_be_outage && context.pool.have_most_crashed(work.kind(), began_at)) {
         return false;
     }
     let end = LogTime(context.now.0.saturating_add(wait_ms));

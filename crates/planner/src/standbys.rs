@@ -222,7 +222,8 @@ impl Pass<'_> {
             }
         }
         let retry_at = item.copy_failures.as_ref().map(|failures| failures.retry_at);
-        if item.failures > ITEM_FAILURES_MAX || !self.has_reached(retry_at.unwrap_or_default()) {
+        let failures = item.failures.saturating_sub(item.interruptions - item.strikes());
+        if failures > ITEM_FAILURES_MAX || !self.has_reached(retry_at.unwrap_or_default()) {
             return None;
         }
         let missing = wanted.into_iter().filter(|id| item.copy_on(*id).is_none());

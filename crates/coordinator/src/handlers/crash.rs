@@ -137,24 +137,28 @@ impl Crash {
         if !self.involves(run) {
             return;
         }
-        let is_likeliest = state.interruptions == self.most;
+        let mut age_ms = self.age_ms(run);
+        if let Some(retry) = state.retry.as_mut().filter(|_| state.interruptions > 0) {
+            retry.longest_ms = retry.longest_ms.max(age_ms);
+        }
+        let strikes = state.strikes();
+        let is_likeliest = state.interruptions == self.most && strikes >= INTERRUPTIONS_MAX - 1;
         let evidence = if health::is_served_by_other(txn, run.work, state, id) {
             Evidence::Served
         } else if is_likeliest && self.has_culprit() {
             Evidence::Against
-        } else if self.has_witness && state.interruptions >= LONG_SEARCH {
+        } else if self.has_witness && strikes >= LONG_SEARCH {
             Evidence::Shared
         } else {
             Evidence::Unclear
         };
         *waits ^= is_likeliest;
-        let mut age_ms = self.age_ms(run);
-        if state.interruptions >= LONG_SEARCH - 1 {
+        if strikes >= LONG_SEARCH - 1 {
             // The next witness must outlast this whole session, which none does if all work crashes workers.
             age_ms = elapsed_ms(self.opened_at, self.at);
         }
         let mut wait_ms = 0;
-        if is_likeliest && *waits && self.most >= INTERRUPTIONS_MAX - 1 {
+        if is_likeliest && *waits {
             wait_ms = proof_ms(age_ms.max(elapsed_ms(run.ordered_at.max(self.opened_at), self.at)));
         }
         let failure = self.failure(age_ms);

@@ -59,7 +59,7 @@ impl CoordinatorState {
         for work in self.assignments(worker).map(|run| run.work) {
             let item = self.work_state(work).unwrap_or_default();
             // The search for an item that kills workers must see all runs when the session ends.
-            if item.interruptions >= INTERRUPTIONS_MAX - 1 && item.last_fault() == Some(Fault::Crashed) {
+            if item.strikes() >= INTERRUPTIONS_MAX - 1 && item.last_fault() == Some(Fault::Crashed) {
                 return Vec::new();
             }
             let mut ready = item

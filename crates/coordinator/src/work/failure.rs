@@ -49,6 +49,8 @@ pub struct Retry {
     pub(crate) review_at: Option<LogTime>,
     /// The number of missed deadlines.
     pub timeouts: u32,
+    /// The longest time for which it was ready between two crashes.
+    pub(crate) longest_ms: u64,
 }
 
 impl Retry {
@@ -91,7 +93,7 @@ pub(crate) fn elapsed_ms(since: LogTime, now: LogTime) -> u64 {
 }
 
 stored_struct! {
-    Retry <=> v1::WorkRetry { wait_ms, proof_ms, timeouts; at_ms: at, review_at_ms: review_at }
+    Retry <=> v1::WorkRetry { wait_ms, proof_ms, timeouts, longest_ms; at_ms: at, review_at_ms: review_at }
     Crash <=> v1::WorkerCrash { name, epoch, involved, most, doubtful, has_witness; opened_at_ms: opened_at, at_ms: at }
     WorkFailure <=> v1::WorkFailure { worker, fault, alone; first_at_ms: first_at, last_at_ms: last_at }
 }

@@ -55,6 +55,11 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
         (false, _) => soon.max(after(at, share_ms.min(4_000))),
     };
     retry.wait_ms = if state.is_set_aside() { 0 } else { wait_ms };
+    if fault == Fault::Crashed && retry.longest_ms > 0 {
+        // The suspicion may still be wrong, so its cost starts low.
+        let limit_ms = 5_000 << (2 * state.strikes().saturating_sub(INTERRUPTIONS_MAX).min(8));
+        (retry.at, retry.wait_ms) = (retry.at.min(after(at, limit_ms)), retry.wait_ms.min(limit_ms));
+    }
     retry.timeouts = retry.timeouts.saturating_add((fault == Fault::Hung).into());
     retry.proof_ms = proof_ms(failure.age_ms).max(if state.attempts > 0 { retry.proof_ms } else { 0 });
     retry.review_at = None;

@@ -92,6 +92,13 @@ impl WorkState {
         self.is_set_aside() || (self.interruptions >= 2 && is_suspect)
     }
 
+    /// The hangs and crashes that chance does not explain. Workers also die for other reasons, and the longer an item
+    /// runs between two crashes, the likelier that is.
+    pub fn strikes(&self) -> u32 {
+        let excused = self.retry.map_or(0, |retry| retry.longest_ms / 4_000).min(8);
+        self.interruptions.saturating_sub(excused as u32)
+    }
+
     /// A worker's copy of the item.
     pub fn copy_on(&self, worker: WorkerId) -> Option<WorkCopy> {
         self.copies.iter().find(|copy| copy.worker == worker).copied()

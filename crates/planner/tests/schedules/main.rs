@@ -1,6 +1,6 @@
 //! Runs random schedules of faults on a pool, beside a planner without health logic and one that knows what is bad.
 //!
-//! `QUORATE_SCHEDULES=0..1000` selects the seeds. The default is a few small schedules.
+//! `QUORATE_POOL_SCHEDULES=0..1000` selects the seeds. The default is a few small schedules.
 
 #![allow(clippy::unwrap_used)]
 
@@ -112,7 +112,7 @@ fn random_schedules_with_copies_are_no_worse_either() {
 
 fn compare(prepares: bool, short_run: u64) {
     let (seeds, items_max, slack) =
-        std::env::var_os("QUORATE_SCHEDULES").map_or((0..short_run, 30, SHORT_RUN_SLACK), |text| {
+        std::env::var_os("QUORATE_POOL_SCHEDULES").map_or((0..short_run, 30, SHORT_RUN_SLACK), |text| {
             let (first, end) = text
                 .to_str()
                 .and_then(|text| text.split_once(".."))

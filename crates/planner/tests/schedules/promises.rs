@@ -3,8 +3,9 @@
 use quorate_coordinator::{PolicySettings, PoolChange, WorkKind};
 use quorate_state::feature::{FEATURE_LEVEL_MAX, POOLS};
 
+use crate::control::TTL_MS;
 use crate::real::Real;
-use crate::schedule::{Defect, Event, Setup};
+use crate::schedule::{Defect, Event, Random, Setup};
 use crate::world::World;
 
 pub(crate) fn setup(workers: usize, items: usize) -> Setup {
@@ -141,8 +142,9 @@ fn poison_costs_a_logarithmic_number_of_crashes() {
             let is_found = world.within(2_000_000, |world| {
                 world.control.pool().set_aside_work().next().is_some()
             });
+            let excused = (delay_ms / 4_000).min(8) as usize;
             assert!(
-                is_found && world.crashes <= items.ilog2() as usize + 6,
+                is_found && world.crashes <= items.ilog2() as usize + 6 + excused,
                 "{} crashes: {setup:?}",
                 world.crashes
             );
@@ -157,6 +159,55 @@ fn poison_costs_a_logarithmic_number_of_crashes() {
             );
         }
     }
+}
+
+#[test]
+fn a_drill_that_keeps_killing_one_items_owner_delays_no_failover() {
+    for (items, standbys, limit_ms) in [(1, 0, 1_500), (4, 0, 1_500), (1, 1, 300), (4, 1, 300)] {
+        let mut world = World::new(
+            Real::new(FEATURE_LEVEL_MAX).with_standbys(standbys),
+            setup(3, items),
+        );
+        for kill in 0..7 {
+            world.run(21_000);
+            world.apply(Event::Kill(world.owner(0).unwrap()));
+            assert!(world.within(limit_ms, all_run), "{items} {standbys} {kill}");
+        }
+    }
+}
+
+#[test]
+fn frequent_random_kills_are_not_taken_for_poison() {
+    for (standbys, is_strict, items) in [
+        (0, false, 4),
+        (0, true, 4),
+        (1, false, 4),
+        (2, true, 4),
+        (1, false, 1),
+    ] {
+        let setup = Setup {
+            is_strict,
+            ..setup(3, items)
+        };
+        let mut world = World::new(Real::new(FEATURE_LEVEL_MAX).with_standbys(standbys), setup);
+        let (mut random, limit_ms) = (Random(standbys), 1_500 + if is_strict { TTL_MS } else { 0 });
+        for kill in 0..100 {
+            world.run(2_000 + random.below(25_000) as u64);
+            world.apply(Event::Kill(random.below(3)));
+            assert!(world.within(limit_ms, all_run), "{kill} {standbys} {setup:?}");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_verdict_costs_five_seconds() {
+    let mut world = start(setup(5, 5));
+    for _ in 0..3 {
+        world.run(3_000);
+        world.apply(Event::Kill(world.owner(0).unwrap()));
+    }
+    assert!(world.within(1_500, |world| world.control.pool().summary().set_aside == 1));
+    assert!(world.within(5_500, all_run));
 }
 
 #[test]

@@ -128,9 +128,13 @@ impl<C: Control> World<C> {
     }
 
     pub(crate) fn is_served(&self, item: usize) -> bool {
+        self.owner(item).is_some()
+    }
+
+    pub(crate) fn owner(&self, item: usize) -> Option<usize> {
         self.processes
             .iter()
-            .any(|process| process.runs.ready.contains(&item))
+            .position(|process| process.runs.ready.contains(&item))
     }
 
     pub(crate) fn is_balanced(&self) -> bool {

@@ -110,6 +110,7 @@ fn lasting_runs_and_policies() {
         proof_ms: 3,
         review_at_ms: 4,
         timeouts: 5,
+        longest_ms: 6,
     });
     assert_bytes(
         &WorkRow {
@@ -117,7 +118,7 @@ fn lasting_runs_and_policies() {
             retry,
             ..Default::default()
         },
-        "9001019a010a08011002180320042805",
+        "9001019a010c080110021803200428053006",
     );
     let crash = Some(v1::WorkerCrash {
         name: "w".into(),
