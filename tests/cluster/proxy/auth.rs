@@ -243,9 +243,9 @@ async fn a_stream_that_is_older_than_its_token_takes_the_watches_that_its_user_m
             ..Default::default()
         };
         let request_union = Some(RequestUnion::CreateRequest(request));
-        requests.send(WatchRequest { request_union }).unwrap();
+        requests.send(WatchRequest { request_union }).is_ok()
     };
-    create("open");
+    assert!(create("open"));
     let stream = futures_util::stream::poll_fn(move |context| queued.poll_recv(context));
     let opened = WatchClient::new(proxy.channel())
         .watch(with_headers(stream, &[("token", &token)]))
@@ -254,9 +254,9 @@ async fn a_stream_that_is_older_than_its_token_takes_the_watches_that_its_user_m
     assert!(!receive(&mut responses).await.canceled);
     sleep(Duration::from_secs(7)).await;
 
-    create("open");
+    assert!(create("open"));
     assert_eq!(receive(&mut responses).await.cancel_reason, "");
-    create("secret");
+    assert!(create("secret"));
     assert!(
         receive(&mut responses)
             .await
@@ -282,6 +282,7 @@ async fn a_stream_that_is_older_than_its_token_takes_the_watches_that_its_user_m
         .user_delete(deletion)
         .await
         .unwrap();
+    // The deletion may already have ended the stream.
     create("open");
     let response = responses.message().await;
     assert!(
