@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -29,11 +30,23 @@ pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct ReservedPorts(Mutex<BTreeMap<String, Listener>>);
 
 impl ReservedPorts {
+    /// Ports are taken in turn, above those of the examples and below the ephemeral range, so that no other test
+    /// gets the port of a stopped replica.
     pub(crate) async fn address(&self) -> String {
-        let listener = Tcp.listen("127.0.0.1:0").await.unwrap();
-        let address = listener.local_address().unwrap();
-        self.0.lock().unwrap().insert(address.clone(), listener);
-        address
+        const PORTS: u32 = 6_000;
+        static TAKEN: AtomicU32 = AtomicU32::new(0);
+        // Test programs that run at the same time start far apart.
+        let start = (std::process::id() % PORTS) * 2_291;
+        for _ in 0..PORTS {
+            let port = 26_000 + (start + TAKEN.fetch_add(1, Ordering::Relaxed)) % PORTS;
+            let address = format!("127.0.0.1:{port}");
+            let bound = Tcp.listen(&address).await;
+            if let Ok(listener) = bound {
+                self.0.lock().unwrap().insert(address.clone(), listener);
+                return address;
+            }
+        }
+        panic!("no port is free");
     }
 
     pub(crate) async fn member(&self, name: &str) -> MemberConfig {
