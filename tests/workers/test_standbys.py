@@ -7,6 +7,8 @@ from collections import Counter
 
 import pytest
 import quorate_worker
+from quorate.v1.pool_policy_pb2 import ListPoolStandbysRequest
+from quorate.v1.pool_policy_pb2_grpc import PoolPoliciesStub
 from relay import Relay
 from replicas import WAIT_SECONDS, Cluster, block_on, wait_for
 
@@ -39,6 +41,12 @@ def set_standbys(pool, count):
     block_on(lambda: quorate_worker.Pool(pool.cluster.channel, pool.name).set_policy(standbys=count))
 
 
+def listed_standbys(pool):
+    request = ListPoolStandbysRequest(pool=pool.name)
+    items = block_on(lambda: PoolPoliciesStub(pool.cluster.channel).ListPoolStandbys(request)).items
+    return {(copy.worker, item.key): copy.ready for item in items for copy in item.standbys}
+
+
 def settle(pool, standbys=1, **counts):
     """Waits until each item has an owner and that many standbys, and nothing has changed for a while."""
 
@@ -47,6 +55,9 @@ def settle(pool, standbys=1, **counts):
         if Counter(key for _, key in copies) != Counter({key: standbys for _, key, _ in runs}):
             return None
         time.sleep(0.5)
+        # A worker prints before it reports, and the leader promotes only a copy whose report is committed.
+        if listed_standbys(pool) != dict.fromkeys(copies, True):
+            return None
         return seen == len(pool.all_events) and (runs, copies)
 
     return wait_for(settled)
