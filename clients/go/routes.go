@@ -78,8 +78,12 @@ func (r *Routes) Call(ctx context.Context, key string, attempt func(context.Cont
 func (r *Routes) try(ctx context.Context, owner Owner, attempt func(context.Context, Owner) (bool, error)) (bool, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	isObsolete := func() bool {
+		current, known := r.items[owner.Key]
+		return !known || current.Token > owner.Token
+	}
 	go func() {
-		if r.wait(ctx, func() bool { return r.items[owner.Key].Token > owner.Token }) == nil {
+		if r.wait(ctx, isObsolete) == nil {
 			cancel()
 		}
 	}()

@@ -83,3 +83,14 @@ func TestRoutesFailIfEveryReplicaIsTooOld(t *testing.T) {
 	_, err := f.conn.Pool("p").Routes(f.ctx)
 	equal(t, status.Code(err), codes.Unimplemented)
 }
+
+func TestCallCancelsAHungAttemptWhenItsItemIsDeleted(t *testing.T) {
+	f, routes, stream := openRoutes(t)
+	go func() { (<-f.arrivals).respond(&wire.ListPoolItemsResponse{}) }()
+	err := routes.Call(f.ctx, "a", func(ctx context.Context, _ Owner) (bool, error) {
+		stream.SendMsg(&wire.WatchRoutesResponse{Deleted: []string{"a"}, Position: []byte("second")})
+		<-ctx.Done()
+		return false, ctx.Err()
+	})
+	equal(t, errors.Is(err, ErrNoSuchItem), true)
+}

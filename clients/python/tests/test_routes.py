@@ -8,7 +8,7 @@ import pytest
 from fake_cluster import with_channel
 from quorate.v1.pool_routes_pb2 import WatchRoutesRequest, WatchRoutesResponse
 
-from quorate_worker import Pool, Rejected
+from quorate_worker import NoSuchItem, Pool, Rejected
 
 
 async def send(stream, key, token, **fields):
@@ -79,3 +79,16 @@ async def test_routes_fail_if_every_replica_is_too_old(fake, channel):
     with pytest.raises(Rejected, match="or later"):
         await Pool(channel, "p").routes().__aenter__()
     serving.cancel()
+
+
+@with_channel()
+async def test_call_cancels_a_hung_attempt_when_its_item_is_deleted(fake, channel):
+    async def attempt(_):
+        await asyncio.shield(send(stream, "b", 2, deleted=["a"], position=b"second"))
+        await asyncio.Future()
+
+    async with opened(fake, channel) as (routes, stream):
+        call = asyncio.create_task(routes.call("a", attempt, retry_on=OSError))
+        await (await fake.at(1)).respond(b"")
+        with pytest.raises(NoSuchItem):
+            await call

@@ -42,12 +42,12 @@ class Routes:
         """
         owner = await self.owner(key)
 
-        def is_replaced() -> bool:
-            return self._table.token(key) > owner.token
+        def is_obsolete() -> bool:
+            return self._table.token(key) > owner.token or key not in self._table.items
 
         while True:
             try:
-                if finished := await self._run_until(is_replaced, attempt(owner)):
+                if finished := await self._run_until(is_obsolete, attempt(owner)):
                     return finished.result()
             except retry_on:
                 # In here, so that the traceback of a timeout shows the failure.
