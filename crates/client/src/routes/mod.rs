@@ -79,7 +79,7 @@ impl Routes {
                         Ok(response) => return Ok(response),
                         Err(error) => last_error = Some(error.to_string()),
                     },
-                    Ok(()) = self.wait(|table| table.token(key) > Some(token)) => {}
+                    Ok(()) = self.wait(|table| table.token(key) > Some(token) || !table.has(key)) => {}
                 }
                 self.pause(key, token).await;
             }

@@ -99,11 +99,14 @@ async fn a_caller_follows_an_item_from_its_creation_to_its_deletion() {
         assert!(second.name == "b" && second.token > first.token);
         assert_eq!(routes.next_owner(&first).now_or_never().unwrap().unwrap(), second);
 
+        let mut hung = routes.call("k", |_| pending::<Result<(), Error>>()).boxed();
+        assert!((&mut hung).now_or_never().is_none());
         pool.put("k", "keeps loading", 1).await.unwrap();
         wait_until("the route is gone", || routes.get("k").is_none()).await;
         let (waited, deleted) = tokio::join!(routes.next_owner(&second), pool.delete("k"));
         deleted.unwrap();
         assert!(matches!(waited, Err(Error::NoSuchItem { .. })));
+        assert!(matches!(hung.await, Err(Error::NoSuchItem { .. })));
         b.close().await.unwrap();
     }
     cluster.stop().await;
