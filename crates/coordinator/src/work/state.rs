@@ -255,11 +255,13 @@ impl WorkState {
 
     /// Makes the next, the former or the previous worker the holder. Without any, the item becomes unassigned.
     fn choose_holder(&mut self, now: LogTime) {
+        // The previous worker would load the item again, so the planner chooses a ready standby.
+        let has_standby = self.copies.iter().any(|copy| copy.ready);
         self.holder = self
             .next
             .take()
             .or(self.former.take())
-            .or_else(|| self.previous.take());
+            .or_else(|| self.previous.take().filter(|_| !has_standby));
         if self.holder.is_none() {
             let retry_at = self
                 .retry

@@ -228,3 +228,17 @@ fn copies_need_a_worker_that_prepares_and_the_feature_level() {
         assert!(world.is_balanced());
     }
 }
+
+#[test]
+fn a_standby_takes_over_from_the_failed_target_of_a_move() {
+    let slow = Setup {
+        load_ms: 5_000,
+        ..setup(2, 6)
+    };
+    let mut world = World::new(Real::new(FEATURE_LEVEL_MAX).with_standbys(2), slow);
+    world.run(20_000);
+    world.apply(Event::Start(None));
+    assert!(world.within(20_000, |world| !all_run(world)));
+    world.apply(Event::Kill(2));
+    assert!(world.within(2_500, all_run));
+}
