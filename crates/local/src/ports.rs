@@ -5,6 +5,7 @@
 //! reserved: a replica that finds its port in use reports that and exits.
 
 use std::net::TcpListener;
+use std::sync::{Mutex, PoisonError};
 
 use rand::RngExt;
 
@@ -16,6 +17,8 @@ const ATTEMPTS: usize = 200;
 
 /// Finds `count` consecutive free ports on 127.0.0.1. They are not reserved against other processes.
 pub fn free(count: usize) -> Result<Vec<u16>, LocalError> {
+    // Ports are taken in turn, so that a cluster does not get those of a stopped replica of another in this process.
+    static NEXT: Mutex<Option<u16>> = Mutex::new(None);
     let error = LocalError::Ports { wanted: count };
     let Some(last_start) = u16::try_from(count)
         .ok()
@@ -23,14 +26,20 @@ pub fn free(count: usize) -> Result<Vec<u16>, LocalError> {
     else {
         return Err(error);
     };
+    let mut next = NEXT.lock().unwrap_or_else(PoisonError::into_inner);
     for _ in 0..ATTEMPTS {
-        let start = rand::rng().random_range(FIRST_PORT..=last_start);
+        let start = match next.take() {
+            Some(port) if port <= last_start => port,
+            Some(_) => FIRST_PORT,
+            None => rand::rng().random_range(FIRST_PORT..=last_start),
+        };
         let ports: Vec<u16> = (start..).take(count).collect();
         let listeners: Result<Vec<_>, _> = ports
             .iter()
             .map(|port| TcpListener::bind(("127.0.0.1", *port)))
             .collect();
         if listeners.is_ok() {
+            *next = ports.last().map(|port| port + 1);
             return Ok(ports);
         }
     }
