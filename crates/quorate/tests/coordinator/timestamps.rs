@@ -47,15 +47,17 @@ async fn a_stream_responds_in_order_and_an_invalid_count_ends_it() {
 
     for count in [0, TIMESTAMPS_PER_REQUEST_MAX + 1, u32::MAX] {
         let request = v1::AllocTimestampRequest { count };
-        let mut unary = TimestampsClient::new(cluster.channel(0));
+        let mut client = TimestampsClient::new(cluster.channel(0));
         assert_eq!(
-            malformed_field(&unary.alloc_timestamp(request).await.unwrap_err()),
+            malformed_field(&client.alloc_timestamp(request).await.unwrap_err()),
             "count"
         );
-        let (requests, mut responses) = open_stream(&cluster, 0).await;
+        // All are queued before the stream opens, because the invalid one closes it.
+        let (requests, outgoing) = request_stream(3);
         for count in [TIMESTAMPS_PER_REQUEST_MAX, count, 1] {
             requests.send(v1::AllocTimestampRequest { count }).await.unwrap();
         }
+        let mut responses = rpc(client.alloc_timestamp_stream(outgoing)).await;
         assert!(
             with_timeout(responses.message()).await.unwrap().is_some(),
             "the request before the invalid one succeeds"
