@@ -22,7 +22,7 @@ pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
             for assignment in assignments().take(SCAN_MAX) {
                 review_move(context, state, index, assignment.work);
             }
-            move_away(context, state, index, assignments());
+            move_away(context, state, index, false, assignments());
         }
     }
 }

@@ -87,7 +87,7 @@ fn check(
     let (reloads, mut overdue): (Vec<_>, Vec<_>) = pending
         .into_iter()
         .partition(|run| run.is_served(epoch) && !run.release && has_timed_out(run));
-    move_away(context, state, index, reloads.into_iter());
+    move_away(context, state, index, false, reloads.into_iter());
     let hangs = worker.faults.iter().filter(|faults| faults.fault == Fault::Hung);
     let since = hangs
         .map(|faults| faults.failed_at)

@@ -96,21 +96,27 @@ fn relocate_in(context: &mut Context<'_>, state: &mut PlannerState, collection: 
         let Some(index) = context.pool.index_of(worker) else {
             continue;
         };
-        let is_balancing = match misplacement(context, index, collection, replica) {
+        let why = match misplacement(context, index, collection, replica) {
             Some(Misplacement::Uneven) if image.balance().paused => continue,
-            Some(why) => why == Misplacement::Uneven,
+            Some(why) => why,
             None => continue,
         };
         found = true;
         let may_move = |assignment: &Assignment| {
-            !is_balancing
+            why != Misplacement::Uneven
                 || image
                     .work_state(assignment.work)
                     .is_some_and(|state| state.stays_until <= now)
         };
         for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
             let assignments = image.assignments_of_kind(worker, kind, Some(collection));
-            move_away(context, state, index, assignments.filter(may_move));
+            move_away(
+                context,
+                state,
+                index,
+                why == Misplacement::Needed,
+                assignments.filter(may_move),
+            );
         }
     }
     found

@@ -36,11 +36,13 @@ pub(crate) fn movable(
     items
 }
 
-/// Finds other workers for assignments of the worker with index `from`.
+/// Finds other workers for assignments of the worker with index `from`. `is_needed` says that work without an owner
+/// waits for that worker.
 pub(crate) fn move_away(
     context: &mut Context<'_>,
     state: &mut PlannerState,
     from: usize,
+    is_needed: bool,
     assignments: impl Iterator<Item = Assignment>,
 ) {
     if !can_start_move(context, state) {
@@ -63,7 +65,11 @@ pub(crate) fn move_away(
         if unplaceable == group || !can_start_move(context, state) {
             continue;
         }
-        match context.choose_target(work, &work_state, from) {
+        let mut target = context.choose_target(work, &work_state, from);
+        if is_needed && target.is_none() {
+            target = context.choose_unproven_target(work, &work_state);
+        }
+        match target {
             Some(to) => context.start_move(state, work, worker, to, work_state.weight),
             None if work_state.failures == 0 => unplaceable = group,
             None => {}

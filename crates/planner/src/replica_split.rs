@@ -60,6 +60,14 @@ pub(crate) fn split_workers(
         allocation.top_up(usize::MAX);
     }
     allocation.allocate(unavailable.chunks(1));
+    // A failing worker is better than none.
+    for index in unavailable.into_iter().rev() {
+        let smallest = allocation.best_replica(|replica| allocation.counts[replica]);
+        let is_spare = allocation.replica_of[index].is_some_and(|own| allocation.counts[own] > 1);
+        if is_spare && allocation.counts[smallest] == 0 {
+            allocation.assign(&[index], smallest);
+        }
+    }
     allocation
         .replica_of
         .iter()
@@ -225,6 +233,8 @@ mod tests {
             ),
             ("and keeps it", "a1 a2 a1 a- a1 b2", 2, "1 2 1 1 1 2"),
             ("a failing worker does not count", "_1 _1 !2", 2, "1 2 2"),
+            ("a failing worker is better than none", "!1 _1", 2, "2 1"),
+            ("also if all are failing", "!1 !1", 2, "1 2"),
             ("an outage changes nothing", "!1 !1 !2", 2, "1 1 2"),
             ("a replica that no longer exists", "_9 _1", 2, "2 1"),
         ];

@@ -160,6 +160,20 @@ impl Context<'_> {
             .filter(|index| live[*index].admits_move(kind, now))
     }
 
+    /// A target that has yet to prove itself, for an item whose holder is no longer eligible. It gets a few at a time.
+    pub(crate) fn choose_unproven_target(&mut self, work: WorkItemId, state: &WorkState) -> Option<usize> {
+        let index = self.choose_worker(work, state)?;
+        let (worker, now) = (&self.pool.live[index], self.now);
+        let has_failed_move = state.failing_since.is_none() && worker.has_just_failed(state, now);
+        let has_ready_trial = worker.trials.iter().any(|(kind, _)| *kind == work.kind());
+        let is_working = worker
+            .faults_in(work.kind())
+            .map_or(worker.doubted_until.is_some(), |faults| {
+                has_ready_trial && (now >= faults.retry_at() || faults.fault == Fault::Crashed)
+            });
+        (is_working && !has_failed_move && worker.arriving < SHORT_QUEUE).then_some(index)
+    }
+
     /// How the workers are divided among the query replicas of the assignment's collection.
     pub(crate) fn replica_split_for(&mut self, work: WorkItemId) -> Rc<ReplicaSplit> {
         match work {

@@ -59,6 +59,22 @@ pub(super) fn has_counts(kind: WorkKind, want: &str) -> impl Fn(&World) -> Resul
 }
 
 #[test]
+fn a_new_replica_does_not_wait_until_restarted_nodes_have_proved_themselves() {
+    for (names, crashes) in [(&["q1"][..], 2), (&["q1"], 3), (&["q2"], 3), (&["q1", "q2"], 3)] {
+        let mut world = loaded("d1 q1 q2", 1);
+        for _ in 0..crashes {
+            for name in names {
+                world.run(20, |_| ());
+                world.crash(name);
+            }
+        }
+        world.run(6, |_| ());
+        world.cluster.load("a", 2, &[]);
+        world.within(8, has_counts(WorkKind::QuerySegment, "q1:12 q2:12"));
+    }
+}
+
+#[test]
 fn a_broken_worker_gets_one_item_at_growing_intervals_and_returns_when_repaired() {
     for (name, kind, repaired) in [
         ("d2", WorkKind::DataChannel, "d1:1 d2:1"),
