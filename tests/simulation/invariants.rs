@@ -154,8 +154,12 @@ pub(crate) fn audit(image: &StateImage) -> Vec<String> {
 pub(crate) fn check_all_assigned(image: &StateImage) -> Vec<String> {
     let overdue_before = image.log_time().0.saturating_sub(UNASSIGNED_MS_MAX);
     let unassigned = WorkKind::ALL.iter().flat_map(|kind| image.unassigned_work(*kind));
-    let overlooked = unassigned.filter(|(assignable_at, _)| assignable_at.0 < overdue_before);
-    overlooked
-        .map(|(_, work)| format!("{work} is still unassigned long after the faults"))
-        .collect()
+    let overlooked = unassigned.filter_map(|(assignable_at, work)| {
+        let retry = image.work_state(work)?.retry;
+        // After repeated crashes of its workers, an item may start late on purpose.
+        let due_at = assignable_at.0 + retry.map_or(0, |retry| retry.wait_ms);
+        (due_at < overdue_before)
+            .then(|| format!("{work} is still unassigned long after the faults: {retry:?}"))
+    });
+    overlooked.collect()
 }

@@ -103,7 +103,13 @@ fn must_wait(context: &Context<'_>, state: &mut PlannerState, work: WorkItemId, 
     if is_only_item || (may_be_outage && context.pool.have_most_crashed(work.kind(), began_at)) {
         return false;
     }
-    let end = LogTime(context.now.0.saturating_add(wait_ms));
+    // Both times are replicated, so a new leader does not start the wait again.
+    let workers = context.pool.by_load(work.kind());
+    let first_joined = workers
+        .map(|index| context.pool.live[index].profile.opened_at)
+        .min();
+    let start = item.free_at.max(first_joined.unwrap_or_default());
+    let end = LogTime(start.0.saturating_add(wait_ms));
     context.now < *state.waits.entry((work, item.free_at)).or_insert(end)
 }
 

@@ -52,7 +52,7 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
     crash.opened_at = crash.opened_at.max(ordered_at.unwrap_or_default());
     runs.retain(|run| crash.involves(run));
     crash.involved = runs.len() as u64;
-    let (mut doubtful_ages, mut likeliest_ms) = (Vec::new(), 0);
+    let (mut doubtful, mut likeliest_ms) = (Vec::new(), 0);
     for run in &runs {
         let (state, kind) = (work_state(txn, run.work)?, run.work.kind());
         let (is_loading, retry) = (run.is_pending(crash.epoch), state.retry.unwrap_or_default());
@@ -66,11 +66,16 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
                     && oldest_ms >= proof_ms(likeliest_ms).max(retry.proof_ms)
             };
         }
-        doubtful_ages.extend((state.interruptions > 0 || is_loading).then(|| crash.age_ms(run)));
+        if state.interruptions > 0 || is_loading {
+            doubtful.push((crash.age_ms(run), state.interruptions));
+        }
     }
-    // On a single worker no run ever lasts, so in the end it is enough to outlast the likeliest cause.
-    doubtful_ages.retain(|age_ms| crash.most < LONG_SEARCH || *age_ms < proof_ms(likeliest_ms));
-    crash.doubtful = doubtful_ages.len() as u64;
+    // An item that outlasts the likeliest cause is ruled out if it has missed two of its crashes. On a single worker
+    // it misses none, so in the end outlasting is enough.
+    doubtful.retain(|&(age_ms, count)| {
+        age_ms < proof_ms(likeliest_ms) || (crash.most < LONG_SEARCH && crash.most - count < 2)
+    });
+    crash.doubtful = doubtful.len() as u64;
     let mut keeps_items = has_successor && crash.most == 0;
     let failure = crash.failure(elapsed_ms(session.opened_at, crash.at));
     // Only a pool's worker gets here without any load.

@@ -162,6 +162,49 @@ fn poison_costs_a_logarithmic_number_of_crashes() {
 }
 
 #[test]
+fn bystanders_of_earlier_crashes_do_not_hide_poison() {
+    for delay_ms in [200, 1_000, 2_000, 3_000, 4_000] {
+        for age_ms in [1_000, 5_000, 30_000] {
+            let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup(3, 30));
+            world.run(age_ms);
+            world.apply(Event::Put(1, Defect::CrashesAfter(delay_ms)));
+            let is_found = world.within(75_000, |world| world.control.pool().summary().set_aside == 1);
+            assert!(
+                is_found && world.crashes <= 7,
+                "{delay_ms} {age_ms}: {} crashes",
+                world.crashes
+            );
+            let set_aside = Vec::from_iter(world.control.pool().set_aside_work().map(|item| item.work));
+            assert_eq!(set_aside, [world.control.items[30]]);
+        }
+    }
+}
+
+#[test]
+fn a_new_leader_does_not_restart_a_late_start() {
+    let mut world = start(setup(2, 8));
+    let is_late = |world: &World<Real>| {
+        let pool = world.control.pool();
+        let mut items = world
+            .control
+            .items
+            .iter()
+            .filter_map(|work| pool.work_state(*work));
+        items.any(|item| item.needs_worker() && item.retry.is_some_and(|retry| retry.wait_ms > 0))
+    };
+    world.apply(Event::Spoil(7, Defect::CrashesAfter(2_000)));
+    assert!(world.within(60_000, is_late));
+    world.repair_items();
+    world.run(2_000);
+    assert!(is_late(&world));
+    for _ in 0..4 {
+        world.apply(Event::NewLeader);
+        world.run(1_000);
+    }
+    assert!(all_run(&world));
+}
+
+#[test]
 fn a_drill_that_keeps_killing_one_items_owner_delays_no_failover() {
     for (items, standbys, limit_ms) in [(1, 0, 1_500), (4, 0, 1_500), (1, 1, 300), (4, 1, 300)] {
         let mut world = World::new(
