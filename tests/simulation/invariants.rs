@@ -19,6 +19,7 @@ use quorate_testkit::invariant::watches::WatchChecker;
 use quorate_types::{Epoch, Revision};
 
 use super::grants::GrantChecker;
+use super::late_starts::LateStarts;
 use super::owners::OwnerChecker;
 use super::sessions::SessionChecker;
 
@@ -35,6 +36,7 @@ pub(crate) struct Invariants {
     pub(crate) rows: BTreeMap<u64, ReportedRows>,
     pub(crate) watched: WatchChecker<ChangeSummary>,
     pub(crate) owners: OwnerChecker,
+    pub(crate) late_starts: LateStarts,
     pub(crate) sessions: SessionChecker,
     pub(crate) grants: GrantChecker,
     /// True while a check counts elections, which a client's leadership transfer would distort.
@@ -99,6 +101,7 @@ impl Invariants {
             return Vec::new();
         }
         self.newest_index = index;
+        self.late_starts.observe(image);
         let mut violations = Vec::new();
         match image.history(Revision(self.watched.known_revision() + 1)) {
             Ok(history) => {

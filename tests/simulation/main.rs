@@ -46,6 +46,7 @@ mod damage;
 mod faults;
 mod grants;
 mod invariants;
+mod late_starts;
 mod load;
 mod network;
 mod oracle;

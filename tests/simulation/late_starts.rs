@@ -1,0 +1,38 @@
+//! Workers are killed so often here that an item can be taken for the cause, and then starts late on purpose. If that
+//! delay reaches the end of a run, its pool or collection cannot be ready. The planner's own tests bound the delays.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_coordinator::{CoordinatorState, Fault, WorkKind};
+
+use super::phases;
+
+/// Work that may start this long before the load ends must be ready by then.
+const MARGIN: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(crate) struct LateStarts {
+    pub(crate) collections: BTreeSet<u64>,
+    pub(crate) pools: BTreeSet<String>,
+}
+
+impl LateStarts {
+    pub(crate) fn observe(&mut self, state: &CoordinatorState) {
+        if phases::now() + MARGIN >= phases::load_end() {
+            self.collections.extend(delayed(state));
+            let pools = state.pools().filter(|pool| delayed(pool).next().is_some());
+            self.pools.extend(pools.map(|pool| pool.name().to_owned()));
+        }
+    }
+}
+
+/// The collection of each item that may not start yet because of a crash.
+fn delayed(state: &CoordinatorState) -> impl Iterator<Item = u64> {
+    let unassigned = WorkKind::ALL.iter().flat_map(|kind| state.unassigned_work(*kind));
+    unassigned.filter_map(|(assignable_at, work)| {
+        let item = state.work_state(work)?;
+        let is_delayed = assignable_at.0 + item.retry?.wait_ms > state.log_time().0;
+        (is_delayed && item.last_fault() == Some(Fault::Crashed)).then_some(work.collection().0)
+    })
+}
