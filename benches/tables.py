@@ -107,6 +107,14 @@ def throughput(records: list[Record]) -> None:
     print(f"Failed requests: {sum(one['failed'] for one in records)}.")
 
 
+def busy(records: list[Record]) -> None:
+    ratios = [f"{ours['per_s'] / etcd['per_s']:.2f}" for etcd, ours in zip(records[::2], records[1::2], strict=True)]
+    labels = ("Idle, through the proxy", "Busy, direct", "Busy, through the proxy")
+    rows = [[label, *ratios[4 * row : 4 * row + 4]] for row, label in enumerate(labels)]
+    table("Host and path | put, 1 client | put, 16 | get, 1 | get, 32", rows, 1)
+    print(f"Failed requests: {sum(one['failed'] for one in records)}.")
+
+
 def footprint(records: list[Record]) -> None:
     def row(label: str, figure: str, rounds: list[Record], spec: str = ",.0f") -> list[str]:
         ours, etcd = (statistics.median(one[figure] for one in rounds if one["system"] == name) for name in ("quorate", "etcd"))
@@ -128,7 +136,7 @@ def proxy(records: list[Record]) -> None:
 
 TABLES: dict[str, Callable[[list[Record]], None]] = {
     **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
-    **{step.__name__: step for step in (distance, coordinator, elections, throughput, footprint, proxy)},
+    **{step.__name__: step for step in (distance, coordinator, elections, throughput, busy, footprint, proxy)},
 }
 
 

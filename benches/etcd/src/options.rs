@@ -45,6 +45,9 @@ pub(crate) struct Options {
     /// keys (1000000 if omitted), and again with half as many keys of two versions each.
     #[arg(long, value_name = "KEYS", num_args = 0..=1, default_missing_value = "1000000", conflicts_with_all = ["ops", "clients", "ordinary", "bulk"])]
     pub(crate) footprint: Option<usize>,
+    /// With --ordinary, send Quorate's load through one `quorate proxy`, which counts as a server.
+    #[arg(long, requires_all = ["ordinary", "quorate"])]
+    pub(crate) proxy: bool,
     /// Numbers of closed-loop clients; each client has one request in flight.
     #[arg(long, value_delimiter = ',', default_value = "1,64,1000")]
     pub(crate) clients: Vec<usize>,

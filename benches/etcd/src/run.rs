@@ -63,7 +63,12 @@ async fn start_and_measure(
     let mut systems = Vec::new();
     for kind in options.systems() {
         eprintln!("starting {}", kind.name());
-        systems.push(System::start(kind, options.program(kind)?, directory).await?);
+        let program = options.program(kind)?;
+        let mut system = System::start(kind, program, directory).await?;
+        if options.proxy && kind == SystemKind::Quorate {
+            system.start_proxy(program).await?;
+        }
+        systems.push(system);
     }
     let measured = measure(options, &systems, report).await;
     for system in systems {

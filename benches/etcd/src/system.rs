@@ -9,8 +9,9 @@ use std::time::Duration;
 use quorate_api::etcdserverpb::CompactionRequest;
 use quorate_bench::BenchError;
 use quorate_bench::parts::{Endpoint, EtcdMembers, EtcdTiming, wait_for_stable_leader};
-use quorate_local::{Cluster, ClusterConfig, Process};
-use tokio::time::sleep;
+use quorate_local::{Cluster, ClusterConfig, Process, free_ports};
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
 use crate::plan::SystemKind;
@@ -32,6 +33,7 @@ pub(crate) struct System {
     addresses: Vec<String>,
     /// For status requests and compactions. The load has its own connections.
     endpoints: Arc<[Endpoint]>,
+    proxy: Option<(Child, String)>,
 }
 
 enum Processes {
@@ -87,19 +89,57 @@ impl System {
             processes,
             endpoints: Endpoint::connect_all(&addresses)?,
             addresses,
+            proxy: None,
         };
         system.wait_until_stable().await?;
         Ok(system)
     }
 
+    /// Starts a proxy in front of the members, and waits until it serves.
+    pub(crate) async fn start_proxy(&mut self, program: &Path) -> Result<(), BenchError> {
+        let address = format!("127.0.0.1:{}", free_ports(1)?[0]);
+        let child = Command::new(program)
+            .args([
+                "proxy",
+                "--listen",
+                &address,
+                "--seeds",
+                &self.addresses.join(","),
+            ])
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(|cause| BenchError::io("start the proxy", cause))?;
+        let endpoints = Endpoint::connect_all(std::slice::from_ref(&address))?;
+        let serves = timeout(STABLE_TIMEOUT, async {
+            while endpoints[0].status().await.is_err() {
+                sleep(Duration::from_millis(50)).await;
+            }
+        });
+        serves
+            .await
+            .map_err(|error| BenchError::not_ready("the proxy", STABLE_TIMEOUT, error.to_string()))?;
+        self.proxy = Some((child, address));
+        Ok(())
+    }
+
+    /// Where clients connect: at each member, or at the proxy.
     pub(crate) fn addresses(&self) -> &[String] {
-        &self.addresses
+        match &self.proxy {
+            Some((_, address)) => std::slice::from_ref(address),
+            None => &self.addresses,
+        }
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
+        let proxy = self.proxy.as_ref().and_then(|(child, _)| child.id());
         match &self.processes {
             Processes::Etcd(members) => members.all().iter().filter_map(|member| member.pid()).collect(),
-            Processes::Quorate(cluster) => cluster.processes().iter().filter_map(Process::pid).collect(),
+            Processes::Quorate(cluster) => cluster
+                .processes()
+                .iter()
+                .filter_map(Process::pid)
+                .chain(proxy)
+                .collect(),
         }
     }
 
