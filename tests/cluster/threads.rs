@@ -19,10 +19,10 @@ fn niceness(pid: u32) -> BTreeMap<String, Vec<i32>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn client_threads_have_lower_priority_than_consensus_threads() {
+async fn client_threads_do_not_yield_to_other_processes() {
     let cluster = TestCluster::start(1).await;
     let threads = niceness(cluster.processes()[0].pid().unwrap());
     let (consensus, clients) = (&threads["consensus"], &threads["clients"]);
     assert!(clients.len() >= 2, "{threads:?}");
-    assert!(consensus.iter().max() < clients.iter().min(), "{threads:?}");
+    assert!(consensus.iter().min() == clients.iter().max(), "{threads:?}");
 }

@@ -1,7 +1,9 @@
 //! A replica's two Tokio runtimes: one for consensus, and one for clients. The store has its own threads.
 //!
 //! On a shared runtime, heartbeats would queue behind the clients that reconnect after a leader change. With
-//! a hundred thousand clients, that causes another election, and they all reconnect again.
+//! a hundred thousand clients, that causes another election, and they all reconnect again. The kernel gives
+//! the consensus thread its share however many client tasks wait. All threads have the normal priority, because a
+//! lower one would also yield to every other process on the host.
 //!
 //! Consensus has one worker, so that a hand-over between its tasks wakes no thread. It is still a
 //! multi-thread runtime, because only that can move its tasks to another thread during long work.
@@ -29,7 +31,7 @@ pub(crate) struct Threads(Option<Runtime>);
 
 impl Threads {
     pub(crate) fn for_consensus(log: Option<Dispatch>) -> Self {
-        Self::start("consensus", 1, log, || {})
+        Self::start("consensus", 1, log)
     }
 
     pub(crate) fn for_clients(log: Option<Dispatch>) -> Self {
@@ -38,18 +40,16 @@ impl Threads {
             "clients",
             cores.clamp(CLIENT_THREADS_MIN, CLIENT_THREADS_MAX),
             log,
-            lower_priority,
         )
     }
 
-    fn start(name: &str, workers: usize, log: Option<Dispatch>, prepare: fn()) -> Self {
+    fn start(name: &str, workers: usize, log: Option<Dispatch>) -> Self {
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(workers).thread_name(name).enable_all();
         builder.on_thread_start(move || {
             IS_REPLICA_THREAD.set(true);
             // The subscriber stays until the thread ends.
             std::mem::forget(log.as_ref().map(tracing::dispatcher::set_default));
-            prepare();
         });
         builder.on_thread_park(crate::allocator::collect_after_release);
         Self(Some(builder.build().expect("a runtime can be started")))
@@ -65,11 +65,5 @@ impl Drop for Threads {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
-    }
-}
-
-fn lower_priority() {
-    if let Err(error) = quorate_host::lower_thread_priority() {
-        tracing::debug!(%error, "cannot lower the priority of the client threads");
     }
 }
