@@ -13,7 +13,7 @@ impl Default for DiskOptions {
     fn default() -> Self {
         Self {
             chunk_bytes: 8 * 1024 * 1024,
-            tail_bytes: 32 * 1024 * 1024,
+            tail_bytes: 8 * 1024 * 1024,
         }
     }
 }
