@@ -22,6 +22,8 @@ mod large_responses;
 mod leases;
 mod locks;
 mod members;
+#[cfg(target_os = "linux")]
+mod memory_holder;
 mod open_files;
 mod planned_changes;
 mod pool_and_table;

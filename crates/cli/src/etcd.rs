@@ -49,6 +49,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     for warning in &member.warnings {
         tracing::warn!("{warning}");
     }
+    if member.settings.memory_holder != Some(false) {
+        quorate_process::setup::start_memory_holder();
+    }
     serve::run_replica(builder, &log)
 }
 

@@ -64,6 +64,8 @@ pub struct Settings {
     pub profile: Profile,
     /// The shortest silence after which a follower suspects the leader. With `None`, the profile decides.
     pub leader_silence_min: Option<Duration>,
+    /// Whether a second process shares the memory. With `None`, the program decides.
+    pub memory_holder: Option<bool>,
     /// How long a worker has to resume its session.
     pub session_grace: Duration,
     /// How much history of etcd keys is kept; `None` keeps all.
@@ -225,6 +227,7 @@ impl Settings {
             leader_silence_min: values.optional("leader-silence-min-ms", |text| {
                 value::millis(text, 10..=2_000).map(Duration::from_millis)
             })?,
+            memory_holder: values.optional("memory-holder", boolean)?,
             session_grace: millis("session-grace-ms")?,
             compaction: values.parse("auto-compaction-retention", |text| {
                 compaction::parse(text, mode == "revision")

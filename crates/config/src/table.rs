@@ -116,6 +116,9 @@ pub const SETTINGS: &[Setting] = &[
     setting("leader-silence-min-ms", "MS", None,
         "The shortest silence after which a follower suspects the leader, from 10 up to the profile's \
          election timeout. By default the profile decides"),
+    setting("memory-holder", "BOOL", None,
+        "On Linux, share the memory with a second process, so that peers notice a crash sooner. \
+         On by default, except in a program that embeds a replica"),
     setting("session-grace-ms", "MS", Some("1000"),
         "How long a worker has to resume its session after its stream breaks; at most 1h"),
     setting("auto-compaction-mode", "MODE", Some("periodic"),

@@ -4,6 +4,8 @@ pub mod exit;
 pub mod flags;
 pub mod log;
 pub mod log_queue;
+#[cfg(target_os = "linux")]
+mod memory_holder;
 pub mod notify;
 pub mod setup;
 pub mod signals;

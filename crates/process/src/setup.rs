@@ -1,4 +1,4 @@
-//! Process-wide setup: exiting with the parent process, the open file limit and the panic hook.
+//! Process-wide setup: exiting with the parent process, the memory holder, the open file limit and the panic hook.
 
 use std::io;
 use std::os::unix::process::parent_id;
@@ -44,6 +44,14 @@ fn watch_parent(parent: u32) -> io::Result<()> {
     };
     let thread = std::thread::Builder::new().name("watch-parent".to_owned());
     thread.spawn(watch).map(drop)
+}
+
+/// Starts the process that lets peers notice a crash sooner. Call it from the main thread. Only Linux needs one.
+pub fn start_memory_holder() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = crate::memory_holder::start() {
+        tracing::info!(%error, "cannot start the memory holder; peers may notice a crash later");
+    }
 }
 
 /// Raises the open file limit, as far as the hard limit allows. Warns if it is still too low.

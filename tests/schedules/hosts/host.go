@@ -112,6 +112,10 @@ func (h *Host) Find(executable string) (int, error) {
 		return 0, err
 	}
 	for pid := range strings.FieldsSeq(string(pids)) {
+		// A replica's second process has the same command line.
+		if name, _ := os.ReadFile("/proc/" + pid + "/comm"); string(name) == "memory-holder\n" {
+			continue
+		}
 		if line, _ := os.ReadFile("/proc/" + pid + "/cmdline"); strings.HasPrefix(string(line), executable+"\x00") {
 			return strconv.Atoi(pid)
 		}

@@ -39,6 +39,9 @@ impl ServeArgs {
     pub fn run(self, configure: impl FnOnce(Builder) -> Builder) -> ! {
         let started = self.start_process(&Environment::new(std::env::vars_os()), PROGRAM_RETENTION);
         let (settings, log) = started.unwrap_or_else(|failure| exit(&failure));
+        if settings.memory_holder == Some(true) {
+            setup::start_memory_holder();
+        }
         setup::exit_on_panic(log.clone(), || {
             is_replica_thread() || std::thread::current().name() == Some("main")
         });
@@ -98,6 +101,9 @@ fn checked(settings: Result<Settings, String>) -> Result<Settings, Failure> {
 /// Runs `quorate serve`. Returns only if it cannot start.
 pub fn serve(arguments: ServeArgs, environment: &Environment) -> Result<(), Failure> {
     let (settings, log) = arguments.start_process(environment, "0")?;
+    if settings.memory_holder != Some(false) {
+        setup::start_memory_holder();
+    }
     run_replica(Builder::from_settings(&settings), &log)
 }
 
