@@ -63,6 +63,10 @@ def outages(records: list[Record]) -> None:
     table(" | ".join(columns[: len(rows[0])]), rows)
 
 
+def large(records: list[Record]) -> None:
+    table("Fault | State (MB) | p50 (ms) | Max (ms)", [(f"`{one['fault']}`", one["state_mb"], one["p50_ms"], max(one["gaps_ms"])) for one in records], 1)
+
+
 def distance(records: list[Record]) -> None:
     table("Request | System | p50 (ms)", [(one["op"], system(one), one["p50_ms"]) for one in records if "op" in one])
     outages([one for one in records if "fault" in one])
@@ -136,7 +140,7 @@ def proxy(records: list[Record]) -> None:
 
 TABLES: dict[str, Callable[[list[Record]], None]] = {
     **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
-    **{step.__name__: step for step in (distance, coordinator, elections, throughput, busy, footprint, proxy)},
+    **{step.__name__: step for step in (large, distance, coordinator, elections, throughput, busy, footprint, proxy)},
 }
 
 

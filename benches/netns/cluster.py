@@ -37,6 +37,10 @@ class Cluster(launcher.Cluster):
         return int(Path(f"/proc/{pid}/task/{pid}/children").read_text()) if self.as_pid_1 else pid
 
     def inject(self, fault: str, host: int) -> None:
+        if fault == "kill-both":
+            pid = self.pid(host)
+            for holder in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+                os.kill(int(holder), signal.SIGKILL)
         if fault == "cut":
             self.hosts.cut_off(host)
         else:

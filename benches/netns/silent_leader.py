@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import ctypes
 import itertools
 import json
 import random
@@ -22,6 +23,7 @@ WRITE_INTERVAL = 0.004
 STEADY_INTERVAL = 0.02
 LATENCY_CALLS = 200
 NEEDLESS_ELECTIONS_MAX = 2
+PR_SET_THP_DISABLE = 41
 SYNC_LOOP = "import os, sys\nf = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)\nwhile True: os.pwrite(f, bytes(1 << 20), 0); os.fsync(f)"
 
 
@@ -122,6 +124,8 @@ async def latency(options: argparse.Namespace, directory: Path) -> bool:
 
 
 async def failovers(options: argparse.Namespace, directory: Path) -> bool:
+    if options.no_huge_pages and ctypes.CDLL(None).prctl(PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0))):
+        raise SystemExit("cannot turn huge pages off")
     clusters = start_clusters(options, directory)
     for cluster in clusters:
         leader, _ = await cluster.settle()
@@ -134,7 +138,7 @@ async def failovers(options: argparse.Namespace, directory: Path) -> bool:
             gaps = [round(gap, 1) for gap, _ in rounds]
             failures = [failure for _, failed in rounds for failure in failed]
             figures = {"p50_ms": statistics.median(gaps), "failed": len(failures), "gaps_ms": gaps}
-            print(json.dumps(describe(cluster, options) | {"fault": fault} | figures), flush=True)
+            print(json.dumps(describe(cluster, options) | {"fault": fault, "state_mb": options.state_mb} | figures), flush=True)
             if failures and cluster.system.startswith("quorate"):
                 print(failures[0], file=sys.stderr)
                 passed = False
@@ -181,16 +185,17 @@ def main() -> int:
         scenario.add_argument("--etcd", type=Path, help="an etcd binary to alternate with")
         scenario.add_argument("--round-trip-ms", type=float, default=0, help="the mean delay to add between two members")
     faults.add_argument("--tuned", type=int, metavar="MS", help="add Quorate with this leader_silence_min_ms, and etcd with a 50 ms timeout")
-    faults.add_argument("--fault", default="freeze,cut", help="any of freeze, cut and kill, separated by commas")
+    faults.add_argument("--fault", default="freeze,cut", help="any of freeze, cut, kill and kill-both (also the memory holder), with commas")
     faults.add_argument("--rounds", type=int, default=9)
     faults.add_argument("--state-mb", type=int, default=0, help="store this much data first")
     faults.add_argument("--as-pid-1", action="store_true", help="give each member a PID namespace, as a container does")
+    faults.add_argument("--no-huge-pages", action="store_true", help="turn transparent huge pages off for all members")
     faults.set_defaults(run=failovers)
     quiet = scenarios.add_parser("steady", help="needless elections on a busy host, without and with 20 ms of delay")
     quiet.add_argument("--seconds", type=float, default=600)
     quiet.set_defaults(run=steady)
     options = parser.parse_args()
-    if unknown := set(getattr(options, "fault", "cut").split(",")) - {"freeze", "cut", "kill"}:
+    if unknown := set(getattr(options, "fault", "cut").split(",")) - {"freeze", "cut", "kill", "kill-both"}:
         parser.error(f"unknown fault: {', '.join(unknown)}")
     isolate_benchmark()
     directory = Path(tempfile.mkdtemp(prefix="quorate-silent-"))
