@@ -19,7 +19,7 @@ use quorate_testkit::invariant::watches::WatchChecker;
 use quorate_types::{Epoch, Revision};
 
 use super::grants::GrantChecker;
-use super::late_starts::LateStarts;
+use super::late_starts::{LateStarts, due_ms};
 use super::owners::OwnerChecker;
 use super::sessions::SessionChecker;
 
@@ -157,12 +157,14 @@ pub(crate) fn audit(image: &StateImage) -> Vec<String> {
 pub(crate) fn check_all_assigned(image: &StateImage) -> Vec<String> {
     let overdue_before = image.log_time().0.saturating_sub(UNASSIGNED_MS_MAX);
     let unassigned = WorkKind::ALL.iter().flat_map(|kind| image.unassigned_work(*kind));
-    let overlooked = unassigned.filter_map(|(assignable_at, work)| {
-        let retry = image.work_state(work)?.retry;
-        // After repeated crashes of its workers, an item may start late on purpose.
-        let due_at = assignable_at.0 + retry.map_or(0, |retry| retry.wait_ms);
-        (due_at < overdue_before)
-            .then(|| format!("{work} is still unassigned long after the faults: {retry:?}"))
+    let overlooked = unassigned.filter_map(|(_, work)| {
+        let item = image.work_state(work)?;
+        (due_ms(image, work.kind(), &item) < overdue_before).then(|| {
+            format!(
+                "{work} is still unassigned long after the faults: {:?}",
+                item.retry
+            )
+        })
     });
     overlooked.collect()
 }

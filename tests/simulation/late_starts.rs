@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_coordinator::{CoordinatorState, Fault, WorkKind};
+use quorate_coordinator::{CoordinatorState, Fault, WorkKind, WorkState};
 
 use super::phases;
 
@@ -30,9 +30,19 @@ impl LateStarts {
 /// The collection of each item that may not start yet because of a crash.
 fn delayed(state: &CoordinatorState) -> impl Iterator<Item = u64> {
     let unassigned = WorkKind::ALL.iter().flat_map(|kind| state.unassigned_work(*kind));
-    unassigned.filter_map(|(assignable_at, work)| {
+    unassigned.filter_map(|(_, work)| {
         let item = state.work_state(work)?;
-        let is_delayed = assignable_at.0 + item.retry?.wait_ms > state.log_time().0;
+        let is_delayed = due_ms(state, work.kind(), &item) > state.log_time().0;
         (is_delayed && item.last_fault() == Some(Fault::Crashed)).then_some(work.collection().0)
     })
+}
+
+/// The log time from which an unassigned item must be placed. The wait of a late start begins once there is a worker.
+pub(crate) fn due_ms(state: &CoordinatorState, kind: WorkKind, item: &WorkState) -> u64 {
+    let Some(retry) = item.retry.filter(|retry| retry.wait_ms > 0) else {
+        return item.free_at.0;
+    };
+    let workers = state.workers().filter(|worker| worker.kind == kind.worker_kind());
+    let joined = workers.filter_map(|worker| Some(state.session(worker.session?)?.opened_at));
+    item.free_at.max(joined.min().unwrap_or_default()).0 + retry.wait_ms
 }
