@@ -247,8 +247,12 @@ impl LivenessLink {
                         return io::ErrorKind::TimedOut.into();
                     }
                     let probe = Frame::Probe(nanoseconds(started.elapsed()));
-                    if let Err(error) = send(&mut stream, &hello::encode_frame(probe)).await {
-                        return error;
+                    // In a partition, fewer than a hundred unacknowledged probes can fill the send buffer.
+                    let time_left = SILENCE_MAX.saturating_sub(heard.elapsed());
+                    match timeout(time_left, send(&mut stream, &hello::encode_frame(probe))).await {
+                        Ok(Ok(())) => {}
+                        Ok(Err(error)) => return error,
+                        Err(_) => return io::ErrorKind::TimedOut.into(),
                     }
                 }
             }

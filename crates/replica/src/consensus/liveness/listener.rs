@@ -112,12 +112,14 @@ async fn serve_link(
         if let Some(source) = source {
             peer_table.peer_ips.add_hint(theirs.node, source);
         }
-        if let Some(Frame::Probe(number)) = hello::decode_frame(&frame)
-            && send(&mut stream, &hello::encode_frame(Frame::ProbeResponse(number)))
-                .await
-                .is_err()
-        {
-            return;
+        if let Some(Frame::Probe(number)) = hello::decode_frame(&frame) {
+            let response = hello::encode_frame(Frame::ProbeResponse(number));
+            if !matches!(
+                timeout(SILENCE_MAX, send(&mut stream, &response)).await,
+                Ok(Ok(()))
+            ) {
+                return;
+            }
         }
     }
 }
