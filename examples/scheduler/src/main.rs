@@ -34,9 +34,7 @@ fn main() -> Result<(), TaskError> {
     let runtime = tokio::runtime::Runtime::new;
     match Command::parse() {
         Command::Replica(program) => program.run(leader::configure),
-        Command::Worker { name } => {
-            runtime()?.block_on(async { worker::run(client()?, &name, worker::sigterm()).await })
-        }
+        Command::Worker { name } => runtime()?.block_on(async { worker::run(client()?, &name).await }),
         Command::Submit { payload } => runtime()?.block_on(async { submit(&client()?, payload).await }),
         Command::Demo => runtime()?.block_on(demo()),
     }
@@ -53,7 +51,7 @@ async fn demo() -> Result<(), TaskError> {
     let cluster = LocalCluster::start(std::env::current_exe()?).await?;
     let client = cluster.client();
     println!("three replicas run at {}", cluster.seeds().join(","));
-    tokio::spawn(worker::run(client.clone(), "worker-1", std::future::pending()));
+    tokio::spawn(worker::run(client.clone(), "worker-1"));
     submit(client, "the first job".into()).await?;
     tokio::time::sleep(Duration::from_secs(3)).await;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate_client::{Client, HandlerError, Item, LeaderChannel, Worker};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -9,26 +10,14 @@ use crate::proto::scheduler_client::SchedulerClient;
 use crate::proto::{ClaimRequest, FinishRequest};
 use crate::state::POOL;
 
-/// Waits for SIGTERM, and returns the time that the worker has to hand its shards over.
-pub async fn sigterm() -> Duration {
-    signal(SignalKind::terminate())
-        .expect("SIGTERM can be handled")
-        .recv()
-        .await;
-    Duration::from_secs(20)
-}
-
-pub async fn run(
-    client: Client,
-    name: &str,
-    shutdown: impl Future<Output = Duration>,
-) -> Result<(), HandlerError> {
+/// After a SIGTERM, the worker has 20 s to hand its shards over.
+pub async fn run(client: Client, name: &str) -> Result<(), HandlerError> {
+    let mut sigterm = signal(SignalKind::terminate())?;
+    let shutdown = sigterm.recv().map(|_| Duration::from_secs(20));
     let scheduler = SchedulerClient::new(client.leader_channel().with_request_ids());
-    let worker = Worker::pool(&client, POOL, name).strict();
-    Ok(worker
-        .stop_timeout(Duration::from_secs(3))
-        .run_until(shutdown, move |shard| run_shard(scheduler.clone(), shard))
-        .await?)
+    let handler = move |shard| run_shard(scheduler.clone(), shard);
+    let worker = Worker::pool(&client, POOL, name).stop_timeout(Duration::from_secs(3));
+    Ok(worker.strict().run_until(shutdown, handler).await?)
 }
 
 /// Is cancelled when the shard moves to another worker.
