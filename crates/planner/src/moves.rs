@@ -21,8 +21,12 @@ pub(crate) fn movable(
 ) -> Vec<(WorkItemId, WorkState)> {
     let mut items: Vec<_> = assignments
         .filter(|assignment| !assignment.release && !state.is_moving_or_cooling_down(assignment.work))
-        .filter_map(|assignment| Some((assignment.work, context.image.work_state(assignment.work)?)))
-        .filter(|(_, work_state)| !work_state.is_moving())
+        .filter_map(|assignment| {
+            let item = context.image.work_state(assignment.work)?;
+            // Only a served item is prepared on its target, so a move would throw the promoted copy away.
+            let is_taking_over = item.promoted.is_some() && assignment.held_epoch.0 == 0;
+            (!item.is_moving() && !is_taking_over).then_some((assignment.work, item))
+        })
         .collect();
     items.sort_by_key(|(_, work_state)| {
         let failed_at = work_state.failed_on.last().map(|failure| failure.last_at);

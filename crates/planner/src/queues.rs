@@ -56,7 +56,6 @@ pub(crate) fn share(context: &mut Context<'_>, state: &mut PlannerState) {
     });
     for (work, item) in tail {
         if !item.in_transit
-            && item.promoted.is_none()
             && !item.is_throttled()
             && item.stays_until <= context.now
             && let Some(to) = target(context, from, left, item.weight)

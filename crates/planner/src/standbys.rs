@@ -182,8 +182,11 @@ impl Pass<'_> {
                 let worker = self.context.image.worker(copy.worker);
                 worker.is_some_and(|worker| worker.disconnected && worker.session.is_some())
             };
+            let is_live = self.context.pool.index_of(copy.worker).is_some();
             let action = match self.hosts.get(&copy.worker) {
                 None if may_return() => return true,
+                // The owner is already stopping for this copy, so it takes over even on a draining worker.
+                None if copy.ready && item.next == Some(copy.worker) && is_live => return true,
                 Some(host) if host.room >= 0 || item.next == Some(copy.worker) || item.holder.is_none() => {
                     let end = after(
                         copy.ordered_at.max(host.advanced_at),

@@ -172,6 +172,7 @@ fn worker(pool: &PoolView, session: Session, faults: &[WorkerFaults]) -> v1::Poo
     let state = pool.worker(session.worker_or_session_id());
     let load = state.as_ref().map(|state| state.load(WorkKind::DataChannel));
     let faults = faults.iter().find(|faults| faults.name == session.worker.name);
+    let to_drain = pool.items_to_drain(session.worker_or_session_id());
     v1::PoolWorkerInfo {
         capacity: session
             .worker
@@ -182,7 +183,7 @@ fn worker(pool: &PoolView, session: Session, faults: &[WorkerFaults]) -> v1::Poo
         name: session.worker.name,
         address: session.worker.address,
         draining: state.is_some_and(|state| state.draining),
-        items: load.map_or(0, |load| load.count),
+        items: to_drain.or(load.map(|load| load.count)).unwrap_or(0),
         weight: load.map_or(0, |load| load.weight),
         sick: faults.is_some_and(|faults| faults.sick),
         error: faults.map(|faults| faults.why.clone()).unwrap_or_default(),

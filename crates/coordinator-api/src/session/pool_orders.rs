@@ -219,8 +219,7 @@ impl PoolOrders {
             return order.map(ResponseKind::Order);
         }
         self.may_be_drained = false;
-        let worker = pool.worker(self.session.worker_or_session_id())?;
-        (worker.draining && worker.loads.is_empty())
+        (pool.items_to_drain(self.session.worker_or_session_id()) == Some(0))
             .then_some(ResponseKind::Drained(v1::PoolSessionDrained {}))
     }
 

@@ -20,6 +20,18 @@ impl CoordinatorState {
         keys(&self.metadata.rows, COPIES.prefix(worker)).map(|(_, work): (WorkerId, _)| work)
     }
 
+    /// How many items a draining worker has yet to hand over; `None` unless it drains. After its last run, these are
+    /// the items whose owners are stopping for its copies.
+    pub fn items_to_drain(&self, id: WorkerId) -> Option<u64> {
+        let runs = self.worker(id).filter(|worker| worker.draining)?.load(KIND).count;
+        if runs > 0 {
+            return Some(runs);
+        }
+        let items = self.copies(id).filter_map(|work| self.work_state(work));
+        let arriving = items.filter(|item| item.next == Some(id) && !item.awaits_copy());
+        Some(arriving.count() as u64)
+    }
+
     /// All work items of a kind in key order, resuming after `after`.
     pub fn work_items_after(
         &self,

@@ -43,6 +43,10 @@ pub(crate) trait Control {
     fn expire(&mut self, session: SessionId);
     fn close(&mut self, session: SessionId);
     fn drain(&mut self, session: SessionId);
+    /// Whether a draining worker must stay although it runs nothing.
+    fn holds_back(&self, _session: SessionId) -> bool {
+        false
+    }
     fn report(&mut self, session: SessionId, reports: &[(usize, u64, Report)]);
     /// The short grace of a closed connection has passed, and these sessions have responded to a probe.
     fn disconnect(&mut self, _session: SessionId, _responded: &[SessionId]) {}

@@ -150,6 +150,11 @@ impl Control for Real {
         }
     }
 
+    fn holds_back(&self, session: SessionId) -> bool {
+        let worker = self.sessions.get(&session).map(Session::worker_or_session_id);
+        worker.is_some_and(|worker| self.pool().items_to_drain(worker) > Some(0))
+    }
+
     fn report(&mut self, session: SessionId, all: &[(usize, u64, Report)]) {
         let Some(session) = self.sessions.get(&session) else {
             return;

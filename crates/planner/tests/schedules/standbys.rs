@@ -242,3 +242,17 @@ fn a_standby_takes_over_from_the_failed_target_of_a_move() {
     world.apply(Event::Kill(2));
     assert!(world.within(2_500, all_run));
 }
+
+#[test]
+fn a_target_that_begins_to_drain_at_any_step_of_a_move_causes_no_reload() {
+    for (count, standbys, target) in [(1, 0, 1), (1, 0, 2), (6, 0, 1), (1, 1, 1), (6, 1, 2)] {
+        for delay_ms in (0..600).chain(4_900..5_700).step_by(100) {
+            let mut world = start(slow(3, count), standbys);
+            world.apply(Event::Deploy(0, None));
+            run_without_reload(&mut world, delay_ms);
+            world.apply(Event::Deploy(target, None));
+            run_without_reload(&mut world, 40_000);
+            assert!(world.control.pool().workers().all(|worker| !worker.draining));
+        }
+    }
+}

@@ -282,7 +282,8 @@ impl<C: Control> World<C> {
             self.control
                 .report(session, &std::mem::take(&mut process.runs.reports));
             if process.deploy.is_some_and(|(at, _)| {
-                at <= self.now || process.runs.tokens.len() == process.runs.copies.len()
+                let is_empty = process.runs.tokens.len() == process.runs.copies.len();
+                at <= self.now || (is_empty && !self.control.holds_back(session))
             }) {
                 process.runs = Runs::default();
                 self.control.close(session);
