@@ -17,6 +17,8 @@ pub(in crate::dev) struct RequestStats {
     pub(in crate::dev) reads_completed: u64,
     pub(in crate::dev) reads_failed: u64,
     pub(in crate::dev) last_acknowledged: Option<MonotonicTime>,
+    /// Where the first interval begins, so that a failover before any acknowledgement is measured too.
+    first_sent_at: Option<MonotonicTime>,
     intervals: VecDeque<AckInterval>,
 }
 
@@ -27,9 +29,14 @@ pub(in crate::dev) struct AckInterval {
 }
 
 impl RequestStats {
+    pub(super) fn send(&mut self, at: MonotonicTime) {
+        self.sent += 1;
+        self.first_sent_at.get_or_insert(at);
+    }
+
     pub(super) fn acknowledge(&mut self, at: MonotonicTime) {
         self.acknowledged += 1;
-        if let Some(last) = self.last_acknowledged {
+        if let Some(last) = self.last_acknowledged.or(self.first_sent_at) {
             if self.intervals.len() == ACK_INTERVALS_MAX {
                 self.intervals.pop_front();
             }
@@ -68,6 +75,16 @@ impl RequestStats {
 mod tests {
     use super::*;
     use crate::dev::test_support::ms;
+
+    #[test]
+    fn the_wait_for_the_first_acknowledgement_counts() {
+        let mut load = RequestStats::default();
+        load.send(ms(100));
+        load.send(ms(105));
+        load.acknowledge(ms(900));
+        let found = load.longest_interval(ms(110), ms(200)).unwrap();
+        assert_eq!(found.length, Duration::from_millis(800));
+    }
 
     #[test]
     fn longest_interval_is_chosen_among_those_that_overlap_the_range() {

@@ -171,7 +171,7 @@ impl State {
             } => self.on_process(at, replica, pid, run_state),
             Event::Status { replica, response } => self.on_status(at, replica, response),
             Event::Leader(leader) => self.on_leader(at, leader),
-            Event::WriteSent => self.load.sent += 1,
+            Event::WriteSent => self.load.send(at),
             Event::WriteAcknowledged => self.load.acknowledge(at),
             Event::WriteFailed(why) => {
                 self.load.failed += 1;

@@ -188,11 +188,6 @@ fn key_presses_drive_the_screen_and_the_terminal_is_restored() {
     screen.wait_for("\u{1b}[?1049h"); // Enters the alternate screen.
     screen.wait_for("Ready 4");
     assert!(!is_cooked_mode(&screen.terminal));
-    // An outage is measured from the last acknowledged write.
-    let started_at = Instant::now();
-    while screen.text_after("WRITES   ") == "acknowledged 0" {
-        assert!(started_at.elapsed() < TIMEOUT, "no write was acknowledged");
-    }
     screen.press("K"); // Kills the leader.
     screen.wait_for("(the leader)");
     screen.wait_for("LAST FAILOVER");
