@@ -16,7 +16,8 @@ use crate::dev::poll::{EventSender, emit};
 /// 200 writes a second. This is also the resolution of the measured outages.
 const INTERVAL: Duration = Duration::from_millis(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const IN_FLIGHT_MAX: usize = 512;
+/// A longer backlog would overload a new leader in a debug build on a slow machine.
+const IN_FLIGHT_MAX: usize = 64;
 const ROTATED_PARTITIONS: u64 = 8;
 
 /// Writes until the event receiver is gone.
