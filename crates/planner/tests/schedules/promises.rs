@@ -276,6 +276,23 @@ fn everything_runs_within_seconds_after_an_outage() {
 }
 
 #[test]
+fn workers_that_return_later_share_the_queue_of_the_first() {
+    let mut world = start(Setup {
+        loaders: 1,
+        load_ms: 1_000,
+        restart_ms: 600_000,
+        ..setup(5, 100)
+    });
+    (0..5).for_each(|index| world.apply(Event::Kill(index)));
+    world.run(5_000);
+    world.apply(Event::Start(None));
+    world.run(1_000);
+    (0..4).for_each(|_| world.apply(Event::Start(None)));
+    // One worker alone needs 100 s, and five need 20.
+    assert!(world.within(25_000, all_run), "{:?}", world.counts());
+}
+
+#[test]
 fn a_long_outage_of_crashes_does_not_lengthen_the_recovery() {
     for (workers, items, delay_ms) in [
         (1, 1, 0),
