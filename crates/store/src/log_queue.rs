@@ -68,6 +68,8 @@ struct State {
     queue_bytes: usize,
     sequence: u64,
     committed: Option<Position>,
+    /// A vote that differs from the previous one only by its committed flag. It goes ahead of the next write.
+    deferred_vote: Option<LogWrite>,
     /// When the oldest write of the batch in flight was queued.
     in_flight_since: Option<Instant>,
     flushes: FlushTimes,
@@ -104,6 +106,7 @@ impl LogQueue {
                 queue_bytes: 0,
                 sequence: 0,
                 committed: None,
+                deferred_vote: None,
                 in_flight_since: None,
                 flushes,
                 log_bytes,
@@ -143,19 +146,13 @@ impl LogQueue {
                     state.queue_bytes
                 ));
             }
-            Ok((write, bytes))
+            Ok(write)
         });
         match checked {
-            Ok((write, bytes)) => {
+            Ok(write) => {
+                state.queue_deferred_vote();
                 state.sequence = sequence;
-                state.queue_bytes += bytes;
-                let queued_at = Instant::now();
-                state.queue.push_back(Job::Write(WriteRequest {
-                    sequence,
-                    queued_at,
-                    write,
-                    done,
-                }));
+                state.queue_write(write, done);
                 drop(state);
                 self.wake_writer();
             }
@@ -163,6 +160,15 @@ impl LogQueue {
                 drop(state);
                 done(Err(self.fail(StoreFault::invariant(&violation))));
             }
+        }
+    }
+
+    pub(crate) fn mark_vote_committed(&self) {
+        let mut state = self.lock();
+        if let (Ok(()), Some(mut vote)) = (state.check_open(), state.view.state().vote) {
+            vote.committed = true;
+            // The flag only raises the vote, so the view accepts it.
+            state.deferred_vote = state.view.save_vote(vote).ok();
         }
     }
 
@@ -364,9 +370,28 @@ impl State {
         }
     }
 
+    fn queue_write(&mut self, write: Option<LogWrite>, done: WriteCallback) {
+        self.queue_bytes += write.as_ref().map_or(0, LogWrite::bytes);
+        self.queue.push_back(Job::Write(WriteRequest {
+            sequence: self.sequence,
+            queued_at: Instant::now(),
+            write,
+            done,
+        }));
+    }
+
+    fn queue_deferred_vote(&mut self) {
+        if let Some(vote) = self.deferred_vote.take() {
+            self.queue_write(Some(vote), Box::new(drop));
+        }
+    }
+
     fn next_action(&mut self) -> Option<WriterAction> {
         if self.stopped.is_some() {
             return Some(WriterAction::Stop);
+        }
+        if self.closing {
+            self.queue_deferred_vote();
         }
         if self.queue.is_empty() {
             return self.closing.then(|| WriterAction::Close(self.committed.take()));

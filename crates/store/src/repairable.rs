@@ -140,6 +140,10 @@ impl Store for RepairableStore {
         self.current().store.save_vote(vote, done)
     }
 
+    fn mark_vote_committed(&self) {
+        self.current().store.mark_vote_committed()
+    }
+
     fn save_committed(&self, committed: Option<Position>) {
         self.current().store.save_committed(committed)
     }

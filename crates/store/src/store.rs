@@ -90,6 +90,15 @@ pub trait Store: Send + Sync + 'static {
     /// Saves the vote. A vote below the saved one is a broken invariant and stops the store.
     fn save_vote(&self, vote: Vote, done: WriteCallback);
 
+    /// Marks the saved vote as committed. The mark may wait for the next write and share its flush, so a crash
+    /// before that write may lose it.
+    fn mark_vote_committed(&self) {
+        if let Some(mut vote) = self.log_state().vote {
+            vote.committed = true;
+            self.save_vote(vote, Box::new(drop));
+        }
+    }
+
     /// Records the commit position. It is written with the next flush and does not trigger one.
     /// A position below the saved one or beyond the end of the log is ignored.
     fn save_committed(&self, committed: Option<Position>);

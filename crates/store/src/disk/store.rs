@@ -163,6 +163,10 @@ impl Store for DiskStore {
             .submit(done, |view, _| view.save_vote(vote).map(Some));
     }
 
+    fn mark_vote_committed(&self) {
+        self.log_queue.mark_vote_committed();
+    }
+
     fn save_committed(&self, committed: Option<Position>) {
         self.log_queue.save_committed(committed);
     }

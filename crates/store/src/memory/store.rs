@@ -126,6 +126,10 @@ impl Store for MemoryStore {
             .submit(done, |view, _| view.save_vote(vote).map(Some));
     }
 
+    fn mark_vote_committed(&self) {
+        self.handle.log_queue.mark_vote_committed();
+    }
+
     fn save_committed(&self, committed: Option<Position>) {
         self.handle.log_queue.save_committed(committed);
     }

@@ -39,6 +39,36 @@ async fn crash_loses_unacknowledged_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_committed_mark_of_a_vote_shares_the_flush_of_the_next_write() {
+    let cases = [
+        ("nothing", vote(1, false)),
+        ("append", vote(1, true)),
+        ("close", vote(1, true)),
+        ("vote", vote(2, false)),
+    ];
+    for (next, want) in cases {
+        let disk = MemoryDisk::new();
+        let store = storage(&disk).open().await;
+        save_vote(&store, vote(1, false)).await.unwrap();
+        let flushes = store.stats().flushes;
+        store.mark_vote_committed();
+        store.mark_vote_committed();
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(store.log_state().vote, Some(vote(1, true)));
+        assert_eq!(store.stats().oldest_unfinished, None, "the disk is not slow");
+        match next {
+            "append" => append(&store, entries(1, 0..3)).await.unwrap(),
+            "vote" => save_vote(&store, want).await.unwrap(),
+            "close" => store.close().await,
+            _ => {}
+        }
+        assert_eq!(store.stats().flushes - flushes, u64::from(next != "nothing"));
+        disk.crash();
+        assert_eq!(storage(&disk).open().await.log_state().vote, Some(want), "{next}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn crash_loses_partial_snapshots_and_unsaved_metadata() {
     let disk = MemoryDisk::new();
     let store = storage(&disk).open().await;

@@ -7,8 +7,8 @@
 //! # The committed vote is not awaited
 //!
 //! A leader and its followers save the vote of an election twice: for the candidate, and again as committed
-//! once a quorum has granted it. The second save is on the critical path of every failover, so it is queued
-//! and not awaited. Only its order matters:
+//! once a quorum has granted it. The second save is on the critical path of every failover, so it shares
+//! the flush of the next write, and is not awaited. Only its order matters:
 //!
 //! - A replica that crashes between the two saves restarts with the vote for the same term and node, which
 //!   still rejects every lower vote.
@@ -233,12 +233,13 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
                 committed: false,
                 ..vote
             });
-        let (done, durable) = completion_callback();
-        self.store.save_vote(vote, done);
         if vote.committed && only_commits {
             // Only the order of this write matters. See the module documentation.
+            self.store.mark_vote_committed();
             return Ok(());
         }
+        let (done, durable) = completion_callback();
+        self.store.save_vote(vote, done);
         self.disk_waits.wait(durable).await
     }
 
