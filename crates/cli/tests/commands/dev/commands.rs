@@ -6,6 +6,26 @@ use std::process::Command;
 
 use super::process::{DevProcess, parse_leader};
 
+/// Waits for the next leader change, and returns its summary. On a slow machine a second candidate can replace the
+/// first, and the summaries of those changes follow.
+fn wait_for_failovers(dev: &mut DevProcess) -> Vec<String> {
+    let start = dev.output.len();
+    dev.wait_for("(was ");
+    loop {
+        dev.wait_for("  failover ");
+        // A summary that was cut short is printed together with the next change, and so before this response.
+        dev.send_line("help");
+        dev.wait_for("kill|pause|resume|stop|start");
+        let lines_with = |text| dev.output[start..].iter().filter(move |line| line.contains(text));
+        let summaries = Vec::from_iter(lines_with("  failover ").cloned());
+        if summaries.len() >= lines_with("(was ").count() {
+            let last = summaries.last().unwrap();
+            assert!(last.contains(": clients waited "), "{summaries:?}");
+            return summaries;
+        }
+    }
+}
+
 #[test]
 fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
     let mut dev = DevProcess::start_ready(&["--profile", "region"]);
@@ -21,15 +41,21 @@ fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
         .next()
         .unwrap()
         .to_string();
-    let second = parse_leader(&dev.wait_for("(was "));
-    assert_ne!(first, second);
-    let summary = dev.wait_for(&format!("failover {first} -> {second}"));
+    let summaries = wait_for_failovers(&mut dev);
     assert!(
-        summary.contains(" crash: clients waited ") && summary.contains("kill -> "),
-        "{summary}"
+        summaries[0].contains(&format!("failover {first} -> ")),
+        "{summaries:?}"
     );
-    for step in ["elected ", "first_commit ", "acknowledged "] {
-        assert!(summary.contains(step), "{step} is missing in {summary}");
+    if let [only] = &summaries[..] {
+        for part in [
+            " crash: ",
+            "kill -> ",
+            "elected ",
+            "first_commit ",
+            ", acknowledged ",
+        ] {
+            assert!(only.contains(part), "{part} is missing in {only}");
+        }
     }
 
     dev.send_line(&format!("start {first}"));
@@ -38,13 +64,13 @@ fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
     // replica becomes the leader. Repeat the transfer until it succeeds.
     let current_leader =
         |dev: &DevProcess| parse_leader(dev.output.iter().rfind(|line| line.contains("(was ")).unwrap());
+    assert_ne!(current_leader(&dev), first);
     while current_leader(&dev) != first {
         let old_leader = current_leader(&dev);
         dev.send_line(&format!("transfer {first}"));
-        let next = parse_leader(&dev.wait_for("(was "));
-        let summary = dev.wait_for(&format!("failover {old_leader} -> {next}"));
+        let summary = &wait_for_failovers(&mut dev)[0];
         assert!(
-            summary.contains(" transfer: clients waited "),
+            summary.contains(&format!("failover {old_leader} -> ")) && summary.contains(" transfer: "),
             "{summary}, after\n{}",
             dev.output.join("\n")
         );
