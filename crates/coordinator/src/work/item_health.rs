@@ -37,6 +37,9 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
     state.attempts = match evidence {
         Evidence::Against if is_costly => state.attempts.saturating_add(1).max(ATTEMPTS_MAX),
         Evidence::Against if fault == Fault::Failed && !state.is_set_aside() => state.attempts + 1,
+        Evidence::Shared | Evidence::Unclear if fault == Fault::Crashed && state.is_set_aside() => {
+            state.attempts.saturating_add(1)
+        }
         Evidence::Shared => state.attempts.max(1),
         Evidence::Outage => 0,
         _ => state.attempts,
@@ -57,7 +60,9 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
     retry.wait_ms = if state.is_set_aside() { 0 } else { wait_ms };
     if fault == Fault::Crashed && retry.longest_ms > 0 {
         // The suspicion may still be wrong, so its cost starts low.
-        let limit_ms = 5_000 << (2 * state.strikes().saturating_sub(INTERRUPTIONS_MAX).min(8));
+        let since_verdict = state.attempts.checked_sub(ATTEMPTS_MAX);
+        let repeats = state.strikes().saturating_sub(INTERRUPTIONS_MAX);
+        let limit_ms = 5_000 << (2 * repeats.min(since_verdict.unwrap_or(8)).min(8));
         (retry.at, retry.wait_ms) = (retry.at.min(after(at, limit_ms)), retry.wait_ms.min(limit_ms));
     }
     retry.timeouts = retry.timeouts.saturating_add((fault == Fault::Hung).into());

@@ -176,6 +176,10 @@ fn bystanders_of_earlier_crashes_do_not_hide_poison() {
             );
             let set_aside = Vec::from_iter(world.control.pool().set_aside_work().map(|item| item.work));
             assert_eq!(set_aside, [world.control.items[30]]);
+            // The retries come after 5, 20 and 80 s, and rarely from then on.
+            let crashes = world.crashes;
+            world.run(300_000);
+            assert!(world.crashes <= crashes + 4, "{crashes} {}", world.crashes);
         }
     }
 }
@@ -251,6 +255,26 @@ fn a_wrong_verdict_costs_five_seconds() {
     }
     assert!(world.within(1_500, |world| world.control.pool().summary().set_aside == 1));
     assert!(world.within(5_500, all_run));
+}
+
+#[test]
+fn a_first_verdict_costs_five_seconds_however_many_crashes_came_before() {
+    let is_set_aside = |world: &World<Real>| world.control.pool().summary().set_aside > 0;
+    let mut verdicts = 0;
+    for seed in 0..20 {
+        let (mut world, mut random) = (start(setup(3, 4)), Random(seed));
+        for kill in 0..30 {
+            world.run(1_000 + random.below(5_000) as u64);
+            world.apply(Event::Kill(world.owner(random.below(4)).unwrap_or(0)));
+            assert!(world.within(100_000, |world| all_run(world) || is_set_aside(world)));
+            if is_set_aside(&world) {
+                verdicts += 1;
+                assert!(world.within(5_500, all_run), "seed {seed}, kill {kill}");
+                break;
+            }
+        }
+    }
+    assert!(verdicts > 0);
 }
 
 #[test]
