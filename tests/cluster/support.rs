@@ -252,6 +252,10 @@ impl TestCluster {
 
     /// Stops the workload. Checks that nothing was lost, duplicated or stale, and that all replicas agree.
     pub(crate) async fn check_workload(&self, load: Load) -> Recorded {
+        // Readers may lag behind the writers, and some acknowledged calls allocate ids and are not recorded as writes.
+        while load.acknowledged() < 150 || load.reads() < 150 {
+            load.progress(4, LONG_TIMEOUT).await.unwrap();
+        }
         let recorded = load.finish(LONG_TIMEOUT).await.unwrap();
         let violations = recorded.violations();
         let (writes, reads) = (recorded.record.acknowledged(), recorded.record.reads.len());
