@@ -24,7 +24,7 @@ pub(crate) fn movable(
         .filter_map(|assignment| {
             let item = context.image.work_state(assignment.work)?;
             // Only a served item is prepared on its target, so a move would throw the promoted copy away.
-            let is_taking_over = item.promoted.is_some() && assignment.held_epoch.0 == 0;
+            let is_taking_over = item.promoted.is_some() && !assignment.was_confirmed();
             (!item.is_moving() && !is_taking_over).then_some((assignment.work, item))
         })
         .collect();

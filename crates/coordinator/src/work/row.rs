@@ -53,7 +53,7 @@ pub struct Assignment {
 
 impl Assignment {
     /// Whether the worker has ever confirmed that it holds the item. No session has epoch 0.
-    pub(crate) fn was_confirmed(&self) -> bool {
+    pub fn was_confirmed(&self) -> bool {
         self.held_epoch != Epoch(0)
     }
 
