@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::comparison::Comparison;
+use crate::response::Response;
 use crate::script::parse_step;
 use crate::servers::Route;
 
@@ -26,6 +27,7 @@ pub(crate) async fn run(seed: u64, etcd_dir: &Path) -> Result<(), String> {
         error_class: ErrorClass::All,
         revision: 1,
         compact_revision: 0,
+        rewrites: Vec::new(),
         value_counter: 0,
     };
     for _ in 0..CALLS {
@@ -35,6 +37,9 @@ pub(crate) async fn run(seed: u64, etcd_dir: &Path) -> Result<(), String> {
             // Later calls would differ as a consequence.
             break;
         }
+        if puts_after_deleting(comparison.last_etcd_response()) {
+            generator.rewrites.push(comparison.revision());
+        }
         generator.revision = comparison.revision().max(1);
         let is_compaction =
             text.starts_with("Compact") && comparison.last_etcd_response().get("code").is_none();
@@ -43,6 +48,14 @@ pub(crate) async fn run(seed: u64, etcd_dir: &Path) -> Result<(), String> {
         }
     }
     comparison.finish(&format!("seed {seed}")).await
+}
+
+fn puts_after_deleting(response: &Response) -> bool {
+    let lines = response.print();
+    lines
+        .iter()
+        .skip_while(|line| !line.contains("response_delete_range.deleted"))
+        .any(|line| line.contains("response_put"))
 }
 
 /// The kind of rejection that a call may provoke. A transaction has only one kind, because when several
@@ -66,6 +79,9 @@ struct Generator {
     /// The latest revision that etcd has reported.
     revision: i64,
     compact_revision: i64,
+    /// The revisions that may have deleted a key and put it again. etcd loses that key in a compaction at such a
+    /// revision, and crashes when it is read: <https://github.com/etcd-io/etcd/issues/22376>.
+    rewrites: Vec<i64>,
     value_counter: u32,
 }
 
@@ -102,9 +118,12 @@ impl Generator {
                 format!("Txn {}", self.txn(DEPTH_MAX))
             }
             _ => {
-                let revision = self
+                let mut revision = self
                     .rng
                     .random_range((self.compact_revision - 1).max(1)..=self.revision + 1);
+                while self.rewrites.contains(&revision) {
+                    revision += 1;
+                }
                 format!("Compact revision: {revision}")
             }
         }

@@ -154,6 +154,8 @@ fn a_key_may_change_twice_in_one_revision() {
             "compacted at {revision}"
         );
         assert_eq!(read_at(&store, 10), "a=4@1 c=7@2");
+        store.free_compacted(usize::MAX);
+        assert_eq!(read_at(&store, 10), "a=4@1 c=7@2", "freed up to {revision}");
     }
     assert!(store.compact(10).is_ok());
     store.free_compacted(usize::MAX);
