@@ -119,6 +119,25 @@ def busy(records: list[Record]) -> None:
     print(f"Failed requests: {sum(one['failed'] for one in records)}.")
 
 
+def watches(records: list[Record]) -> None:
+    rows = [
+        [ours["clients"], *(f"{ours[name]:.2f} / {etcd[name]:.2f}" for name in ("p50_ms", "p99_ms"))]
+        for etcd, ours in zip(records[::2], records[1::2], strict=True)
+    ]
+    table("Watchers | p50 (ms) | p99 (ms)", rows, 0)
+    print(f"Failed requests: {sum(one['failed'] for one in records)}.")
+
+
+def bulk(records: list[Record]) -> None:
+    found = {(one["op"], one["system"]): one for one in records}
+    rows = []
+    for op, label in (("bulk-lists", "Four lists"), ("bulk-delete", "Prefix delete"), ("bulk-compaction", "Compaction")):
+        ours, etcd = found[op, "quorate"], found[op, "etcd"]
+        rows.append([label, *(f"{ours[name]:,.0f} / {etcd[name]:,.0f}" for name in ("longest_wait_ms", "took_ms", "elections"))])
+    table("Request | The small writer's longest wait (ms) | The request's duration (ms) | Elections", rows, 1)
+    print(f"The largest member's resident memory peaked at {ours['peak_bytes'] / 1e6:,.0f} / {etcd['peak_bytes'] / 1e6:,.0f} MB.")
+
+
 def footprint(records: list[Record]) -> None:
     def row(label: str, figure: str, rounds: list[Record], spec: str = ",.0f") -> list[str]:
         ours, etcd = (statistics.median(one[figure] for one in rounds if one["system"] == name) for name in ("quorate", "etcd"))
@@ -140,7 +159,7 @@ def proxy(records: list[Record]) -> None:
 
 TABLES: dict[str, Callable[[list[Record]], None]] = {
     **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
-    **{step.__name__: step for step in (large, distance, coordinator, elections, throughput, busy, footprint, proxy)},
+    **{step.__name__: step for step in (large, distance, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
 }
 
 

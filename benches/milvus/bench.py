@@ -41,7 +41,7 @@ def arguments():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0], formatter_class=argparse.RawTextHelpFormatter)
     say = parser.add_argument
     say("--milvus", required=True, type=os.path.abspath, help="directory with bin/milvus, lib/ and glog.conf, see install.py")
-    say("--etcd", required=True, type=os.path.abspath, help="directory with etcd and etcdctl, of release 3.5")
+    say("--etcd", required=True, type=os.path.abspath, help="directory with etcd and etcdctl, of release 3.5 or later")
     say("--quorate", type=os.path.abspath, help="the binary quorate")
     say("--store", default="quorate", help="with commas: quorate, proxy (Quorate with quorate proxy), etcd [quorate]")
     say("--replicas", type=int, default=3, help="members of the store [3]")
