@@ -17,9 +17,6 @@ use crate::query::command::QueryCommand;
 use crate::session::Worker;
 use crate::work::command::WorkCommand;
 
-/// A command that creates more partitions, or ends more sessions, than this is bulk.
-const INLINE_OBJECTS_MAX: u32 = 64;
-
 /// A proposed change to the coordinator's state.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CoordinatorCommand {
@@ -84,21 +81,6 @@ pub enum CoordinatorCommand {
 }
 
 impl CoordinatorCommand {
-    /// Whether the command can take long to apply. The frequent commands of workers and of the planner are
-    /// not bulk, because each handles a bounded batch.
-    pub fn is_bulk(&self) -> bool {
-        match self {
-            Self::CreateCollection(create) => create.partitions > INLINE_OBJECTS_MAX,
-            Self::ExpireLeases { ids } => ids.len() > INLINE_OBJECTS_MAX as usize,
-            Self::DropCollection(_)
-            | Self::DropPartition(_)
-            | Self::Data(DataCommand::Flush { .. })
-            | Self::Query(_)
-            | Self::Index(_) => true,
-            _ => false,
-        }
-    }
-
     /// The feature level (cluster version) that the command needs.
     pub fn feature_level(&self) -> u32 {
         match self {

@@ -11,6 +11,7 @@
 //! - [`CoordinatorState`] applies commands, `reads` has its queries, and `audit` validates the stored rows.
 
 mod audit;
+mod bulk;
 mod catalog;
 mod command;
 mod data;

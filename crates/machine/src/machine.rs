@@ -288,7 +288,10 @@ fn rejected(rejection: Rejection) -> ApplyResult {
 
 #[cfg(test)]
 mod tests {
-    use quorate_coordinator::{AllocId, CoordinatorCommand, LeaseId, QueryCommand};
+    use quorate_coordinator::{
+        AllocId, CollectionId, CoordinatorCommand, LeaseId, PoolChange, QueryCommand, WorkCommand,
+        WorkItemId, WorkMove, WorkerId,
+    };
     use quorate_kv::{KvOp, KvPut, KvTxn};
     use quorate_state::feature;
 
@@ -313,6 +316,21 @@ mod tests {
                 ids: (1..=count).map(LeaseId).collect(),
             })
         };
+        let assign = |count| {
+            let planned = WorkMove {
+                work: WorkItemId::DataChannel {
+                    collection: CollectionId(1),
+                    shard: 0,
+                },
+                from: None,
+                to: WorkerId(1),
+            };
+            WorkCommand::Assign {
+                moves: vec![planned; count],
+            }
+        };
+        let reclaim = || WorkCommand::Reclaim { worker: WorkerId(1) };
+        let in_pool = |work| Command::from(PoolChange::Work(work).in_pool("a"));
         let drop_group = QueryCommand::DropResourceGroup { name: "a".to_owned() };
         let cases = [
             ("put of 64 KiB", put(64 * 1024), false),
@@ -326,8 +344,14 @@ mod tests {
             ),
             ("drop a collection", drop_collection("a"), true),
             ("drop a resource group", drop_group.into(), true),
-            ("expire one session", expire(1), false),
-            ("expire many sessions", expire(1_024), true),
+            ("expire no session", expire(0), false),
+            ("expire a session", expire(1), true),
+            ("assign one item", assign(1).into(), false),
+            ("assign a full batch", assign(512).into(), true),
+            ("assign one item of a pool", in_pool(assign(1)), false),
+            ("assign a full batch of a pool", in_pool(assign(512)), true),
+            ("reclaim", reclaim().into(), true),
+            ("reclaim in a pool", in_pool(reclaim()), true),
             (
                 "evict clients",
                 Command::EvictClients { clients: Vec::new() },
