@@ -3,6 +3,7 @@
 use quorate_coordinator::{Fault, WorkKind, WorkState, WorkerHealth, backoff_end};
 use quorate_types::LogTime;
 
+use crate::progress::waited_ms;
 use crate::workers::LiveWorker;
 
 /// After its first success a worker may have this many items, and twice as many with each second.
@@ -43,14 +44,19 @@ impl LiveWorker {
     }
 
     /// Whether the worker has time for an item that is likely to fail. Each one that recovers makes room for more.
-    pub(crate) fn admits_throttled(&self, state: &WorkState) -> bool {
+    pub(crate) fn admits_throttled(&self, state: &WorkState, now: LogTime) -> bool {
         let window = if state.last_fault() == Some(Fault::Failed) {
             2
         } else {
             1
         };
-        self.progress
-            .is_none_or(|progress| progress.pending < window + 4 * progress.recovered)
+        self.progress.is_none_or(|progress| {
+            // Beside a load that hangs, an item that crashes workers would never be the only suspect.
+            let must_load_alone = state.last_fault() == Some(Fault::Crashed)
+                && !state.is_set_aside()
+                && waited_ms(progress, now) > 1_000;
+            progress.pending < window + 4 * progress.recovered * u64::from(!must_load_alone)
+        })
     }
 
     /// Whether the worker may get an item that another worker could run. Until it is proven, it gets one trial.

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::deadline::{CONCURRENT_ITEMS, TRIAL_DIVISOR, deadline_ms, stalled_ms};
 use crate::moves::move_away;
 use crate::progress::waited_ms;
+use crate::selection::Ineligible;
 use crate::state::PlannerState;
 
 /// One item gets so many times its deadline while its worker finishes others.
@@ -101,6 +102,9 @@ fn check(
         overdue.retain(|run| {
             short_since.is_some_and(|since| {
                 let silent_ms = state.silent_ms(worker.id, run, since.max(run.ordered_at), now);
+                if blocks_other_replica(context, index, run) {
+                    return silent_ms >= image.policy(run.work.kind()).load_deadline_ms;
+                }
                 // On a worker that has hung before, no item waits for the longer deadline of another.
                 let stalled_ms = if worker.keeps_failing() {
                     stalled_ms(&worker, now)
@@ -120,6 +124,16 @@ fn check(
         })
     });
     fence.into_iter().chain(timeouts).collect()
+}
+
+/// Whether the load is likely to fail, and keeps its query node from the replica to which the node now belongs.
+fn blocks_other_replica(context: &mut Context<'_>, index: usize, run: &Assignment) -> bool {
+    let (split, item) = (
+        context.replica_split_for(run.work),
+        context.image.work_state(run.work),
+    );
+    let why = context.why_ineligible(index, run.work, &split);
+    matches!(why, Some(Ineligible::ReservedFor(_))) && item.is_some_and(|item| item.is_throttled())
 }
 
 fn apply_reports(context: &mut Context<'_>, state: &mut PlannerState) {

@@ -15,6 +15,7 @@ pub(crate) struct ReportedProgress {
     /// The part of the current wait for an outcome that is no stall. It is a duration, because that wait pauses
     /// while the worker is idle.
     pub(crate) excused_ms: u64,
+    /// The last report that counted.
     pub(crate) last_at: Option<LogTime>,
     /// The last report on each pending item, and whether it was being released.
     steps: BTreeMap<(WorkItemId, bool), LogTime>,
@@ -58,12 +59,11 @@ impl ReportedProgress {
                 Some(_) => has_continued = true,
                 None => has_begun = true,
             }
-            self.last_at = Some(now);
         }
         self.has_continued |= has_continued;
         let has_advanced = has_continued || (has_begun && !self.has_only_begun);
         if has_advanced {
-            self.has_only_begun = !has_continued;
+            (self.last_at, self.has_only_begun) = (Some(now), !has_continued);
         }
         has_advanced
     }

@@ -86,7 +86,7 @@ impl Context<'_> {
         }
         let tries_all =
             state.failures - state.interruptions.min(state.failures) >= FAILURES_BEFORE_LAST_RESORT;
-        let is_busy = |index: usize| state.is_throttled() && !live[index].admits_throttled(state);
+        let is_busy = |index: usize| state.is_throttled() && !live[index].admits_throttled(state, now);
         // Only a worker that runs other items can show whether this one is the cause.
         let needs_witness = state.interruptions >= 2
             && state

@@ -42,8 +42,9 @@ pub(crate) fn start_trials(context: &mut Context<'_>, state: &mut PlannerState) 
 fn start_trial(context: &mut Context<'_>, state: &mut PlannerState, to: usize, kind: WorkKind) -> bool {
     let (image, now) = (context.image, context.now);
     context.pool.sort_by_load(kind);
-    let is_source = |from: &usize| *from != to && context.group(*from) == context.group(to);
-    let sources: Vec<_> = context.pool.by_load(kind).rev().filter(is_source).collect();
+    let mut sources = Vec::from_iter(context.pool.by_load(kind).rev().filter(|from| *from != to));
+    // A replica stays in another group while all nodes of its own are failing.
+    sources.sort_by_key(|from| context.group(*from) != context.group(to));
     for from in sources {
         let source = &context.pool.live[from];
         let (from, epoch) = (source.id, source.profile.epoch);

@@ -14,6 +14,9 @@ use quorate_types::LogTime;
 use crate::profile::{Utilization, WorkerProfile};
 use crate::state::{InFlightMove, PlannerState};
 
+/// After so many failures in a row, a worker is not counted on.
+const ROUNDS_MAX: u32 = 3;
+
 /// A worker with a live session, and its load.
 #[derive(Debug, Clone)]
 pub(crate) struct LiveWorker {
@@ -80,7 +83,7 @@ impl LiveWorker {
     pub(crate) fn keeps_failing(&self) -> bool {
         self.faults
             .iter()
-            .any(|faults| faults.sick || faults.rounds >= 3 || faults.fault == Fault::Hung)
+            .any(|faults| faults.sick || faults.rounds >= ROUNDS_MAX || faults.fault == Fault::Hung)
     }
 
     /// Whether the session has succeeded in this kind of work, and nothing speaks against it.
@@ -204,7 +207,8 @@ impl WorkerPool {
                     .trials
                     .extend(image.proven_at(&faults).map(|at| (faults.kind, at)));
                 pool.crashed.extend((faults.crashes > 0).then(|| faults.clone()));
-                if !faults.is_one_restart() {
+                // One restart must not hide later failures, or a query replica would count on the node for ever.
+                if !faults.is_one_restart() || (faults.rounds >= ROUNDS_MAX && !faults.kind.is_exclusive()) {
                     worker.faults.push(faults);
                 }
             }

@@ -67,6 +67,9 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
     }
     retry.timeouts = retry.timeouts.saturating_add((fault == Fault::Hung).into());
     retry.proof_ms = proof_ms(failure.age_ms).max(if state.attempts > 0 { retry.proof_ms } else { 0 });
-    retry.review_at = None;
+    // A failed move does not end the holder's run, and nothing else would clear the failures before that run.
+    if evidence != Evidence::Served || state.failing_since.is_none() {
+        retry.review_at = None;
+    }
     state.retry = Some(retry);
 }

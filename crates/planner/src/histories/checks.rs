@@ -116,8 +116,13 @@ pub(super) fn settle(world: &mut World) {
         }
         all_is_held(world)
     });
-    for (work, _) in world.items() {
+    for (work, state) in world.items() {
         let text = explanation(world, work);
+        let is_reviewed = world.cluster.image().next_review_at().is_some();
+        assert!(
+            !world.is_served(work) || state.failing_since.is_none() || is_reviewed,
+            "a lasting run counts as failing for ever: {text}"
+        );
         let promises = ["will move", "would get it", "will be re", "is moving"];
         assert!(
             !promises.iter().any(|promise| text.contains(promise)),

@@ -239,7 +239,9 @@ fn random_histories_end_well() {
 
 #[test]
 fn histories_that_once_failed_end_well() {
-    for seed in [50, 66, 160, 203, 280, 404, 432, 713, 826, 934] {
+    for seed in [
+        50, 66, 112, 160, 203, 280, 363, 404, 432, 713, 755, 826, 934, 1114, 1243, 1522, 1679, 1948,
+    ] {
         History::new(seed).run();
     }
 }
