@@ -35,4 +35,5 @@ mod slow_disks;
 mod stale_dns;
 mod test_network; // Helper: an in-memory network whose traffic a test can block.
 mod timestamps;
+mod uncast_votes;
 mod unresponsive_leader;

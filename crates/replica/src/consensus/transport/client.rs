@@ -37,6 +37,7 @@ use super::{convert, snapshot, wire};
 use crate::consensus::raft::types::{RpcError, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::append_responses::{OrderedResponses, TrackedRequests};
 use crate::consensus::raft::workarounds::disk_waits::DiskWaitTracker;
+use crate::consensus::raft::workarounds::uncast_votes;
 
 /// Pauses between attempts to reach a peer that does not respond; the last one repeats. The pause ends early
 /// when the crash-detection connection to the peer comes up.
@@ -163,7 +164,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             if !self.sends_heartbeats {
                 let _ = self.network.replication_paused.wait_for(|paused| !paused).await;
             }
-            let peer = self.peer()?;
+            let (peer, sender) = (self.peer()?, first.vote.leader_id);
             if let Some(held) = peer.last_held_entry(&first) {
                 // The peer's vote response showed that it has the entries up to `held`, so acknowledge them
                 // on its behalf. openraft sends the remaining entries on another stream.
@@ -177,7 +178,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             };
             if matches!(next, Some(None)) {
                 let response = self.append_empty(&peer, first, option.hard_ttl()).await;
-                let response = response.map_err(unreachable)?;
+                let response = uncast_votes::in_append_result(sender, response.map_err(unreachable)?);
                 return Ok(stream::iter([Ok(response)]).boxed() as BoxStream<'s, _>);
             }
             let next = stream::iter(next.flatten());
@@ -207,7 +208,8 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 }
                 let response = response.map_err(unreachable)?;
                 peer.set_commit_can_wait(response.commit_can_wait);
-                convert::from_append_result(response).map_err(unreachable)
+                let result = convert::from_append_result(response).map_err(unreachable)?;
+                Ok(uncast_votes::in_append_result(sender, result))
             });
             Ok(Box::pin(OrderedResponses::new(results, in_flight)) as BoxStream<'s, _>)
         })
@@ -231,7 +233,8 @@ impl NetVote<TypeConfig> for RaftClient {
             response = client.vote(call) => response,
         };
         let response = response.map_err(unreachable)?;
-        let response = convert::from_vote_response(response.into_inner()).map_err(unreachable)?;
+        let mut response = convert::from_vote_response(response.into_inner()).map_err(unreachable)?;
+        response.vote = uncast_votes::in_response(request.vote.leader_id, response.vote);
         peer.record_vote(&request, &response);
         Ok(response)
     }
@@ -242,6 +245,9 @@ impl NetVote<TypeConfig> for RaftClient {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let peer = self.peer()?;
+        // A pre-vote names the next term, in which this replica has not voted yet.
+        let mut sender = request.vote.leader_id;
+        sender.term = sender.term.saturating_sub(1);
         let request = peer.request(convert::to_vote_request(&request));
         let mut client = peer.priority_client();
         let call = timeout(option.hard_ttl() * TIMEOUT_FACTOR, client.pre_vote(request));
@@ -252,7 +258,9 @@ impl NetVote<TypeConfig> for RaftClient {
             )));
         };
         let response = response.map_err(timed_out).flatten().map_err(unreachable)?;
-        convert::from_vote_response(response.into_inner()).map_err(unreachable)
+        let mut response = convert::from_vote_response(response.into_inner()).map_err(unreachable)?;
+        response.vote = uncast_votes::in_response(sender, response.vote);
+        Ok(response)
     }
 }
 
@@ -295,7 +303,7 @@ impl NetSnapshot<TypeConfig> for RaftClient {
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = sending => match sent {
-                Ok(vote) => Ok(SnapshotResponse::new(vote)),
+                Ok(theirs) => Ok(SnapshotResponse::new(uncast_votes::in_response(vote.leader_id, theirs))),
                 Err(status) => {
                     if status.code() == tonic::Code::Aborted {
                         let (peer, why) = (&self.member.name, status.message());

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | An append response also counts for later requests | [`append_responses`] |
 //! | An append can carry a later leader's commit position | [`commit_term`] |
+//! | A leader does not step down for a higher vote that names it | [`uncast_votes`] |
 //! | A new leader bisects each follower's log | [`voter_log`] |
 //! | The log is purged by entry count only, not by size | [`log_size`] |
 //! | A purge by entry count lowers the target index of a pending purge | [`log_size`] |
@@ -34,4 +35,5 @@ pub(crate) mod log_size;
 pub(crate) mod snapshot_install;
 pub(crate) mod submit;
 pub(crate) mod ticks;
+pub(crate) mod uncast_votes;
 pub(crate) mod voter_log;
