@@ -59,6 +59,25 @@ impl LiveWorker {
         })
     }
 
+    /// Whether an item that has been in many crashes may start here now.
+    pub(crate) fn admits_crashing(&self, kind: WorkKind, state: &WorkState, now: LogTime) -> bool {
+        let Some(run_ms) = state.slow_start_ms() else {
+            return true;
+        };
+        let has_no_young_run = self.count(kind) == 0 || self.working_ms(now) >= run_ms;
+        match self.batch {
+            _ if state.attempts == 0 => has_no_young_run || !self.is_canary(),
+            Some(batch) => batch.has_ended(now) || (batch.has_room() && !state.is_set_aside()),
+            None => has_no_young_run,
+        }
+    }
+
+    /// A bad release and many bad items both crash every worker, but a worker with one good item survives only the
+    /// latter. A third of the sessions test that. The hash spreads ids that rise in even steps.
+    fn is_canary(&self) -> bool {
+        (self.id.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32).is_multiple_of(3)
+    }
+
     /// Whether the worker may get an item that another worker could run. Until it is proven, it gets one trial.
     pub(crate) fn admits_move(&self, kind: WorkKind, now: LogTime) -> bool {
         if !self.has_free_slot(kind) {

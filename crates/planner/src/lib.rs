@@ -39,6 +39,7 @@ mod replica_split;
 #[cfg(test)]
 mod segments_tests;
 mod selection;
+mod slow_start;
 mod standbys;
 mod state;
 mod trial;

@@ -12,8 +12,6 @@ use crate::state::PlannerState;
 
 /// Bounds the writes that an outage causes.
 const RETRIES_PER_SECOND: u64 = 5_000;
-/// For this long, crashes of most workers are taken for a bad release instead of for several bad items.
-const OUTAGE_MS: u64 = 300_000;
 const REFUSED_MAX: u32 = 64;
 
 pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
@@ -61,6 +59,12 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             Some(_) if must_wait(context, state, item.work, &work_state) => {}
             Some(to) => {
                 context.assign(item.work, None, to, work_state.weight);
+                if let Some(run_ms) = work_state.slow_start_ms().filter(|_| work_state.attempts > 0) {
+                    let worker = &mut context.pool.live[to];
+                    let batch = state.batches.entry(worker.id).or_default();
+                    batch.add(now, run_ms);
+                    worker.batch = Some(*batch);
+                }
                 state.retries.1 += u64::from(item.lane > 0);
                 if work_state.interruptions >= 2 {
                     *context
@@ -91,16 +95,15 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
 /// worker, because the others could not run before.
 fn must_wait(context: &Context<'_>, state: &mut PlannerState, work: WorkItemId, item: &WorkState) -> bool {
     let wait_ms = item.retry.map_or(0, |retry| retry.wait_ms);
-    let (1.., Some(since), Some(last)) = (wait_ms, item.failing_since, item.failed_on.last()) else {
+    let (1.., Some(_), Some(last)) = (wait_ms, item.failing_since, item.failed_on.last()) else {
         return false;
     };
     // One item cannot crash several workers at once. Half of the wait is about the length of its last run.
     let began_at = LogTime(last.last_at.0.saturating_sub(wait_ms.saturating_sub(2_000) / 2));
     let earlier = item.failed_on.iter().nth_back(1);
     let began_at = earlier.map_or(began_at, |earlier| earlier.last_at.max(began_at));
-    let may_be_outage = last.alone || context.now.0.saturating_sub(since.0) < OUTAGE_MS;
     let is_only_item = context.image.work_items_after(work.kind(), None).nth(1).is_none();
-    if is_only_item || (may_be_outage && context.pool.have_most_crashed(work.kind(), began_at)) {
+    if is_only_item || context.pool.have_most_crashed(work.kind(), began_at) {
         return false;
     }
     // Both times are replicated, so a new leader does not start the wait again.

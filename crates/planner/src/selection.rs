@@ -93,9 +93,18 @@ impl Context<'_> {
                 .failed_on
                 .last()
                 .is_some_and(|last| last.alone && last.fault == Fault::Crashed);
+        let runs_items = |index: &usize| live[*index].count(kind) > 0 && live[*index].working_ms(now) > 0;
+        let awaits_witness = state.attempts > 0
+            && state.slow_start_ms().is_some()
+            && eligible().any(|index| has_slot(&index) && runs_items(&index));
+        let admits = |index: &usize| {
+            has_slot(index)
+                && (!awaits_witness || runs_items(index))
+                && live[*index].admits_crashing(kind, state, now)
+        };
         let mut best = None;
         // A task frees its slot, so a better worker is worth the wait.
-        for index in eligible().filter(|index| kind.is_task() || has_slot(index)) {
+        for index in eligible().filter(|index| kind.is_task() || admits(index)) {
             let worker = &live[index];
             let is_last_resort = worker.is_avoided(kind);
             let cost = (

@@ -14,6 +14,7 @@ use quorate_types::LogTime;
 use crate::backoff::BalanceBackoff;
 use crate::profile::WorkerProfile;
 use crate::progress::{NewReports, ReportedProgress};
+use crate::slow_start::SuspectBatch;
 
 /// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
@@ -39,6 +40,7 @@ pub struct PlannerState {
     pub(crate) short_since: BTreeMap<WorkerId, LogTime>,
     /// The items that start late after a crash: when each became unassigned, and when its wait ends.
     pub(crate) waits: BTreeMap<(WorkItemId, LogTime), LogTime>,
+    pub(crate) batches: BTreeMap<WorkerId, SuspectBatch>,
     /// The current second, and the number of retries in it.
     pub(crate) retries: (u64, u64),
     pub(crate) queues_at: LogTime,

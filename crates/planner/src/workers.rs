@@ -12,6 +12,7 @@ use quorate_coordinator::{
 use quorate_types::LogTime;
 
 use crate::profile::{Utilization, WorkerProfile};
+use crate::slow_start::SuspectBatch;
 use crate::state::{InFlightMove, PlannerState};
 
 /// After so many failures in a row, a worker is not counted on.
@@ -37,6 +38,7 @@ pub(crate) struct LiveWorker {
     pub(crate) doubted_until: Option<LogTime>,
     /// Whether most workers crash like this one, and none of the others has outlasted it.
     pub(crate) is_excused: bool,
+    pub(crate) batch: Option<SuspectBatch>,
     pub(crate) items_max: u64,
     loads: BTreeMap<WorkKind, Load>,
 }
@@ -70,6 +72,7 @@ impl LiveWorker {
             trials: Vec::new(),
             doubted_until: None,
             is_excused: false,
+            batch: None,
             items_max,
             loads: worker.loads.iter().map(load).collect(),
         }
@@ -200,6 +203,10 @@ impl WorkerPool {
             has_copies,
             crashed: Vec::new(),
         };
+        state.batches.retain(|id, _| pool.index_of(*id).is_some());
+        for worker in &mut pool.live {
+            worker.batch = state.batches.get(&worker.id).copied();
+        }
         for (worker, faults) in image.worker_faults(now) {
             if let Some(index) = pool.index_of(worker) {
                 let worker = &mut pool.live[index];

@@ -3,7 +3,7 @@
 //! A crash counts against each item whose run had not lasted, so the cause is always among those with the highest
 //! count. The planner spreads these over the workers. If that does not separate them, half of them start later than
 //! the rest. Either way each crash halves them, until one is left. An item is set aside only if no other can
-//! have caused the crash.
+//! have caused the crash. Several causes defeat the halving, so the planner then tries the suspects a few at a time.
 
 use super::{health, legacy};
 use crate::object_id::{LeaseId, WorkerId};
@@ -13,12 +13,10 @@ use crate::work::failure::{Crash, Failure, Fault, LASTED_MS, elapsed_ms, proof_m
 use crate::work::item::WorkKind;
 use crate::work::item_health::{self, Evidence, INTERRUPTIONS_MAX};
 use crate::work::row::Assignment;
-use crate::work::state::WorkState;
+use crate::work::state::{ATTEMPTS_MAX, LONG_SEARCH, WorkState};
 use crate::work::worker_health::{Event, transition};
 use crate::work::{drains, faults, update, work_state, worker};
 
-/// After so many crashes, spreading and late starts have failed to separate an item from the others.
-const LONG_SEARCH: u32 = 3 * INTERRUPTIONS_MAX;
 /// A restart that keeps its items marks them at once, and so only if they are this few.
 const MARKED_AT_ONCE_MAX: usize = 512;
 
@@ -119,6 +117,16 @@ impl Crash {
         self.doubtful == 1 && self.has_witness && self.most >= INTERRUPTIONS_MAX - 1
     }
 
+    /// Whether another worker has recently crashed without this item.
+    fn follows_unrelated_crash(&self, txn: &Txn<'_>, state: &WorkState) -> bool {
+        faults::all(txn).any(|other| {
+            let shared_at = state.failure_on(&other.name).map(|failure| failure.last_at);
+            other.fault == Fault::Crashed
+                && other.name != self.name
+                && Some(other.failed_at) > shared_at.max(state.failing_since)
+        })
+    }
+
     fn failure(&self, age_ms: u64) -> Failure<'_> {
         Failure {
             worker: &self.name,
@@ -143,8 +151,17 @@ impl Crash {
             return;
         }
         let mut age_ms = self.age_ms(run);
+        let has_run_longer = state
+            .retry
+            .is_some_and(|retry| retry.longest_ms >= proof_ms(age_ms));
+        let may_be_chance =
+            state.is_set_aside() && has_run_longer && self.follows_unrelated_crash(txn, state);
         if let Some(retry) = state.retry.as_mut().filter(|_| state.interruptions > 0) {
             retry.longest_ms = retry.longest_ms.max(age_ms);
+            if may_be_chance {
+                // While workers keep dying, a good item would never outlast its longest run, and wait ever longer.
+                (retry.proof_ms, state.attempts) = (0, state.attempts.min(ATTEMPTS_MAX + 1));
+            }
         }
         let strikes = state.strikes();
         let is_likeliest = state.interruptions == self.most && strikes >= INTERRUPTIONS_MAX - 1;
@@ -158,9 +175,9 @@ impl Crash {
             Evidence::Unclear
         };
         *waits ^= is_likeliest;
-        if strikes >= LONG_SEARCH - 1 {
-            // The next witness must outlast this whole session, which none does if all work crashes workers.
-            age_ms = elapsed_ms(self.opened_at, self.at);
+        if strikes >= LONG_SEARCH - 1 && !may_be_chance {
+            // The next witness must outlast this session and every run, which none does if all work crashes workers.
+            age_ms = elapsed_ms(self.opened_at, self.at).max(state.retry.unwrap_or_default().longest_ms);
         }
         let mut wait_ms = 0;
         if is_likeliest && *waits {

@@ -12,6 +12,8 @@ use crate::object_id::WorkerId;
 
 /// An item is set aside when it has used up this many attempts.
 pub(crate) const ATTEMPTS_MAX: u32 = 5;
+/// After so many crashes, spreading and late starts have failed to separate an item from the others.
+pub(crate) const LONG_SEARCH: u32 = 9;
 const FAILED_ON_MAX: usize = 8;
 
 /// The assignment state of a work item.
@@ -97,6 +99,13 @@ impl WorkState {
     pub fn strikes(&self) -> u32 {
         let excused = self.retry.map_or(0, |retry| retry.longest_ms / 4_000).min(8);
         self.interruptions.saturating_sub(excused as u32)
+    }
+
+    /// If the item has been in so many crashes that it must be tried with few others: how long each try takes.
+    /// The first retry after a verdict does not wait for that, because the verdict may be wrong.
+    pub fn slow_start_ms(&self) -> Option<u64> {
+        let keeps_crashing = self.last_fault() == Some(Fault::Crashed) && self.strikes() >= LONG_SEARCH;
+        (keeps_crashing && self.attempts != ATTEMPTS_MAX).then_some(self.retry?.proof_ms)
     }
 
     /// A worker's copy of the item.

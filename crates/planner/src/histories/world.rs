@@ -40,7 +40,8 @@ pub(super) struct World {
     pub(super) nodes: BTreeMap<String, Node>,
     pub(super) collections: Vec<CollectionId>,
     pub(super) bad_segments: BTreeMap<SegmentId, Fault>,
-    /// The items that ran alone on a node when it was removed. No planner can tell that from a crash that they caused.
+    /// The items that loaded alone on a node, or were its only suspect, when it was removed. No planner can tell that
+    /// from a crash that they caused.
     pub(super) interrupted_alone: Vec<WorkItemId>,
     pub(super) outage: Option<Fault>,
     pub(super) elapsed_ms: u64,
@@ -106,6 +107,11 @@ impl World {
         let started = &self.nodes[name].started;
         if started.len() == 1 {
             self.interrupted_alone.extend(started.keys());
+        }
+        let (id, mut suspects) = (self.cluster.worker_ids[name], self.items());
+        suspects.retain(|(_, state)| state.holder == Some(id) && state.slow_start_ms().is_some());
+        if let [(work, _)] = suspects[..] {
+            self.interrupted_alone.push(work);
         }
         self.kill(name, 0);
         self.nodes.remove(name);
