@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -47,7 +48,7 @@ func withFlags() error {
 	flag.StringVar(&s.quorate, "quorate", "quorate", "the quorate binary")
 	flag.StringVar(&s.etcd, "etcd", "etcd", "the etcd binary")
 	flag.StringVar(&s.out, "out", "target/schedules", "the directory for logs and timelines")
-	flag.IntVar(&s.parallel, "parallel", 3, "how many schedules run at once, each on three setups")
+	flag.IntVar(&s.parallel, "parallel", min(runtime.NumCPU(), 3), "how many schedules run at once, each on three setups")
 	flag.BoolVar(&s.keep, "keep", false, "also keep the logs of seeds that pass")
 	ranges := flag.String("seeds", "1-100", "seeds and inclusive ranges, such as 3,10-20")
 	list := flag.Bool("list", false, "only print the schedules")
