@@ -35,5 +35,6 @@ mod slow_disks;
 mod stale_dns;
 mod test_network; // Helper: an in-memory network whose traffic a test can block.
 mod timestamps;
+mod transfers;
 mod uncast_votes;
 mod unresponsive_leader;

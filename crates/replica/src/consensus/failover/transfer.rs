@@ -25,6 +25,10 @@ use crate::consensus::term::LeaderTerm;
 const RETRY_INTERVAL: Duration = Duration::from_millis(60);
 /// A requested target gets this many attempts before others are tried, because it may have just started.
 const NAMED_TARGET_ATTEMPTS: usize = 3;
+/// The leader serves for up to this long while a requested target catches up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// That wait leaves this much of the caller's time for the transfer.
+const TRANSFER_RESERVE: Duration = Duration::from_secs(1);
 /// A follower that lags by more than this is chosen only if no other is closer.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// The limit on waiting requests. Further ones are rejected as busy.
@@ -62,7 +66,10 @@ struct Request {
 }
 
 #[derive(Clone)]
-pub(crate) struct LeadershipTransfers(mpsc::Sender<Request>);
+pub(crate) struct LeadershipTransfers {
+    requests: mpsc::Sender<Request>,
+    raft: Raft,
+}
 
 impl LeadershipTransfers {
     /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica leads.
@@ -71,8 +78,13 @@ impl LeadershipTransfers {
         to: Option<NodeId>,
         deadline: Instant,
     ) -> Result<Leadership, TransferError> {
+        // This wait is outside the queue, so that it delays no shutdown.
+        if let Some(to) = to {
+            let spare = deadline.saturating_duration_since(Instant::now() + TRANSFER_RESERVE);
+            let _ = timeout(spare.min(CATCH_UP_TIMEOUT), self.caught_up(to)).await;
+        }
         let (done, outcome) = oneshot::channel();
-        match self.0.try_send(Request { to, done }) {
+        match self.requests.try_send(Request { to, done }) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => return Err(TransferError::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(TransferError::Stopped),
@@ -81,6 +93,20 @@ impl LeadershipTransfers {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(TransferError::Stopped),
             Err(_) => Err(TransferError::TimedOut),
+        }
+    }
+
+    /// Waits until `node` has the entries that exist now, or this replica no longer replicates to it.
+    async fn caught_up(&self, node: NodeId) {
+        let mut metrics = self.raft.metrics();
+        let last = metrics.borrow_watched().last_log_index;
+        loop {
+            let is_behind = (metrics.borrow_watched().replication.as_ref())
+                .and_then(|replication| replication.get(&node))
+                .is_some_and(|matched| matched.as_ref().map(openraft::LogId::index) < last);
+            if !is_behind || metrics.changed().await.is_err() {
+                return;
+            }
         }
     }
 }
@@ -105,6 +131,10 @@ impl TransferTask {
         stopping: watch::Receiver<bool>,
     ) -> (LeadershipTransfers, Self) {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+        let transfers = LeadershipTransfers {
+            requests: sender,
+            raft: raft.clone(),
+        };
         let task = Self {
             me,
             raft,
@@ -114,7 +144,7 @@ impl TransferTask {
             stopping,
             requests,
         };
-        (LeadershipTransfers(sender), task)
+        (transfers, task)
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
