@@ -14,7 +14,7 @@ use super::reserved_keys;
 
 /// How long the status shows a failure after it last happened.
 const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(300);
-const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 const CLOSURE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The decoder's message for each row of one table, by the row's revision and whole key.

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::undecodable::OtherBuilds;
 use crate::health::problem::{Kind, Problem};
 use crate::health::report::Report;
+use crate::health::state::FAILURE_LOG_INTERVAL;
 use crate::store::error::StoreError;
 use crate::store::handle::KeyStore;
 use crate::store::peers::PeerState;
@@ -35,7 +36,7 @@ struct Supervisor {
     other_builds: OtherBuilds,
     search: Option<Search>,
     has_unreviewed_rows: bool,
-    logged: Vec<Problem>,
+    logged: Vec<(Problem, Instant)>,
 }
 
 pub(crate) async fn supervise(store: KeyStore) {
@@ -64,6 +65,21 @@ pub(crate) async fn supervise(store: KeyStore) {
 }
 
 impl Supervisor {
+    /// Logs each condition once, but few of one kind and source: every write of a newer build can be a new one.
+    fn log_new(&mut self, conditions: Vec<Problem>) {
+        self.logged
+            .retain(|(problem, at)| conditions.contains(problem) || at.elapsed() < FAILURE_LOG_INTERVAL);
+        for problem in conditions {
+            let is_alike = |(other, _): &(Problem, Instant)| {
+                other.kind == problem.kind && other.source == problem.source
+            };
+            if !self.logged.iter().any(is_alike) {
+                tracing::warn!("{problem}");
+                self.logged.push((problem, Instant::now()));
+            }
+        }
+    }
+
     /// Returns the term if this replica leads, must run no leader code, and has no successor.
     async fn check(&mut self, store: &KeyStore) -> Result<Option<Term>, StoreError> {
         self.other_builds.review(store).await?;
@@ -82,10 +98,7 @@ impl Supervisor {
                 conditions,
             )
         };
-        for problem in conditions.iter().filter(|problem| !self.logged.contains(problem)) {
-            tracing::warn!("{problem}");
-        }
-        self.logged = conditions;
+        self.log_new(conditions);
 
         let leadership = store.replica.leadership().borrow().clone();
         let (term, must_stop, earlier) = (leadership.term, obstacle.is_some(), self.search.take());

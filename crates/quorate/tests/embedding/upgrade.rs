@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use quorate_api::etcdserverpb::{RangeRequest, kv_client::KvClient};
@@ -26,6 +26,12 @@ fn install(link: &Path, release: &str) {
     assert!(path.exists(), "`cargo test -p quorate` builds {path:?}");
     let _ = std::fs::remove_file(link);
     std::os::unix::fs::symlink(path, link).unwrap();
+}
+
+/// The load writes dozens of rows a second that the old build cannot decode.
+fn assert_row_warnings_are_rare(log: &str, elapsed: Duration) {
+    let warnings = log.matches("cannot decode the row").count() as u64;
+    assert!(warnings <= 1 + elapsed.as_secs() / 10, "{log}");
 }
 
 #[tokio::test]
@@ -74,17 +80,28 @@ async fn no_row_or_field_is_lost_in_an_upgrade_a_rollback_a_raise_and_a_late_rol
                 kill_as_leader_and_start(process, release).await;
             }
         }
+        let began = Instant::now();
         raise().await.unwrap();
         for (process, release) in processes.iter().zip(["first", "second", "second"]) {
             kill_as_leader_and_start(process, release).await;
         }
         kill_as_leader_and_start(&processes[1], "first").await;
-        let log = std::fs::read_to_string(processes[0].log_path()).unwrap();
-        assert!(
-            log.lines()
-                .any(|line| line.contains("transferred") && line.contains("supports only 0")),
-            "{log}"
-        );
+        // A transfer goes to another voter if its target is slow, so the old build may have yet to lead.
+        let log = || std::fs::read_to_string(processes[0].log_path()).unwrap();
+        let has_led = |log: String| {
+            log.rsplit("replica started")
+                .next()
+                .unwrap()
+                .contains("starting the leader's")
+        };
+        until(async || {
+            lead(&processes[0]).await;
+            has_led(log()).then_some(())
+        })
+        .await;
+        let is_handover = |line: &str| line.contains("transferred") && line.contains("supports only 0");
+        until(async || log().lines().any(is_handover).then_some(())).await;
+        assert_row_warnings_are_rare(&log(), began.elapsed());
         is_done.set(true);
     };
     tokio::join!(load, Box::pin(steps));
