@@ -53,10 +53,11 @@ pub enum TableTag {
     Policy = 62,
     DrainedProcess = 63,
     WorkCopy = 64,
+    LastCrash = 65,
 }
 
 impl TableTag {
-    pub(crate) const ALL: [Self; 49] = [
+    pub(crate) const ALL: [Self; 50] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -106,6 +107,7 @@ impl TableTag {
         Self::Policy,
         Self::DrainedProcess,
         Self::WorkCopy,
+        Self::LastCrash,
     ];
 
     /// The table of a key.

@@ -12,6 +12,7 @@ use crate::work::copy::{CopyAction, WorkCopy};
 use crate::work::failure::{Crash, Failure, Fault};
 use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::state::WorkState;
+use crate::work::streak::CrashNumber;
 use crate::work::worker_health::{Event, transition};
 use crate::work::{policy, update, work_state, worker};
 
@@ -174,6 +175,7 @@ fn promote_copy(txn: &mut Txn<'_>, state: &mut WorkState, planned: &WorkMove) ->
             name: session.worker.name,
             epoch: session.epoch,
             at: txn.log_time,
+            number: Some(CrashNumber::next(txn, session.worker.kind)),
             ..Crash::default()
         };
         crash.mark(txn, from, &run, state, &mut false);

@@ -14,6 +14,7 @@ use crate::work::item::WorkKind;
 use crate::work::item_health::{self, Evidence, INTERRUPTIONS_MAX};
 use crate::work::row::Assignment;
 use crate::work::state::{ATTEMPTS_MAX, LONG_SEARCH, WorkState};
+use crate::work::streak::{CrashNumber, LAST_CRASH};
 use crate::work::worker_health::{Event, transition};
 use crate::work::{drains, faults, update, work_state, worker};
 
@@ -46,6 +47,8 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
     let mut runs = Vec::from_iter(worker::assignments(txn, worker.id).filter(|run| !run.release));
     let oldest_ms = runs.iter().map(|run| crash.age_ms(run)).max();
     let oldest_ms = oldest_ms.or((worker.copies > 0 || worker.disconnected).then_some(0))?;
+    let number = crash.number.insert(CrashNumber::next(txn, session.worker.kind));
+    LAST_CRASH.put(txn, session.worker.kind, number);
     let ordered_at = runs.iter().map(|run| run.ordered_at).min();
     crash.opened_at = crash.opened_at.max(ordered_at.unwrap_or_default());
     runs.retain(|run| crash.involves(run));
@@ -148,8 +151,12 @@ impl Crash {
         waits: &mut bool,
     ) {
         if !self.involves(run) {
+            state.streak = None;
             return;
         }
+        state.streak = self
+            .number
+            .map(|crash| state.streak.unwrap_or_default().with(crash));
         let mut age_ms = self.age_ms(run);
         let has_run_longer = state
             .retry

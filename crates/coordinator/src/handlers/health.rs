@@ -14,6 +14,7 @@ use crate::work::item_health::{self, Evidence};
 use crate::work::progress::WorkerProgress;
 use crate::work::row::{self, REVIEWS};
 use crate::work::state::WorkState;
+use crate::work::streak::CrashStreak;
 use crate::work::worker_health::{Event, transition};
 use crate::work::{faults, update, work_state, worker};
 
@@ -197,7 +198,9 @@ fn review_item(txn: &mut Txn<'_>, work: WorkItemId) -> Option<()> {
     let retry = state.retry.as_mut()?;
     retry.review_at = None;
     if let Some(id) = before.holder.filter(|id| is_served_by(txn, work, *id)) {
-        let lasted_at = after(worker::assignment(txn, id, work)?.ready_at, retry.proof_ms);
+        let is_followed = before.streak.is_some_and(CrashStreak::is_long);
+        let needed_ms = if is_followed { LASTED_MS } else { retry.proof_ms };
+        let lasted_at = after(worker::assignment(txn, id, work)?.ready_at, needed_ms);
         if lasted_at > txn.log_time {
             retry.review_at = Some(lasted_at);
         } else {
@@ -207,6 +210,7 @@ fn review_item(txn: &mut Txn<'_>, work: WorkItemId) -> Option<()> {
                 retry.review_at = Some(after(txn.log_time, LASTED_MS));
             } else {
                 state.clear_failures();
+                state.streak = before.streak.filter(|_| needed_ms < LASTED_MS);
             }
         }
     }

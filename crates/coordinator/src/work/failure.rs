@@ -4,6 +4,8 @@ use quorate_format::v1;
 use quorate_state::{coded_enum, stored_struct};
 use quorate_types::{Epoch, LogTime};
 
+use super::streak::CrashNumber;
+
 coded_enum! {
     /// How an assignment failed: with an error, without a report in time, or with the worker's process.
     Fault {
@@ -74,6 +76,7 @@ pub(crate) struct Crash {
     pub(crate) most: u32,
     pub(crate) doubtful: u64,
     pub(crate) has_witness: bool,
+    pub(crate) number: Option<CrashNumber>,
 }
 
 /// A run that has been ready for this long has lasted, whatever came before.
@@ -94,7 +97,7 @@ pub(crate) fn elapsed_ms(since: LogTime, now: LogTime) -> u64 {
 
 stored_struct! {
     Retry <=> v1::WorkRetry { wait_ms, proof_ms, timeouts, longest_ms; at_ms: at, review_at_ms: review_at }
-    Crash <=> v1::WorkerCrash { name, epoch, involved, most, doubtful, has_witness; opened_at_ms: opened_at, at_ms: at }
+    Crash <=> v1::WorkerCrash { name, epoch, involved, most, doubtful, has_witness, number; opened_at_ms: opened_at, at_ms: at }
     WorkFailure <=> v1::WorkFailure { worker, fault, alone; first_at_ms: first_at, last_at_ms: last_at }
 }
 

@@ -29,6 +29,7 @@ pub(crate) mod progress;
 pub(crate) mod row;
 pub(crate) mod served;
 pub(crate) mod state;
+pub(crate) mod streak;
 #[cfg(test)]
 mod tests;
 pub(crate) mod update;

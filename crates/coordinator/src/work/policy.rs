@@ -11,7 +11,7 @@ use crate::txn::Txn;
 
 pub(crate) const POLICY: Table<WorkKind, PolicySettings> = Table::new(TableTag::Policy);
 /// The kind under which a pool stores its items.
-const POOL_KIND: WorkKind = WorkKind::DataChannel;
+pub(crate) const POOL_KIND: WorkKind = WorkKind::DataChannel;
 
 /// The limits within which one kind of work is placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

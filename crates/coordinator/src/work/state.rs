@@ -8,6 +8,7 @@ use quorate_types::LogTime;
 
 use super::copy::{CopyFailures, WorkCopy};
 use super::failure::{Fault, Retry, WorkFailure};
+use super::streak::CrashStreak;
 use crate::object_id::WorkerId;
 
 /// An item is set aside when it has used up this many attempts.
@@ -63,6 +64,8 @@ pub struct WorkState {
     pub copy_failures: Option<CopyFailures>,
     /// The id of the copy from which the holder's run began.
     pub promoted: Option<u64>,
+    /// `None` unless the item has been in a crash. A short run does not clear it.
+    pub streak: Option<CrashStreak>,
 }
 
 /// Why a move is rejected.

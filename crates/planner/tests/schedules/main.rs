@@ -6,6 +6,7 @@
 
 mod baseline;
 mod control;
+mod irregular_poison;
 mod many_crashes;
 mod promises;
 mod real;

@@ -116,9 +116,10 @@ fn lasting_runs_and_policies() {
         &WorkRow {
             in_transit: true,
             retry,
+            streak: Some(v1::CrashStreak { length: 1, last: 2 }),
             ..Default::default()
         },
-        "9001019a010c080110021803200428053006",
+        "9001019a010c080110021803200428053006ba010408011002",
     );
     let crash = Some(v1::WorkerCrash {
         name: "w".into(),
@@ -129,13 +130,14 @@ fn lasting_runs_and_policies() {
         most: 6,
         doubtful: 7,
         has_witness: true,
+        number: Some(v1::CrashNumber { number: 1, peers: 2 }),
     });
     assert_bytes(
         &WorkerRow {
             crash,
             ..Default::default()
         },
-        "32110a01771002180320042805300638074001",
+        "32170a017710021803200428053006380740014a0408011002",
     );
     assert_bytes(
         &v1::DrainedProcessRow {
