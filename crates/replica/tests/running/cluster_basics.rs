@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_coordinator::{AllocId, CoordinatorRejection, CoordinatorReply, Worker, WorkerKind};
 use quorate_machine::{Command, Rejection, Reply, RequestId};
-use quorate_replica::{ChangeReason, SnapshotEvery, Unavailable};
+use quorate_replica::{ChangeReason, Replica, SnapshotEvery, Unavailable};
 use quorate_types::ClientId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -398,35 +398,37 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
         resource_group: String::new(),
         capacity: BTreeMap::new(),
     };
+    // Within the test, only a broken stream can end a session.
+    let ttl_ms = 2 * TIMEOUT.as_millis() as u64;
     let sessions = cluster.replica(leader).sessions().unwrap();
     let grant = sessions
-        .open(worker.clone(), 1_000, in_30s())
+        .open(worker.clone(), ttl_ms, in_30s())
         .await
         .unwrap()
         .unwrap();
-    assert_eq!(
-        sessions
-            .renew(grant.session, grant.epoch, in_30s())
-            .await
-            .unwrap()
-            .unwrap(),
-        grant
-    );
+    // A leader starts the timer of a session in the background. Like the gRPC service, this waits for that.
+    let renew = async |replica: &Replica| {
+        let (sessions, deadline) = (replica.sessions().unwrap(), in_30s());
+        loop {
+            match sessions.renew(grant.session, grant.epoch, deadline).await {
+                Err(Unavailable::NotLeader { term, .. }) if term.0 == 0 && Instant::now() < deadline => {}
+                result => return result.unwrap().unwrap(),
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    assert_eq!(renew(cluster.replica(leader)).await, grant);
 
     cluster.crash(leader);
     let next = cluster.leader().await;
-    let sessions = cluster.replica(next).sessions().unwrap();
-    let renewed = sessions
-        .renew(grant.session, grant.epoch, in_30s())
-        .await
-        .unwrap();
     assert_eq!(
-        renewed.unwrap(),
+        renew(cluster.replica(next)).await,
         grant,
         "the session is the same at the next leader"
     );
 
-    let second = sessions.open(worker, 1_000, in_30s()).await.unwrap().unwrap();
+    let sessions = cluster.replica(next).sessions().unwrap();
+    let second = sessions.open(worker, ttl_ms, in_30s()).await.unwrap().unwrap();
     assert!(second.epoch > grant.epoch);
     let fenced = sessions
         .renew(grant.session, grant.epoch, in_30s())
