@@ -5,6 +5,8 @@
 //! the rest. Either way each crash halves them, until one is left. An item is set aside only if no other can
 //! have caused the crash. Several causes defeat the halving, so the planner then tries the suspects a few at a time.
 
+use quorate_state::Scope;
+
 use super::{health, legacy};
 use crate::object_id::{LeaseId, WorkerId};
 use crate::session;
@@ -154,9 +156,9 @@ impl Crash {
             state.streak = None;
             return;
         }
-        state.streak = self
-            .number
-            .map(|crash| state.streak.unwrap_or_default().with(crash));
+        if let Some(number) = self.number {
+            number.add_to_streak(state);
+        }
         let mut age_ms = self.age_ms(run);
         let has_run_longer = state
             .retry
@@ -164,7 +166,9 @@ impl Crash {
         let may_be_chance =
             state.is_set_aside() && has_run_longer && self.follows_unrelated_crash(txn, state);
         if let Some(retry) = state.retry.as_mut().filter(|_| state.interruptions > 0) {
-            retry.longest_ms = retry.longest_ms.max(age_ms);
+            // A pool's handler works before it is reported as ready, so each of its runs counts.
+            let shortest_ms = u64::from(txn.scope() != Scope::ROOT);
+            retry.longest_ms = retry.longest_ms.max(age_ms).max(shortest_ms);
             if may_be_chance {
                 // While workers keep dying, a good item would never outlast its longest run, and wait ever longer.
                 (retry.proof_ms, state.attempts) = (0, state.attempts.min(ATTEMPTS_MAX + 1));

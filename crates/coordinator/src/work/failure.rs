@@ -51,7 +51,7 @@ pub struct Retry {
     pub(crate) review_at: Option<LogTime>,
     /// The number of missed deadlines.
     pub timeouts: u32,
-    /// The longest time for which it was ready between two crashes.
+    /// The longest time for which it was ready between two crashes. In a pool, any such run counts as 1 ms or more.
     pub(crate) longest_ms: u64,
 }
 

@@ -39,6 +39,8 @@ fn it_is_set_aside_whatever_the_names_and_the_leader() {
         (usual, 0, 40_000),
         (usual, 0, 80_000),
         (usual, 1, 40_000),
+        (setup(1, 8), 0, 40_000),
+        (setup(2, 16), 0, 40_000),
         (setup(10, 50), 0, 40_000),
         (
             Setup {
@@ -90,26 +92,55 @@ fn a_repaired_item_starts_afresh() {
 }
 
 #[test]
+fn an_unrelated_crash_does_not_undo_a_confirmed_verdict() {
+    let (mut world, mut random) = (start(setup(2, 8), 0), Random(0));
+    while crash_once(&mut world, &mut random, 40_000) {
+        assert!(world.now < HOUR_MS);
+    }
+    world.apply(Event::Kill(0));
+    assert!(world.within(HOUR_MS, |world| world.is_served(POISON)));
+    crash_once(&mut world, &mut random, 40_000);
+    assert!(!world.within(60_000, |world| set_aside(world) == 0));
+}
+
+/// At first this looks just like poison, so the search begins. It must end when the crashes go on without its suspects.
+#[test]
+fn two_workers_that_keep_dying_in_turn_lose_little_to_false_alarms() {
+    let (mut world, mut random) = (start(setup(2, 8), 0), Random(0));
+    let (mut running, mut seconds) = (0.0, 0.0);
+    for round in 0..200 {
+        for _ in 0..2 + random.below(40) {
+            world.run(1_000);
+            (running, seconds) = (running + world.running(), seconds + 1.0);
+        }
+        world.apply(Event::Kill(round % 2));
+        assert!(world.within(3_000, all_run) || round >= 24, "{round}");
+    }
+    assert!(running / seconds >= 0.95, "{}", running / seconds);
+    assert!(world.within(200_000, |world| all_run(world) && set_aside(world) == 0));
+}
+
+#[test]
 fn crashes_for_other_reasons_rarely_delay_an_item() {
-    type Victim = fn(usize, &mut Random) -> usize;
+    type Victim = fn(&mut Random) -> usize;
     let cases: [(&str, Setup, Victim); 3] = [
-        ("random", setup(3, 6), |_, random| random.below(3)),
+        ("random", setup(3, 6), |random| random.below(3)),
         (
             "one bad worker",
             Setup {
                 renames: true,
                 ..setup(3, 6)
             },
-            |_, _| 0,
+            |_| 0,
         ),
-        ("two workers in turn", setup(2, 8), |round, _| round % 2),
+        ("random of two", setup(2, 8), |random| random.below(2)),
     ];
     for (name, setup, victim) in cases {
         let (mut world, mut random) = (start(setup, 0), Random(0));
         let mut late = 0;
-        for round in 0..60 {
+        for _ in 0..60 {
             world.run(2_000 + random.below(40_000) as u64);
-            world.apply(Event::Kill(victim(round, &mut random)));
+            world.apply(Event::Kill(victim(&mut random)));
             late += u32::from(!world.within(3_000, all_run));
         }
         assert!(late <= 2, "{name}: {late}");

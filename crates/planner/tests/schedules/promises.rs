@@ -258,6 +258,32 @@ fn a_wrong_verdict_costs_five_seconds() {
 }
 
 #[test]
+fn a_wrong_verdict_costs_five_seconds_if_the_kills_come_before_the_item_is_ready() {
+    for age_ms in [0, 100_000] {
+        let mut world = start(Setup {
+            load_ms: 1_000,
+            ..setup(5, 5)
+        });
+        world.run(age_ms);
+        let holder = |world: &World<Real>| {
+            let pool = world.control.pool();
+            let worker = pool.worker(pool.work_state(world.control.items[0])?.holder?)?;
+            pool.session(worker.session?)?.worker.name[1..].parse().ok()
+        };
+        let is_set_aside = |world: &World<Real>| world.control.pool().summary().set_aside == 1;
+        while !is_set_aside(&world) {
+            assert!(world.now < age_ms + 60_000);
+            let victim = holder(&world).unwrap();
+            world.apply(Event::Kill(victim));
+            assert!(world.within(10_000, |world| {
+                is_set_aside(world) || holder(world).is_some_and(|next| next != victim)
+            }));
+        }
+        assert!(world.within(6_500, all_run), "{age_ms}");
+    }
+}
+
+#[test]
 fn a_first_verdict_costs_five_seconds_however_many_crashes_came_before() {
     let is_set_aside = |world: &World<Real>| world.control.pool().summary().set_aside > 0;
     let mut verdicts = 0;
