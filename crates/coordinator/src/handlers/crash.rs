@@ -105,6 +105,18 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
     Some(keeps_items)
 }
 
+/// A long streak that breaks was a false alarm: the crashes went on without the item. That clears the failures
+/// which the streak has kept, unless two retries have confirmed a verdict.
+fn add_to_streak(state: &mut WorkState, crash: CrashNumber) {
+    let before = state.streak.unwrap_or_default();
+    let after = before.with(crash);
+    state.streak = Some(after);
+    if before.is_long() && !after.is_long() && state.attempts < ATTEMPTS_MAX + 2 {
+        state.clear_failures();
+        state.streak = None;
+    }
+}
+
 impl Crash {
     fn age_ms(&self, run: &Assignment) -> u64 {
         if run.is_served(self.epoch) {
@@ -157,7 +169,7 @@ impl Crash {
             return;
         }
         if let Some(number) = self.number {
-            number.add_to_streak(state);
+            add_to_streak(state, number);
         }
         let mut age_ms = self.age_ms(run);
         let has_run_longer = state

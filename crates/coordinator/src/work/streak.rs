@@ -3,7 +3,6 @@
 use quorate_format::v1;
 use quorate_state::{Table, TableTag, stored_row, stored_struct};
 
-use super::state::{ATTEMPTS_MAX, WorkState};
 use crate::session::{self, WorkerKind};
 use crate::txn::Txn;
 
@@ -49,22 +48,10 @@ impl CrashNumber {
                 .count() as u64,
         }
     }
-
-    /// A long streak that breaks was a false alarm: the crashes went on without the item. That clears the failures
-    /// which the streak has kept, unless two retries have confirmed a verdict.
-    pub(crate) fn add_to_streak(self, state: &mut WorkState) {
-        let before = state.streak.unwrap_or_default();
-        let after = before.with(self);
-        state.streak = Some(after);
-        if before.is_long() && !after.is_long() && state.attempts < ATTEMPTS_MAX + 2 {
-            state.clear_failures();
-            state.streak = None;
-        }
-    }
 }
 
 impl CrashStreak {
-    fn with(self, crash: CrashNumber) -> Self {
+    pub(crate) fn with(self, crash: CrashNumber) -> Self {
         let missed = crash.number.saturating_sub(self.last + 1);
         let kept = self
             .length
