@@ -2,13 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use rustix::io::Errno;
+
 use crate::support::TestCluster;
 
 /// Returns the nice values of a process's threads, by thread name.
 fn niceness(pid: u32) -> BTreeMap<String, Vec<i32>> {
     let mut threads: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for thread in std::fs::read_dir(format!("/proc/{pid}/task")).unwrap() {
-        let stat = std::fs::read_to_string(thread.unwrap().path().join("stat")).unwrap();
+        let stat = match std::fs::read_to_string(thread.unwrap().path().join("stat")) {
+            // The thread has ended since the directory was listed.
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::SRCH)) => {
+                continue;
+            }
+            stat => stat.unwrap(),
+        };
         let (before, after) = stat.rsplit_once(") ").unwrap();
         let name = before.split_once('(').unwrap().1.to_owned();
         // In proc(5), the nice value is field 19, and field 3 is the first after the name.
