@@ -218,7 +218,6 @@ impl Audit {
             | TableTag::WorkReview
             | TableTag::WorkCopy
             | TableTag::Policy
-            | TableTag::LastCrash
             | TableTag::DrainedProcess
             | TableTag::Job => self.work_items.visit_row(key, value)?,
             TableTag::Load

@@ -108,6 +108,5 @@ pub use work::policy::{Policy, PolicySettings};
 pub use work::progress::WorkerProgress;
 pub use work::row::{Assignment, UnassignedWork};
 pub use work::state::WorkState;
-pub use work::streak::CrashStreak;
 pub use work::worker::{WorkLoad, WorkerState};
 pub use work::worker_health::WorkerHealth;

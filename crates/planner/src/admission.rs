@@ -3,7 +3,6 @@
 use quorate_coordinator::{Fault, WorkKind, WorkState, WorkerHealth, backoff_end};
 use quorate_types::LogTime;
 
-use crate::progress::waited_ms;
 use crate::workers::LiveWorker;
 
 /// After its first success a worker may have this many items, and twice as many with each second.
@@ -30,10 +29,6 @@ impl LiveWorker {
             })
     }
 
-    pub(crate) fn is_avoided(&self, kind: WorkKind) -> bool {
-        self.is_last_resort(kind) && !self.is_excused
-    }
-
     pub(crate) fn has_free_slot(&self, kind: WorkKind) -> bool {
         self.count(kind)
             < if kind.is_task() {
@@ -44,38 +39,14 @@ impl LiveWorker {
     }
 
     /// Whether the worker has time for an item that is likely to fail. Each one that recovers makes room for more.
-    pub(crate) fn admits_throttled(&self, state: &WorkState, now: LogTime) -> bool {
+    pub(crate) fn admits_throttled(&self, state: &WorkState) -> bool {
         let window = if state.last_fault() == Some(Fault::Failed) {
             2
         } else {
             1
         };
-        self.progress.is_none_or(|progress| {
-            // Beside a load that hangs, an item that crashes workers would never be the only suspect.
-            let must_load_alone = state.last_fault() == Some(Fault::Crashed)
-                && !state.is_set_aside()
-                && waited_ms(progress, now) > 1_000;
-            progress.pending < window + 4 * progress.recovered * u64::from(!must_load_alone)
-        })
-    }
-
-    /// Whether an item that has been in many crashes may start here now.
-    pub(crate) fn admits_crashing(&self, kind: WorkKind, state: &WorkState, now: LogTime) -> bool {
-        let Some(run_ms) = state.slow_start_ms() else {
-            return true;
-        };
-        let has_no_young_run = self.count(kind) == 0 || self.working_ms(now) >= run_ms;
-        match self.batch {
-            _ if state.attempts == 0 => has_no_young_run || !self.is_canary(),
-            Some(batch) => batch.has_ended(now) || (batch.has_room() && !state.is_set_aside()),
-            None => has_no_young_run,
-        }
-    }
-
-    /// A bad release and many bad items both crash every worker, but a worker with one good item survives only the
-    /// latter. A third of the sessions test that. The hash spreads ids that rise in even steps.
-    fn is_canary(&self) -> bool {
-        (self.id.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32).is_multiple_of(3)
+        self.progress
+            .is_none_or(|progress| progress.pending < window + 4 * progress.recovered)
     }
 
     /// Whether the worker may get an item that another worker could run. Until it is proven, it gets one trial.

@@ -29,8 +29,6 @@ pub(crate) struct Context<'a> {
     pub(crate) cancelled_moves: Vec<WorkMove>,
     /// The collections in which a worker still serves a replica to which it no longer belongs.
     pub(crate) unsettled: BTreeSet<CollectionId>,
-    /// How many items with each number of interruptions this run has given to each worker.
-    pub(crate) suspects: BTreeMap<(u32, usize), u32>,
     pub(crate) placed_kinds: Vec<WorkKind>,
     /// The resource group of each query node, by worker index. Empty while there is only one group.
     groups: Vec<String>,
@@ -79,7 +77,6 @@ impl<'a> Context<'a> {
             image,
             now,
             limits,
-            suspects: BTreeMap::new(),
             pool,
             moves: Vec::new(),
             must_run_again: false,

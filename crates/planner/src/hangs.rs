@@ -54,10 +54,9 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
             break;
         }
         checks += 1;
-        let count: u64 = WorkKind::ALL.iter().map(|kind| worker.count(*kind)).sum();
         state.hang_check_at.insert(
             worker.id,
-            LogTime(now.0.saturating_add(CHECK_INTERVAL_MS + count)),
+            LogTime(now.0.saturating_add(CHECK_INTERVAL_MS + worker.total_count())),
         );
         commands.extend(check(context, state, index, started_at));
     }

@@ -13,7 +13,7 @@
 //! the assignment, and the next worker is tried.
 //!
 //! The rules run in this order: `maintenance`, `placement`, `hangs`, `drain`, `misplaced`, `trial`,
-//! `queues`, `balance`, `standbys`. They share a `context`, and pick workers through `selection` and `admission`.
+//! `queues`, `balance`, `standbys`. They share a `context`, and pick workers through `suspects`, `selection` and `admission`.
 
 mod admission;
 mod backoff;
@@ -39,9 +39,9 @@ mod replica_split;
 #[cfg(test)]
 mod segments_tests;
 mod selection;
-mod slow_start;
 mod standbys;
 mod state;
+mod suspects;
 mod trial;
 mod workers;
 

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_coordinator::{CollectionId, WorkItemId, WorkKind, WorkState};
-use quorate_types::LogTime;
+use quorate_coordinator::{CollectionId, WorkKind, WorkState};
 
 use crate::context::Context;
 use crate::state::PlannerState;
+use crate::suspects;
 
 /// Bounds the writes that an outage causes.
 const RETRIES_PER_SECOND: u64 = 5_000;
@@ -55,23 +55,10 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             continue;
         };
 
-        match context.choose_worker(item.work, &work_state) {
-            Some(_) if must_wait(context, state, item.work, &work_state) => {}
+        match suspects::choose_worker(context, state, item, &work_state) {
             Some(to) => {
                 context.assign(item.work, None, to, work_state.weight);
-                if let Some(run_ms) = work_state.slow_start_ms().filter(|_| work_state.attempts > 0) {
-                    let worker = &mut context.pool.live[to];
-                    let batch = state.batches.entry(worker.id).or_default();
-                    batch.add(now, run_ms);
-                    worker.batch = Some(*batch);
-                }
                 state.retries.1 += u64::from(item.lane > 0);
-                if work_state.interruptions >= 2 {
-                    *context
-                        .suspects
-                        .entry((work_state.interruptions, to))
-                        .or_default() += 1;
-                }
                 if item.lane == 0 && !context.placed_kinds.contains(&kind) {
                     context.placed_kinds.push(kind);
                 }
@@ -91,39 +78,15 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
     }
 }
 
-/// Whether an item must let others run first, to show which of them crashes workers. The wait begins once there is a
-/// worker, because the others could not run before.
-fn must_wait(context: &Context<'_>, state: &mut PlannerState, work: WorkItemId, item: &WorkState) -> bool {
-    let wait_ms = item.retry.map_or(0, |retry| retry.wait_ms);
-    let (1.., Some(_), Some(last)) = (wait_ms, item.failing_since, item.failed_on.last()) else {
-        return false;
-    };
-    // One item cannot crash several workers at once. Half of the wait is about the length of its last run.
-    let began_at = LogTime(last.last_at.0.saturating_sub(wait_ms.saturating_sub(2_000) / 2));
-    let earlier = item.failed_on.iter().nth_back(1);
-    let began_at = earlier.map_or(began_at, |earlier| earlier.last_at.max(began_at));
-    let is_only_item = context.image.work_items_after(work.kind(), None).nth(1).is_none();
-    if is_only_item || context.pool.have_most_crashed(work.kind(), began_at) {
-        return false;
-    }
-    // Both times are replicated, so a new leader does not start the wait again.
-    let workers = context.pool.by_load(work.kind());
-    let first_joined = workers
-        .map(|index| context.pool.live[index].profile.opened_at)
-        .min();
-    let start = item.free_at.max(first_joined.unwrap_or_default());
-    let end = LogTime(start.0.saturating_add(wait_ms));
-    context.now < *state.waits.entry((work, item.free_at)).or_insert(end)
-}
-
 fn can_any_worker_take(context: &Context<'_>, kind: WorkKind) -> bool {
     context.pool.by_load(kind).next().is_some()
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_coordinator::{QueryCommand, TransferNode, WorkCommand, WorkReport, WorkStatus};
+    use quorate_coordinator::{QueryCommand, TransferNode, WorkCommand, WorkItemId, WorkReport, WorkStatus};
     use quorate_machine::Command;
+    use quorate_types::LogTime;
 
     use super::*;
     use crate::fixture::TestCluster;

@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use quorate_coordinator::WorkKind;
+use quorate_coordinator::{WorkItemId, WorkKind, WorkState};
 use quorate_types::LogTime;
 
 use crate::admission::SHORT_QUEUE;
@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::deadline::CONCURRENT_ITEMS;
 use crate::moves::movable;
 use crate::state::PlannerState;
+use crate::workers::LiveWorker;
 
 /// The balancer moves the other kinds without a budget anyway.
 const KIND: WorkKind = WorkKind::DataChannel;
@@ -57,6 +58,7 @@ pub(crate) fn share(context: &mut Context<'_>, state: &mut PlannerState) {
     for (work, item) in tail {
         if !item.in_transit
             && !item.is_throttled()
+            && (!item.keeps_crashing() || has_survived(context, &source, work, &item))
             && item.stays_until <= context.now
             && let Some(to) = target(context, from, left, item.weight)
             && context.can_add_move()
@@ -65,6 +67,19 @@ pub(crate) fn share(context: &mut Context<'_>, state: &mut PlannerState) {
             left -= 1;
         }
     }
+}
+
+/// Whether the worker has outlived the item's usual crash. An earlier move would mix what `suspects` has separated.
+fn has_survived(context: &Context<'_>, worker: &LiveWorker, work: WorkItemId, item: &WorkState) -> bool {
+    // A dead worker can keep its session for a TTL.
+    let reported_at = worker.progress.unwrap_or_default().advanced_at;
+    let alive_at = context
+        .now
+        .0
+        .saturating_sub(worker.profile.ttl_ms)
+        .max(reported_at.0);
+    let run = context.image.assignment(worker.id, work);
+    run.is_some_and(|run| run.ordered_at.0 + item.retry.unwrap_or_default().witness_ms() < alive_at)
 }
 
 fn target(context: &mut Context<'_>, from: usize, queued: u64, weight: u64) -> Option<usize> {
@@ -82,6 +97,6 @@ fn target(context: &mut Context<'_>, from: usize, queued: u64, weight: u64) -> O
                 (queued / 2).min(CONCURRENT_ITEMS as u64)
             }
             && worker.has_free_slot(KIND)
-            && (!worker.is_avoided(KIND) || source.is_avoided(KIND))
+            && (!worker.is_last_resort(KIND) || source.is_last_resort(KIND))
     })
 }

@@ -37,6 +37,16 @@ pub(crate) enum Ineligible {
 impl Context<'_> {
     /// The index of the worker that should take an unassigned item, or `None` if the item must wait.
     pub(crate) fn choose_worker(&mut self, work: WorkItemId, state: &WorkState) -> Option<usize> {
+        self.choose_among(work, state, |_| true)
+    }
+
+    /// The same, among the workers for which `fits` holds.
+    pub(crate) fn choose_among(
+        &mut self,
+        work: WorkItemId,
+        state: &WorkState,
+        fits: impl Fn(&LiveWorker) -> bool,
+    ) -> Option<usize> {
         let (kind, now) = (work.kind(), self.now);
         let split = self.replica_split_for(work);
         let channel_workers = self.channel_workers(work).to_vec();
@@ -52,8 +62,9 @@ impl Context<'_> {
             let index = self.pool.index_of(copy.worker).filter(has_slot)?;
             let worker = &live[index];
             let is_sick = worker.faults_in(kind).is_some_and(|faults| faults.sick);
-            let cost = (!copy.ready, worker.is_avoided(kind), worker.utilization(kind));
-            (worker.accepts(kind) && !is_sick && (copy.ready || !cost.1)).then_some((cost, index))
+            let cost = (!copy.ready, worker.is_last_resort(kind), worker.utilization(kind));
+            (worker.accepts(kind) && fits(worker) && !is_sick && (copy.ready || !cost.1))
+                .then_some((cost, index))
         });
         if let Some((_, index)) = prepared.min().filter(|_| !state.is_throttled()) {
             return Some(index);
@@ -86,33 +97,16 @@ impl Context<'_> {
         }
         let tries_all =
             state.failures - state.interruptions.min(state.failures) >= FAILURES_BEFORE_LAST_RESORT;
-        let is_busy = |index: usize| state.is_throttled() && !live[index].admits_throttled(state, now);
-        // Only a worker that runs other items can show whether this one is the cause.
-        let needs_witness = state.interruptions >= 2
-            && state
-                .failed_on
-                .last()
-                .is_some_and(|last| last.alone && last.fault == Fault::Crashed);
-        let runs_items = |index: &usize| live[*index].count(kind) > 0 && live[*index].working_ms(now) > 0;
-        let awaits_witness = state.attempts > 0
-            && state.slow_start_ms().is_some()
-            && eligible().any(|index| has_slot(&index) && runs_items(&index));
-        let admits = |index: &usize| {
-            has_slot(index)
-                && (!awaits_witness || runs_items(index))
-                && live[*index].admits_crashing(kind, state, now)
-        };
+        let is_busy = |index: usize| state.is_throttled() && !live[index].admits_throttled(state);
         let mut best = None;
         // A task frees its slot, so a better worker is worth the wait.
-        for index in eligible().filter(|index| kind.is_task() || admits(index)) {
+        for index in eligible().filter(|index| (kind.is_task() || has_slot(index)) && fits(&live[*index])) {
             let worker = &live[index];
-            let is_last_resort = worker.is_avoided(kind);
+            let is_last_resort = worker.is_last_resort(kind);
             let cost = (
                 is_last_resort && !tries_all,
                 !tries_all && worker.faults_in(kind).is_some_and(|faults| faults.sick),
                 is_busy(index) && !kind.is_task(),
-                needs_witness && !worker.is_proven(kind),
-                self.suspects.get(&(state.interruptions, index)).copied(),
                 worker
                     .last_failed(state)
                     .map(|at| (worker.pending() / (2 * SHORT_QUEUE), at)),

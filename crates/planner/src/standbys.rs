@@ -141,7 +141,7 @@ fn hosts(context: &Context<'_>, state: &PlannerState) -> BTreeMap<WorkerId, Host
             name: hash(&worker.profile.name),
             zone: hash(&worker.profile.zone),
             capacity: worker.profile.capacity(KIND),
-            is_avoided: worker.is_avoided(KIND),
+            is_avoided: worker.is_last_resort(KIND),
             room: i64::try_from(worker.items_max).unwrap_or(i64::MAX) - (runs + stored.copies).cast_signed(),
             free_loads: LOADS_MAX
                 .max(runs / 8)

@@ -14,7 +14,6 @@ use quorate_types::LogTime;
 use crate::backoff::BalanceBackoff;
 use crate::profile::WorkerProfile;
 use crate::progress::{NewReports, ReportedProgress};
-use crate::slow_start::SuspectBatch;
 
 /// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
@@ -38,9 +37,10 @@ pub struct PlannerState {
     pub(crate) hang_check_at: BTreeMap<WorkerId, LogTime>,
     /// Since when each busy worker has had so few pending assignments that none is likely to be queued.
     pub(crate) short_since: BTreeMap<WorkerId, LogTime>,
-    /// The items that start late after a crash: when each became unassigned, and when its wait ends.
+    /// The items that may wait after a crash: when each became unassigned, and when its wait ends.
     pub(crate) waits: BTreeMap<(WorkItemId, LogTime), LogTime>,
-    pub(crate) batches: BTreeMap<WorkerId, SuspectBatch>,
+    /// The workers with items that keep crashing: how many more fit if these are suspects, and the last of them.
+    pub(crate) batches: BTreeMap<WorkerId, (Option<u64>, WorkItemId)>,
     /// The current second, and the number of retries in it.
     pub(crate) retries: (u64, u64),
     pub(crate) queues_at: LogTime,
@@ -130,6 +130,10 @@ impl PlannerState {
                 self.active_moves.insert(work, InFlightMove { from, to, weight });
             }
         }
+        self.batches.retain(|id, (_, last)| {
+            let last = image.work_state(*last).unwrap_or_default();
+            last.holder == Some(*id) && last.keeps_crashing()
+        });
         self.cooldowns.retain(|_, ends_at| *ends_at > now);
         self.active_moves.retain(|work, moving| {
             let Some(work_state) = image.work_state(*work) else {

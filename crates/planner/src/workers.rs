@@ -12,7 +12,6 @@ use quorate_coordinator::{
 use quorate_types::LogTime;
 
 use crate::profile::{Utilization, WorkerProfile};
-use crate::slow_start::SuspectBatch;
 use crate::state::{InFlightMove, PlannerState};
 
 /// After so many failures in a row, a worker is not counted on.
@@ -36,9 +35,6 @@ pub(crate) struct LiveWorker {
     pub(crate) trials: Vec<(WorkKind, LogTime)>,
     /// Set if this may be a crashing worker under a new name: the time from which it may get a trial.
     pub(crate) doubted_until: Option<LogTime>,
-    /// Whether most workers crash like this one, and none of the others has outlasted it.
-    pub(crate) is_excused: bool,
-    pub(crate) batch: Option<SuspectBatch>,
     pub(crate) items_max: u64,
     loads: BTreeMap<WorkKind, Load>,
 }
@@ -71,8 +67,6 @@ impl LiveWorker {
             arriving: 0,
             trials: Vec::new(),
             doubted_until: None,
-            is_excused: false,
-            batch: None,
             items_max,
             loads: worker.loads.iter().map(load).collect(),
         }
@@ -116,6 +110,10 @@ impl LiveWorker {
         self.loads.get(&kind).map_or(0, |load| load.count)
     }
 
+    pub(crate) fn total_count(&self) -> u64 {
+        self.loads.values().map(|load| load.count).sum()
+    }
+
     pub(crate) fn utilization(&self, kind: WorkKind) -> Utilization {
         let weight = self.loads.get(&kind).map_or(0, |load| load.weight);
         Utilization::new(weight, self.profile.capacity(kind))
@@ -156,8 +154,6 @@ pub(crate) struct WorkerPool {
     pub(crate) move_budget: u64,
     /// Whether any copies exist or are wanted.
     pub(crate) has_copies: bool,
-    /// The records of all workers that have crashed, the latest last.
-    crashed: Vec<WorkerFaults>,
 }
 
 impl WorkerPool {
@@ -201,19 +197,13 @@ impl WorkerPool {
             now,
             move_budget: 0,
             has_copies,
-            crashed: Vec::new(),
         };
-        state.batches.retain(|id, _| pool.index_of(*id).is_some());
-        for worker in &mut pool.live {
-            worker.batch = state.batches.get(&worker.id).copied();
-        }
         for (worker, faults) in image.worker_faults(now) {
             if let Some(index) = pool.index_of(worker) {
                 let worker = &mut pool.live[index];
                 worker
                     .trials
                     .extend(image.proven_at(&faults).map(|at| (faults.kind, at)));
-                pool.crashed.extend((faults.crashes > 0).then(|| faults.clone()));
                 // One restart must not hide later failures, or a query replica would count on the node for ever.
                 if !faults.is_one_restart() || (faults.rounds >= ROUNDS_MAX && !faults.kind.is_exclusive()) {
                     worker.faults.push(faults);
@@ -225,9 +215,6 @@ impl WorkerPool {
         }
         let departed: Vec<_> = image.departed_workers(now).collect();
         pool.doubt_newcomers(&departed);
-        pool.crashed.extend(departed);
-        pool.crashed.sort_by_key(|faults| faults.failed_at);
-        pool.excuse_common_crashes();
         pool.count_transit(image, policy.move_budget_percent);
         pool
     }
@@ -251,39 +238,6 @@ impl WorkerPool {
                 }
             }
         }
-    }
-
-    fn excuse_common_crashes(&mut self) {
-        for kind in WorkKind::ALL.iter().copied() {
-            let Some(last) = self.crashed.iter().rfind(|faults| faults.kind == kind) else {
-                continue;
-            };
-            let is_survivor = |worker: &LiveWorker| {
-                worker.accepts(kind)
-                    && !worker.is_last_resort(kind)
-                    && worker.working_ms(self.now) >= last.proof_ms
-            };
-            if self.have_most_crashed(kind, LogTime(last.failed_at.0.saturating_sub(last.proof_ms)))
-                && !self.live.iter().any(is_survivor)
-            {
-                for worker in self.live.iter_mut().filter(|worker| worker.accepts(kind)) {
-                    worker.is_excused = worker
-                        .faults
-                        .iter()
-                        .all(|faults| faults.fault == Fault::Crashed && !faults.sick);
-                }
-            }
-        }
-    }
-
-    /// Whether several workers have crashed after this time, and more than have kept their work since.
-    pub(crate) fn have_most_crashed(&self, kind: WorkKind, after: LogTime) -> bool {
-        let is_recent = |faults: &&WorkerFaults| faults.kind == kind && faults.failed_at > after;
-        let has_survived = |worker: &&LiveWorker| {
-            worker.count(kind) > 0 && self.now.0.saturating_sub(worker.working_ms(self.now)) <= after.0
-        };
-        let crashed = self.crashed.iter().filter(is_recent).count();
-        crashed > self.live.iter().filter(has_survived).count().max(1)
     }
 
     fn count_transit(&mut self, image: &CoordinatorState, budget_percent: u64) {

@@ -53,11 +53,10 @@ pub enum TableTag {
     Policy = 62,
     DrainedProcess = 63,
     WorkCopy = 64,
-    LastCrash = 65,
 }
 
 impl TableTag {
-    pub(crate) const ALL: [Self; 50] = [
+    pub(crate) const ALL: [Self; 49] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -107,7 +106,6 @@ impl TableTag {
         Self::Policy,
         Self::DrainedProcess,
         Self::WorkCopy,
-        Self::LastCrash,
     ];
 
     /// The table of a key.

@@ -117,7 +117,7 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
     if !work::worker::is_gone(txn, id) {
         return WorkReply::Reclaimed { done: 0, more: false };
     }
-    let (crash, mut waits) = (work::worker::get(txn, id).and_then(|worker| worker.crash), false);
+    let crash = work::worker::get(txn, id).and_then(|worker| worker.crash);
     let mut batch: Vec<_> = ASSIGNMENTS
         .scan(txn, ASSIGNMENTS.prefix(id), None)
         .map(|(_, assignment)| assignment)
@@ -138,7 +138,7 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
         }
         let mut after = before.clone();
         if let Some(crash) = &crash {
-            crash.mark(txn, id, run, &mut after, &mut waits);
+            crash.mark(txn, id, run, &mut after);
         }
         after.unassign(id, txn.log_time);
         work::update::put(txn, work, Some(&before), after);

@@ -12,7 +12,6 @@ use crate::work::copy::{CopyAction, WorkCopy};
 use crate::work::failure::{Crash, Failure, Fault};
 use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::state::WorkState;
-use crate::work::streak::CrashNumber;
 use crate::work::worker_health::{Event, transition};
 use crate::work::{policy, update, work_state, worker};
 
@@ -174,11 +173,11 @@ fn promote_copy(txn: &mut Txn<'_>, state: &mut WorkState, planned: &WorkMove) ->
         let crash = Crash {
             name: session.worker.name,
             epoch: session.epoch,
+            opened_at: session.opened_at,
             at: txn.log_time,
-            number: Some(CrashNumber::next(txn, session.worker.kind)),
             ..Crash::default()
         };
-        crash.mark(txn, from, &run, state, &mut false);
+        crash.mark(txn, from, &run, state);
     }
     owner.disconnected = true;
     worker::put(txn, &owner);

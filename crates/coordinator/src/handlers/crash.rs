@@ -1,9 +1,7 @@
-//! Finds the item that kills its workers.
+//! Counts the end of a session against its worker, and against each item whose run had not lasted.
 //!
-//! A crash counts against each item whose run had not lasted, so the cause is always among those with the highest
-//! count. The planner spreads these over the workers. If that does not separate them, half of them start later than
-//! the rest. Either way each crash halves them, until one is left. An item is set aside only if no other can
-//! have caused the crash. Several causes defeat the halving, so the planner then tries the suspects a few at a time.
+//! Workers also die by chance or of a bad release. So a crash is evidence against an item only if the worker is a
+//! witness: it has run other items for much longer than this one ever survives.
 
 use quorate_state::Scope;
 
@@ -11,17 +9,18 @@ use super::{health, legacy};
 use crate::object_id::{LeaseId, WorkerId};
 use crate::session;
 use crate::txn::Txn;
-use crate::work::failure::{Crash, Failure, Fault, LASTED_MS, elapsed_ms, proof_ms};
+use crate::work::failure::{Crash, Failure, Fault, LASTED_MS, elapsed_ms};
 use crate::work::item::WorkKind;
 use crate::work::item_health::{self, Evidence, INTERRUPTIONS_MAX};
 use crate::work::row::Assignment;
-use crate::work::state::{ATTEMPTS_MAX, LONG_SEARCH, WorkState};
-use crate::work::streak::{CrashNumber, LAST_CRASH};
+use crate::work::state::WorkState;
 use crate::work::worker_health::{Event, transition};
 use crate::work::{drains, faults, update, work_state, worker};
 
 /// A restart that keeps its items marks them at once, and so only if they are this few.
 const MARKED_AT_ONCE_MAX: usize = 512;
+/// Higher counts say no more about an item, because they mostly come from several causes.
+const MANY_CRASHES: u32 = 12;
 
 /// Records that a session is about to expire or be replaced. Returns whether a successor keeps its items.
 pub(super) fn record(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> bool {
@@ -49,42 +48,29 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
     let mut runs = Vec::from_iter(worker::assignments(txn, worker.id).filter(|run| !run.release));
     let oldest_ms = runs.iter().map(|run| crash.age_ms(run)).max();
     let oldest_ms = oldest_ms.or((worker.copies > 0 || worker.disconnected).then_some(0))?;
-    let number = crash.number.insert(CrashNumber::next(txn, session.worker.kind));
-    LAST_CRASH.put(txn, session.worker.kind, number);
-    let ordered_at = runs.iter().map(|run| run.ordered_at).min();
-    crash.opened_at = crash.opened_at.max(ordered_at.unwrap_or_default());
+    // The balancer may have moved the oldest runs away.
+    let working_since = worker.progress?.first_success_at.filter(|_| runs.len() > 1);
+    let mut worked_ms = working_since.map_or(oldest_ms, |since| elapsed_ms(since, crash.at));
     runs.retain(|run| crash.involves(run));
     crash.involved = runs.len() as u64;
-    let (mut doubtful, mut likeliest_ms) = (Vec::new(), 0);
-    for run in &runs {
-        let (state, kind) = (work_state(txn, run.work)?, run.work.kind());
-        let (is_loading, retry) = (run.is_pending(crash.epoch), state.retry.unwrap_or_default());
-        if state.interruptions > crash.most {
-            (crash.most, likeliest_ms) = (state.interruptions, crash.age_ms(run));
-            crash.has_witness = if kind.is_task() {
-                worker.progress?.succeeded_at(kind) > state.failing_since
-            } else {
-                // An item that has now loaded has overcome whatever ended its earlier loads.
-                (is_loading || !retry.was_loading())
-                    && oldest_ms >= proof_ms(likeliest_ms).max(retry.proof_ms)
-            };
-        }
-        if state.interruptions > 0 || is_loading {
-            doubtful.push((crash.age_ms(run), state.interruptions));
-        }
+    let mut doubtful = Vec::from_iter(
+        runs.iter()
+            .filter_map(|run| Some((run, work_state(txn, run.work)?))),
+    );
+    doubtful.retain(|(run, state)| state.interruptions > 0 || run.is_pending(crash.epoch));
+    if worker.kind == WorkKind::IndexTask.worker_kind() {
+        // Builds end, so their witness is a build that has succeeded meanwhile.
+        let failing_since = doubtful.iter().filter_map(|(_, state)| state.failing_since).max();
+        let has_built = worker.progress?.succeeded_at(WorkKind::IndexTask) > failing_since;
+        worked_ms = if has_built { u64::MAX } else { 0 };
     }
-    // An item that outlasts the likeliest cause is ruled out if it has missed two of its crashes. On a single worker
-    // it misses none, so in the end outlasting is enough.
-    doubtful.retain(|&(age_ms, count)| {
-        age_ms < proof_ms(likeliest_ms) || (crash.most < LONG_SEARCH && crash.most - count < 2)
-    });
-    crash.doubtful = doubtful.len() as u64;
-    let mut keeps_items = has_successor && crash.most == 0;
+    crash.find_suspects(&doubtful, worked_ms);
+    let mut keeps_items = has_successor && doubtful.iter().all(|(_, state)| state.interruptions == 0);
     let failure = crash.failure(elapsed_ms(session.opened_at, crash.at));
     // Only a pool's worker gets here without any load.
     let kinds = worker.loads.iter().map(|load| load.kind);
     let kinds = kinds.chain(worker.loads.is_empty().then_some(WorkKind::DataChannel));
-    for kind in kinds.filter(|_| !crash.has_culprit()) {
+    for kind in kinds.filter(|_| !crash.has_culprit) {
         keeps_items &= faults::get(txn, kind, &crash.name).is_none_or(|record| record.crashes == 0);
         transition(txn, kind, &crash.name, Event::Failed(&failure));
     }
@@ -95,7 +81,7 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
         for run in &runs {
             let before = work_state(txn, run.work)?;
             let mut state = before.clone();
-            crash.mark(txn, worker.id, run, &mut state, &mut false);
+            crash.mark(txn, worker.id, run, &mut state);
             if state.previous.is_some() || state.next == Some(worker.id) {
                 state.unassign(worker.id, crash.at);
             }
@@ -105,43 +91,50 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
     Some(keeps_items)
 }
 
-/// A long streak that breaks was a false alarm: the crashes went on without the item. That clears the failures
-/// which the streak has kept, unless two retries have confirmed a verdict.
-fn add_to_streak(state: &mut WorkState, crash: CrashNumber) {
-    let before = state.streak.unwrap_or_default();
-    let after = before.with(crash);
-    state.streak = Some(after);
-    if before.is_long() && !after.is_long() && state.attempts < ATTEMPTS_MAX + 2 {
-        state.clear_failures();
-        state.streak = None;
-    }
-}
-
 impl Crash {
     fn age_ms(&self, run: &Assignment) -> u64 {
-        if run.is_served(self.epoch) {
-            elapsed_ms(run.ready_at, self.at)
-        } else {
-            0
-        }
+        elapsed_ms(run.ready_at, self.at) * u64::from(run.is_served(self.epoch))
+    }
+
+    fn stay_ms(&self, run: &Assignment) -> u64 {
+        elapsed_ms(run.ordered_at.max(self.opened_at), self.at)
     }
 
     fn involves(&self, run: &Assignment) -> bool {
         !run.release && (run.is_pending(self.epoch) || self.age_ms(run) < LASTED_MS)
     }
 
-    fn has_culprit(&self) -> bool {
-        self.doubtful == 1 && self.has_witness && self.most >= INTERRUPTIONS_MAX - 1
+    /// The suspects are the items with the most crashes, if the worker has worked long enough to be their witness.
+    fn find_suspects(&mut self, doubtful: &[(&Assignment, WorkState)], worked_ms: u64) {
+        let witnessed = doubtful.iter().filter_map(|(run, state)| {
+            let mut retry = state.retry.filter(|_| state.interruptions > 0)?;
+            // An item that has now loaded has overcome whatever ended its earlier loads.
+            let has_recovered = retry.was_loading() && !run.is_pending(self.epoch);
+            retry.add_run(self.age_ms(run), self.stay_ms(run));
+            (!has_recovered && worked_ms >= retry.witness_ms())
+                .then_some((state.interruptions, retry.witness_ms()))
+        });
+        (self.most, self.witness_ms) = witnessed.max().unwrap_or_default();
+        let suspects = Vec::from_iter(doubtful.iter().filter(|(run, state)| self.suspects(run, state)));
+        self.suspects = suspects.len() as u64;
+        if let [(only, _)] = suspects[..] {
+            // A run that is as young may be the cause, unless it is far behind in crashes. Loads give less evidence.
+            let lead = if self.age_ms(only) > 0 {
+                3
+            } else {
+                MANY_CRASHES - 3
+            };
+            let rivals = doubtful.iter().filter(|(run, state)| {
+                let is_close = state.interruptions.saturating_add(lead) >= self.most.min(MANY_CRASHES);
+                state.interruptions > self.most || (is_close && self.age_ms(run) < self.age_ms(only) + 1_000)
+            });
+            self.has_culprit = self.most >= INTERRUPTIONS_MAX - 1 && rivals.count() == 1;
+        }
     }
 
-    /// Whether another worker has recently crashed without this item.
-    fn follows_unrelated_crash(&self, txn: &Txn<'_>, state: &WorkState) -> bool {
-        faults::all(txn).any(|other| {
-            let shared_at = state.failure_on(&other.name).map(|failure| failure.last_at);
-            other.fault == Fault::Crashed
-                && other.name != self.name
-                && Some(other.failed_at) > shared_at.max(state.failing_since)
-        })
+    fn suspects(&self, run: &Assignment, state: &WorkState) -> bool {
+        state.interruptions.min(MANY_CRASHES) == self.most.min(MANY_CRASHES)
+            && self.age_ms(run) < self.witness_ms
     }
 
     fn failure(&self, age_ms: u64) -> Failure<'_> {
@@ -155,66 +148,27 @@ impl Crash {
         }
     }
 
-    /// Counts the crash against an item, if it is involved. `waits` alternates among the likeliest causes.
-    pub(super) fn mark(
-        &self,
-        txn: &mut Txn<'_>,
-        id: WorkerId,
-        run: &Assignment,
-        state: &mut WorkState,
-        waits: &mut bool,
-    ) {
+    /// Counts the crash against an item, if it is involved.
+    pub(super) fn mark(&self, txn: &mut Txn<'_>, id: WorkerId, run: &Assignment, state: &mut WorkState) {
         if !self.involves(run) {
-            state.streak = None;
             return;
         }
-        if let Some(number) = self.number {
-            add_to_streak(state, number);
-        }
-        let mut age_ms = self.age_ms(run);
-        let has_run_longer = state
-            .retry
-            .is_some_and(|retry| retry.longest_ms >= proof_ms(age_ms));
-        let may_be_chance =
-            state.is_set_aside() && has_run_longer && self.follows_unrelated_crash(txn, state);
+        let (kind, failure) = (run.work.kind(), self.failure(self.age_ms(run)));
+        let is_suspect = self.suspects(run, state);
         if let Some(retry) = state.retry.as_mut().filter(|_| state.interruptions > 0) {
             // A pool's handler works before it is reported as ready, so each of its runs counts.
             let shortest_ms = u64::from(txn.scope() != Scope::ROOT);
-            retry.longest_ms = retry.longest_ms.max(age_ms).max(shortest_ms);
-            if may_be_chance {
-                // While workers keep dying, a good item would never outlast its longest run, and wait ever longer.
-                (retry.proof_ms, state.attempts) = (0, state.attempts.min(ATTEMPTS_MAX + 1));
-            }
+            retry.add_run(failure.age_ms.max(shortest_ms), self.stay_ms(run));
         }
-        let strikes = state.strikes();
-        let is_likeliest = state.interruptions == self.most && strikes >= INTERRUPTIONS_MAX - 1;
-        let evidence = if health::is_served_by_other(txn, run.work, state, id) {
-            Evidence::Served
-        } else if is_likeliest && self.has_culprit() {
-            Evidence::Against
-        } else if self.has_witness && strikes >= LONG_SEARCH {
-            Evidence::Shared
-        } else {
-            Evidence::Unclear
+        let evidence = match is_suspect {
+            _ if health::is_served_by_other(txn, run.work, state, id) => Evidence::Served,
+            true if self.has_culprit && state.strikes() >= INTERRUPTIONS_MAX - 1 => Evidence::Against,
+            true => Evidence::Among(self.suspects),
+            false => Evidence::Unclear,
         };
-        *waits ^= is_likeliest;
-        if strikes >= LONG_SEARCH - 1 && !may_be_chance {
-            // The next witness must outlast this session and every run, which none does if all work crashes workers.
-            age_ms = elapsed_ms(self.opened_at, self.at).max(state.retry.unwrap_or_default().longest_ms);
-        }
-        let mut wait_ms = 0;
-        if is_likeliest && *waits {
-            wait_ms = proof_ms(age_ms.max(elapsed_ms(run.ordered_at.max(self.opened_at), self.at)));
-        }
-        let failure = self.failure(age_ms);
-        item_health::transition(state, &failure, evidence, wait_ms);
+        item_health::transition(state, &failure, evidence);
         if evidence == Evidence::Served && failure.alone {
-            transition(
-                txn,
-                run.work.kind(),
-                &self.name,
-                Event::RunsElsewhere(self.at, true),
-            );
+            transition(txn, kind, &self.name, Event::RunsElsewhere(self.at, true));
         }
     }
 }

@@ -14,7 +14,6 @@ use crate::work::item_health::{self, Evidence};
 use crate::work::progress::WorkerProgress;
 use crate::work::row::{self, REVIEWS};
 use crate::work::state::WorkState;
-use crate::work::streak::CrashStreak;
 use crate::work::worker_health::{Event, transition};
 use crate::work::{faults, update, work_state, worker};
 
@@ -80,7 +79,7 @@ pub(super) fn record_failure(
         age_ms,
         alone,
     };
-    item_health::transition(state, &failure, evidence, 0);
+    item_health::transition(state, &failure, evidence);
     worker::update_progress(txn, id, |progress| progress.recovered = 0);
     match evidence == Evidence::Served || state.previous.is_some() || state.failed_on.len() == 1 {
         _ if state.is_set_aside() => {}
@@ -198,9 +197,7 @@ fn review_item(txn: &mut Txn<'_>, work: WorkItemId) -> Option<()> {
     let retry = state.retry.as_mut()?;
     retry.review_at = None;
     if let Some(id) = before.holder.filter(|id| is_served_by(txn, work, *id)) {
-        let is_followed = before.streak.is_some_and(CrashStreak::is_long);
-        let needed_ms = if is_followed { LASTED_MS } else { retry.proof_ms };
-        let lasted_at = after(worker::assignment(txn, id, work)?.ready_at, needed_ms);
+        let lasted_at = after(worker::assignment(txn, id, work)?.ready_at, retry.proof_ms);
         if lasted_at > txn.log_time {
             retry.review_at = Some(lasted_at);
         } else {
@@ -210,7 +207,6 @@ fn review_item(txn: &mut Txn<'_>, work: WorkItemId) -> Option<()> {
                 retry.review_at = Some(after(txn.log_time, LASTED_MS));
             } else {
                 state.clear_failures();
-                state.streak = before.streak.filter(|_| needed_ms < LASTED_MS);
             }
         }
     }

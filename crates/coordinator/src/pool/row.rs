@@ -6,7 +6,7 @@ use quorate_state::{Rows, Scope, Table, TableTag, stored_row};
 
 use crate::object_id::LeaseId;
 use crate::txn::Txn;
-use crate::work::{drains, faults, policy, streak};
+use crate::work::{drains, faults, policy};
 
 pub(crate) const POOLS_MAX: usize = 256;
 pub(crate) const ITEMS_MAX: usize = 100_000;
@@ -88,7 +88,6 @@ pub(crate) fn change<T>(
                 faults::clear(txn, left.kind, &left.name);
             }
             drains::keep_latest(txn, 0);
-            streak::forget(txn, policy::POOL_KIND.worker_kind());
             POOLS.delete(txn, &pool.name);
         }
         result

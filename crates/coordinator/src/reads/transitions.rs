@@ -93,12 +93,11 @@ fn of_worker(record: Option<&WorkerFaults>) -> Verdict {
 }
 
 fn of_item(item: &WorkState) -> Verdict {
-    let waits = item.retry.is_some_and(|retry| retry.wait_ms > 0);
     match item.last_fault() {
         None => ("good", "a run has lasted, or the item was changed or retried"),
         _ if item.is_set_aside() => ("set aside", "it keeps failing on workers that run other items"),
         _ if item.is_throttled() => ("suspect", "it keeps hanging or crashing, so it loads alone"),
-        _ if waits => ("suspect", "its workers keep crashing, so it may start late"),
+        _ if item.batch_max().is_some() => ("suspect", "it may have crashed a worker that ran other items"),
         Some(fault) => failing(fault),
     }
 }

@@ -15,7 +15,6 @@ use super::row::{
     review_key, transit_key,
 };
 use super::state::WorkState;
-use super::streak::LAST_CRASH;
 use super::worker::{self, WorkLoad, WorkerState};
 use crate::object_id::{LeaseId, WorkerId};
 
@@ -62,7 +61,6 @@ impl WorkAudit {
                 COPIES.decode(key, value)?;
                 self.listed.push(key.to_vec());
             }
-            TableTag::LastCrash => LAST_CRASH.decode(key, value).map(drop)?,
             TableTag::Policy => POLICY.decode(key, value).map(drop)?,
             TableTag::DrainedProcess => DRAINS.decode(key, value).map(drop)?,
             TableTag::Job => job::is_valid_row(key, value).then_some(())?,

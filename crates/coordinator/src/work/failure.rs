@@ -4,8 +4,6 @@ use quorate_format::v1;
 use quorate_state::{coded_enum, stored_struct};
 use quorate_types::{Epoch, LogTime};
 
-use super::streak::CrashNumber;
-
 coded_enum! {
     /// How an assignment failed: with an error, without a report in time, or with the worker's process.
     Fault {
@@ -44,18 +42,37 @@ pub struct WorkFailure {
 #[non_exhaustive]
 pub struct Retry {
     pub(crate) at: LogTime,
-    /// How long other items must run before this one starts, so that the next crash tells them apart.
+    /// How long it may wait for a worker on which the next crash would tell it from other items.
     pub wait_ms: u64,
     /// How long a run must last to clear the failures, and when the current one will have.
     pub(crate) proof_ms: u64,
     pub(crate) review_at: Option<LogTime>,
     /// The number of missed deadlines.
     pub timeouts: u32,
-    /// The longest time for which it was ready between two crashes. In a pool, any such run counts as 1 ms or more.
+    /// The longest and shortest times for which it was ready between two crashes. In a pool, they are 1 ms or more.
     pub(crate) longest_ms: u64,
+    pub(crate) shortest_ms: u64,
+    /// How long it had been on its worker at the last crash, including its load.
+    pub(crate) stay_ms: u64,
+    /// How many suspects may run together with it, itself included; 0 unless it is suspected of a crash.
+    pub batch_max: u64,
 }
 
 impl Retry {
+    pub(crate) fn add_run(&mut self, age_ms: u64, stay_ms: u64) {
+        if self.longest_ms == 0 || age_ms < self.shortest_ms {
+            self.shortest_ms = age_ms;
+        }
+        (self.longest_ms, self.stay_ms) = (self.longest_ms.max(age_ms), stay_ms);
+    }
+
+    /// How long a worker must have run other items for its crash to be evidence against this one. The more the
+    /// item's runs vary, the longer a worker can survive by chance.
+    pub fn witness_ms(&self) -> u64 {
+        let spread_ms = self.longest_ms.saturating_sub(self.shortest_ms).min(LASTED_MS);
+        proof_ms(self.longest_ms.max(self.stay_ms)) + 2 * spread_ms
+    }
+
     /// Whether the item was not ready when it last failed.
     pub fn was_loading(&self) -> bool {
         self.proof_ms == proof_ms(0)
@@ -67,16 +84,16 @@ impl Retry {
 pub(crate) struct Crash {
     pub(crate) name: String,
     pub(crate) epoch: Epoch,
-    /// When the session opened, or got the oldest of its items if that was later.
     pub(crate) opened_at: LogTime,
     pub(crate) at: LogTime,
     /// The number of items that may have caused it.
     pub(crate) involved: u64,
-    /// The most earlier interruptions of any of them, and how many are not ruled out.
+    /// The suspects have so many earlier interruptions, and runs younger than `witness_ms`.
     pub(crate) most: u32,
-    pub(crate) doubtful: u64,
-    pub(crate) has_witness: bool,
-    pub(crate) number: Option<CrashNumber>,
+    pub(crate) witness_ms: u64,
+    pub(crate) suspects: u64,
+    /// Whether there is one suspect, and no other run is as likely a cause.
+    pub(crate) has_culprit: bool,
 }
 
 /// A run that has been ready for this long has lasted, whatever came before.
@@ -96,8 +113,8 @@ pub(crate) fn elapsed_ms(since: LogTime, now: LogTime) -> u64 {
 }
 
 stored_struct! {
-    Retry <=> v1::WorkRetry { wait_ms, proof_ms, timeouts, longest_ms; at_ms: at, review_at_ms: review_at }
-    Crash <=> v1::WorkerCrash { name, epoch, involved, most, doubtful, has_witness, number; opened_at_ms: opened_at, at_ms: at }
+    Retry <=> v1::WorkRetry { wait_ms, proof_ms, timeouts, longest_ms, shortest_ms, stay_ms, batch_max; at_ms: at, review_at_ms: review_at }
+    Crash <=> v1::WorkerCrash { name, epoch, involved, most, suspects, has_culprit, witness_ms; opened_at_ms: opened_at, at_ms: at }
     WorkFailure <=> v1::WorkFailure { worker, fault, alone; first_at_ms: first_at, last_at_ms: last_at }
 }
 

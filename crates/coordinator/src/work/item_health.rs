@@ -17,13 +17,13 @@ pub(crate) enum Evidence {
     /// Nothing else runs either.
     Outage,
     Unclear,
-    /// It keeps crashing workers that run other items, but never as the only suspect. So it must load alone.
-    Shared,
+    /// The worker runs other items, and has crashed with so many suspects.
+    Among(u64),
     /// The worker runs other items, and none of them is as likely a cause.
     Against,
 }
 
-pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence: Evidence, wait_ms: u64) {
+pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence: Evidence) {
     let &Failure { fault, at, .. } = failure;
     state.add_failure(failure.worker, fault, failure.why, at, failure.alone);
     if evidence != Evidence::Served {
@@ -37,10 +37,9 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
     state.attempts = match evidence {
         Evidence::Against if is_costly => state.attempts.saturating_add(1).max(ATTEMPTS_MAX),
         Evidence::Against if fault == Fault::Failed && !state.is_set_aside() => state.attempts + 1,
-        Evidence::Shared | Evidence::Unclear if fault == Fault::Crashed && state.is_set_aside() => {
+        Evidence::Among(_) | Evidence::Unclear if fault == Fault::Crashed && state.is_set_aside() => {
             state.attempts.saturating_add(1)
         }
-        Evidence::Shared => state.attempts.max(1),
         Evidence::Outage => 0,
         _ => state.attempts,
     };
@@ -54,10 +53,20 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
         }
         (true, true) => after(at, share_ms.clamp(MINUTE_MS, DAY_MS)),
         (true, false) => soon.max(after(at, share_ms.min(MINUTE_MS))),
+        // Workers that restart at once would crash many times before one of them has become a witness.
+        (false, true) if fault == Fault::Crashed && retry.longest_ms <= 1 => soon,
         (false, _) if fault == Fault::Crashed => at,
         (false, _) => soon.max(after(at, share_ms.min(4_000))),
     };
-    retry.wait_ms = if state.is_set_aside() { 0 } else { wait_ms };
+    retry.batch_max = match evidence {
+        _ if fault != Fault::Crashed => 0,
+        _ if state.is_set_aside() => 1,
+        Evidence::Among(suspects) => suspects.div_ceil(2),
+        _ => retry.batch_max / 2,
+    };
+    let may_wait = fault == Fault::Crashed && state.strikes() >= INTERRUPTIONS_MAX;
+    retry.wait_ms = u64::from(may_wait && state.attempts != ATTEMPTS_MAX)
+        * (u64::from(state.strikes()) * retry.witness_ms()).min(5 * MINUTE_MS);
     if fault == Fault::Crashed && retry.longest_ms > 0 {
         // The suspicion may still be wrong, so its cost starts low.
         let since_verdict = state.attempts.checked_sub(ATTEMPTS_MAX);
@@ -66,7 +75,11 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
         (retry.at, retry.wait_ms) = (retry.at.min(after(at, limit_ms)), retry.wait_ms.min(limit_ms));
     }
     retry.timeouts = retry.timeouts.saturating_add((fault == Fault::Hung).into());
-    retry.proof_ms = proof_ms(failure.age_ms).max(if state.attempts > 0 { retry.proof_ms } else { 0 });
+    retry.proof_ms = proof_ms(failure.age_ms.max(retry.longest_ms)).max(if state.attempts > 0 {
+        retry.proof_ms
+    } else {
+        0
+    });
     // A failed move does not end the holder's run, and nothing else would clear the failures before that run.
     if evidence != Evidence::Served || state.failing_since.is_none() {
         retry.review_at = None;

@@ -29,7 +29,6 @@ pub(crate) mod progress;
 pub(crate) mod row;
 pub(crate) mod served;
 pub(crate) mod state;
-pub(crate) mod streak;
 #[cfg(test)]
 mod tests;
 pub(crate) mod update;

@@ -112,7 +112,7 @@ stored_row! {
     WorkState <=> v1::WorkRow {
         holder, next, former, retired, generation, weight, priority, failures, failure,
         failed_on, interruptions, attempts, previous, revoked, in_transit, retry,
-        copies, copy_failures, promoted, streak;
+        copies, copy_failures, promoted;
         free_at_ms: free_at, stays_until_ms: stays_until, failing_since_ms: failing_since
     }
     key WorkItemId = _ => [];

@@ -8,13 +8,10 @@ use quorate_types::LogTime;
 
 use super::copy::{CopyFailures, WorkCopy};
 use super::failure::{Fault, Retry, WorkFailure};
-use super::streak::CrashStreak;
 use crate::object_id::WorkerId;
 
 /// An item is set aside when it has used up this many attempts.
 pub(crate) const ATTEMPTS_MAX: u32 = 5;
-/// After so many crashes, spreading and late starts have failed to separate an item from the others.
-pub(crate) const LONG_SEARCH: u32 = 9;
 const FAILED_ON_MAX: usize = 8;
 
 /// The assignment state of a work item.
@@ -64,8 +61,6 @@ pub struct WorkState {
     pub copy_failures: Option<CopyFailures>,
     /// The id of the copy from which the holder's run began.
     pub promoted: Option<u64>,
-    /// `None` unless the item has been in a crash. A short run does not clear it.
-    pub streak: Option<CrashStreak>,
 }
 
 /// Why a move is rejected.
@@ -104,11 +99,15 @@ impl WorkState {
         self.interruptions.saturating_sub(excused as u32)
     }
 
-    /// If the item has been in so many crashes that it must be tried with few others: how long each try takes.
-    /// The first retry after a verdict does not wait for that, because the verdict may be wrong.
-    pub fn slow_start_ms(&self) -> Option<u64> {
-        let keeps_crashing = self.last_fault() == Some(Fault::Crashed) && self.strikes() >= LONG_SEARCH;
-        (keeps_crashing && self.attempts != ATTEMPTS_MAX).then_some(self.retry?.proof_ms)
+    /// If the item is suspected of crashing workers: how many suspects may run on one worker, itself included.
+    pub fn batch_max(&self) -> Option<u64> {
+        Some(self.retry?.batch_max).filter(|count| *count > 0)
+    }
+
+    /// Whether the planner should find out if the item crashes its workers. A standby is given up only for strikes.
+    pub fn keeps_crashing(&self) -> bool {
+        let is_doubted = self.copies.is_empty() && (self.interruptions >= 3 || self.batch_max().is_some());
+        self.last_fault() == Some(Fault::Crashed) && (self.strikes() >= 2 || is_doubted)
     }
 
     /// A worker's copy of the item.

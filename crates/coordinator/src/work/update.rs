@@ -70,7 +70,6 @@ pub(crate) fn retry(txn: &mut Txn<'_>, work: WorkItemId) {
     {
         let mut after = before.clone();
         after.clear_failures();
-        after.streak = None;
         after.free_at = after.free_at.min(txn.log_time);
         put(txn, work, Some(&before), after);
     }

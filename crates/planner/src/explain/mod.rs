@@ -189,15 +189,9 @@ fn explain_unassigned(
         return (AssignmentState::AwaitingRetry, vec![sentence]);
     }
     let wait_ms = work_state.retry.map_or(0, |retry| retry.wait_ms);
-    let starts_slowly = work_state.slow_start_ms().is_some()
-        && !work.kind().is_task()
-        && context.choose_worker(work, &WorkState::default()).is_some();
     let next = match context.choose_worker(work, work_state) {
-        _ if starts_slowly => {
-            "Its workers keep crashing, so it waits its turn to run with few other suspects.".into()
-        }
         Some(_) if wait_ms > 0 => format!(
-            "It starts {} after other work, to show whether it crashes workers.",
+            "Its workers keep crashing, so it waits up to {} for one that can show whether it is the cause.",
             seconds(wait_ms)
         ),
         Some(index) => format!(

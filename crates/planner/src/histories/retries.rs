@@ -2,7 +2,7 @@
 
 use quorate_coordinator::Fault;
 
-use super::checks::all_is_held;
+use super::checks::{all_is_held, assert_no_false_verdict};
 use super::scenarios::{broken, loaded};
 use super::world::World;
 
@@ -54,4 +54,21 @@ fn a_retry_that_fails_on_a_sick_worker_is_repeated_on_a_healthy_one() {
     });
     world.restart("q1");
     world.within(120, all_is_held);
+}
+
+#[test]
+fn a_segment_that_crashes_nodes_is_found_while_new_segments_keep_loading() {
+    let mut world = loaded("d1 q1 q2", 1);
+    world.nodes.values_mut().for_each(|node| node.item_ms = 1_500);
+    let segment = world.cluster.flush(world.collections[0], 5_000);
+    world.bad_segments.insert(segment, Fault::Crashed);
+    while world.cluster.image().set_aside_work().count() == 0 {
+        assert!(
+            world.crashes <= 20 && world.elapsed_ms < 1_000_000,
+            "{}",
+            world.crashes
+        );
+        world.cluster.flush(world.collections[0], 5_000);
+        world.run(1, assert_no_false_verdict);
+    }
 }

@@ -109,7 +109,7 @@ impl World {
             self.interrupted_alone.extend(started.keys());
         }
         let (id, mut suspects) = (self.cluster.worker_ids[name], self.items());
-        suspects.retain(|(_, state)| state.holder == Some(id) && state.slow_start_ms().is_some());
+        suspects.retain(|(_, state)| state.holder == Some(id) && state.batch_max().is_some());
         if let [(work, _)] = suspects[..] {
             self.interrupted_alone.push(work);
         }

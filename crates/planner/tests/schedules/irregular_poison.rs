@@ -103,21 +103,50 @@ fn an_unrelated_crash_does_not_undo_a_confirmed_verdict() {
     assert!(!world.within(60_000, |world| set_aside(world) == 0));
 }
 
-/// At first this looks just like poison, so the search begins. It must end when the crashes go on without its suspects.
 #[test]
-fn two_workers_that_keep_dying_in_turn_lose_little_to_false_alarms() {
-    let (mut world, mut random) = (start(setup(2, 8), 0), Random(0));
-    let (mut running, mut seconds) = (0.0, 0.0);
-    for round in 0..200 {
-        for _ in 0..2 + random.below(40) {
-            world.run(1_000);
-            (running, seconds) = (running + world.running(), seconds + 1.0);
+fn several_among_few_workers_are_all_set_aside() {
+    for (setup, count) in [
+        (setup(3, 15), 2),
+        (setup(3, 15), 3),
+        (setup(2, 8), 2),
+        (setup(1, 8), 2),
+    ] {
+        let (mut world, mut random, mut crashes) = (start(setup, 0), Random(0), 0);
+        let mut runs = vec![(None, 0); count];
+        while (count..setup.items).any(|item| !world.is_served(item)) || set_aside(&world) != count as u64 {
+            assert!(crashes <= 40 * count && world.now < HOUR_MS, "{count} {setup:?}");
+            world.run(500);
+            for (item, (owner, crashes_at)) in runs.iter_mut().enumerate() {
+                if *owner != world.owner(item) {
+                    (*owner, *crashes_at) = (world.owner(item), world.now + random.below(40_000) as u64);
+                }
+                if let Some(victim) = owner.take_if(|_| world.now >= *crashes_at) {
+                    world.apply(Event::Kill(victim));
+                    crashes += 1;
+                }
+            }
         }
-        world.apply(Event::Kill(round % 2));
-        assert!(world.within(3_000, all_run) || round >= 24, "{round}");
     }
-    assert!(running / seconds >= 0.95, "{}", running / seconds);
-    assert!(world.within(200_000, |world| all_run(world) && set_aside(world) == 0));
+}
+
+/// Every item is in most of these crashes, but no worker outlives the others.
+#[test]
+fn workers_that_keep_dying_in_turn_cause_no_verdict() {
+    for (workers, least) in [(1, 0.8), (2, 0.99), (3, 0.99)] {
+        let (mut world, mut random) = (start(setup(workers, 8), 0), Random(0));
+        let (mut running, mut seconds) = (0.0, 0.0);
+        for round in 0..100 {
+            for _ in 0..2 + random.below(40) {
+                world.run(1_000);
+                (running, seconds) = (running + world.running(), seconds + 1.0);
+            }
+            world.apply(Event::Kill(round % workers));
+            world.within(3_000, all_run);
+            assert_eq!(set_aside(&world), 0, "{workers} {round}");
+        }
+        assert!(running / seconds >= least, "{workers}: {}", running / seconds);
+        assert!(world.within(if workers == 1 { 200_000 } else { 5_000 }, all_run));
+    }
 }
 
 #[test]

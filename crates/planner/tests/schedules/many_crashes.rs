@@ -2,7 +2,7 @@
 
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 
-use crate::promises::{all_run, setup};
+use crate::promises::{all_run, set_policy, setup};
 use crate::real::Real;
 use crate::schedule::{Defect, Event, Random, Setup};
 use crate::world::World;
@@ -113,14 +113,43 @@ fn everything_runs_a_minute_after_a_release_that_crashes_at_irregular_times() {
 
 #[test]
 fn a_wrong_verdict_ends_although_workers_keep_dying() {
-    let (mut world, mut random) = (World::new(Real::new(FEATURE_LEVEL_MAX), setup(3, 4)), Random(5));
-    world.run(10_000);
-    let (mut late, mut has_verdict) = (0, false);
-    for _ in 0..400 {
-        world.run(2_000 + random.below(25_000) as u64);
-        world.apply(Event::Kill(random.below(3)));
-        late += u32::from(!world.within(3_000, all_run));
-        has_verdict |= world.control.pool().summary().set_aside > 0;
+    for run_ms in [3_000, 10_000, 20_000] {
+        let (mut world, mut random) = (World::new(Real::new(FEATURE_LEVEL_MAX), setup(3, 4)), Random(5));
+        let has_verdict = |world: &World<Real>| world.control.pool().summary().set_aside > 0;
+        world.apply(Event::Spoil(0, Defect::CrashesAfter(run_ms)));
+        assert!(world.within(900_000, has_verdict));
+        world.repair_items();
+        let mut late = 0;
+        for _ in 0..150 {
+            world.run(2_000 + random.below(25_000) as u64);
+            world.apply(Event::Kill(random.below(3)));
+            late += u32::from(!world.within(3_000, all_run));
+        }
+        assert!(!has_verdict(&world) && late < 18, "{run_ms}: {late}");
     }
-    assert!(has_verdict && late < 50, "{has_verdict} {late}");
+}
+
+#[test]
+fn items_that_queued_through_an_outage_of_crashes_are_no_suspects() {
+    let setup = Setup {
+        load_ms: 5_000,
+        loaders: 4,
+        ..setup(5, 30)
+    };
+    let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup);
+    (0..5).for_each(|index| world.apply(Event::Set(index, Some(Defect::CrashesAfter(3_000)))));
+    world.run(60_000);
+    (0..5).for_each(|index| world.apply(Event::Set(index, None)));
+    assert!(world.within(25_000, all_run));
+}
+
+#[test]
+fn no_item_waits_for_a_witness_that_is_full() {
+    let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup(3, 3));
+    set_policy(&mut world, |policy| policy.max_items_per_worker = Some(1));
+    for kill in 0..12 {
+        world.run(2_000);
+        world.apply(Event::Kill(0));
+        assert!(world.within(3_000, all_run), "{kill}");
+    }
 }

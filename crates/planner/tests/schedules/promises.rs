@@ -143,8 +143,10 @@ fn poison_costs_a_logarithmic_number_of_crashes() {
                 world.control.pool().set_aside_work().next().is_some()
             });
             let excused = (delay_ms / 4_000).min(8) as usize;
+            // A single worker is the canary only by chance.
+            let chance = usize::from(workers == 1);
             assert!(
-                is_found && world.crashes <= items.ilog2() as usize + 6 + excused,
+                is_found && world.crashes <= items.ilog2() as usize + 6 + excused + chance,
                 "{} crashes: {setup:?}",
                 world.crashes
             );
@@ -185,7 +187,7 @@ fn bystanders_of_earlier_crashes_do_not_hide_poison() {
 }
 
 #[test]
-fn a_new_leader_does_not_restart_a_late_start() {
+fn a_new_leader_does_not_restart_the_wait_of_a_suspect() {
     let mut world = start(setup(2, 8));
     let is_late = |world: &World<Real>| {
         let pool = world.control.pool();

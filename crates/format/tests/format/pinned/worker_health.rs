@@ -111,15 +111,17 @@ fn lasting_runs_and_policies() {
         review_at_ms: 4,
         timeouts: 5,
         longest_ms: 6,
+        shortest_ms: 7,
+        stay_ms: 8,
+        batch_max: 9,
     });
     assert_bytes(
         &WorkRow {
             in_transit: true,
             retry,
-            streak: Some(v1::CrashStreak { length: 1, last: 2 }),
             ..Default::default()
         },
-        "9001019a010c080110021803200428053006ba010408011002",
+        "9001019a0112080110021803200428053006380740084809",
     );
     let crash = Some(v1::WorkerCrash {
         name: "w".into(),
@@ -128,16 +130,16 @@ fn lasting_runs_and_policies() {
         at_ms: 4,
         involved: 5,
         most: 6,
-        doubtful: 7,
-        has_witness: true,
-        number: Some(v1::CrashNumber { number: 1, peers: 2 }),
+        suspects: 7,
+        has_culprit: true,
+        witness_ms: 10,
     });
     assert_bytes(
         &WorkerRow {
             crash,
             ..Default::default()
         },
-        "32170a017710021803200428053006380740014a0408011002",
+        "32130a01771002180320042805300638074001500a",
     );
     assert_bytes(
         &v1::DrainedProcessRow {
