@@ -1,10 +1,14 @@
 //! Campaigns for the elected role of an active/standby service: registers this host as a candidate, waits
 //! until the cluster grants it the role, and releases the role. The candidate with the role is its holder.
 
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::pending;
+use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use quorate_client::{Candidate, Client, Grant, RoleState};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -27,13 +31,18 @@ pub(super) struct Precedence {
     pub(super) preempt_after: Option<Duration>,
 }
 
+/// `None` if the registration should be tried again.
+type Registration = Result<Option<(Candidate, Client)>, Error>;
+
 pub(super) struct Election<'a> {
     settings: &'a Settings,
     connect: &'a ClientFactory,
     precedence: Precedence,
+    /// Outlives a cancelled wait. The cluster may have accepted it, so a new one would list this host twice.
+    registering: Option<LocalBoxFuture<'a, Registration>>,
     registered: Option<(Candidate, Client)>,
     failing_since: Option<Instant>,
-    known_cluster: KnownCluster,
+    known_cluster: Rc<RefCell<KnownCluster>>,
 }
 
 fn member_addresses(client: &Client) -> Vec<String> {
@@ -53,9 +62,10 @@ impl<'a> Election<'a> {
                 priority: settings.priority,
                 preempt_after: settings.preempt_after,
             },
+            registering: None,
             registered: None,
             failing_since: None,
-            known_cluster: KnownCluster::default(),
+            known_cluster: Rc::default(),
         }
     }
 
@@ -64,16 +74,17 @@ impl<'a> Election<'a> {
     }
 
     pub(super) fn set_precedence(&mut self, precedence: Precedence) {
-        if std::mem::replace(&mut self.precedence, precedence) != precedence
-            && let Some(candidate) = self.candidate()
-        {
-            candidate.set_preempt_after(precedence.preempt_after);
-            candidate.set_priority(precedence.priority);
-            self.log_precedence("changed the priority or the preemption");
+        if std::mem::replace(&mut self.precedence, precedence) != precedence {
+            self.send_precedence("changed the priority or the preemption");
         }
     }
 
-    fn log_precedence(&self, event: &str) {
+    fn send_precedence(&self, event: &str) {
+        let Some(candidate) = self.candidate() else {
+            return;
+        };
+        candidate.set_preempt_after(self.precedence.preempt_after);
+        candidate.set_priority(self.precedence.priority);
         let service = &self.settings.service;
         tracing::info!(
             role = %service.role,
@@ -124,46 +135,17 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Tries once to register. The new candidate is not eligible, so cancelling this leaves no grant behind.
+    /// Starts an attempt to register, or continues the one that a cancelled call has started.
     async fn register(&mut self) -> Result<(), Error> {
-        let Settings { service, ttl, .. } = self.settings;
-        let client = (self.connect)().map_err(Error::Setup)?;
-        let mut campaign = client
-            .roles()
-            .campaign(service.role.as_str(), service.candidate.as_str())
-            .priority(self.precedence.priority)
-            .ttl(*ttl)
-            .eligible(false);
-        if let Some(delay) = self.precedence.preempt_after {
-            campaign = campaign.preempt_after(delay);
-        }
-        let started = match client.ready().await {
-            Ok(leader)
-                if !self
-                    .known_cluster
-                    .accepts(&member_addresses(&client), Instant::now()) =>
-            {
-                tracing::warn!(
-                    leader = leader.address,
-                    "a seed leads to a cluster with other members; using it only if that lasts {STALE_DNS_MAX:?}"
-                );
-                sleep(RETRY_INTERVAL).await;
-                return Ok(());
-            }
-            Ok(_) => campaign.start().await,
-            Err(error) => Err(error),
-        };
-        match started {
-            Ok(candidate) => {
-                self.log_precedence("registered as a candidate");
-                self.registered = Some((candidate, client));
-            }
-            Err(error @ quorate_client::Error::Unavailable { .. }) => {
-                tracing::warn!("waiting for the cluster: {error}");
-                sleep(RETRY_INTERVAL).await;
-            }
-            Err(error) => return Err(Error::Cluster(Box::new(error))),
-        }
+        let registering = self.registering.get_or_insert_with(|| {
+            let known_cluster = Rc::clone(&self.known_cluster);
+            try_register(self.settings, self.connect, self.precedence, known_cluster).boxed_local()
+        });
+        let registration = registering.await;
+        self.registering = None;
+        self.registered = registration?;
+        // The precedence may have changed since the attempt began.
+        self.send_precedence("registered as a candidate");
         Ok(())
     }
 
@@ -179,7 +161,7 @@ impl<'a> Election<'a> {
     /// Does not confirm that the service has stopped, so a successor must wait until the lease expires.
     pub(super) fn stop_renewing(&mut self) {
         if let Some((_, client)) = self.registered.take() {
-            self.known_cluster.set(member_addresses(&client));
+            self.known_cluster.borrow_mut().set(member_addresses(&client));
         }
         self.failing_since = None;
     }
@@ -225,5 +207,51 @@ impl<'a> Election<'a> {
             }
             client.close().await;
         }
+    }
+}
+
+/// The new candidate is not eligible, so dropping this future leaves no grant behind.
+async fn try_register(
+    settings: &Settings,
+    connect: &ClientFactory,
+    precedence: Precedence,
+    known_cluster: Rc<RefCell<KnownCluster>>,
+) -> Registration {
+    let Settings { service, ttl, .. } = settings;
+    let client = connect().map_err(Error::Setup)?;
+    let mut campaign = client
+        .roles()
+        .campaign(service.role.as_str(), service.candidate.as_str())
+        .priority(precedence.priority)
+        .ttl(*ttl)
+        .eligible(false);
+    if let Some(delay) = precedence.preempt_after {
+        campaign = campaign.preempt_after(delay);
+    }
+    let is_known = || {
+        known_cluster
+            .borrow_mut()
+            .accepts(&member_addresses(&client), Instant::now())
+    };
+    let started = match client.ready().await {
+        Ok(leader) if !is_known() => {
+            tracing::warn!(
+                leader = leader.address,
+                "a seed leads to a cluster with other members; using it only if that lasts {STALE_DNS_MAX:?}"
+            );
+            sleep(RETRY_INTERVAL).await;
+            return Ok(None);
+        }
+        Ok(_) => campaign.start().await,
+        Err(error) => Err(error),
+    };
+    match started {
+        Ok(candidate) => Ok(Some((candidate, client))),
+        Err(error @ quorate_client::Error::Unavailable { .. }) => {
+            tracing::warn!("waiting for the cluster: {error}");
+            sleep(RETRY_INTERVAL).await;
+            Ok(None)
+        }
+        Err(error) => Err(Error::Cluster(Box::new(error))),
     }
 }

@@ -25,6 +25,33 @@ async fn the_role_goes_to_a_healthy_candidate() {
     .await;
 }
 
+/// This has its own cluster, because each change of the priority is a write.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_registers_once_while_its_health_changes() {
+    run_scenarios(&[("flapping", flapping_check)]).await;
+}
+
+fn flapping_check(scenario: &Scenario<'_>) {
+    // The intervals differ, so that a change of health falls into each step of the registration.
+    for interval in ["32ms", "16ms", "8ms", "4ms", "2ms", "1ms"] {
+        let name = format!("every-{interval}");
+        let flags = [
+            [
+                "--host-check",
+                "if [ -s up ]; then : >up; else echo >up; false; fi",
+            ],
+            ["--check-interval", interval],
+            ["--check-failures", "1"],
+            ["--check-weight", "20"],
+            ["--ttl", "30s"],
+        ];
+        let _candidate = scenario.run_program(&name, flags.as_flattened(), "");
+        let role = scenario.cluster.succeeds(&["role", "show", scenario.role]);
+        let rows = role.lines().filter(|row| row.starts_with(&name));
+        assert_eq!(rows.count(), 1, "{role}");
+    }
+}
+
 fn host_check(scenario: &Scenario<'_>) {
     let on_change = "echo $QUORATE_CANDIDATE $1 >>events";
     let flags = [
