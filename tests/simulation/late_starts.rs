@@ -37,7 +37,7 @@ fn delayed(state: &CoordinatorState) -> impl Iterator<Item = u64> {
     })
 }
 
-/// The log time from which an unassigned item must be placed. The wait of a late start begins once there is a worker.
+/// The log time from which an unassigned item must be placed. Its wait after a crash begins once there is a worker.
 pub(crate) fn due_ms(state: &CoordinatorState, kind: WorkKind, item: &WorkState) -> u64 {
     let Some(retry) = item.retry.filter(|retry| retry.wait_ms > 0) else {
         return item.free_at.0;

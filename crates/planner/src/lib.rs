@@ -25,6 +25,7 @@ mod explain;
 #[cfg(test)]
 mod fixture;
 mod hangs;
+mod hash;
 #[cfg(test)]
 mod histories;
 mod limits;

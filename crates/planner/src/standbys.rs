@@ -4,7 +4,6 @@
 //! counting them, and a new leader finds the same places. A misplaced standby stays until its replacement is ready.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use quorate_coordinator::{
     CoordinatorCommand, CopyAction, CopyChange, WorkCommand, WorkItemId, WorkKind, WorkState, WorkerId,
@@ -13,6 +12,7 @@ use quorate_types::LogTime;
 
 use crate::context::Context;
 use crate::deadline::{PATIENT_FACTOR, usual_ms};
+use crate::hash::hash;
 use crate::state::PlannerState;
 
 const KIND: WorkKind = WorkKind::DataChannel;
@@ -49,10 +49,6 @@ struct Pass<'a> {
     standbys: usize,
     due_at: LogTime,
     changes: Vec<CopyChange>,
-}
-
-fn hash(value: impl Hash) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
 fn after(time: LogTime, ms: u64) -> LogTime {

@@ -3,16 +3,14 @@
 //! Such items go to a witness: a worker that has run for much longer than they ever survive. Until there is one, they
 //! avoid the canary, which can then become one. The suspects of a crash run in batches, one batch on each worker.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-
 use quorate_coordinator::{Fault, UnassignedWork, WorkState, WorkerId};
 use quorate_types::LogTime;
 
 use crate::context::Context;
+use crate::hash::hash;
 use crate::state::PlannerState;
 use crate::workers::LiveWorker;
 
-const HASHER: BuildHasherDefault<DefaultHasher> = BuildHasherDefault::new();
 /// The canary's item is drawn from about so many.
 const DRAWN_FROM: usize = 64;
 
@@ -58,7 +56,7 @@ pub(crate) fn choose_worker(
     );
     let drawn_for = id.filter(|id| is_idle && is_drawn(context, *id, queued, item));
     // Waiting for the canary is wasted if the worker itself is at fault, so it becomes rarer as the crashes go on.
-    let is_spared = HASHER.hash_one(id) <= u64::MAX / u64::from(item.strikes().max(2).ilog2());
+    let is_spared = hash(id) <= u64::MAX / u64::from(item.strikes().max(2).ilog2());
     let awaits_canary = may_wait && is_spared && (!is_idle || may_be_good(item));
 
     let mut choose = |fits: &dyn Fn(&LiveWorker) -> bool| {
@@ -92,7 +90,7 @@ fn may_be_good(item: &WorkState) -> bool {
 
 /// An idle canary needs one item. The first in the queue could be the same poison every time.
 fn is_drawn(context: &Context<'_>, canary: WorkerId, queued: UnassignedWork, item: &WorkState) -> bool {
-    let lot = |queued: UnassignedWork| HASHER.hash_one((canary, queued.work));
+    let lot = |queued: UnassignedWork| hash((canary, queued.work));
     let later = context
         .image
         .unassigned_work_after(queued.work.kind(), Some(queued));
