@@ -34,8 +34,6 @@ fn directed_test(bug: Bug) -> Option<&'static str> {
         }
         // A voter ignores the leader's lease merely because the vote request asks it to.
         Bug::LeaseBypassTrusted => Some("consensus::failover::vote_gate::tests::bypass_needs_own_evidence"),
-        // A heartbeat response also confirms reads that arrived after the heartbeat was sent.
-        Bug::AckTooBroad => Some("deposed_leader::no_stale_read_when_old_acknowledgements_arrive_late"),
         Bug::UncastVoteAdopted => Some("uncast_votes::a_leader_is_elected_whichever_member_the_vote_names"),
         Bug::OwnVoteNotChecked => Some("reads::a_follower_that_has_voted_for_another_ignores_the_old_leader"),
         Bug::ReportedVoteIgnored => {
@@ -86,7 +84,6 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         | Bug::LeaseBypassTrusted
         | Bug::OwnVoteNotChecked
         | Bug::ReportedVoteIgnored
-        | Bug::AckTooBroad
         | Bug::UncastVoteAdopted
         | Bug::WorkBlamedForWorker
         | Bug::ZonesStayMixed

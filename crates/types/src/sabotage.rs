@@ -95,7 +95,6 @@ bugs! {
     ReportedVoteIgnored = "reported-vote-ignored":
         "any vote that a follower reports confirms the leader's reads";
     UncastVoteAdopted = "uncast-vote-adopted": "a replica adopts a vote for itself that it has never cast";
-    AckTooBroad = "ack-too-broad": "an append response also acknowledges requests sent after it";
     TornTailAccepted = "torn-tail-accepted": "damage at the end of the log is taken for an unfinished write";
     RepairWithoutMajority = "repair-without-majority":
         "a damaged replica sets its files aside before the others have committed without it";

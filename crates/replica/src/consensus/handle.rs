@@ -23,7 +23,6 @@ use super::raft::instance::{Raft, committed_members, effective_membership};
 use super::raft::membership::is_majority;
 use super::raft::types::{LeaderId, LogId, TypeConfig, Vote, leader_term_of, position};
 use super::raft::workarounds::disk_waits::DiskWaitTracker;
-use super::raft::workarounds::snapshot_install::SnapshotInstallLock;
 use super::raft::workarounds::submit::{SubmitOutcome, submit, submit_as};
 use super::term::{LeaderTerm, LeaderTermChange};
 use super::transport::peers::Peers;
@@ -51,7 +50,6 @@ pub(crate) struct Consensus {
     pub(super) store: Arc<dyn Store>,
     pub(super) applied_state: AppliedState,
     pub(super) disk_waits: DiskWaitTracker,
-    pub(super) install_lock: SnapshotInstallLock,
     /// The newest leader term (a term and its leader) whose first entry is applied here.
     pub(super) applied_term: watch::Receiver<Option<LeaderTerm>>,
     pub(super) crash_reports: mpsc::Sender<LeaderDownReport>,
@@ -123,22 +121,13 @@ impl Consensus {
     /// Confirms the leadership with a round of heartbeats, and waits until the commit index is applied.
     /// Returns the term and that index.
     pub(crate) async fn read_index(&self) -> Result<(Term, Index), ReadIndexError> {
-        loop {
-            let applied_before = *self.applied_term.borrow();
-            let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
-            let read = read.map_err(|error| match error {
-                RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => ReadIndexError::NotLeader,
-                RaftError::APIError(_) => ReadIndexError::NoQuorum,
-                RaftError::Fatal(_) => ReadIndexError::Stopped,
-            })?;
-            // Until the leader's first entry is applied, `workarounds::voter_log` answers some appends
-            // locally on the voters' behalf, to shorten the search for their logs' ends. A round that began
-            // that early may have counted those responses, and does not prove leadership. Repeat it.
-            let leader = LeaderTerm::from_id(read.committed_leader_id());
-            if applied_before == Some(leader) {
-                return Ok((leader.term, Index(read.index())));
-            }
-        }
+        let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+        let read = read.map_err(|error| match error {
+            RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => ReadIndexError::NotLeader,
+            RaftError::APIError(_) => ReadIndexError::NoQuorum,
+            RaftError::Fatal(_) => ReadIndexError::Stopped,
+        })?;
+        Ok((Term(read.committed_leader_id().term), Index(read.index())))
     }
 
     /// Each voter that forms a majority together with this replica. Empty if this replica alone is one. The

@@ -19,7 +19,7 @@ use super::failover::vote_gate::{self, VoteDecision};
 use super::handle::Consensus;
 use super::liveness::peer_table::OpenConnection;
 use super::raft::instance::{current_vote, member_name};
-use super::raft::types::{TypeConfig, leader_term_of};
+use super::raft::types::{TypeConfig, Vote, leader_term_of};
 use super::raft::workarounds::heartbeats;
 use super::transport::caller::Caller;
 use super::transport::{convert, snapshot, wire};
@@ -38,23 +38,16 @@ impl Consensus {
         let requests = self.while_logs_agree(caller.from, requests);
         let requests = decode_appends(requests, Arc::clone(&self.observations), caller.boot, connection);
         let (raft, store) = (self.raft.clone(), Arc::clone(&self.store));
-        let (install_lock, applied_state) = (self.install_lock.clone(), self.applied_state.clone());
+        let applied_state = self.applied_state.clone();
         // The first request shows whether the stream carries heartbeats or entries.
         let responses = Box::pin(requests.fuse()).into_future().map(move |(first, rest)| {
             let is_heartbeat = first.as_ref().is_some_and(|first| first.is_heartbeat);
             let requests = stream::iter(first).chain(rest).map(|append| append.request);
             if is_heartbeat {
-                return heartbeats::respond(raft, store, install_lock, requests)
+                return heartbeats::respond(raft, store, requests)
                     .map_ok(|result| convert::to_append_result(result, false))
                     .boxed();
             }
-            let requests = requests.then(move |request| {
-                let install_lock = install_lock.clone();
-                async move {
-                    install_lock.wait_until_free().await;
-                    request
-                }
-            });
             raft.stream_append(requests)
                 .map_ok(move |result| convert::to_append_result(result, applied_state.commit_can_wait()))
                 .boxed()
@@ -66,15 +59,15 @@ impl Consensus {
         &self,
         request: wire::VoteRequest,
     ) -> Result<wire::VoteResponse, Status> {
+        let asks_bypass = request.bypass_lease;
         let mut request = convert::from_vote_request(request)?;
         let candidate = request.vote.leader_id.node_id;
-        match self
-            .check_candidate(candidate, request.leadership_transfer)
-            .await?
-        {
+        let (decision, own_vote) = self.check_candidate(candidate, asks_bypass).await?;
+        match decision {
             VoteDecision::Reject => self.reject_vote().await,
             VoteDecision::Pass { bypass_lease } => {
-                request.leadership_transfer = bypass_lease;
+                // The evidence concerns one leader. If another has won meanwhile, openraft keeps its lease.
+                request.leadership_transfer_from = bypass_lease.then_some(own_vote);
                 let response = self.raft.vote(request).await;
                 let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
                 Ok(convert::to_vote_response(&response))
@@ -92,10 +85,10 @@ impl Consensus {
 
     async fn pre_vote(&self, request: wire::VoteRequest) -> Result<wire::VoteResponse, Status> {
         let request = convert::from_vote_request(request)?;
-        match self
+        let (decision, _) = self
             .check_candidate(request.vote.leader_id.node_id, false)
-            .await?
-        {
+            .await?;
+        match decision {
             VoteDecision::Reject => self.reject_vote().await,
             VoteDecision::Pass { .. } => {
                 let response = self.raft.pre_vote(request).await;
@@ -155,23 +148,29 @@ impl Consensus {
         chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<wire::InstallSnapshotResponse, Status> {
         let _connection = self.peer_table.track_connection(caller.boot);
-        let vote = snapshot::receive(&self.raft, &self.store, &self.install_lock, chunks).await?;
+        let vote = snapshot::receive(&self.raft, &self.store, chunks).await?;
         Ok(wire::InstallSnapshotResponse {
             vote: Some(convert::to_vote(&vote)),
         })
     }
 
     /// Waits briefly for evidence of a crash or transfer, then decides if the candidate may bypass the lease.
-    async fn check_candidate(&self, candidate: NodeId, asks_bypass: bool) -> Result<VoteDecision, Status> {
+    /// Also returns this replica's vote at that time.
+    async fn check_candidate(
+        &self,
+        candidate: NodeId,
+        asks_bypass: bool,
+    ) -> Result<(VoteDecision, Vote), Status> {
         let deadline = Instant::now() + EVIDENCE_TIMEOUT;
         let mut changes = self.observations.subscribe();
         loop {
-            let followed_leader = leader_term_of(&current_vote(&self.raft).await.map_err(stopped)?);
+            let own_vote = current_vote(&self.raft).await.map_err(stopped)?;
+            let followed_leader = leader_term_of(&own_vote);
             let voter = self.observations.voter_state(followed_leader);
             let can_decide =
                 !asks_bypass || followed_leader.is_none() || vote_gate::may_bypass_lease(&voter, candidate);
             if can_decide || timeout_at(deadline, changes.changed()).await.is_err() {
-                return Ok(vote_gate::decide(&voter, candidate, asks_bypass));
+                return Ok((vote_gate::decide(&voter, candidate, asks_bypass), own_vote));
             }
         }
     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use quorate_host::{Clock, Network};
 use quorate_store::Store;
 use quorate_types::{Incarnation, Member};
@@ -27,12 +26,11 @@ use super::liveness::peer_table::PeerTable;
 use super::membership::copy_check::{CopyCheckTask, DataDirCopyCheck};
 use super::membership::removed::RemovalCheck;
 use super::raft::config::config;
-use super::raft::instance::Raft;
+use super::raft::instance::{Raft, wait_for_failure};
 use super::raft::log::RaftLog;
 use super::raft::state_machine::StateMachine;
 use super::raft::workarounds::disk_waits::DiskWaitTracker;
-use super::raft::workarounds::snapshot_install::SnapshotInstallLock;
-use super::raft::workarounds::{log_size, ticks};
+use super::raft::workarounds::log_size;
 use super::transport::caller::Caller;
 use super::transport::client::PeerNetwork;
 use super::transport::peers::Peers;
@@ -90,7 +88,6 @@ impl ConsensusSetup<'_> {
             stored_indexes,
             Arc::clone(&self.peer_table.moves),
             self.copy_check.logs.start_mark.subscribe(),
-            applied_term.clone(),
         );
         // Only a replica that has voted before may have promised not to vote during a leader's lease.
         let no_votes_for = match self.store.log_state().vote {
@@ -111,14 +108,12 @@ impl ConsensusSetup<'_> {
         let config = config(self.identity.cluster, self.timing, self.snapshot);
         let config = Arc::new(config.map_err(|error| raft_fault(error.to_string()))?);
         let disk_waits = DiskWaitTracker::new(self.timing.election_max);
-        let replication_paused = watch::Sender::new(false);
         let mut log = RaftLog::new(me, Arc::clone(self.store), disk_waits.clone());
         log.damage_suspected = Arc::clone(&peers.damage_suspected);
         let network = PeerNetwork {
             peers: Arc::clone(&peers),
             members: self.members.subscribe(),
             disk_waits: disk_waits.clone(),
-            replication_paused: replication_paused.subscribe(),
             log_end: log.watch_last_index(),
         };
         let raft = Raft::new(me, config, network, log, state).await;
@@ -129,12 +124,12 @@ impl ConsensusSetup<'_> {
             chunk_ends,
             tasks.stop_token(),
         ));
-        let keep = self.snapshot.keep;
-        tasks.spawn(log_size::purge_by_entries(raft.clone(), keep, tasks.stop_token()));
-        let (heard, stop) = (Arc::clone(&observations), tasks.stop_token());
-        let ticking = ticks::run(raft.clone(), self.timing, move |leader| heard.silence_of(leader));
-        tasks.spawn(async move { _ = stop.run_until_cancelled(ticking).await });
-        tasks.spawn(watch_raft(raft.clone(), self.faults.clone(), tasks.stop_token()));
+        tasks.spawn(watch_raft(
+            raft.clone(),
+            self.faults.clone(),
+            self.stopping.clone(),
+            tasks.stop_token(),
+        ));
 
         let (transfers, transfer_task) = TransferTask::new(
             me,
@@ -160,13 +155,12 @@ impl ConsensusSetup<'_> {
             store: Arc::clone(self.store),
             applied_state: self.applied_state.clone(),
             disk_waits,
-            install_lock: SnapshotInstallLock::default(),
             applied_term,
             crash_reports,
             copy_check: self.copy_check.clone(),
             faults: self.faults.clone(),
         };
-        self.start_failover(&consensus, isolated, replication_paused, reported);
+        self.start_failover(&consensus, isolated, reported);
         self.start_peer_checks(&consensus);
         Ok(consensus)
     }
@@ -175,7 +169,6 @@ impl ConsensusSetup<'_> {
         &self,
         consensus: &Consensus,
         isolated: watch::Sender<bool>,
-        replication_paused: watch::Sender<bool>,
         reported: mpsc::Receiver<LeaderDownReport>,
     ) {
         let (me, raft, observations) = (&consensus.me, &consensus.raft, &consensus.observations);
@@ -197,9 +190,7 @@ impl ConsensusSetup<'_> {
         self.tasks.spawn(tracker.run(self.tasks.stop_token()));
         let quorum_check = QuorumCheck {
             raft: raft.clone(),
-            observations: Arc::clone(observations),
             timing: self.timing,
-            replication_paused,
             isolated,
         };
         self.tasks.spawn(quorum_check.run(self.tasks.stop_token()));
@@ -280,20 +271,8 @@ impl ConsensusSetup<'_> {
 }
 
 /// Raises a fault if openraft stops without being asked to.
-async fn watch_raft(raft: Raft, faults: Faults, stop: CancellationToken) {
-    // Both metrics channels close with openraft's task. Wait on the one that rarely changes, and then read
-    // the error from the other.
-    let mut server = raft.server_metrics();
-    let ended = async { while server.changed().await.is_ok() {} };
-    tokio::select! {
-        () = ended => {}
-        () = stop.cancelled() => return,
-    }
-    let running = raft.metrics().borrow_watched().running_state.clone();
-    if let Err(fatal) = running
-        && !stop.is_cancelled()
-        && !matches!(fatal, openraft::errors::Fatal::Stopped)
-    {
+async fn watch_raft(raft: Raft, faults: Faults, stopping: watch::Receiver<bool>, stop: CancellationToken) {
+    if let Some(Some(fatal)) = stop.run_until_cancelled(wait_for_failure(&raft, stopping)).await {
         faults.raise(Fault::Raft {
             why: fatal.to_string(),
         });

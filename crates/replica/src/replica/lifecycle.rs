@@ -214,6 +214,8 @@ impl Replica {
                 }
                 // Another replica has just taken over.
                 Err(TransferError::NotLeader) => return,
+                // This replica has won the election itself.
+                Err(TransferError::TimedOut) if Instant::now() < deadline => {}
                 Err(error) => {
                     return tracing::warn!(%error, "the leadership transfer failed; stopping anyway");
                 }

@@ -99,9 +99,4 @@ quorate_types::if_bugs_are_planted! {
     fn ignoring_the_reported_vote_would_be_noticed() {
         assert!(with_bug(Bug::ReportedVoteIgnored, || reads_stale(followers_respond)));
     }
-
-    #[test]
-    fn counting_a_response_for_later_requests_would_be_noticed() {
-        assert!(with_bug(Bug::AckTooBroad, || reads_stale(old_acknowledgements_arrive)));
-    }
 }

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use quorate_coordinator::AllocId;
 use quorate_machine::Command;
-use quorate_replica::{Profile, Replica};
+use quorate_replica::{Profile, Replica, SnapshotEvery, TransferError};
+use quorate_store::MemoryDisk;
 use quorate_types::NodeId;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use crate::harness::{in_30s, put};
 use crate::paused;
 use crate::test_network::TestNetwork;
 
@@ -81,5 +83,58 @@ fn a_waiting_transfer_does_not_delay_an_urgent_one() {
         sleep(Duration::from_millis(100)).await;
         let urgent = replicas[0].transfer_leadership(None, Instant::now() + Duration::from_millis(100));
         assert_eq!(urgent.await.unwrap().leader.unwrap().node, node(&replicas[2]));
+    });
+}
+
+#[test]
+fn no_election_interrupts_the_catch_up_of_the_only_follower() {
+    paused::run(async {
+        let network = TestNetwork::new();
+        let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
+        let leader = &replicas[0];
+        network.block(|flow| flow.caller == 0 && flow.callee == TARGET);
+        for key in 0..20 {
+            leader.propose(&put(key, 500_000), None, in_30s()).await.unwrap();
+        }
+        // The target needs five seconds to catch up.
+        network.limit_bandwidth(0, 2e6);
+        network.crash(2);
+        network.unblock_all();
+        sleep(Duration::from_millis(100)).await;
+
+        let term = leader.leadership().borrow().term;
+        let new = leader.transfer_leadership(None, in_30s()).await.unwrap();
+        assert_eq!(new.leader.unwrap().node, node(&replicas[TARGET]));
+        assert_eq!(new.term.0, term.0 + 1);
+    });
+}
+
+#[test]
+fn a_transfer_ends_when_the_old_leader_is_elected_again() {
+    paused::run(async {
+        let network = TestNetwork::new();
+        let disks = [(); 3].map(|()| MemoryDisk::new());
+        let stores = disks.each_ref().map(paused::store);
+        // The target has longer timeouts, so that the old leader campaigns first.
+        let profiles = [Profile::Zone, Profile::Region, Profile::Zone];
+        let replicas =
+            paused::cluster_with_stores(&network, &profiles, &stores, SnapshotEvery::default()).await;
+        let leader = &replicas[0];
+        disks[TARGET].stall(true);
+        write_promptly(leader).await;
+        network.crash(2);
+        sleep(Duration::from_millis(100)).await;
+
+        let (transfer, ()) = tokio::join!(leader.transfer_leadership(None, in_30s()), async {
+            sleep(Duration::from_millis(2_800)).await;
+            disks[TARGET].stall(false);
+        });
+        assert_eq!(transfer.unwrap_err(), TransferError::TimedOut);
+        let term = leader.leadership().borrow().term;
+        leader.propose(&put(0, 1), None, in_30s()).await.unwrap();
+        assert_eq!(leader.leadership().borrow().term, term, "no further election");
+
+        let repeated = leader.transfer_leadership(None, in_30s()).await;
+        assert_eq!(repeated.unwrap().leader.unwrap().node, node(&replicas[TARGET]));
     });
 }

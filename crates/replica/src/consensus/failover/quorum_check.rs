@@ -1,10 +1,9 @@
 //! Lets a leader notice that no majority acknowledges it.
 //!
-//! After one lease period openraft pauses its heartbeats so that the other voters can elect a new leader, and
-//! replication pauses too. After two lease periods the leader is *isolated*: it stops reporting itself as the
-//! leader, and waiting requests fail so that clients try elsewhere.
+//! After one lease period openraft pauses heartbeats and replication, so that the other voters can elect a new
+//! leader. After two lease periods the leader is *isolated*: it stops reporting itself as the leader, and
+//! waiting requests fail so that clients try elsewhere.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -13,16 +12,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::observations::LeaderObservations;
 use crate::base::profile::Timing;
 use crate::consensus::raft::instance::{Raft, wait_for_is_leader};
-use crate::consensus::raft::types::leader_term_of;
 
 pub(crate) struct QuorumCheck {
     pub(crate) raft: Raft,
-    pub(crate) observations: Arc<LeaderObservations>,
     pub(crate) timing: Timing,
-    pub(crate) replication_paused: watch::Sender<bool>,
     pub(crate) isolated: watch::Sender<bool>,
 }
 
@@ -33,9 +28,6 @@ impl QuorumCheck {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let time_since_quorum_ack = self.time_since_quorum_ack(&mut leading_since);
-            let paused = time_since_quorum_ack > self.timing.election_max && !self.is_transferring();
-            self.replication_paused
-                .send_if_modified(|old| std::mem::replace(old, paused) != paused);
             let isolated = time_since_quorum_ack > self.timing.election_max * 2;
             self.isolated.send_if_modified(|old| {
                 if isolated && !*old {
@@ -67,11 +59,5 @@ impl QuorumCheck {
             Some(acked) => acked.elapsed(),
             None => since.elapsed(),
         }
-    }
-
-    /// Replication must not pause during a transfer: heartbeats have stopped, but the target may be behind.
-    fn is_transferring(&self) -> bool {
-        let leader_term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote);
-        leader_term.is_some_and(|leader_term| self.observations.transfer_target(leader_term).is_some())
     }
 }

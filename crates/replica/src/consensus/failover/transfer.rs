@@ -1,9 +1,10 @@
 //! Transfers leadership, and keeps trying until the transfer completes.
 //!
-//! openraft cannot abort a transfer: the leader rejects writes and sends no heartbeats until another replica
-//! leads. So only a follower that is nearly caught up is chosen, and the transfer is repeated every
-//! [`RETRY_INTERVAL`], eventually with the other followers in turn. Only one transfer runs at a time; further
-//! requests wait for its result.
+//! openraft cannot abort a transfer: the leader rejects writes and sends no heartbeats until the next election.
+//! So only a follower that is nearly caught up is chosen, and the transfer is repeated every
+//! [`RETRY_INTERVAL`], eventually with the other followers in turn. If the only target has not taken over
+//! within an election timeout, the leader campaigns itself, and its victory ends the transfer. Only one
+//! transfer runs at a time; further requests wait for its result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,10 +47,9 @@ pub enum TransferError {
     /// No other voter can be reached.
     #[error("no other voter can be reached; start the other replicas first")]
     NoOtherVoter,
-    /// The deadline passed. The transfer continues in the background.
+    /// No replica took over in time. The transfer may continue in the background.
     #[error(
-        "no replica took over before the deadline; the transfer continues, check it with `quorate leader \
-         show`"
+        "no replica took over in time; the transfer may still complete, check it with `quorate leader show`"
     )]
     TimedOut,
     /// Too many transfers are pending.
@@ -226,14 +226,11 @@ impl TransferTask {
             .transfer_leader(target)
             .await
             .map_err(|_| TransferError::Stopped)?;
-        let done = |leadership: &Leadership| {
-            leadership.term > leader_term.term
-                && leadership
-                    .leader
-                    .as_ref()
-                    .is_some_and(|leader| leader.node != self.me)
-        };
+        let done =
+            |leadership: &Leadership| leadership.term > leader_term.term && leadership.leader.is_some();
         match timeout(RETRY_INTERVAL, self.leadership.wait_for(done)).await {
+            // Another attempt would stop writes again, and interrupt the target's catch-up with each election.
+            Ok(Ok(leadership)) if leadership.is_me => Err(TransferError::TimedOut),
             Ok(Ok(leadership)) => Ok(Some(leadership.clone())),
             Ok(Err(_)) => Err(TransferError::Stopped),
             Err(_) => Ok(None),

@@ -7,8 +7,8 @@
 //! - it has received that leader's transfer to this candidate, or
 //! - it is that leader and started the transfer.
 //!
-//! For one lease period after a restart, it grants no vote unless one of these holds. openraft restores a
-//! vote with an expired lease, so a restarted voter forgets its promise not to vote during the lease.
+//! For one lease period after a restart, it grants no vote unless one of these holds. openraft renews the
+//! lease at startup only for a committed vote, and a crash can lose that flag, whose sync is not awaited.
 
 use std::time::Duration;
 

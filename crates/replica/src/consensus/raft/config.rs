@@ -10,6 +10,8 @@ use crate::base::profile::Timing;
 /// A snapshot and a purge are requested after this many bytes of log. It equals the limit on bytes in flight,
 /// so that a follower that lacks one burst of writes needs no snapshot.
 pub(super) const LOG_CHUNK_BYTES: usize = PROPOSAL_BYTES_IN_FLIGHT_MAX;
+/// A purge by entries removes at least this many.
+const PURGE_ENTRIES_MIN: u64 = 256;
 
 pub(crate) fn config(
     cluster: ClusterId,
@@ -28,14 +30,14 @@ pub(crate) fn config(
         // A leader that restarts must not race the election that its crash has started.
         enable_leader_restore: Some(false),
         // A leader that can send but not receive keeps its followers from electing another. So once its lease
-        // has passed without a quorum's acknowledgement, it pauses its heartbeats for long enough: openraft's
+        // has passed without a quorum's acknowledgement, it sends nothing for long enough: openraft's
         // lease, one election timeout, and a margin of two heartbeats.
         quorum_loss_probe_interval: Some(2 * (ms(timing.election_max) + ms(timing.heartbeat))),
         max_payload_entries: 1_024,
         replication_lag_threshold: snapshot.entries.saturating_mul(2).max(5_000),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot.entries),
-        // `workarounds::log_size` purges instead.
-        max_in_snapshot_log_to_keep: u64::MAX,
+        max_in_snapshot_log_to_keep: snapshot.keep,
+        purge_batch_size: PURGE_ENTRIES_MIN,
         ..Config::default()
     }
     .validate()

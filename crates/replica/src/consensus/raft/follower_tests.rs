@@ -1,4 +1,4 @@
-//! Tests of the snapshot and purge workarounds, on one follower that gets its messages in an exact order.
+//! Tests of snapshots, purges and failures, on one follower that gets its messages in an exact order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,20 +8,18 @@ use openraft::alias::SnapshotOf;
 use openraft::entry::RaftEntry;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::{RaftLogReader, RaftNetworkV2, RaftSnapshotBuilder};
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, SnapshotReader, Store};
 use quorate_types::{ClusterId, Member, NodeId, Term};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::config::config;
-use super::instance::Raft;
+use super::instance::{Raft, wait_for_failure};
 use super::suite::{log, state_machine};
 use super::types::{self, Entry, LeaderId, LogId, RpcError, TypeConfig, Vote};
-use super::workarounds::snapshot_install::SnapshotInstallLock;
 use crate::base::config::SnapshotEvery;
 use crate::base::profile::Profile;
 
@@ -48,7 +46,7 @@ impl RaftNetworkV2<TypeConfig> for NoPeers {
         &mut self,
         _: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         unreachable!("there are no peers")
     }
 
@@ -113,7 +111,10 @@ async fn follower(disk: &MemoryDisk) -> Raft {
         entries: entries(10),
         leader_commit: None,
     };
-    raft.append_entries(append).await.expect("appends");
+    raft.append_entries(append)
+        .await
+        .expect("Raft runs")
+        .expect("appends");
     raft
 }
 
@@ -136,35 +137,33 @@ async fn assert_applies(raft: &Raft, last: u64) {
 async fn a_snapshot_that_ends_inside_the_log_does_not_stall_applying() {
     let raft = follower(&MemoryDisk::new()).await;
     let leader_store = store(&MemoryDisk::new());
-    let installed = SnapshotInstallLock::default()
-        .install(&raft, vote(1), snapshot(&leader_store, 5).await)
+    let installed = raft
+        .install_full_snapshot(vote(1), snapshot(&leader_store, 5).await)
         .await;
-    assert_eq!(installed.expect("Raft runs"), vote(1));
+    assert_eq!(installed.expect("Raft runs").vote, vote(1));
     assert_applies(&raft, 5).await;
     raft.append_entries(empty_append(1, 10, Some(10)))
         .await
-        .expect("Raft runs");
+        .expect("Raft runs")
+        .expect("matches");
     assert_applies(&raft, 10).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_queued_behind_another_is_installed_before_applying_resumes() {
     let disk = MemoryDisk::new();
-    let (raft, install_lock) = (follower(&disk).await, SnapshotInstallLock::default());
+    let raft = follower(&disk).await;
     raft.append_entries(empty_append(2, 0, None))
         .await
-        .expect("Raft runs");
+        .expect("Raft runs")
+        .expect("matches");
     disk.stall(true);
     let leader_store = store(&MemoryDisk::new());
     let mut tasks = Vec::new();
     let mut install = async |last| {
-        let (raft, install_lock, snapshot) = (
-            raft.clone(),
-            install_lock.clone(),
-            snapshot(&leader_store, last).await,
-        );
+        let (raft, snapshot) = (raft.clone(), snapshot(&leader_store, last).await);
         tasks.push(tokio::spawn(async move {
-            install_lock.install(&raft, vote(2), snapshot).await
+            raft.install_full_snapshot(vote(2), snapshot).await
         }));
         sleep(IDLE_WAIT).await;
     };
@@ -175,7 +174,10 @@ async fn a_snapshot_queued_behind_another_is_installed_before_applying_resumes()
     install(20).await;
     disk.stall(false);
     for installed in tasks {
-        assert_eq!(installed.await.expect("no panic").expect("Raft runs"), vote(2));
+        assert_eq!(
+            installed.await.expect("no panic").expect("Raft runs").vote,
+            vote(2)
+        );
     }
     assert_applies(&raft, 20).await;
 }
@@ -189,4 +191,19 @@ async fn a_read_that_starts_at_a_purged_index_returns_no_entries() {
         let read = log.limited_get_log_entries(start, 11).await.expect("reads");
         assert_eq!(read.len(), want, "from {start}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_of_the_state_machine_is_a_failure_and_a_shutdown_is_not() {
+    let raft = follower(&MemoryDisk::new()).await;
+    let panics = raft.external_state_machine_request(|_| panic!("a bug in the state machine"));
+    panics.await.expect("Raft runs");
+    sleep(IDLE_WAIT).await;
+    let _ = raft.append_entries(empty_append(1, 10, Some(10))).await;
+    let failure = timeout(IDLE_WAIT, wait_for_failure(&raft, watch::channel(false).1)).await;
+    assert!(failure.expect("Raft stops").is_some());
+
+    let raft = follower(&MemoryDisk::new()).await;
+    raft.shutdown().await.expect("stops");
+    assert_eq!(wait_for_failure(&raft, watch::channel(true).1).await, None);
 }

@@ -7,6 +7,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use quorate_types::{Member, NodeId};
+use tokio::sync::watch;
 
 use super::state_machine::StateMachine;
 use super::types::{Membership, TypeConfig, Vote};
@@ -24,6 +25,22 @@ pub(crate) async fn wait_for_is_leader(raft: &Raft, wanted: bool) {
         if server.changed().await.is_err() {
             return;
         }
+    }
+}
+
+/// Waits until Raft stops. Returns the reason, unless the replica is `stopping` and has asked for it.
+pub(crate) async fn wait_for_failure(
+    raft: &Raft,
+    stopping: watch::Receiver<bool>,
+) -> Option<Fatal<TypeConfig>> {
+    // Every channel closes with openraft's task, and this one rarely changes.
+    let mut snapshots = raft.watch_snapshot_progress();
+    while snapshots.next().await.is_ok() {}
+    // A panic of that task leaves no error, and a panic of the state machine's task leaves `Stopped`.
+    let running = raft.metrics().borrow_watched().running_state.clone();
+    match running {
+        Ok(()) | Err(Fatal::Stopped) => (!*stopping.borrow()).then_some(Fatal::Panicked),
+        Err(fatal) => Some(fatal),
     }
 }
 

@@ -21,7 +21,6 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use futures_util::{Stream, StreamExt, stream};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
@@ -159,32 +158,6 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         Ok(entries)
     }
 
-    async fn entries_stream<RB>(
-        &mut self,
-        range: RB,
-    ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        // Read page by page: a restart may apply 100,000 entries, which need not all be in memory at once.
-        let (from, to) = bounds(&range);
-        let log = self.clone();
-        let pages = stream::unfold(Some(from), move |from| {
-            let log = log.clone();
-            async move {
-                let from = from.filter(|from| *from < to)?;
-                match log.read_page(from, to, APPEND_BYTES_MAX).await {
-                    Ok(page) => {
-                        let next = page.last().map(|last| last.index() + 1)?;
-                        Some((page.into_iter().map(Ok).collect::<Vec<_>>(), Some(next)))
-                    }
-                    Err(error) => Some((vec![Err(error)], None)),
-                }
-            }
-        });
-        Box::pin(pages.flat_map(stream::iter))
-    }
-
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
         Ok(self.store.log_state().vote.map(from_stored_vote))
     }
@@ -201,8 +174,7 @@ impl RaftLogReader<TypeConfig> for RaftLog {
             read => read.map_err(io::Error::other)?,
         };
         let page: Vec<Entry> = page.into_iter().map(from_stored).collect::<Result<_, _>>()?;
-        // Workaround: an abandoned replication stream may ask for purged entries, and would send later ones
-        // in their place.
+        // The store skips purged entries, and openraft would send the later ones in their place.
         let is_purged = page.first().is_some_and(|first| first.index() != start);
         Ok(if is_purged { Vec::new() } else { page })
     }

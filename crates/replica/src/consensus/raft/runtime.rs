@@ -1,4 +1,4 @@
-//! The async runtime as openraft sees it: tokio, with seedable randomness and no timeouts for peer calls.
+//! The async runtime as openraft sees it: tokio, with seedable randomness.
 //!
 //! openraft draws election timeouts from its runtime's generator, which a simulation must be able to seed.
 
@@ -47,15 +47,11 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// Workaround: openraft times out a heartbeat after one interval and a vote after one election timeout,
-    /// and has no setting for either. Behind a congested link or a slow disk every response takes longer than
-    /// that, so this ignores the duration and `transport::client` sets the timeouts instead. openraft's only
-    /// other use of this is to wait for its own fatal error.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
-        _duration: Duration,
+        duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(Duration::MAX, future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

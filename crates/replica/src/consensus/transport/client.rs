@@ -18,7 +18,7 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, alias::SnapshotOf};
@@ -35,9 +35,8 @@ use super::commit_delay::CommitDelay;
 use super::peers::{Peer, Peers};
 use super::{convert, snapshot, wire};
 use crate::consensus::raft::types::{RpcError, TypeConfig, Vote};
-use crate::consensus::raft::workarounds::append_responses::{OrderedResponses, TrackedRequests};
 use crate::consensus::raft::workarounds::disk_waits::DiskWaitTracker;
-use crate::consensus::raft::workarounds::uncast_votes;
+use crate::consensus::raft::workarounds::{log_reads, uncast_votes};
 
 /// Pauses between attempts to reach a peer that does not respond; the last one repeats. The pause ends early
 /// when the crash-detection connection to the peer comes up.
@@ -51,9 +50,6 @@ pub(crate) struct PeerNetwork {
     pub(crate) peers: Arc<Peers>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) disk_waits: DiskWaitTracker,
-    /// True while this replica leads without a majority. Replication then pauses, because it would renew the
-    /// lease at the reachable followers and keep them from electing. Heartbeats detect the majority's return.
-    pub(crate) replication_paused: watch::Receiver<bool>,
     /// The index of the entry that was appended last.
     pub(crate) log_end: watch::Receiver<u64>,
 }
@@ -101,7 +97,7 @@ impl RaftClient {
         peer: &Arc<Peer>,
         request: AppendEntriesRequest<TypeConfig>,
         interval: Duration,
-    ) -> Result<StreamAppendResult<TypeConfig>, Status> {
+    ) -> Result<AppendResult<TypeConfig>, Status> {
         // Drop a heartbeat that was queued behind one that timed out. If the leader has lost its majority
         // since, sending it would delay the election. Otherwise the next heartbeat follows soon.
         if std::mem::take(&mut self.heartbeat_timed_out) {
@@ -125,7 +121,7 @@ impl RaftClient {
         convert::from_append_result(response.map_err(timed_out)??)
     }
 
-    /// The peer at its current address. openraft keeps its clients when a member's address changes.
+    /// The peer at its current address, which can be known before openraft replaces this client.
     fn peer(&self) -> Result<Arc<Peer>, Unreachable<TypeConfig>> {
         let members = self.network.members.borrow();
         let now = members.iter().find(|member| member.node == self.member.node);
@@ -146,30 +142,17 @@ fn timed_out(_: Elapsed) -> Status {
 impl NetStreamAppend<TypeConfig> for RaftClient {
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
+        mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // Track the request order, so that openraft never credits a response to a later request.
-            let mut input = TrackedRequests::new(input);
-            let in_flight = input.in_flight();
-            // Poll the first request before connecting: openraft backs off only inside the request stream,
-            // and a failure before the first poll makes it spin on a dead peer (openraft issue 1051).
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
-            if !self.sends_heartbeats {
-                let _ = self.network.replication_paused.wait_for(|paused| !paused).await;
-            }
             let (peer, sender) = (self.peer()?, first.vote.leader_id);
-            if let Some(held) = peer.last_held_entry(&first) {
-                // The peer's vote response showed that it has the entries up to `held`, so acknowledge them
-                // on its behalf. openraft sends the remaining entries on another stream.
-                return Ok(stream::iter([Ok(Ok(Some(held)))]).boxed() as BoxStream<'s, _>);
-            }
             // A heartbeat is a stream with a single request without entries. A stream must not be polled
             // after its end, so look ahead only if the first request is empty.
             let next = match first.entries.is_empty() {
@@ -193,7 +176,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             };
             let abandon = abandoned.drop_guard();
             let requests = delay.apply(stream::iter([first]).chain(next).chain(input));
-            let requests = requests.map(convert::to_append);
+            let requests = log_reads::read_ahead(requests).map(convert::to_append);
             let response = peer
                 .bulk_client()
                 .append(peer.request(requests))
@@ -208,10 +191,13 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 }
                 let response = response.map_err(unreachable)?;
                 peer.set_commit_can_wait(response.commit_can_wait);
-                let result = convert::from_append_result(response).map_err(unreachable)?;
+                let mut result = convert::from_append_result(response).map_err(unreachable)?;
+                if let Some(voter_log) = peer.voter_log() {
+                    voter_log.add_hint(sender, &mut result);
+                }
                 Ok(uncast_votes::in_append_result(sender, result))
             });
-            Ok(Box::pin(OrderedResponses::new(results, in_flight)) as BoxStream<'s, _>)
+            Ok(Box::pin(results) as BoxStream<'s, _>)
         })
     }
 }
@@ -325,98 +311,5 @@ impl NetBackoff<TypeConfig> for RaftClient {
             .chain(std::iter::repeat(last))
             .map(Duration::from_millis);
         Some(Backoff::new(pauses))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::EntryPayload;
-    use quorate_host::Tcp;
-    use quorate_types::{BootId, ClusterId, Incarnation, MemberName, Term};
-
-    use super::*;
-    use crate::consensus::raft::types::{self, Entry, LeaderId, LogId};
-    use crate::consensus::term::LeaderTerm;
-    use crate::consensus::transport::caller::Caller;
-
-    const OLD: LeaderId = LeaderId {
-        term: 6,
-        node_id: NodeId(1),
-    };
-
-    /// A client of a peer that cannot be reached, and that has voted for node 1 in term 7.
-    fn client(applied: watch::Receiver<Option<LeaderTerm>>) -> RaftClient {
-        // Nothing listens on port 1, so every real call fails.
-        let address = || "127.0.0.1:1".to_owned();
-        let me = Caller {
-            cluster: ClusterId(1),
-            from: NodeId(1),
-            to: NodeId(1),
-            boot: BootId(1),
-            incarnation: Incarnation(1),
-        };
-        let member = Member {
-            node: NodeId(2),
-            name: MemberName::new("b").expect("a name"),
-            incarnation: Incarnation(2),
-            peer_address: address(),
-            liveness_address: address(),
-            client_address: address(),
-        };
-        let peers = Peers::new(
-            me,
-            Arc::new(Tcp),
-            Arc::default(),
-            Arc::default(),
-            watch::channel(None).1,
-            applied,
-        );
-        let peer = peers.get(&member).expect("an address");
-        let candidate = types::vote(Term(7), NodeId(1), false);
-        let last = Some(LogId::new(OLD, 90));
-        let request = VoteRequest::new(candidate, last);
-        peer.record_vote(&request, &VoteResponse::new(candidate, last, true));
-        let network = PeerNetwork {
-            peers,
-            members: watch::channel(Vec::new()).1,
-            disk_waits: DiskWaitTracker::new(Duration::ZERO),
-            replication_paused: watch::channel(false).1,
-            log_end: watch::channel(0).1,
-        };
-        RaftClient::new(network, member)
-    }
-
-    /// Appends entries that end at `last`, and returns the index that the client reports as matched.
-    async fn matched_index(client: &mut RaftClient, last: u64) -> Option<u64> {
-        let entries = (last - 7..=last).map(|index| Entry {
-            log_id: LogId::new(OLD, index),
-            payload: EntryPayload::Blank,
-        });
-        let request = AppendEntriesRequest {
-            vote: types::vote(Term(7), NodeId(1), true),
-            prev_log_id: Some(LogId::new(OLD, last - 8)),
-            entries: entries.collect(),
-            leader_commit: None,
-        };
-        let option = RPCOption::new(Duration::from_secs(1));
-        let mut responses = client.stream_append(stream::iter([request]), option).await.ok()?;
-        let response = responses.next().await?.ok()?.ok()?;
-        assert!(responses.next().await.is_none(), "one response per request");
-        response.map(|matching| matching.index())
-    }
-
-    #[tokio::test]
-    async fn a_new_leader_acknowledges_a_voters_known_entries_locally_until_its_first_apply() {
-        let (applied, applied_term) = watch::channel(None);
-        let mut client = client(applied_term);
-        let cases = [(16, Some(16)), (90, Some(90)), (91, Some(90)), (98, None)];
-        for (last, want) in cases {
-            assert_eq!(matched_index(&mut client, last).await, want, "{last}");
-        }
-        applied.send_replace(Some(LeaderTerm {
-            term: Term(7),
-            leader: NodeId(1),
-        }));
-        assert_eq!(matched_index(&mut client, 90).await, None, "no local response");
     }
 }

@@ -3,7 +3,7 @@
 //! field's name.
 
 use openraft::alias::{EntryPayloadOf, LogIdOf};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest};
 use openraft::{EntryPayload, RaftTypeConfig};
 use quorate_types::{Incarnation, Index, Member, MemberName, NodeId, Position, Term, check_address};
 use tonic::Status;
@@ -107,7 +107,7 @@ pub(crate) fn from_append(request: wire::AppendRequest) -> Result<AppendEntriesR
     Ok(AppendEntriesRequest {
         vote,
         prev_log_id: from_wire_log_id(request.prev),
-        // A race in openraft can send a later term's commit position, which would commit overwritten entries.
+        // An older release can send a later term's commit position, which would commit overwritten entries.
         leader_commit: commit_term::drop_if_from_later_term(&vote, from_wire_log_id(request.leader_commit)),
         entries: request
             .entries
@@ -148,7 +148,7 @@ fn from_entry(entry: wire::Entry) -> Result<Entry, Status> {
 }
 
 pub(crate) fn to_append_result(
-    result: StreamAppendResult<TypeConfig>,
+    result: AppendResult<TypeConfig>,
     commit_can_wait: bool,
 ) -> wire::AppendResponse {
     use wire::append_response::Result as Wire;
@@ -156,8 +156,10 @@ pub(crate) fn to_append_result(
         Ok(last) => Wire::Matched(wire::Matched {
             last: to_wire_log_id(last.as_ref()),
         }),
-        Err(StreamAppendError::Conflict(at)) => Wire::Conflict(to_position(types::position(&at))),
-        Err(StreamAppendError::HigherVote(vote)) => Wire::HigherVote(to_vote(&vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
+            Wire::Conflict(to_position(types::position(&log_id)))
+        }
+        Err(AppendError::HigherVote(vote)) => Wire::HigherVote(to_vote(&vote)),
     };
     wire::AppendResponse {
         result: Some(result),
@@ -165,14 +167,15 @@ pub(crate) fn to_append_result(
     }
 }
 
-pub(crate) fn from_append_result(
-    response: wire::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, Status> {
+pub(crate) fn from_append_result(response: wire::AppendResponse) -> Result<AppendResult<TypeConfig>, Status> {
     use wire::append_response::Result as Wire;
     Ok(match required(response.result, "result")? {
         Wire::Matched(matched) => Ok(from_wire_log_id(matched.last)),
-        Wire::Conflict(at) => Err(StreamAppendError::Conflict(types::log_id(from_position(at)))),
-        Wire::HigherVote(vote) => Err(StreamAppendError::HigherVote(from_vote(Some(vote))?)),
+        Wire::Conflict(at) => Err(AppendError::Conflict {
+            log_id: types::log_id(from_position(at)),
+            hint: None,
+        }),
+        Wire::HigherVote(vote) => Err(AppendError::HigherVote(from_vote(Some(vote))?)),
     })
 }
 
@@ -180,17 +183,18 @@ pub(crate) fn to_vote_request(request: &openraft::raft::VoteRequest<TypeConfig>)
     wire::VoteRequest {
         vote: Some(to_vote(&request.vote)),
         last: to_wire_log_id(request.last_log_id.as_ref()),
-        bypass_lease: request.leadership_transfer, // Voters then ignore the old leader's lease.
+        bypass_lease: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// Leaves out `bypass_lease`, which the voter must check first.
 pub(crate) fn from_vote_request(
     request: wire::VoteRequest,
 ) -> Result<openraft::raft::VoteRequest<TypeConfig>, Status> {
-    let mut converted =
-        openraft::raft::VoteRequest::new(from_vote(request.vote)?, from_wire_log_id(request.last));
-    converted.leadership_transfer = request.bypass_lease;
-    Ok(converted)
+    Ok(openraft::raft::VoteRequest::new(
+        from_vote(request.vote)?,
+        from_wire_log_id(request.last),
+    ))
 }
 
 pub(crate) fn to_vote_response(response: &openraft::raft::VoteResponse<TypeConfig>) -> wire::VoteResponse {

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use openraft::raft::{VoteRequest, VoteResponse};
 use quorate_host::{Network, channel_endpoint, connect_lazy};
 use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
 use quorate_types::{Member, NodeId};
@@ -26,9 +26,8 @@ use super::moves::Moves;
 use super::stored_indexes::StoredIndexes;
 use super::wire;
 use super::wire::peer_client::PeerClient as WireClient;
-use crate::consensus::raft::types::{LogId, TypeConfig};
+use crate::consensus::raft::types::TypeConfig;
 use crate::consensus::raft::workarounds::voter_log::VoterLog;
-use crate::consensus::term::LeaderTerm;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -39,8 +38,6 @@ pub(crate) struct Peers {
     stored_indexes: Arc<StoredIndexes>,
     moves: Arc<Moves>,
     start_mark: watch::Receiver<Option<wire::LogMark>>,
-    /// The newest leader term whose first entry this replica has applied.
-    applied_term: watch::Receiver<Option<LeaderTerm>>,
     connected: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
     /// Notified when an entry cannot be read for a peer, or a peer rejects a snapshot.
     pub(crate) damage_suspected: Arc<Notify>,
@@ -66,7 +63,6 @@ pub(crate) struct Peer {
     commit_can_wait: watch::Sender<bool>,
     /// Notified when the peer needs the current commit index once.
     pub(super) commit_needed: Arc<Notify>,
-    applied_term: watch::Receiver<Option<LeaderTerm>>,
 }
 
 impl Peers {
@@ -76,7 +72,6 @@ impl Peers {
         stored_indexes: Arc<StoredIndexes>,
         moves: Arc<Moves>,
         start_mark: watch::Receiver<Option<wire::LogMark>>,
-        applied_term: watch::Receiver<Option<LeaderTerm>>,
     ) -> Arc<Self> {
         Arc::new(Self {
             me,
@@ -84,7 +79,6 @@ impl Peers {
             stored_indexes,
             moves,
             start_mark,
-            applied_term,
             connected: Mutex::default(),
             damage_suspected: Arc::default(),
             stream_generation: AtomicU64::new(0),
@@ -167,7 +161,6 @@ impl Peer {
             vote_term: watch::Sender::new(0),
             commit_can_wait: watch::Sender::new(false),
             commit_needed: Arc::default(),
-            applied_term: peers.applied_term.clone(),
         })
     }
 
@@ -192,13 +185,8 @@ impl Peer {
         let _ = self.vote_term.subscribe().wait_for(|latest| *latest > term).await;
     }
 
-    /// The newest entry of `request` that the peer is known to hold. The caller acknowledges it on the peer's
-    /// behalf, which is valid only for a request that openraft has already created. See
-    /// [`crate::consensus::raft::workarounds::voter_log`].
-    pub(super) fn last_held_entry(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        let voter_log = (*self.voter_log.lock().unwrap_or_else(PoisonError::into_inner))?;
-        let held = voter_log.last_held_entry(request)?;
-        (!voter_log.is_expired(&self.applied_term)).then_some(held)
+    pub(super) fn voter_log(&self) -> Option<VoterLog> {
+        *self.voter_log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {

@@ -17,7 +17,6 @@ use super::{convert, wire};
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::state_machine;
 use crate::consensus::raft::types::Vote;
-use crate::consensus::raft::workarounds::snapshot_install::SnapshotInstallLock;
 
 /// Bytes of one chunk. A broken transfer resumes at a chunk, so one must cross a slow link quickly.
 const CHUNK_BYTES: usize = 512 * 1024;
@@ -114,7 +113,6 @@ pub(crate) async fn offset(store: &dyn Store, id: Option<wire::SnapshotId>) -> R
 pub(crate) async fn receive(
     raft: &Raft,
     store: &Arc<dyn Store>,
-    install_lock: &SnapshotInstallLock,
     mut chunks: Streaming<wire::SnapshotChunk>,
 ) -> Result<Vote, Status> {
     let first = chunks
@@ -144,8 +142,9 @@ pub(crate) async fn receive(
         meta,
         snapshot: reader,
     };
-    let installed = install_lock.install(raft, vote, snapshot).await;
-    installed.map_err(|fatal| Status::unavailable(fatal.to_string()))
+    let installed = raft.install_full_snapshot(vote, snapshot).await;
+    let response = installed.map_err(|fatal| Status::unavailable(fatal.to_string()))?;
+    Ok(response.vote)
 }
 
 async fn write_chunk(inbox: &mut dyn SnapshotReceiver, offset: u64, bytes: Bytes) -> Result<(), Status> {

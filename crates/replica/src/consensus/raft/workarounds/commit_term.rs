@@ -1,9 +1,9 @@
 //! Ignores an append request's commit position if it is from a later term than the request itself.
 //!
-//! openraft checks a replication stream's leader and reads the commit position in two steps. A thread that
-//! stalls between them, while its node loses and regains leadership, sends the later term's commit with the
-//! earlier term's entries. A follower that is still in the earlier term would then commit entries that have
-//! been overwritten.
+//! A leader of Quorate 0.5.0 or earlier checks a replication stream's term before it reads the commit position.
+//! A thread that stalls between the two, while its node loses and regains leadership, sends the later term's
+//! commit with the earlier term's entries. A follower that is still in the earlier term would then commit
+//! entries that have been overwritten.
 
 use crate::consensus::raft::types::{LogId, Vote};
 use crate::consensus::term::LeaderTerm;

@@ -1,7 +1,8 @@
 //! Responds to heartbeats without waiting for the disk.
 //!
-//! openraft responds only when all earlier entries are synced, so slow disks at the followers would stall
-//! reads and depose a healthy leader. Here a follower responds from its store's state, and passes the
+//! openraft handles no message while it waits for a vote's sync, a truncation or space in the write queue, and
+//! it responds to a new leader only when all earlier entries are synced. So slow disks at the followers would
+//! stall reads and depose a healthy leader. Here a follower responds from its store's state, and passes the
 //! heartbeat on in the background.
 //!
 //! Such a response acknowledges no entry. It only shows that the follower had not voted for a later candidate
@@ -14,12 +15,11 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use quorate_store::{LogState, Store};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::snapshot_install::SnapshotInstallLock;
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::types::{LogId, TypeConfig};
 
@@ -33,11 +33,10 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_millis(20);
 pub(crate) fn respond(
     raft: Raft,
     store: Arc<dyn Store>,
-    install_lock: SnapshotInstallLock,
     requests: impl Stream<Item = Request>,
-) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
+) -> impl Stream<Item = Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>> {
     let (latest, accepted) = watch::channel(None);
-    tokio::spawn(forward_to_raft(raft.clone(), install_lock, accepted));
+    tokio::spawn(forward_to_raft(raft.clone(), accepted));
     requests.flat_map(move |request| {
         if is_acceptable(&store.log_state(), &request) && latest.send(Some(request.clone())).is_ok() {
             return stream::iter([Ok(Ok(None))]).boxed(); // Success, acknowledging no entry.
@@ -58,17 +57,10 @@ fn is_acceptable(log: &LogState, request: &Request) -> bool {
 }
 
 /// Gives openraft the latest heartbeat, from which it takes the leader's lease and the commit index.
-async fn forward_to_raft(
-    raft: Raft,
-    install_lock: SnapshotInstallLock,
-    mut latest: watch::Receiver<Option<Request>>,
-) -> Option<()> {
+async fn forward_to_raft(raft: Raft, mut latest: watch::Receiver<Option<Request>>) -> Option<()> {
     loop {
         let request = next(&mut latest).await?;
-        let mut synced = pin!(async {
-            install_lock.wait_until_free().await;
-            raft.append_entries(request).await
-        });
+        let mut synced = pin!(raft.append_entries(request));
         // Until the sync ends, send heartbeats that cannot match the log: openraft rejects them at once and
         // still renews the lease. Responses to matching heartbeats would pile up in memory.
         loop {

@@ -8,7 +8,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason};
 use openraft::impls::ProgressResponder;
-use openraft::raft::WriteResult;
+use openraft::raft::{WriteOption, WriteResult};
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
@@ -34,7 +34,7 @@ pub(crate) enum SubmitOutcome {
 /// Hands `entries` to Raft and waits until Raft has appended or rejected them, but not for the commit.
 pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> SubmitOutcome {
     let entries: Vec<_> = entries.into_iter().map(CommandBytes).collect();
-    let Ok(results) = raft.client_write_many(entries).await else {
+    let Ok(results) = raft.client_write_many(entries, WriteOption::default()).await else {
         return SubmitOutcome::Stopped;
     };
     outcome_of(raft, results).await

@@ -4,7 +4,7 @@
 //! higher vote in a response, but steps down only if the vote is for another node. A leader would go on sending
 //! the old term's heartbeats, which prevent an election, and would accept no write.
 
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult};
 use quorate_types::NodeId;
 
 use crate::consensus::raft::types::{LeaderId, TypeConfig, Vote};
@@ -26,10 +26,10 @@ pub(crate) fn in_response(sender: LeaderId, vote: Vote) -> Vote {
 
 pub(crate) fn in_append_result(
     sender: LeaderId,
-    result: StreamAppendResult<TypeConfig>,
-) -> StreamAppendResult<TypeConfig> {
+    result: AppendResult<TypeConfig>,
+) -> AppendResult<TypeConfig> {
     result.map_err(|error| match error {
-        StreamAppendError::HigherVote(vote) => StreamAppendError::HigherVote(in_response(sender, vote)),
-        conflict @ StreamAppendError::Conflict(_) => conflict,
+        AppendError::HigherVote(vote) => AppendError::HigherVote(in_response(sender, vote)),
+        conflict @ AppendError::Conflict { .. } => conflict,
     })
 }

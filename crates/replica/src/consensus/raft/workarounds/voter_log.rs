@@ -1,202 +1,89 @@
-//! Lets a new leader skip the search for where each voter's log ends.
+//! Lets a new leader skip the search for where a lagging voter's log ends.
 //!
-//! openraft bisects each follower's log at one round trip per step (openraft issue 2073), which took half of
-//! the failover time. But a granted vote already names the voter's last entry, so the steps up to that entry
-//! are skipped: the leader acknowledges those append requests itself, on the voter's behalf.
+//! A new leader first assumes that a follower has its whole log. After a conflict, openraft bisects the
+//! follower's log at one round trip per step, unless the response has a hint. The peer protocol carries no
+//! hints, but a granted vote names the voter's last entry, which serves as one.
 //!
-//! This is safe. The voter had that entry on disk when it voted. If it comes from the same leader as the
-//! candidate's last entry and is not later, the logs match up to it (Raft, section 5.3). Other voters are
-//! searched as usual. A voter then accepts entries only from this candidate or a later term, so the response
-//! stays true. It concerns only entries of earlier terms, which are never committed by counting replicas
-//! (section 5.4.2).
-//!
-//! A local response must not confirm a read, although openraft counts it as an acknowledgement. So local
-//! responses stop after the leader's first entry is applied, and `Consensus::read_index` counts only rounds
-//! that began after that.
+//! A hint acknowledges nothing: it only chooses the next append, which the follower checks as usual.
 
-use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
-use tokio::sync::watch;
+use openraft::raft::{AppendError, AppendResult, ConflictHint, VoteRequest, VoteResponse};
 
 use crate::consensus::raft::types::{LeaderId, LogId, TypeConfig};
-use crate::consensus::term::LeaderTerm;
 
 /// What a granted vote shows of the voter's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct VoterLog {
     candidate: LeaderId,
-    /// The voter's last entry, which the candidate has, too.
-    last: LogId,
+    candidates_last: LogId,
+    voters_last: LogId,
 }
 
 impl VoterLog {
+    /// Returns `None` unless the voter has granted the vote and lacks the candidate's last entry.
     pub(crate) fn new(
         request: &VoteRequest<TypeConfig>,
         response: &VoteResponse<TypeConfig>,
     ) -> Option<Self> {
-        let (ours, last) = (request.last_log_id?, response.last_log_id?);
-        let is_granted = response.vote_granted && response.vote == request.vote;
-        let is_in_our_log =
-            last.committed_leader_id() == ours.committed_leader_id() && last.index() <= ours.index();
-        (is_granted && is_in_our_log).then_some(Self {
+        let (candidates_last, voters_last) = (request.last_log_id?, response.last_log_id?);
+        (response.is_granted_to(&request.vote) && voters_last < candidates_last).then_some(Self {
             candidate: request.vote.leader_id,
-            last,
+            candidates_last,
+            voters_last,
         })
     }
 
-    pub(crate) fn last_held_entry(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        let is_from_candidate = request.vote.committed && request.vote.leader_id == self.candidate;
-        let ids = request.entries.iter().map(|entry| entry.log_id);
-        let held = ids.take_while(|id| id.index() <= self.last.index()).last();
-        held.filter(|_| is_from_candidate)
-    }
-
-    /// Whether the candidate has applied its first entry, after which only the voter itself may respond.
-    pub(crate) fn is_expired(&self, applied: &watch::Receiver<Option<LeaderTerm>>) -> bool {
-        *applied.borrow() >= Some(LeaderTerm::from_id(&self.candidate))
+    /// Adds the hint if `result` rejects the first append of `leader`. Later appends change the voter's log.
+    pub(crate) fn add_hint(&self, leader: LeaderId, result: &mut AppendResult<TypeConfig>) {
+        if let Err(AppendError::Conflict { log_id, hint }) = result
+            && (leader, *log_id) == (self.candidate, self.candidates_last)
+        {
+            *hint = Some(ConflictHint::new(vec![self.voters_last]));
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use openraft::EntryPayload;
-    use quorate_types::{NodeId, Term};
+    use quorate_types::NodeId;
 
     use super::*;
-    use crate::consensus::raft::types::{Entry, Vote};
+    use crate::consensus::raft::types::Vote;
 
-    fn leader(term: u64, node: u64) -> LeaderId {
-        LeaderId {
-            term,
-            node_id: NodeId(node),
-        }
+    fn vote(term: u64) -> Vote {
+        Vote::new(term, NodeId(1))
     }
 
-    fn vote(leader: LeaderId, committed: bool) -> Vote {
-        crate::consensus::raft::types::vote(Term(leader.term), leader.node_id, committed)
+    fn entry(index: u64) -> LogId {
+        LogId::new(vote(6).leader_id, index)
     }
 
-    #[test]
-    fn a_granted_vote_shows_where_the_voters_log_ends() {
-        let (old, older) = (leader(6, 1), leader(5, 2));
-        let candidate = vote(leader(7, 3), false);
-        let another = vote(leader(8, 2), false);
-        let at = |leader_id, index| Some(LogId::new(leader_id, index));
-        type Case<'a> = (&'a str, Option<LogId>, (Vote, bool, Option<LogId>), Option<u64>);
-        let cases: &[Case] = &[
-            (
-                "the voter's log equals the candidate's",
-                at(old, 90),
-                (candidate, true, at(old, 90)),
-                Some(90),
-            ),
-            (
-                "the voter's log is shorter",
-                at(old, 90),
-                (candidate, true, at(old, 84)),
-                Some(84),
-            ),
-            (
-                "a vote that was not granted",
-                at(old, 90),
-                (candidate, false, at(old, 90)),
-                None,
-            ),
-            (
-                "the vote is for another candidate",
-                at(old, 90),
-                (another, true, at(old, 90)),
-                None,
-            ),
-            (
-                "the voter's last entry is from another leader",
-                at(old, 90),
-                (candidate, true, at(older, 84)),
-                None,
-            ),
-            (
-                "the voter's log is longer",
-                at(old, 90),
-                (candidate, true, at(old, 91)),
-                None,
-            ),
-            (
-                "the voter's log is empty",
-                at(old, 90),
-                (candidate, true, None),
-                None,
-            ),
-            ("both logs are empty", None, (candidate, true, None), None),
-        ];
-        for (name, ours, (their_vote, granted, last), want) in cases {
-            let request = VoteRequest::new(candidate, *ours);
-            let response = VoteResponse::new(their_vote, *last, *granted);
-            let got = VoterLog::new(&request, &response);
-            assert_eq!(got.map(|granted| granted.last.index()), *want, "{name}");
-        }
+    /// A response to a candidate of term 7, whose log ends at index 90.
+    fn voter_log(term: u64, last: u64, is_granted: bool) -> Option<VoterLog> {
+        VoterLog::new(
+            &VoteRequest::new(vote(7), Some(entry(90))),
+            &VoteResponse::new(vote(term), Some(entry(last)), is_granted),
+        )
     }
 
     #[test]
-    fn only_entries_that_the_voter_holds_are_acknowledged() {
-        let (old, us) = (leader(6, 1), leader(7, 3));
-        let granted = VoterLog {
-            candidate: us,
-            last: LogId::new(old, 90),
-        };
-        let entries = |from: u64, to: u64| -> Vec<Entry> {
-            (from..=to)
-                .map(|index| Entry {
-                    log_id: LogId::new(old, index),
-                    payload: EntryPayload::Blank,
-                })
-                .collect()
-        };
-        let cases: &[(&str, Vote, Vec<Entry>, Option<u64>)] = &[
-            (
-                "inside the voter's log",
-                vote(us, true),
-                entries(40, 47),
-                Some(47),
-            ),
-            ("up to the voter's end", vote(us, true), entries(83, 90), Some(90)),
-            ("one past the end", vote(us, true), entries(84, 91), Some(90)),
-            ("wholly past the end", vote(us, true), entries(91, 98), None),
-            ("a heartbeat", vote(us, true), Vec::new(), None),
-            ("not yet elected", vote(us, false), entries(40, 47), None),
-            (
-                "the same node in a later term",
-                vote(leader(9, 3), true),
-                entries(40, 47),
-                None,
-            ),
-        ];
-        for (name, sender, entries, want) in cases {
-            let request = AppendEntriesRequest {
-                vote: *sender,
-                prev_log_id: Some(LogId::new(old, 1)),
-                entries: entries.clone(),
-                leader_commit: None,
+    fn only_the_granted_vote_of_a_lagging_voter_is_kept() {
+        assert!(voter_log(7, 80, true).is_some());
+        assert_eq!(voter_log(7, 90, true), None);
+        assert_eq!(voter_log(7, 80, false), None);
+        assert_eq!(voter_log(8, 80, true), None);
+    }
+
+    #[test]
+    fn only_the_conflict_of_the_candidates_first_append_gets_the_hint() {
+        let voter_log = voter_log(7, 80, true).expect("a lagging voter");
+        for (term, index, want) in [(7, 90, Some(80)), (7, 85, None), (7, 95, None), (8, 90, None)] {
+            let conflict = |last: Option<u64>| AppendError::Conflict {
+                log_id: entry(index),
+                hint: last.map(|last| ConflictHint::new(vec![entry(last)])),
             };
-            let got = granted.last_held_entry(&request);
-            assert_eq!(got.map(|last| last.index()), *want, "{name}");
-        }
-    }
-
-    #[test]
-    fn local_responses_stop_once_the_leader_has_applied_its_first_entry() {
-        let granted = VoterLog {
-            candidate: leader(7, 3),
-            last: LogId::new(leader(6, 1), 90),
-        };
-        let leader_term = |term, node| Some(LeaderTerm::from_id(&leader(term, node)));
-        let cases = [
-            (None, false),
-            (leader_term(6, 1), false),
-            (leader_term(7, 3), true),
-            (leader_term(8, 1), true),
-        ];
-        for (applied, want) in cases {
-            let (_sender, applied) = watch::channel(applied);
-            assert_eq!(granted.is_expired(&applied), want, "{applied:?}");
+            let mut result = Err(conflict(None));
+            voter_log.add_hint(vote(term).leader_id, &mut result);
+            assert_eq!(result, Err(conflict(want)), "term {term}, index {index}");
         }
     }
 }
