@@ -1,4 +1,4 @@
-# Builds the release files for a tag such as v0.5.0, and attaches them to the workflow run.
+# Builds the release files for a tag such as v0.6.0, and attaches them to the workflow run.
 name: Release
 
 on:
