@@ -7,6 +7,8 @@ use prost::Message;
 
 #[path = "build/method_lists.rs"]
 mod method_lists;
+#[path = "build/non_exhaustive.rs"]
+mod non_exhaustive;
 
 const SERVICES: &[&str] = &[
     "client",
@@ -56,11 +58,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         out.join("method_lists.rs"),
         method_lists::generate(&descriptors.file)?,
     )?;
-    tonic_prost_build::configure()
+    let mut builder = tonic_prost_build::configure();
+    for name in non_exhaustive::select(&descriptors.file) {
+        builder = builder.type_attribute(name, "#[non_exhaustive]");
+    }
+    builder
         .btree_map(".")
-        .message_attribute(".quorate.v1.PoolPolicy", "#[non_exhaustive]")
-        .message_attribute(".quorate.v1.PoolItemStandbys", "#[non_exhaustive]")
-        .message_attribute(".quorate.v1.PoolStandby", "#[non_exhaustive]")
         .codec_path("crate::SmallBufferCodec")
         // Keys and values pass from requests to the state, and from there to responses, without being copied.
         .bytes(".etcdserverpb")

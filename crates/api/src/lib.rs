@@ -6,6 +6,8 @@
 mod body;
 mod codec;
 mod detail;
+#[cfg(test)]
+mod tests;
 mod timeout;
 
 pub use body::ChunkedBody;
