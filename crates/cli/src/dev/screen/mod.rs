@@ -30,7 +30,10 @@ const KEY_HELP: &str = "1-5:pick k:kill K:leader w:worker s:pause c:resume t:sto
 pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     let mut lines = header(state);
     lines.push(endpoints(state, width));
-    lines.push(Line::default());
+    lines.push(match &state.lost_quorum {
+        Some(lost) => Line::new(Style::Bad, lost.with_keys()),
+        None => Line::default(),
+    });
     lines.extend(table::table(state, width, true));
     lines.extend(selected(state));
     lines.push(warnings(state));
@@ -60,6 +63,9 @@ pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
 /// Renders the `status` report of `--plain` mode: the state without the messages and the key help.
 pub(super) fn report(state: &State, width: usize) -> Vec<Line> {
     let mut lines = header(state);
+    if let Some(lost) = &state.lost_quorum {
+        lines.push(Line::new(Style::Bad, lost.with_command()));
+    }
     lines.extend(table::table(state, width, false));
     lines.extend(load(state));
     lines.push(assignments(state, width));

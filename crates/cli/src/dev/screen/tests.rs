@@ -123,7 +123,7 @@ fn a_screen_of_three_replicas_at_80_columns() {
         "quorate dev  3 replicas  profile zone  up 1:02  /tmp/quorate-dev-Abc123",
         "leader b  term 2  for 0:00  failovers 1",
         "etcd endpoints 127.0.0.1:15004,127.0.0.1:15008,127.0.0.1:15012",
-        "",
+        "no quorum: 1 of 3 replicas running, writes need 2; press 1 then r to start a",
         "    REPLICA  PROCESS     ROLE          LAST COMMITTED  APPLIED SNAPSHOT FSYNC ms",
         "> 1 a        signal 9    -            11900     11899    11899    10000      1.2",
         "  2 b        pid 4001    leader       12345     12344    12344    10000      1.2",
@@ -254,6 +254,7 @@ fn line_mode_report_has_the_same_content_as_the_screen() {
         .collect();
     for want in [
         "leader b  term 2",
+        "no quorum: 1 of 3 replicas running, writes need 2; type: start a",
         "2 b        pid 4001    leader",
         "WRITES   acknowledged 202",
         "acknowledged 13.0 ms",
@@ -279,4 +280,23 @@ fn control_characters_in_messages_are_replaced() {
         "\n{}",
         lines.join("\n")
     );
+}
+
+#[test]
+fn a_lost_quorum_is_shown_until_it_is_back() {
+    let mut state = after_failover(5);
+    let shown = |state: &State| {
+        let mut lines = rendered(state, 80, 24);
+        lines.retain(|line| line.contains("quorum"));
+        lines
+    };
+    assert!(shown(&state).is_empty(), "three of five are running");
+    state.apply(ms(62_000), process_event(0, Some(1), RunState::Running));
+    for replica in [3, 4] {
+        state.apply(ms(62_000), process_event(replica, None, RunState::Paused));
+    }
+    let want = "no quorum: 2 of 5 replicas running, writes need 3; press 3 then c to resume c";
+    assert_eq!(shown(&state), [want]);
+    state.apply(ms(62_000), process_event(2, Some(4_002), RunState::Running));
+    assert!(shown(&state).is_empty());
 }

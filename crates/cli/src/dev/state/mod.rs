@@ -5,6 +5,7 @@
 
 mod failover;
 mod load;
+mod quorum;
 mod replica;
 mod workers;
 
@@ -23,6 +24,7 @@ pub(super) use replica::{Replica, ReplicaInfo};
 pub(super) use workers::Workers;
 
 use failover::Election;
+use quorum::LostQuorum;
 
 const MESSAGES_MAX: usize = 64;
 const FAILURE_MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,6 +59,7 @@ pub(super) struct State {
     /// The leader, and when it became known.
     pub(super) leader: Option<(LeaderTerm, MonotonicTime)>,
     pub(super) leaderless_since: Option<MonotonicTime>,
+    pub(super) lost_quorum: Option<LostQuorum>,
     pub(super) load: RequestStats,
     pub(super) workers: Workers,
     pub(super) failover: Option<Failover>,
@@ -84,6 +87,7 @@ impl State {
             replicas: Vec::new(),
             leader: None,
             leaderless_since: None,
+            lost_quorum: None,
             load: RequestStats::default(),
             failover: None,
             failover_count: 0,
@@ -197,6 +201,25 @@ impl State {
             Event::Tick => {}
         }
         self.update_failover();
+        self.update_quorum(at);
+    }
+
+    fn update_quorum(&mut self, at: MonotonicTime) {
+        if self.stage != Stage::Running {
+            self.lost_quorum = None;
+            return;
+        }
+        let lost = LostQuorum::detect(&self.replicas);
+        if lost == self.lost_quorum {
+            return;
+        }
+        let (style, text) = match &lost {
+            Some(lost) => (Style::Bad, lost.with_command()),
+            None => (Style::Good, "a quorum is running again".to_owned()),
+        };
+        // Only for line mode: on the live screen, each letter of a typed command would act as a key.
+        self.unprinted.push(Message { at, style, text });
+        self.lost_quorum = lost;
     }
 
     fn add_message(&mut self, at: MonotonicTime, style: Style, text: impl Into<String>) {

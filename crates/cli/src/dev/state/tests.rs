@@ -341,3 +341,44 @@ fn replicas_are_found_and_selected() {
     state.select(1);
     assert_eq!(state.selected_index, 1);
 }
+
+#[test]
+fn each_step_back_to_a_quorum_is_printed_once() {
+    let mut state = cluster(0);
+    let exited = || RunState::Exited("exit status: 0".to_owned());
+    let lost = |running: u32, command: &str| {
+        vec![format!(
+            "no quorum: {running} of 3 replicas running, writes need 2; type: {command}"
+        )]
+    };
+    let steps = [
+        (2, exited(), vec![]),
+        (1, RunState::Paused, lost(1, "resume b")),
+        (1, exited(), lost(1, "start b")),
+        (0, RunState::Paused, lost(0, "resume a")),
+        (0, RunState::Running, lost(1, "start b")),
+        (2, RunState::Running, vec!["a quorum is running again".to_owned()]),
+        (1, RunState::Running, vec![]),
+    ];
+    for (replica, run_state, want) in steps {
+        state.apply(ms(10), process_event(replica, None, run_state));
+        state.apply(ms(10), Event::Tick);
+        let mut messages = new_messages(&mut state);
+        messages.retain(|text| text.contains("quorum"));
+        assert_eq!(messages, want);
+    }
+}
+
+#[test]
+fn the_quorum_is_not_reported_during_startup_or_shutdown() {
+    for stage in [Stage::Starting("waiting".to_owned()), Stage::Stopping] {
+        let mut state = cluster(0);
+        for replica in 0..2 {
+            state.apply(ms(10), process_event(replica, None, RunState::Paused));
+        }
+        state.take_unprinted();
+        state.apply(ms(20), Event::Stage(stage));
+        assert_eq!(state.lost_quorum, None);
+        assert!(!new_messages(&mut state).concat().contains("quorum"));
+    }
+}

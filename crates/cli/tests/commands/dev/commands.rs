@@ -3,8 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
-use super::process::{DevProcess, parse_leader};
+use super::process::{DevProcess, TIMEOUT, parse_leader};
 
 /// Waits for the next leader change, and returns its summary. On a slow machine a second candidate can replace the
 /// first, and the summaries of those changes follow.
@@ -175,6 +176,37 @@ fn the_printed_addresses_outlive_each_replica() {
     dev.send_line("pause leader");
     dev.wait_for("timeout: clients waited ");
     assert_reachable();
+    dev.send_line("quit");
+    dev.assert_clean_exit();
+}
+
+fn acknowledged_writes(dev: &mut DevProcess) -> String {
+    dev.send_line("status");
+    let line = dev.wait_for("WRITES   acknowledged ");
+    line.split_once("  failed").unwrap().0.to_owned()
+}
+
+#[test]
+fn the_suggested_command_restores_a_lost_quorum() {
+    let mut dev = DevProcess::start_ready(&["--workers", "0"]);
+    dev.send_line("kill c");
+    dev.wait_for("replica c exited");
+    for fault in ["kill a", "pause b", "stop b"] {
+        dev.send_line(fault);
+        let line = dev.wait_for("no quorum: 1 of 3 replicas running, writes need 2; type: ");
+        dev.send_line(line.split_once("type: ").unwrap().1);
+        dev.wait_for("a quorum is running again");
+        let (restored, started_at) = (dev.output.len(), Instant::now());
+        // The first change may be a late response from before the fault.
+        for _ in 0..2 {
+            let before = acknowledged_writes(&mut dev);
+            while acknowledged_writes(&mut dev) == before {
+                assert!(started_at.elapsed() < TIMEOUT, "no writes after {fault}");
+                std::thread::sleep(Duration::from_millis(100));
+            }
+        }
+        assert!(!dev.output[restored..].concat().contains("; type: "));
+    }
     dev.send_line("quit");
     dev.assert_clean_exit();
 }

@@ -226,3 +226,25 @@ fn control_c_restores_the_terminal() {
     screen.press("\u{3}");
     screen.assert_clean_exit();
 }
+
+#[test]
+fn the_suggested_keys_restore_the_quorum_after_two_leaders_were_killed() {
+    let mut screen = DevTerminal::start(&["--workers", "1", "--profile", "region"]);
+    screen.wait_for("Ready 1");
+    screen.press("K");
+    screen.wait_for("clients waited");
+    screen.press("K");
+    let advice = screen.text_after("no quorum: 1 of 3 replicas running, writes need 2; press ");
+    let (keys, _) = advice.split_once(" to start ").unwrap();
+    screen.press(&keys.replace(" then ", ""));
+    let started_at = Instant::now();
+    // The first change may be a late response from before the kill.
+    for _ in 0..2 {
+        let before = screen.text_after("WRITES   ");
+        while screen.text_after("WRITES   ") == before {
+            assert!(started_at.elapsed() < TIMEOUT, "no writes after: {advice}");
+        }
+    }
+    screen.press("q");
+    screen.assert_clean_exit();
+}
