@@ -17,11 +17,17 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::support::{
-    LONG_TIMEOUT, QUORATE_BIN, TestCluster, assert_exit_code, terminate, test_dir, wait_until,
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, assert_exit_code, kill, terminate, test_dir, wait_until,
 };
 
 /// Each release, with its feature level (which gates new features, like etcd's cluster version).
-const RELEASES: [(&str, u32); 4] = [("0.1.0", 7), ("0.2.0", 10), ("0.3.0", 10), ("0.4.0", 12)];
+const RELEASES: [(&str, u32); 5] = [
+    ("0.1.0", 7),
+    ("0.2.0", 10),
+    ("0.3.0", 10),
+    ("0.4.0", 12),
+    ("0.5.0", 13),
+];
 /// Longer than any delay before a leader raises the feature level.
 const LEVEL_RAISE_WAIT: Duration = Duration::from_secs(3);
 
@@ -37,21 +43,32 @@ async fn a_new_leader_leads_old_followers() {
     rolling_upgrade(LeaderVersion::New).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary; run tests/full upgrade"]
+async fn leadership_moves_between_the_versions_by_transfers_and_kills() {
+    rolling_upgrade(LeaderVersion::Alternating).await;
+}
+
 /// Which version leads while the cluster runs both.
 #[derive(Clone, Copy, PartialEq)]
 enum LeaderVersion {
     Old,
     New,
+    /// Each in turn, through transfers and kills.
+    Alternating,
 }
 
 async fn rolling_upgrade(leader_version: LeaderVersion) {
     let directory = test_dir();
     let program = directory.path().join("quorate");
-    install(&path_from_env("QUORATE_RELEASED_BINARY"), &program);
+    let released_binary = path_from_env("QUORATE_RELEASED_BINARY");
+    install(&released_binary, &program);
     let config = ClusterConfig::new(&program, directory.path());
     let cluster = TestCluster::start_in_dir(directory, 3, |_| config).await;
     let client = cluster.client().unwrap();
     let version = status(&client, &cluster.processes()[0]).await.version;
+    // The feature levels can be equal, so only the version shows which binary a replica runs.
+    assert_ne!(version, env!("CARGO_PKG_VERSION"), "start the next version first");
     let release = RELEASES.into_iter().find(|(released, _)| *released == version);
     let (_, level) = release.unwrap_or_else(|| panic!("{version} is not a release"));
     wait_for_level(&client, &cluster, level).await;
@@ -76,20 +93,48 @@ async fn rolling_upgrade(leader_version: LeaderVersion) {
         assert_eq!(status(&client, process).await.version, env!("CARGO_PKG_VERSION"));
         traffic.progress().await;
         if index < upgrade_order.len() - 1 {
-            let leader = match leader_version {
-                LeaderVersion::Old => upgrade_order[upgrade_order.len() - 1].node(),
-                LeaderVersion::New => process.node(),
-            };
-            let elected = client.cluster().transfer_leadership(Some(leader)).await.unwrap();
-            assert_eq!(elected.node, leader);
-            traffic.progress().await;
+            let (old, new) = (upgrade_order[upgrade_order.len() - 1], *process);
+            match leader_version {
+                LeaderVersion::Old => transfer(&client, &traffic, old).await,
+                LeaderVersion::New => transfer(&client, &traffic, new).await,
+                LeaderVersion::Alternating => {
+                    // In each mix, one kill leaves only the other version, and one leaves a replica of each,
+                    // which need each other's vote. The new binary comes last, so it stays installed.
+                    let rounds = [
+                        (new, old, released_binary.as_path()),
+                        (old, new, Path::new(QUORATE_BIN)),
+                    ];
+                    for (from, to, binary) in rounds {
+                        transfer(&client, &traffic, from).await;
+                        transfer(&client, &traffic, to).await;
+                        let before = status(&client, to).await.version;
+                        kill(to).await;
+                        traffic.progress().await;
+                        install(binary, &program);
+                        cluster.restart(to).await;
+                        traffic.progress().await;
+                        assert_eq!(status(&client, to).await.version, before);
+                    }
+                }
+            }
             assert_level_stays(&client, &cluster, level).await;
         }
     }
     wait_for_level(&client, &cluster, FEATURE_LEVEL_MAX).await;
     traffic.progress().await;
     client.close().await;
-    traffic.check(&cluster).await;
+    let had_kills = leader_version == LeaderVersion::Alternating;
+    traffic.check(&cluster, had_kills).await;
+}
+
+async fn transfer(client: &Client, traffic: &Traffic, to: &Process) {
+    let elected = client
+        .cluster()
+        .transfer_leadership(Some(to.node()))
+        .await
+        .unwrap();
+    assert_eq!(elected.node, to.node());
+    traffic.progress().await;
 }
 
 fn path_from_env(variable: &str) -> PathBuf {
@@ -129,7 +174,7 @@ struct Traffic {
     /// This workload checks consistency. Each of its clients has one plain gRPC connection without retries,
     /// so a restart fails the call that finds the connection closed.
     etcd: EtcdLoad,
-    /// etcd's own client, which knows every endpoint, must see no failure.
+    /// etcd's own client, which knows every endpoint, must see no failure unless a replica is killed.
     etcdctl: JoinHandle<Vec<String>>,
     stop: watch::Sender<bool>,
 }
@@ -160,7 +205,8 @@ impl Traffic {
         self.etcd.progress(50, LONG_TIMEOUT).await.unwrap();
     }
 
-    async fn check(self, cluster: &TestCluster) {
+    /// A kill may fail the etcd calls in flight, which have no request ids. All other checks still apply.
+    async fn check(self, cluster: &TestCluster, had_kills: bool) {
         self.stop.send_replace(true);
         let outputs = self.etcdctl.await.unwrap();
         let etcd = self.etcd.finish(LONG_TIMEOUT).await.unwrap();
@@ -175,12 +221,15 @@ impl Traffic {
         for call in &etcd.record.calls {
             if let CallOutcome::NotExecuted(error) | CallOutcome::Unknown(error) = &call.told {
                 println!("on a connection without retries: {error}");
-                assert!(!error.contains("etcdserver:"), "a replica failed a call");
+                assert!(
+                    had_kills || !error.contains("etcdserver:"),
+                    "a replica failed a call"
+                );
             }
         }
         let failed: Vec<_> = outputs.iter().filter(|output| *output != "OK\n").collect();
-        assert!(failed.is_empty(), "{failed:#?}");
-        assert!(outputs.len() >= 10, "etcdctl hardly ran");
+        assert!(had_kills || failed.is_empty(), "{failed:#?}");
+        assert!(outputs.len() - failed.len() >= 10, "etcdctl hardly ran");
         let violations: Vec<_> = etcd.violations().iter().map(ToString::to_string).collect();
         assert!(violations.is_empty(), "{violations:#?}");
         assert!(
