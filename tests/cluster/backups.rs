@@ -1,32 +1,110 @@
 //! Checks that this build restores a backup from every release.
 //!
 //! Each release wrote two files in `backups/` that never change: a backup, and its `snapshot inspect` output.
+//!
+//! To record them, run this test with `RECORD_BACKUP=VERSION`, and that release in `QUORATE_RELEASED_BINARY`.
 
-use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
 
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::{
-    AuthEnableRequest, AuthenticateRequest, LeaseTimeToLiveRequest, RangeRequest,
+    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
+    DeleteRangeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
 };
 use quorate_client::v1;
+use quorate_local::ClusterConfig;
 use serde_json::Value;
 
+use crate::directories::create_sample_state;
 use crate::disaster::{kill_all, path_text, replica_list, restore, run_for_json};
-use crate::pool_and_table;
-use crate::support::{LONG_TIMEOUT, TestCluster, channel, create_collection};
+use crate::support::{LONG_TIMEOUT, TestCluster, channel, create_collection, test_dir};
+use crate::{pool_and_table, pool_state};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_from_each_release_restores_completely() {
-    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0"] {
+    if let Some(version) = env::var("RECORD_BACKUP")
+        .ok()
+        .filter(|version| !version.is_empty())
+    {
+        record_backup(&version).await;
+    }
+    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"] {
         check_backup_of_version(version).await;
     }
 }
 
+fn backups() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/backups")
+}
+
+async fn create_history_and_users(cluster: &TestCluster) {
+    let mut kv = KvClient::new(channel(&cluster.seeds()[0]));
+    for (key, value) in [("changed", "first"), ("changed", "second"), ("deleted", "v")] {
+        let put = PutRequest {
+            key: key.into(),
+            value: value.into(),
+            ..Default::default()
+        };
+        kv.put(put).await.unwrap();
+    }
+    let delete = DeleteRangeRequest {
+        key: "deleted".into(),
+        ..Default::default()
+    };
+    kv.delete_range(delete).await.unwrap();
+
+    let mut auth = AuthClient::new(channel(&cluster.seeds()[0]));
+    for name in ["root", "alice"] {
+        let user = AuthUserAddRequest {
+            name: name.to_owned(),
+            password: "secret".to_owned(),
+            ..Default::default()
+        };
+        auth.user_add(user).await.unwrap();
+    }
+    let role = AuthRoleAddRequest {
+        name: "root".to_owned(),
+    };
+    auth.role_add(role).await.unwrap();
+    let grant = AuthUserGrantRoleRequest {
+        user: "root".to_owned(),
+        role: "root".to_owned(),
+    };
+    auth.user_grant_role(grant).await.unwrap();
+}
+
+async fn record_backup(version: &str) {
+    let program = env::var_os("QUORATE_RELEASED_BINARY").expect("set QUORATE_RELEASED_BINARY");
+    let program = fs::canonicalize(program).unwrap();
+    let directory = test_dir();
+    let config = ClusterConfig::new(&program, directory.path());
+    let cluster = TestCluster::start_in_dir(directory, 3, |_| config).await;
+    let client = cluster.client().unwrap();
+    create_history_and_users(&cluster).await;
+    create_sample_state(&cluster, &client).await;
+    client.close().await;
+
+    let run = |arguments: &[&str]| {
+        let output = Command::new(&program)
+            .args(arguments)
+            .current_dir(backups())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        output.stdout
+    };
+    let file = format!("{version}.snap");
+    run(&["snapshot", "save", &file, "--seeds", &cluster.seeds()[0]]);
+    let inspected = run(&["snapshot", "inspect", &file, "--output", "json"]);
+    fs::write(backups().join(format!("{version}.json")), inspected).unwrap();
+}
+
 async fn check_backup_of_version(version: &str) {
-    let backup = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("cluster/backups/{version}.snap"));
+    let backup = backups().join(format!("{version}.snap"));
     let recorded: Value = serde_json::from_slice(&fs::read(backup.with_extension("json")).unwrap()).unwrap();
     let inspected = run_for_json(&["snapshot", "inspect", path_text(&backup)]);
     for (key, value) in recorded
@@ -61,6 +139,7 @@ async fn check_backup_of_version(version: &str) {
     let described = client.root().describe_collection(by_alias).await.unwrap();
     assert_eq!(described.collection.unwrap().name, "books");
     pool_and_table::assert_kept(version, &cluster, &client).await;
+    pool_state::assert_kept(version, &cluster, &client).await;
     create_collection(&client, "written_by_a_later_build", 1).await;
     client.close().await;
     cluster.assert_converged().await;

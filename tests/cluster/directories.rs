@@ -23,10 +23,10 @@ use quorate_api::etcdserverpb::{
 use quorate_client::{Client, v1};
 use quorate_local::ClusterConfig;
 
-use crate::pool_and_table;
 use crate::support::{
     QUORATE_BIN, TestCluster, channel, content_digest, create_collection, create_index, terminate, test_dir,
 };
+use crate::{pool_and_table, pool_state};
 
 const RECORD_ENV: &str = "RECORD_DIRECTORIES";
 const DIGEST_FILE: &str = "content";
@@ -51,7 +51,7 @@ fn frequent_snapshots(config: ClusterConfig) -> ClusterConfig {
         .fold(config, ClusterConfig::argument)
 }
 
-async fn create_sample_state(cluster: &TestCluster, client: &Client) {
+pub(crate) async fn create_sample_state(cluster: &TestCluster, client: &Client) {
     create_collection(client, "books", 2).await;
     let alias = v1::CreateAliasRequest {
         collection: "books".to_owned(),
@@ -87,6 +87,10 @@ async fn create_sample_state(cluster: &TestCluster, client: &Client) {
         kv.put(put).await.unwrap();
     }
     pool_and_table::create(cluster, client).await;
+    pool_state::create(cluster, client).await;
+}
+
+async fn add_learner_and_alarm(cluster: &TestCluster) {
     let unstarted = MemberAddRequest {
         peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
         is_learner: true,
@@ -114,6 +118,7 @@ async fn record_archive(name: &str) {
     let cluster = TestCluster::start_in_dir(directory, 3, |_| config).await;
     let client = cluster.client().unwrap();
     create_sample_state(&cluster, &client).await;
+    add_learner_and_alarm(&cluster).await;
     cluster.assert_converged().await;
     let digest = content_digest(&client, &cluster.processes()[0]).await;
     client.close().await;
@@ -171,7 +176,9 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
             .await
             .unwrap();
         assert_eq!(found.into_inner().count, KEY_COUNT as i64);
-        pool_and_table::assert_kept(archive.file_name().unwrap().to_str().unwrap(), &cluster, &client).await;
+        let name = archive.file_name().unwrap().to_str().unwrap();
+        pool_and_table::assert_kept(name, &cluster, &client).await;
+        pool_state::assert_kept(name, &cluster, &client).await;
         create_collection(&client, "written_by_a_later_build", 1).await;
         cluster.assert_converged().await;
         client.close().await;

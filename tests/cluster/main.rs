@@ -27,6 +27,7 @@ mod memory_holder;
 mod open_files;
 mod planned_changes;
 mod pool_and_table;
+mod pool_state;
 mod proxy;
 mod quota;
 mod restart;
