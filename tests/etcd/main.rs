@@ -43,7 +43,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Failed, Trial};
-use rand::RngExt;
 
 use client::SCENARIOS;
 use comparison::Comparison;
@@ -56,13 +55,13 @@ const ETCD_DIR_VAR: &str = "QUORATE_ETCD_BIN";
 /// If this variable is `1`, a test that cannot run fails.
 const REQUIRE_ETCD_VAR: &str = "QUORATE_REQUIRE_ETCD";
 const NO_ETCD_CLIENT: &str = "built without `--features quorate-testkit/etcd-client`, which needs protoc";
-/// The variable with the seed for random transactions. By default, one fixed and one random seed run.
+/// The variable with the seed for random transactions. By default, the seeds 1 and 2 run.
 const SEED_VAR: &str = "QUORATE_SEED";
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
-    // Four servers run at a time, and the machine may be small.
-    arguments.test_threads = Some(1);
+    // Each test runs four servers, which mostly wait.
+    arguments.test_threads.get_or_insert(3);
     let seeds = match seeds() {
         Ok(seeds) => seeds,
         Err(error) => {
@@ -184,7 +183,7 @@ fn seeds() -> Result<Vec<u64>, String> {
             seed.map(|seed| vec![seed])
                 .map_err(|_| format!("{SEED_VAR} is not a number"))
         }
-        None => Ok(vec![1, rand::rng().random_range(2..1_000_000)]),
+        None => Ok(vec![1, 2]),
     }
 }
 

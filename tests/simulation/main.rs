@@ -31,7 +31,7 @@
 //! twice, and both traces must be identical. [`sabotage`] tests that the checks find planted bugs.
 //!
 //! `QUORATE_SIM_SEED=7 cargo test -p quorate-tests --test simulation` shows one seed in full.
-//! `QUORATE_SIM_SEEDS=1..200` selects other seeds, `QUORATE_SIM_SECONDS=60` makes runs longer ([`phases`]),
+//! `QUORATE_SIM_SEEDS=1..200` selects the seeds, `QUORATE_SIM_SECONDS=60` makes runs longer ([`phases`]),
 //! and `QUORATE_SIM_REPORT=page.md` writes a report. `QUORATE_SIM_LOG` takes a filter for the replicas' logs.
 //!
 //! The seeds from 1,000,000 on run the short [`damage`] scenario instead. A real pause of a process is not
@@ -74,10 +74,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The variable that selects a single seed and prints its trace.
 const SEED_VAR: &str = "QUORATE_SIM_SEED";
-/// The variable with the range of seeds to run, as `first..end`.
+/// The variable with the range of seeds to run, as `first..end`. Without it, only [`damage()`] runs clusters.
 const SEEDS_VAR: &str = "QUORATE_SIM_SEEDS";
-/// The gate runs the seeds 1 to 4, and `tests/full simulation` runs twenty.
-const SEEDS_DEFAULT: Range<u64> = 2..4;
 const REPORT_VAR: &str = "QUORATE_SIM_REPORT";
 /// The variable with a filter for the replicas' logs, which go to standard output with the trace.
 const LOG_VAR: &str = "QUORATE_SIM_LOG";
@@ -129,8 +127,14 @@ fn simulation() -> bool {
         eprintln!("the checkers' self-tests failed for: {}", missed.join("; "));
         return false;
     }
-    let Some(seeds) = seeds() else {
-        eprintln!("{SEEDS_VAR} is not a range of numbers; give first..end, for example 1..21");
+    let Some(range) = std::env::var(SEEDS_VAR).ok().filter(|range| !range.is_empty()) else {
+        eprintln!(
+            "skipped: the seeds of random faults, which the gate runs; set {SEEDS_VAR}=1..3 to run two"
+        );
+        return true;
+    };
+    let Some(seeds) = parse_seeds(&range).filter(|seeds| !seeds.is_empty()) else {
+        eprintln!("{SEEDS_VAR} selects no seed; give first..end, for example 1..21");
         return false;
     };
     run_all(seeds)
@@ -143,10 +147,7 @@ fn damage() -> bool {
     run_all(damage::FIRST_SEED..damage::FIRST_SEED + 5) && run_all(abandoned..abandoned + 1)
 }
 
-fn seeds() -> Option<Range<u64>> {
-    let Some(text) = std::env::var(SEEDS_VAR).ok().filter(|text| !text.is_empty()) else {
-        return Some(SEEDS_DEFAULT);
-    };
+fn parse_seeds(text: &str) -> Option<Range<u64>> {
     let (first, end) = text.split_once("..")?;
     Some(first.parse().ok()?..end.parse().ok()?)
 }
@@ -267,7 +268,9 @@ fn run_seed(seed: u64) -> (bool, Stats) {
     let stdout = String::from_utf8_lossy(&first.stdout);
     let mut stats = Stats::read(&stdout);
     let (modulus, remainders) = REPEATED_SEEDS;
-    if !first.status.success() || !remainders.contains(&(seed % modulus)) {
+    // Without this flag, which `RUSTFLAGS` replaces, tokio takes no seed and two runs differ.
+    let is_repeated = cfg!(tokio_unstable) && remainders.contains(&(seed % modulus));
+    if !first.status.success() || !is_repeated {
         return (first.status.success(), stats);
     }
     let second = run_in_child(seed, None);

@@ -67,7 +67,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
             "has two leaders",
             "do not match",
             "was appended after",
-            "must GE last_leader_log_ids",
+            "must be greater than the leader id of last_log_id",
         ],
         Bug::ApplyTwice => &["diverged"],
         Bug::StaleLeaderExpires => &["before its TTL had passed", "although it was alive and reachable"],

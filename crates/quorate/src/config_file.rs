@@ -19,7 +19,8 @@ impl Builder {
     /// - The file must have `replicas` or `peers_dns`. Other keys have the defaults of `quorate serve`: the
     ///   name is the host name, the data is in `./quorate-data`, and HTTP is served on port 9091.
     /// - `QUORATE_*` environment variables are not read. A leading `~` in a path is the home directory.
-    /// - `log` and `log_format` are for the `quorate` binary. They must be valid, but have no effect here.
+    /// - `log`, `log_format` and `memory_holder` are for the `quorate` binary. They must be valid, but have no
+    ///   effect here.
     ///
     /// Fails if the file cannot be read, is not TOML, or has an unknown key or an invalid value.
     /// [`Self::check`] and [`Self::start`] check the rest, such as the number of replicas and the TLS files.

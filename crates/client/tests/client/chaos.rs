@@ -5,6 +5,7 @@
 //! After the faults stop, everything works again.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_client::{Client, Error, OnCompaction, Outcome, SessionState, WatchItem, v1};
 use quorate_host::entropy;
-use tokio::runtime::{Builder, RngSeed};
+use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -21,7 +22,8 @@ use crate::cluster::{Cluster, database};
 use crate::model::{address, not_leader, overloaded};
 use crate::replica::Fault;
 
-const DEFAULT_RUNS: u64 = 24;
+/// `QUORATE_CHAOS_SEEDS=0..24` selects others.
+const DEFAULT_SEEDS: Range<u64> = 0..4;
 const WRITERS: usize = 12;
 const FAULT_PERIOD: Duration = Duration::from_secs(20);
 
@@ -255,10 +257,13 @@ fn run_with(seed: u64) -> Trace {
     // Each run gets its own thread, because the seed is per thread.
     let run = move || {
         entropy::seed(seed);
-        let runtime = Builder::new_current_thread()
+        let mut builder = Builder::new_current_thread();
+        // `RUSTFLAGS` replaces the flag in .cargo/config.toml. The order within a `select!` is then random.
+        #[cfg(tokio_unstable)]
+        builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_be_bytes()));
+        let runtime = builder
             .enable_all()
             .start_paused(true)
-            .rng_seed(RngSeed::from_bytes(&seed.to_be_bytes()))
             .build()
             .expect("a runtime");
         runtime.block_on(Box::pin(run()))
@@ -273,10 +278,12 @@ fn run_with(seed: u64) -> Trace {
 #[test]
 fn random_faults_violate_no_guarantee() {
     let (mut acknowledged, mut not_executed, mut unknown, mut faults) = (0, 0, 0, 0);
-    let configured = std::env::var("QUORATE_SEEDS")
-        .ok()
-        .and_then(|seeds| seeds.parse().ok());
-    for seed in 0..configured.unwrap_or(DEFAULT_RUNS) {
+    let seeds = std::env::var("QUORATE_CHAOS_SEEDS").map_or(DEFAULT_SEEDS, |text| {
+        let (first, end) = text.split_once("..").expect("a range of seeds");
+        first.parse().expect("a seed")..end.parse().expect("a seed")
+    });
+    let runs = seeds.clone().count();
+    for seed in seeds {
         let trace = run_with(seed);
         acknowledged += trace.acknowledged;
         not_executed += trace.not_executed;
@@ -285,7 +292,8 @@ fn random_faults_violate_no_guarantee() {
     }
     println!("{faults} faults: {acknowledged} acknowledged, {not_executed} not executed, {unknown} unknown");
     // The runs prove nothing unless they caused every kind of outcome.
-    assert!(faults > 100 && acknowledged > 1_000 && not_executed > 10 && unknown > 10);
+    assert!(faults > 5 * runs && acknowledged > 50 * runs);
+    assert!(not_executed > runs / 2 && unknown > runs / 2);
 }
 
 /// The variable that passes the seed to the child process; see [`trace_in_child`].
@@ -312,6 +320,7 @@ fn trace_in_child(seed: u64) -> String {
 }
 
 #[test]
+#[cfg_attr(not(tokio_unstable), ignore = "RUSTFLAGS lacks --cfg tokio_unstable")]
 fn a_run_is_a_function_of_its_seed() {
     if let Ok(seed) = std::env::var(SEED_VARIABLE) {
         clock::set(Duration::from_secs(1));

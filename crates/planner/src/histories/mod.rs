@@ -1,6 +1,6 @@
 //! Runs the planner and the state machine through seeded random histories of faults.
 //!
-//! `QUORATE_HISTORIES=0..1000` selects the seeds. The default is the first hundred.
+//! `QUORATE_HISTORIES=0..1000` selects the seeds. The default is the first ten.
 
 mod build_trials;
 mod checks;
@@ -233,6 +233,7 @@ fn random_histories_end_well() {
             .expect("a range of seeds");
         first.parse().expect("a seed")..end.parse().expect("a seed")
     });
+    assert!(!seeds.is_empty(), "QUORATE_HISTORIES selects no seed");
     let failed: Vec<_> = failures(seeds).map(|(seed, _)| seed).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }

@@ -33,6 +33,7 @@ fn crash_once(world: &mut World<Real>, random: &mut Random, longest_ms: usize) -
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn it_is_set_aside_whatever_the_names_and_the_leader() {
     let usual = setup(3, 15);
     for (setup, standbys, longest_ms) in [
@@ -78,6 +79,7 @@ fn it_is_set_aside_whatever_the_names_and_the_leader() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn a_repaired_item_starts_afresh() {
     let (mut world, mut random) = (start(setup(3, 15), 0), Random(0));
     while set_aside(&world) == 0 {
@@ -92,6 +94,7 @@ fn a_repaired_item_starts_afresh() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn an_unrelated_crash_does_not_undo_a_confirmed_verdict() {
     let (mut world, mut random) = (start(setup(2, 8), 0), Random(0));
     while crash_once(&mut world, &mut random, 40_000) {
@@ -104,6 +107,7 @@ fn an_unrelated_crash_does_not_undo_a_confirmed_verdict() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn several_among_few_workers_are_all_set_aside() {
     for (setup, count) in [
         (setup(3, 15), 2),
@@ -131,6 +135,7 @@ fn several_among_few_workers_are_all_set_aside() {
 
 /// Every item is in most of these crashes, but no worker outlives the others.
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn workers_that_keep_dying_in_turn_cause_no_verdict() {
     for (workers, least) in [(1, 0.8), (2, 0.99), (3, 0.99)] {
         let (mut world, mut random) = (start(setup(workers, 8), 0), Random(0));
@@ -150,6 +155,7 @@ fn workers_that_keep_dying_in_turn_cause_no_verdict() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn crashes_for_other_reasons_rarely_delay_an_item() {
     type Victim = fn(&mut Random) -> usize;
     let cases: [(&str, Setup, Victim); 3] = [

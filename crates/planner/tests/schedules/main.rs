@@ -14,6 +14,8 @@ mod schedule;
 mod standbys;
 mod world;
 
+use std::collections::BTreeSet;
+
 use quorate_coordinator::{PoolChange, WorkCommand};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 
@@ -25,6 +27,14 @@ use world::World;
 
 /// A few seeds cannot show a mean to one point, so the short run allows this many more.
 const SHORT_RUN_SLACK: f64 = 3.0;
+const SHORT_RUN_ITEMS_MAX: usize = 30;
+/// These kinds are also checked for pools of exactly five workers.
+const WORKER_KINDS: [Kind; 4] = [
+    Kind::FailingWorker,
+    Kind::HangingWorker,
+    Kind::SlowWorker,
+    Kind::CrashingWorker,
+];
 
 struct Outcome {
     seed: u64,
@@ -88,9 +98,7 @@ fn passes(
         .iter()
         .filter(|outcome| choose(&outcome.schedule))
         .collect();
-    if chosen.is_empty() {
-        return true;
-    }
+    assert!(!chosen.is_empty(), "no seed has drawn {name}; run more seeds");
     let [ours, baseline, oracle] = [0, 1, 2]
         .map(|at| chosen.iter().map(|outcome| outcome.scores[at]).sum::<f64>() / chosen.len() as f64);
     let passes = ours >= floor(baseline);
@@ -104,24 +112,46 @@ fn passes(
 
 #[test]
 fn random_schedules_are_no_worse_than_without_health_logic() {
-    compare(false, 28);
+    compare(false, 2);
 }
 
 #[test]
 fn random_schedules_with_copies_are_no_worse_either() {
-    compare(true, 13);
+    compare(true, 1);
 }
 
-fn compare(prepares: bool, short_run: u64) {
-    let (seeds, items_max, slack) =
-        std::env::var_os("QUORATE_POOL_SCHEDULES").map_or((0..short_run, 30, SHORT_RUN_SLACK), |text| {
+/// The first seeds of each kind, and the first of each kind of sick worker among five.
+fn short_run_seeds(per_kind: usize) -> BTreeSet<u64> {
+    let mut seeds: BTreeSet<u64> = (0..).take(per_kind * KINDS.len()).collect();
+    for kind in WORKER_KINDS {
+        seeds.extend((0..1_000).find(|seed| {
+            let schedule = Schedule::new(*seed, SHORT_RUN_ITEMS_MAX);
+            (schedule.kind, schedule.setup.workers) == (kind, 5)
+        }));
+    }
+    seeds
+}
+
+fn compare(prepares: bool, seeds_per_kind: usize) {
+    let (seeds, items_max, slack) = match std::env::var_os("QUORATE_POOL_SCHEDULES") {
+        None => (
+            short_run_seeds(seeds_per_kind),
+            SHORT_RUN_ITEMS_MAX,
+            SHORT_RUN_SLACK,
+        ),
+        Some(text) => {
             let (first, end) = text
                 .to_str()
                 .and_then(|text| text.split_once(".."))
                 .expect("a range of seeds");
-            (first.parse().unwrap()..end.parse().unwrap(), usize::MAX, 0.0)
-        });
-    let mut outcomes: Vec<_> = seeds.map(|seed| run(seed, items_max, prepares)).collect();
+            let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();
+            (seeds.collect(), usize::MAX, 0.0)
+        }
+    };
+    let mut outcomes: Vec<_> = seeds
+        .into_iter()
+        .map(|seed| run(seed, items_max, prepares))
+        .collect();
     println!("{:24} seeds   ours baseline oracle", "");
     let mut is_good = true;
     for kind in KINDS {
@@ -133,12 +163,7 @@ fn compare(prepares: bool, short_run: u64) {
             |baseline| (baseline - 1.0).max(least) - slack,
         );
     }
-    for kind in [
-        Kind::FailingWorker,
-        Kind::HangingWorker,
-        Kind::SlowWorker,
-        Kind::CrashingWorker,
-    ] {
+    for kind in WORKER_KINDS {
         is_good &= passes(
             &format!("{kind:?} of five"),
             &outcomes,

@@ -19,6 +19,7 @@ fn has_found(count: usize) -> impl Fn(&World<Real>) -> bool {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn more_poison_than_workers_is_found() {
     let usual = setup(3, 30);
     for (setup, standbys, count, delay_ms) in [
@@ -70,6 +71,7 @@ fn more_poison_than_workers_is_found() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn new_leaders_do_not_stall_the_search() {
     let mut world = poisoned(setup(3, 30), 0, 5, 1_000);
     while !world.within(5_000, has_found(5)) {
@@ -79,6 +81,7 @@ fn new_leaders_do_not_stall_the_search() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn every_item_runs_after_a_repair_during_the_search() {
     for repair_ms in [20_000, 50_000, 90_000] {
         let mut world = poisoned(setup(3, 30), 0, 10, 3_000);
@@ -93,6 +96,7 @@ fn every_item_runs_after_a_repair_during_the_search() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn everything_runs_a_minute_after_a_release_that_crashes_at_irregular_times() {
     for (workers, shortest_ms, spread_ms) in [(3, 500, 2_000), (3, 500, 10_000), (5, 3_000, 3_000)] {
         let setup = setup(workers, 30);
@@ -112,6 +116,7 @@ fn everything_runs_a_minute_after_a_release_that_crashes_at_irregular_times() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn a_wrong_verdict_ends_although_workers_keep_dying() {
     for run_ms in [3_000, 10_000, 20_000] {
         let (mut world, mut random) = (World::new(Real::new(FEATURE_LEVEL_MAX), setup(3, 4)), Random(5));
@@ -130,6 +135,7 @@ fn a_wrong_verdict_ends_although_workers_keep_dying() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn items_that_queued_through_an_outage_of_crashes_are_no_suspects() {
     let setup = Setup {
         load_ms: 5_000,
@@ -144,6 +150,7 @@ fn items_that_queued_through_an_outage_of_crashes_are_no_suspects() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn no_item_waits_for_a_witness_that_is_full() {
     let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup(3, 3));
     set_policy(&mut world, |policy| policy.max_items_per_worker = Some(1));

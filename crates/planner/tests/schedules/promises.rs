@@ -123,6 +123,7 @@ fn a_full_worker_gets_no_more_items() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn poison_costs_a_logarithmic_number_of_crashes() {
     for (workers, items) in [(1, 16), (2, 16), (2, 256), (5, 64), (20, 8)] {
         for (delay_ms, renames, is_strict, restart_ms) in [
@@ -164,6 +165,7 @@ fn poison_costs_a_logarithmic_number_of_crashes() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn bystanders_of_earlier_crashes_do_not_hide_poison() {
     for delay_ms in [200, 1_000, 2_000, 3_000, 4_000] {
         for age_ms in [1_000, 5_000, 30_000] {
@@ -226,6 +228,7 @@ fn a_drill_that_keeps_killing_one_items_owner_delays_no_failover() {
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn frequent_random_kills_are_not_taken_for_poison() {
     for (standbys, is_strict, items) in [
         (0, false, 4),
@@ -286,6 +289,7 @@ fn a_wrong_verdict_costs_five_seconds_if_the_kills_come_before_the_item_is_ready
 }
 
 #[test]
+#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
 fn a_first_verdict_costs_five_seconds_however_many_crashes_came_before() {
     let is_set_aside = |world: &World<Real>| world.control.pool().summary().set_aside > 0;
     let mut verdicts = 0;

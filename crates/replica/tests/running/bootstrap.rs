@@ -47,6 +47,7 @@ async fn assert_waiting(pods: &Pods, why: &str) {
 }
 
 #[test]
+#[ignore = "simulates minutes; the gate runs it"]
 fn empty_pods_find_the_survivors_despite_stale_dns() {
     let stale_responses: [fn(&Pods); 4] = [
         |_| {},
@@ -86,6 +87,7 @@ fn empty_pods_find_the_survivors_despite_stale_dns() {
 }
 
 #[test]
+#[ignore = "simulates minutes; the gate runs it"]
 fn a_survivor_that_reaches_one_empty_replica_keeps_all_of_them_from_bootstrapping() {
     run(async {
         let mut pods = Pods::default();

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::harness::{TIMEOUT, TestCluster, create_database, in_30s};
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn one_replica_alone_forms_and_serves() {
     let cluster = TestCluster::started(1).await;
     assert!(matches!(
@@ -24,6 +25,7 @@ async fn one_replica_alone_forms_and_serves() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn three_replicas_form_in_any_order_and_agree() {
     let mut cluster = TestCluster::new(3);
     for index in [2, 0, 1] {
@@ -48,6 +50,7 @@ async fn three_replicas_form_in_any_order_and_agree() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_distant_replica_uses_longer_timeouts() {
     let mut cluster = TestCluster::new(3);
     cluster.dial_delay = Duration::from_millis(60);
@@ -70,6 +73,7 @@ async fn a_distant_replica_uses_longer_timeouts() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_follower_redirects_to_the_leader() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -109,6 +113,7 @@ async fn a_follower_redirects_to_the_leader() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_leader_with_a_stalled_disk_transfers_leadership() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -134,6 +139,7 @@ async fn a_leader_with_a_stalled_disk_transfers_leadership() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     let mut cluster = TestCluster::started(3).await;
     for round in 0..5 {
@@ -161,6 +167,7 @@ async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 
 /// Either follower is enough to confirm a read.
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_leader_serves_reads_while_either_follower_is_down() {
     let mut cluster = TestCluster::started(3).await;
     for distance in [1, 2, 1] {
@@ -180,6 +187,7 @@ async fn a_leader_serves_reads_while_either_follower_is_down() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_repeated_request_is_executed_once_across_a_crash() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -219,6 +227,7 @@ async fn a_repeated_request_is_executed_once_across_a_crash() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn proposals_wait_through_an_election() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -265,6 +274,7 @@ async fn proposals_wait_through_an_election() {
 
 /// A status must report the state hash (digest) of exactly its applied index, even during writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in real time; the gate runs it"]
 async fn a_status_has_the_digest_of_the_index_that_it_names() {
     let cluster = TestCluster::started(1).await;
     let replica = cluster.replica(0).clone();
@@ -291,6 +301,7 @@ async fn a_status_has_the_digest_of_the_index_that_it_names() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn leadership_is_transferred_on_request() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -318,6 +329,7 @@ async fn leadership_is_transferred_on_request() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
     let mut cluster = TestCluster::new(3);
     cluster.snapshot = SnapshotEvery {
@@ -357,6 +369,7 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn watchers_see_every_change_once_also_on_a_follower() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -387,6 +400,7 @@ async fn watchers_see_every_change_once_also_on_a_follower() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn sessions_survive_a_crash_and_expire_without_their_worker() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;

@@ -41,6 +41,7 @@ fn a_member_publishes_its_client_address_but_a_process_on_a_copied_volume_cannot
 }
 
 #[test]
+#[ignore = "simulates minutes; the gate runs it"]
 fn a_learner_has_started_once_it_has_caught_up_and_warns_if_it_is_never_promoted() {
     run(async {
         let mut pods = Pods::default();

@@ -122,6 +122,7 @@ async fn no_leader_known(replica: &Replica) {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn every_replica_takes_writes_and_reads() {
     let cluster = TestCluster::started(3).await;
     cluster.leader().await;
@@ -166,6 +167,7 @@ async fn every_replica_takes_writes_and_reads() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_single_replica_serves_without_forwarding() {
     let cluster = TestCluster::started(1).await;
     let writers = Writers::start(&[cluster.replica(0)], 20, 5);
@@ -175,6 +177,7 @@ async fn a_single_replica_serves_without_forwarding() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn writes_in_flight_at_a_follower_survive_the_crash_of_the_leader() {
     let mut cluster = TestCluster::started(3).await;
     for round in 0..5 {
@@ -198,6 +201,7 @@ async fn writes_in_flight_at_a_follower_survive_the_crash_of_the_leader() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn writes_at_every_replica_survive_planned_changes_of_the_leader() {
     let cluster = TestCluster::started(3).await;
     let replicas: Vec<&Replica> = (0..3).map(|index| cluster.replica(index)).collect();
@@ -213,6 +217,7 @@ async fn writes_at_every_replica_survive_planned_changes_of_the_leader() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn reads_at_a_follower_are_never_stale() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -231,6 +236,7 @@ async fn reads_at_a_follower_are_never_stale() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn reads_survive_the_crash_of_the_leader_and_are_not_stale_after_it() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -251,6 +257,7 @@ async fn reads_survive_the_crash_of_the_leader_and_are_not_stale_after_it() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn without_a_leader_requests_wait_for_one_or_for_the_deadline() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -302,6 +309,7 @@ fn a_candidate_that_crashes_before_it_leads_is_not_taken_for_the_leader() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn thousands_of_concurrent_forwarded_writes_all_succeed() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -312,6 +320,7 @@ async fn thousands_of_concurrent_forwarded_writes_all_succeed() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn writes_beyond_the_limit_are_rejected_at_once() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -332,6 +341,7 @@ async fn writes_beyond_the_limit_are_rejected_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_replica_that_was_evicted_as_a_client_registers_again() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;

@@ -14,6 +14,7 @@ async fn next_id(replica: &Replica) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn the_next_range_is_prefetched() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;

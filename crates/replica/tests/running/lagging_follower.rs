@@ -8,6 +8,7 @@ use quorate_replica::{Readiness, SnapshotEvery};
 use crate::harness::{TestCluster, in_30s, poll_until, put};
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn an_interrupted_snapshot_transfer_resumes() {
     for (name, received_halves) in [("half received", 1), ("all received", 2)] {
         let mut cluster = TestCluster::new(3);
@@ -55,6 +56,7 @@ async fn an_interrupted_snapshot_transfer_resumes() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_follower_that_lacks_few_but_large_entries_is_not_ready() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -73,6 +75,7 @@ async fn a_follower_that_lacks_few_but_large_entries_is_not_ready() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_follower_is_not_ready_until_it_has_nearly_caught_up() {
     // Batches of 1,000 entries to write. A ready replica may lag by at most 5,000 entries.
     const BATCHES: u64 = 15;

@@ -58,6 +58,7 @@ async fn wait_for_expiry(replica: &Replica, key: &'static str) {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn an_unrenewed_lease_expires_with_its_keys_and_not_early() {
     let cluster = TestCluster::started(3).await;
     cluster.leader().await;
@@ -74,6 +75,7 @@ async fn an_unrenewed_lease_expires_with_its_keys_and_not_early() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_new_cluster_grants_leases_even_if_one_member_fails_liveness_checks() {
     let mut cluster = TestCluster::new(3);
     cluster.fail_liveness_checks(0);
@@ -109,6 +111,7 @@ async fn renew_repeatedly(replica: &Replica, lease: i64, renewals: usize, renewe
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_lease_renewed_at_any_replica_survives_a_leader_crash() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -140,6 +143,7 @@ async fn a_lease_renewed_at_any_replica_survives_a_leader_crash() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_new_leader_restarts_every_lease_timer_and_expires_the_lease() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -154,6 +158,7 @@ async fn a_new_leader_restarts_every_lease_timer_and_expires_the_lease() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_lease_that_is_revoked_and_granted_again_has_its_full_time() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -171,6 +176,7 @@ async fn a_lease_that_is_revoked_and_granted_again_has_its_full_time() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn batched_lease_requests_each_get_their_own_result() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;

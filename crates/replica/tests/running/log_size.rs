@@ -22,6 +22,7 @@ pub(crate) fn large_entry() -> Command {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn the_log_is_purged_every_64_mib_and_the_last_64_mib_are_kept() {
     let cluster = TestCluster::started(1).await;
     let (replica, command) = (cluster.replica(0), large_entry());

@@ -30,6 +30,7 @@ async fn assert_true_rate(cluster: &TestCluster, clock_ahead_ms: u64) {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn log_time_ignores_steps_and_runs_on_after_a_start_with_a_clock_ahead() {
     let mut cluster = TestCluster::new(1);
     cluster.clock_ahead_ms.store(HOUR_MS, Ordering::Relaxed);
@@ -45,6 +46,7 @@ async fn log_time_ignores_steps_and_runs_on_after_a_start_with_a_clock_ahead() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_rolling_restart_onto_wrong_clocks_does_not_move_log_time() {
     let mut cluster = TestCluster::started(3).await;
     let before = stamp(&cluster).await;
@@ -66,6 +68,7 @@ async fn a_rolling_restart_onto_wrong_clocks_does_not_move_log_time() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_start_with_a_clock_ahead_purges_nothing_early() {
     let mut cluster = TestCluster::started(1).await;
     let image = |cluster: &TestCluster| cluster.replica(0).stale_image().unwrap();

@@ -1,4 +1,6 @@
 //! Tests of whole clusters, with all replicas in one process.
+//!
+//! The gate also runs the ignored tests, which use real time or simulate minutes.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod batching;

@@ -66,6 +66,7 @@ async fn change_with_retry(cluster: &TestCluster, at: usize, request: &MemberCha
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_change_through_a_follower_reaches_every_replica() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -117,6 +118,7 @@ async fn a_change_through_a_follower_reaches_every_replica() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
     for at_the_leader in [true, false] {
         let cluster = TestCluster::started(3).await;
@@ -140,6 +142,7 @@ async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn all_voters_are_replaced_in_one_request() {
     for size in [1, 3] {
         let mut cluster = TestCluster::started(size).await;
@@ -163,6 +166,7 @@ async fn all_voters_are_replaced_in_one_request() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn without_a_majority_a_change_fails_at_its_deadline() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -189,6 +193,7 @@ async fn without_a_majority_a_change_fails_at_its_deadline() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_member_added_before_it_starts_survives_a_leader_change() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;

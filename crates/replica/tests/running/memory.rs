@@ -132,6 +132,7 @@ fn warns(replica: &Replica, text: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_full_state_rejects_only_growth_until_leases_are_revoked() {
     let (_cluster, hosts) = start(LIMIT, 0).await;
     let leader = &hosts[0].0;
@@ -186,6 +187,7 @@ async fn a_full_state_rejects_only_growth_until_leases_are_revoked() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn memory_that_is_not_the_states_raises_no_alarm_on_any_host() {
     let (_cluster, hosts) = start(LIMIT, 0).await;
     // An embedding program fills the memory.
@@ -212,6 +214,7 @@ async fn memory_that_is_not_the_states_raises_no_alarm_on_any_host() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_leader_near_its_limit_rejects_forwarded_growth_and_each_advice_helps() {
     let (_cluster, [(leader, process), (follower, _), _]) = start(LIMIT, 4 << 30).await;
     write(&leader, put([0], 120_000)).await;
@@ -239,6 +242,7 @@ async fn a_leader_near_its_limit_rejects_forwarded_growth_and_each_advice_helps(
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn many_small_keys_raise_the_alarm_while_their_deletion_still_fits() {
     let (_cluster, [(leader, process), ..]) = start(LIMIT, 4 << 30).await;
     process.used.store(LIMIT / 100 * 70, SeqCst);
@@ -256,6 +260,7 @@ async fn many_small_keys_raise_the_alarm_while_their_deletion_still_fits() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn defragmentation_moves_rows_and_changes_nothing_even_if_it_is_interrupted() {
     let (_cluster, [(leader, process), ..]) = start(1 << 30, 0).await;
     for batch in 0..6 {

@@ -113,6 +113,7 @@ async fn wait_for_channels(cluster: &TestCluster, want: &[(&str, u64)]) {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn channels_are_reassigned_after_a_worker_dies_and_under_a_new_leader() {
     let mut cluster = TestCluster::started(3).await;
     start_worker(&cluster, "d1").await;

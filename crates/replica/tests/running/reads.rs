@@ -43,6 +43,7 @@ async fn assert_all_serve(cluster: &TestCluster) {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn the_survivors_serve_whichever_replica_dies() {
     let mut cluster = TestCluster::started(3).await;
     assert_all_serve(&cluster).await;
@@ -56,6 +57,7 @@ async fn the_survivors_serve_whichever_replica_dies() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_leader_without_followers_serves_no_reads_or_renewals() {
     let mut cluster = TestCluster::started(3).await;
     assert_all_serve(&cluster).await;

@@ -42,6 +42,7 @@ async fn assert_serves(cluster: &TestCluster, index: usize, name: &str) {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_follower_can_restart_at_its_new_address_before_or_after_the_member_update() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -69,6 +70,7 @@ async fn a_follower_can_restart_at_its_new_address_before_or_after_the_member_up
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_leader_transfers_leadership_before_it_moves_and_only_one_moves_at_a_time() {
     let mut cluster = TestCluster::started(3).await;
     wait_for_links(&cluster).await;
@@ -96,6 +98,7 @@ async fn a_leader_transfers_leadership_before_it_moves_and_only_one_moves_at_a_t
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_single_member_must_restart_at_its_new_address_before_the_member_update() {
     let mut cluster = TestCluster::started(1).await;
     let id = node_id(&cluster, 0);

@@ -17,6 +17,7 @@ async fn take(replica: &Replica, counts: &[u32]) -> Result<Vec<Timestamp>, Unava
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn requests_are_served_in_order_from_reserved_time() {
     let cluster = TestCluster::started(1).await;
     let replica = cluster.replica(0);
@@ -41,6 +42,7 @@ async fn requests_are_served_in_order_from_reserved_time() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn a_follower_redirects_timestamp_requests_to_the_leader() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -88,6 +90,7 @@ async fn keep_taking(shared: Arc<Shared>, count: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in real time; the gate runs it"]
 async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
     let mut cluster = TestCluster::started(3).await;
     let replicas = |cluster: &TestCluster| cluster.nodes.values().map(|node| node.replica.clone()).collect();
@@ -129,6 +132,7 @@ async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
 }
 
 #[tokio::test]
+#[ignore = "in real time; the gate runs it"]
 async fn an_absurd_clock_stops_timestamps_until_it_is_corrected() {
     let cluster = TestCluster::started(1).await;
     let replica = cluster.replica(0);
