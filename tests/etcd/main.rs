@@ -60,8 +60,8 @@ const SEED_VAR: &str = "QUORATE_SEED";
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
-    // Each test runs four servers, which mostly wait.
-    arguments.test_threads.get_or_insert(3);
+    // Four servers run at a time, and some scripts use leases of a few seconds.
+    arguments.test_threads = Some(1);
     let seeds = match seeds() {
         Ok(seeds) => seeds,
         Err(error) => {

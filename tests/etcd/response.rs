@@ -133,7 +133,9 @@ impl Response {
         }
     }
 
+    /// Masks what depends on which replica responds, and when.
     pub(crate) fn mask_responder(mut self) -> Self {
+        mask_remaining_ttl(&mut self.0);
         for line in &mut self.0 {
             if RESPONDER_FIELDS.contains(&line.field()) {
                 "*".clone_into(&mut line.value);
@@ -154,7 +156,6 @@ impl Response {
                 "*".clone_into(&mut line.value);
             }
         }
-        mask_remaining_ttl(&mut lines);
         sort_lease_keys(&mut lines);
         let mut lines = PER_MEMBER_LISTS
             .iter()

@@ -53,6 +53,7 @@ async fn three_replicas_form_in_any_order_and_agree() {
 #[ignore = "in real time; the gate runs it"]
 async fn a_distant_replica_uses_longer_timeouts() {
     let mut cluster = TestCluster::new(3);
+    cluster.profile = quorate_replica::Profile::Lan;
     cluster.dial_delay = Duration::from_millis(60);
     // The other replicas have not started, but even a refused connection measures the round-trip time.
     cluster.start(0).await;

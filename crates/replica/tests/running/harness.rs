@@ -156,7 +156,8 @@ impl TestCluster {
             clock_ahead_ms: Arc::default(),
             skipped_ms: Arc::default(),
             kv_quota_bytes: u64::MAX,
-            profile: Profile::Lan,
+            // With shorter timeouts, a busy host causes elections that the tests do not expect.
+            profile: Profile::Region,
             dial_delay: Duration::ZERO,
             partial_snapshot: None,
             silenced: None,
