@@ -49,8 +49,7 @@ pub struct ReplicaConfig {
 ///
 /// Whatever the number of entries, the log is also purged after every 64 MiB.
 ///
-/// Keep `keep` small: a new leader bisects all retained entries to find what each follower lacks (openraft
-/// issue 2073).
+/// Keep `keep` small: a new leader bisects the retained entries for a lagging follower that did not vote for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotEvery {
     /// The number of log entries between snapshots. If the last snapshot is larger than 1 MiB, the next one

@@ -298,7 +298,7 @@ impl Consensus {
     }
 
     pub(crate) async fn shutdown(&self) {
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
     }

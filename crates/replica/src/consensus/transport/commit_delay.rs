@@ -29,7 +29,7 @@ pub(super) struct CommitDelay {
     pub(super) can_wait: watch::Receiver<bool>,
     /// Notified when a request that the follower has forwarded has its result.
     pub(super) needed: Arc<Notify>,
-    /// Cancelled when openraft drops the responses. Further requests then belong to its next stream.
+    /// Cancelled when openraft drops the responses.
     pub(super) abandoned: CancellationToken,
 }
 
