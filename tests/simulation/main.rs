@@ -62,7 +62,7 @@ use std::process::{Command, ExitCode, Output, Stdio};
 use std::sync::Mutex;
 use std::time::Instant;
 
-use quorate_types::sabotage::{BUG_ENV, Bug};
+use quorate_types::sabotage::{BUG_ENV, Bug, IS_BUILT_IN};
 use report::Stats;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -218,9 +218,14 @@ fn run_all(seeds: Range<u64>) -> bool {
         stats.get(report::SEARCHES),
         began.elapsed().as_secs_f64()
     );
+    // The flags of `tests/full` reuse its build.
+    let flags = match IS_BUILT_IN {
+        true => " --profile simulation --features quorate-testkit/sabotage",
+        false => "",
+    };
     for seed in &failed {
         eprintln!(
-            "to reproduce: {}{SEED_VAR}={seed} cargo test -p {} --test simulation",
+            "to reproduce: {}{SEED_VAR}={seed} cargo test -p {} --test simulation{flags}",
             phases::env_prefix(),
             env!("CARGO_PKG_NAME")
         );
