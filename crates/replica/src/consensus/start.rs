@@ -31,6 +31,7 @@ use super::raft::log::RaftLog;
 use super::raft::state_machine::StateMachine;
 use super::raft::workarounds::disk_waits::DiskWaitTracker;
 use super::raft::workarounds::log_size;
+use super::raft::workarounds::quiet_periods::QuietPeriods;
 use super::transport::caller::Caller;
 use super::transport::client::PeerNetwork;
 use super::transport::peers::Peers;
@@ -110,10 +111,12 @@ impl ConsensusSetup<'_> {
         let disk_waits = DiskWaitTracker::new(self.timing.election_max);
         let mut log = RaftLog::new(me, Arc::clone(self.store), disk_waits.clone());
         log.damage_suspected = Arc::clone(&peers.damage_suspected);
+        let quiet_periods = QuietPeriods::default();
         let network = PeerNetwork {
             peers: Arc::clone(&peers),
             members: self.members.subscribe(),
             disk_waits: disk_waits.clone(),
+            quiet_periods: quiet_periods.clone(),
             log_end: log.watch_last_index(),
         };
         let raft = Raft::new(me, config, network, log, state).await;
@@ -160,7 +163,7 @@ impl ConsensusSetup<'_> {
             copy_check: self.copy_check.clone(),
             faults: self.faults.clone(),
         };
-        self.start_failover(&consensus, isolated, reported);
+        self.start_failover(&consensus, isolated, quiet_periods, reported);
         self.start_peer_checks(&consensus);
         Ok(consensus)
     }
@@ -169,6 +172,7 @@ impl ConsensusSetup<'_> {
         &self,
         consensus: &Consensus,
         isolated: watch::Sender<bool>,
+        quiet_periods: QuietPeriods,
         reported: mpsc::Receiver<LeaderDownReport>,
     ) {
         let (me, raft, observations) = (&consensus.me, &consensus.raft, &consensus.observations);
@@ -189,8 +193,10 @@ impl ConsensusSetup<'_> {
         };
         self.tasks.spawn(tracker.run(self.tasks.stop_token()));
         let quorum_check = QuorumCheck {
+            me: *me,
             raft: raft.clone(),
             timing: self.timing,
+            quiet_periods,
             isolated,
         };
         self.tasks.spawn(quorum_check.run(self.tasks.stop_token()));

@@ -29,10 +29,8 @@ pub(crate) fn config(
         enable_pre_vote: Some(true),
         // A leader that restarts must not race the election that its crash has started.
         enable_leader_restore: Some(false),
-        // A leader that can send but not receive keeps its followers from electing another. So once its lease
-        // has passed without a quorum's acknowledgement, it sends nothing for long enough: openraft's
-        // lease, one election timeout, and a margin of two heartbeats.
-        quorum_loss_probe_interval: Some(2 * (ms(timing.election_max) + ms(timing.heartbeat))),
+        // `workarounds::quiet_periods` does this instead.
+        quorum_loss_probe_interval: None,
         max_payload_entries: 1_024,
         replication_lag_threshold: snapshot.entries.saturating_mul(2).max(5_000),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot.entries),

@@ -23,7 +23,7 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, alias::SnapshotOf};
 use quorate_store::SnapshotReader;
-use quorate_types::{Member, NodeId};
+use quorate_types::{Member, NodeId, Term};
 use tokio::sync::watch;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
@@ -36,6 +36,7 @@ use super::peers::{Peer, Peers};
 use super::{convert, snapshot, wire};
 use crate::consensus::raft::types::{RpcError, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::disk_waits::DiskWaitTracker;
+use crate::consensus::raft::workarounds::quiet_periods::QuietPeriods;
 use crate::consensus::raft::workarounds::{log_reads, uncast_votes};
 
 /// Pauses between attempts to reach a peer that does not respond; the last one repeats. The pause ends early
@@ -50,6 +51,7 @@ pub(crate) struct PeerNetwork {
     pub(crate) peers: Arc<Peers>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) disk_waits: DiskWaitTracker,
+    pub(crate) quiet_periods: QuietPeriods,
     /// The index of the entry that was appended last.
     pub(crate) log_end: watch::Receiver<u64>,
 }
@@ -121,6 +123,19 @@ impl RaftClient {
         convert::from_append_result(response.map_err(timed_out)??)
     }
 
+    /// A quiet leader drops its heartbeats, and opens no stream of entries. Open streams run dry, because
+    /// openraft accepts no write without a lease.
+    async fn wait_until_sending_is_allowed(&mut self, term: Term) -> Result<(), RpcError> {
+        let quiet_periods = &self.network.quiet_periods;
+        if self.sends_heartbeats && quiet_periods.is_quiet(term) {
+            return Err(unreachable(Status::unavailable(
+                "no majority responds to this leader",
+            )));
+        }
+        quiet_periods.wait_until_not_quiet(term).await;
+        Ok(())
+    }
+
     /// The peer at its current address, which can be known before openraft replaces this client.
     fn peer(&self) -> Result<Arc<Peer>, Unreachable<TypeConfig>> {
         let members = self.network.members.borrow();
@@ -152,7 +167,9 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
-            let (peer, sender) = (self.peer()?, first.vote.leader_id);
+            let sender = first.vote.leader_id;
+            self.wait_until_sending_is_allowed(Term(sender.term)).await?;
+            let (peer, node) = (self.peer()?, self.member.node);
             // A heartbeat is a stream with a single request without entries. A stream must not be polled
             // after its end, so look ahead only if the first request is empty.
             let next = match first.entries.is_empty() {
@@ -162,6 +179,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             if matches!(next, Some(None)) {
                 let response = self.append_empty(&peer, first, option.hard_ttl()).await;
                 let response = uncast_votes::in_append_result(sender, response.map_err(unreachable)?);
+                self.network.quiet_periods.record_response(node);
                 return Ok(stream::iter([Ok(response)]).boxed() as BoxStream<'s, _>);
             }
             let next = stream::iter(next.flatten());
@@ -183,6 +201,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 .await
                 .map_err(unreachable)?;
             let generation = &self.network.peers.stream_generation;
+            let quiet_periods = &self.network.quiet_periods;
             let opened_in = generation.load(Ordering::Relaxed);
             let results = response.into_inner().map(move |response| {
                 let _dropped_with_the_responses = &abandon;
@@ -190,6 +209,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                     return Err(unreachable(Status::aborted("the log is being repaired")));
                 }
                 let response = response.map_err(unreachable)?;
+                quiet_periods.record_response(node);
                 peer.set_commit_can_wait(response.commit_can_wait);
                 let mut result = convert::from_append_result(response).map_err(unreachable)?;
                 if let Some(voter_log) = peer.voter_log() {

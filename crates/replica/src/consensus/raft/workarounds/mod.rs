@@ -11,6 +11,7 @@
 //! | A heartbeat's response waits whenever openraft waits for the disk | [`heartbeats`] |
 //! | The election timeout runs while a vote is synced | [`disk_waits`] |
 //! | A replication stream that is no longer polled can block a purge, and all of Raft | [`log_reads`] |
+//! | A leader whose responses are only late falls silent, as if it had lost its majority | [`quiet_periods`] |
 //!
 //! These workarounds are in the code that they affect:
 //!
@@ -26,6 +27,7 @@ pub(crate) mod disk_waits;
 pub(crate) mod heartbeats;
 pub(crate) mod log_reads;
 pub(crate) mod log_size;
+pub(crate) mod quiet_periods;
 pub(crate) mod submit;
 pub(crate) mod uncast_votes;
 pub(crate) mod voter_log;
