@@ -34,11 +34,12 @@
 //! `QUORATE_SIM_SEEDS=1..200` selects the seeds, `QUORATE_SIM_SECONDS=60` makes runs longer ([`phases`]),
 //! and `QUORATE_SIM_REPORT=page.md` writes a report. `QUORATE_SIM_LOG` takes a filter for the replicas' logs.
 //!
-//! The seeds from 1,000,000 on run the short [`damage`] scenario instead. A real pause of a process is not
-//! simulated: a frozen replica's own clock keeps running.
+//! The seeds from 1,000,000 on run the short [`damage`] scenario instead, and those from 2,000,000 on that of
+//! [`partial`] faults. A real pause of a process is not simulated: a frozen replica's own clock keeps running.
 #![allow(missing_docs)]
 #![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
+mod bad_links;
 mod clock;
 mod cluster;
 mod config;
@@ -51,10 +52,12 @@ mod load;
 mod network;
 mod oracle;
 mod owners;
+mod partial;
 mod phases;
 mod report;
 mod sabotage;
 mod sessions;
+mod small_cluster;
 mod wall_clock;
 
 use std::ops::Range;
@@ -74,15 +77,16 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The variable that selects a single seed and prints its trace.
 const SEED_VAR: &str = "QUORATE_SIM_SEED";
-/// The variable with the range of seeds to run, as `first..end`. Without it, only [`damage()`] runs clusters.
+/// The variable with the range of seeds to run, as `first..end`. Without it, only the short scenarios run clusters.
 const SEEDS_VAR: &str = "QUORATE_SIM_SEEDS";
 const REPORT_VAR: &str = "QUORATE_SIM_REPORT";
 /// The variable with a filter for the replicas' logs, which go to standard output with the trace.
 const LOG_VAR: &str = "QUORATE_SIM_LOG";
 /// The tests that `cargo test` can select by name.
-const TESTS: [(&str, fn() -> bool); 3] = [
+const TESTS: [(&str, fn() -> bool); 4] = [
     ("simulation", simulation),
     ("damage", damage),
+    ("partial", partial),
     ("sabotage", sabotage::run),
 ];
 
@@ -147,6 +151,11 @@ fn damage() -> bool {
     run_all(damage::FIRST_SEED..damage::FIRST_SEED + 5) && run_all(abandoned..abandoned + 1)
 }
 
+/// Runs a fault of the network and one of a disk. Returns whether both passed.
+fn partial() -> bool {
+    run_all(partial::FIRST_SEED + 2..partial::FIRST_SEED + 4)
+}
+
 fn parse_seeds(text: &str) -> Option<Range<u64>> {
     let (first, end) = text.split_once("..")?;
     Some(first.parse().ok()?..end.parse().ok()?)
@@ -171,6 +180,7 @@ fn run_one(seed: u64) -> ExitCode {
             .init();
     }
     let report = match seed {
+        partial::FIRST_SEED.. => partial::run(seed),
         damage::FIRST_SEED.. => damage::run(seed),
         _ => cluster::run(seed),
     };

@@ -21,6 +21,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::bad_links::{BadLinks, ImpairedStream};
+
 const LIVENESS_PORT: u16 = 2382;
 const PEER_PORT: u16 = 2380;
 /// The maximum number of bytes that one connection can queue on a congested link.
@@ -58,6 +60,7 @@ struct State {
     /// Live hosts whose process is not running.
     without_process: BTreeSet<IpAddr>,
     congested: Option<CongestedLink>,
+    bad_links: BadLinks,
     /// Replaces the source address of new liveness links, as a NAT gateway does.
     source: Option<IpAddr>,
 }
@@ -82,6 +85,10 @@ impl NetworkFaults {
 
     pub(crate) fn set_link_fault(&self, from: IpAddr, to: IpAddr, fault: LinkFault) {
         self.lock().link_faults.insert((from, to), fault);
+    }
+
+    pub(crate) fn bad_links(&self) -> BadLinks {
+        self.lock().bad_links.clone()
     }
 
     pub(crate) fn fake_source_ip(&self, source: IpAddr) {
@@ -203,7 +210,7 @@ impl Network for SimNetwork {
             let (from, inner) = self.connect(to).await?;
             let net_faults = self.net_faults.clone();
             Ok(Stream::new(FaultyStream {
-                inner,
+                inner: net_faults.bad_links().wrap(inner, from, to.ip()),
                 from,
                 to,
                 net_faults,
@@ -229,6 +236,8 @@ impl Listen for SimListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
             let (stream, mut source) = self.0.accept().await?;
+            let own_ip = stream.local_addr()?.ip();
+            let stream = self.1.bad_links().wrap(stream, own_ip, source.ip());
             if self.0.local_addr()?.port() != LIVENESS_PORT {
                 return Ok(Stream::new(stream));
             }
@@ -244,7 +253,7 @@ impl Listen for SimListener {
 
 /// A dialled connection that is subject to liveness link faults and to congestion.
 struct FaultyStream {
-    inner: TcpStream,
+    inner: ImpairedStream<TcpStream>,
     from: IpAddr,
     to: SocketAddr,
     net_faults: NetworkFaults,

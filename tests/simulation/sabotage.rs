@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate_types::sabotage::{BUG_ENV, Bug, IS_BUILT_IN};
 
-use super::{SEED_VAR, damage, in_parallel, run_in_child};
+use super::{SEED_VAR, damage, in_parallel, partial, run_in_child};
 
 /// A bug counts as missed after this many seeds.
 const SEEDS_MAX: u64 = 40;
@@ -79,6 +79,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         Bug::TimestampsNotReserved => &["the cluster returned timestamp"],
         Bug::RepairWithoutMajority => &["without a healthy majority"],
         Bug::TornWriteDroppedEarly => &["has lost the acknowledged key", "diverged"],
+        Bug::DegradedLeaderStays => &["a healthy majority does not serve"],
         Bug::CopyAccepted => &["takes part in the cluster"],
         Bug::NoCrashQuorum
         | Bug::LeaseBypassTrusted
@@ -129,6 +130,7 @@ fn look_for(bug: Bug) -> Search {
     };
     let base = match bug {
         Bug::RepairWithoutMajority | Bug::TornWriteDroppedEarly => damage::FIRST_SEED,
+        Bug::DegradedLeaderStays => partial::FIRST_SEED,
         _ => 0,
     };
     while found.message.is_none() && found.seeds < SEEDS_MAX {

@@ -105,6 +105,7 @@ bugs! {
     ZonesStayMixed = "zones-stay-mixed": "a query node keeps its replica in another replica's zone";
     CopyAccepted = "copy-accepted":
         "a replica starts Raft without checking whether its data directory is a copy";
+    DegradedLeaderStays = "degraded-leader-stays": "replicas do not probe each other, so a slow leader stays";
 }
 
 #[cfg(feature = "sabotage")]

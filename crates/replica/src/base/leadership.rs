@@ -34,7 +34,8 @@ pub enum ContactState {
     Good,
     /// Several heartbeats are missing, as they are during a failover.
     Silent,
-    /// No leader has been heard for longer than a failover takes, or this leader has lost its majority.
+    /// No leader has been heard for longer than a failover takes, or this leader has lost its majority. Also
+    /// if this follower's disk, or the leader's path to it, has stalled while a majority without it is healthy.
     CutOff,
     /// No leader has confirmed a read for several seconds, whether or not heartbeats arrive.
     Lost,
@@ -55,7 +56,7 @@ pub enum ChangeReason {
     Formation,
     /// A majority saw the old leader's process end.
     Crash,
-    /// The old leader went silent: a majority suspected it, or the election timeout passed.
+    /// The old leader went silent or was degraded: a majority suspected it, or the election timeout passed.
     Timeout,
     /// The old leader transferred leadership.
     Transfer,

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch};
 use super::failover::crash::LeaderDownReport;
 use super::failover::observations::LeaderObservations;
 use super::failover::transfer::LeadershipTransfers;
+use super::health::table::HealthTable;
 use super::liveness::peer_table::PeerTable;
 use super::membership::MemberError;
 use super::membership::copy_check::DataDirCopyCheck;
@@ -40,6 +41,7 @@ pub(crate) struct Consensus {
     pub(crate) peers: Arc<Peers>,
     pub(crate) peer_table: Arc<PeerTable>,
     pub(crate) observations: Arc<LeaderObservations>,
+    pub(crate) health: Arc<HealthTable>,
     pub(crate) transfers: LeadershipTransfers,
     pub(crate) digests: Arc<Digests>,
     /// True while this replica leads and no majority responds.

@@ -130,6 +130,7 @@ impl Consensus {
             boot,
             last: report.last.map(convert::from_position),
             is_suspicion: report.suspicion,
+            is_degraded: report.degraded,
         };
         if self.crash_reports.try_send(report).is_err() {
             tracing::warn!(

@@ -7,6 +7,7 @@ mod copies;
 mod divergence;
 pub(crate) mod failover;
 mod handle;
+pub(crate) mod health;
 mod inbound;
 mod leader_tracker;
 pub(crate) mod liveness;

@@ -12,12 +12,13 @@ use tokio_util::sync::CancellationToken;
 use super::divergence;
 use super::failover::crash::{CrashElection, LeaderDownReport};
 use super::failover::detector::FailureDetector;
-use super::failover::disk_check::DiskCheck;
 use super::failover::observations::LeaderObservations;
 use super::failover::quorum_check::QuorumCheck;
 use super::failover::timeline::FailoverTimeline;
 use super::failover::transfer::TransferTask;
 use super::handle::Consensus;
+use super::health::monitor::HealthMonitor;
+use super::health::table::HealthTable;
 use super::leader_tracker::LeadershipTask;
 use super::liveness::ProcessIdentity;
 use super::liveness::ip_finder::PeerIpFinder;
@@ -134,11 +135,13 @@ impl ConsensusSetup<'_> {
             tasks.stop_token(),
         ));
 
+        let health = Arc::new(HealthTable::default());
         let (transfers, transfer_task) = TransferTask::new(
             me,
             raft.clone(),
             Arc::clone(&observations),
             Arc::clone(self.peer_table),
+            Arc::clone(&health),
             self.leadership.subscribe(),
             self.stopping.clone(),
         );
@@ -150,6 +153,7 @@ impl ConsensusSetup<'_> {
             peers,
             peer_table: Arc::clone(self.peer_table),
             observations,
+            health,
             transfers,
             digests,
             isolated: isolated.subscribe(),
@@ -200,19 +204,23 @@ impl ConsensusSetup<'_> {
             isolated,
         };
         self.tasks.spawn(quorum_check.run(self.tasks.stop_token()));
-        let disk_check = DiskCheck {
+        let health_monitor = HealthMonitor {
+            me: *me,
             raft: raft.clone(),
             store: Arc::clone(self.store),
+            peers: Arc::clone(&consensus.peers),
+            peer_table: Arc::clone(self.peer_table),
+            members: self.members.subscribe(),
             timing: self.timing,
-            leadership: self.leadership.subscribe(),
-            transfers: consensus.transfers.clone(),
+            table: Arc::clone(&consensus.health),
         };
-        self.tasks.spawn(disk_check.run(self.tasks.stop_token()));
+        self.tasks.spawn(health_monitor.run(self.tasks.stop_token()));
         let detector = FailureDetector {
             me: *me,
             raft: raft.clone(),
             peer_table: Arc::clone(self.peer_table),
             observations: Arc::clone(observations),
+            health: Arc::clone(&consensus.health),
             timing: self.timing,
         };
         self.tasks.spawn(detector.run(self.tasks.stop_token()));
@@ -222,6 +230,7 @@ impl ConsensusSetup<'_> {
             store: Arc::clone(self.store),
             peers: Arc::clone(&consensus.peers),
             observations: Arc::clone(observations),
+            health: Arc::clone(&consensus.health),
             timeline,
             timing: self.timing,
         };

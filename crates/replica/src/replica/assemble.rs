@@ -91,6 +91,7 @@ pub(super) fn assemble(
         peers: Arc::clone(peers),
         store: Arc::clone(&shared.store),
         observations: Arc::clone(&consensus.observations),
+        stalled: consensus.health.is_stalled(),
         members: members.clone(),
         leadership: leadership.clone(),
         requests: CallStream::default(),

@@ -8,6 +8,7 @@ pub(crate) mod bootstrap;
 mod components;
 mod deprecated;
 pub(crate) mod handle;
+mod health_status;
 mod inner;
 mod leases;
 mod lifecycle;

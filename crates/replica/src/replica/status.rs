@@ -10,6 +10,7 @@ use quorate_types::{ClusterId, Index, Member, MemberName, NodeId, Revision};
 
 use super::components::Components;
 use super::handle::Replica;
+use super::health_status;
 use crate::base::fault::Fault;
 use crate::base::leadership::{LeaderChange, Leadership, Role};
 use crate::base::metrics::Gauge;
@@ -185,6 +186,7 @@ impl Replica {
             ));
         }
         if let Ok(components) = self.components() {
+            status.warnings.extend(health_status::warnings(components));
             status.warnings.extend(components.proposer.clock.skew_warning());
             if let Some(warnings) = inner.program_warnings.get() {
                 status
@@ -336,6 +338,7 @@ impl Replica {
         if let Some(components) = self.inner().bootstrap.components() {
             gauges.push(unassigned_work_gauge(&components.applied_state.image()));
             gauges.extend(self.memory_gauges());
+            gauges.extend(health_status::gauges(components));
             let space = components.applied_state.kv_space();
             gauges.push(Gauge::single(
                 "kv_bytes",
@@ -409,12 +412,15 @@ fn add_warnings(status: &mut Status) {
         .unwrap_or_default();
     // `stretch` is the factor by which the timeouts would have to grow for this latency.
     if status.timing.stretch(slowest) > TIMEOUT_FACTOR_MAX {
+        let suffices = |profile: &Profile| profile.timing().stretch(slowest) <= TIMEOUT_FACTOR_MAX;
+        let remedy = match Profile::ALL.into_iter().find(suffices) {
+            Some(profile) => format!("if that is normal for this network, use the profile {profile}"),
+            None => "check the network and the hosts' load".to_owned(),
+        };
         status.warnings.push(format!(
-            "a round trip takes {:.1} ms, which is too slow for the election timeout of {} ms; use a \
-             profile with longer timeouts than {}",
+            "a round trip takes {:.1} ms, which is too slow for the election timeout of {} ms; {remedy}",
             slowest.as_secs_f64() * 1e3,
             status.timing.election_min.as_millis(),
-            status.profile
         ));
     }
     if status.timing.stretch(status.flush_p99) > TIMEOUT_FACTOR_MAX {

@@ -10,6 +10,7 @@ mod commit_delay;
 mod congested_link;
 mod copied_data_dirs;
 mod crashed_leader;
+mod degraded;
 mod deposed_leader;
 mod etcd_membership;
 mod forward;

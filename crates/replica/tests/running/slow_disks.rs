@@ -13,7 +13,7 @@ use crate::log_size::large_entry;
 use crate::paused;
 use crate::test_network::TestNetwork;
 
-/// Over ten election timeouts, and long enough that a leader considers a transfer to a faster follower.
+/// Over ten election timeouts, and long enough that a leader would be replaced by a faster follower.
 const SLOW_SYNC: Duration = Duration::from_secs(3);
 /// An operation that finishes within this time cannot have waited for a slow sync.
 const FAST: Duration = Duration::from_millis(50);
@@ -191,6 +191,6 @@ fn a_leader_with_a_stalled_disk_steps_down_once_the_other_disks_recover() {
         let followers = cluster.replicas[1..].iter();
         let serves = |replica: &&Replica| replica.leadership().borrow().serving;
         let next = poll_until("another leader", || followers.clone().find(serves)).await;
-        assert_eq!(next.status().last_change.unwrap().reason, ChangeReason::Transfer);
+        assert_eq!(next.status().last_change.unwrap().reason, ChangeReason::Timeout);
     });
 }

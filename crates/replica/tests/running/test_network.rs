@@ -1,4 +1,4 @@
-//! An in-memory network on which a test can block chosen connections, or limit their bandwidth.
+//! An in-memory network on which a test can block chosen connections, delay them, or limit their bandwidth.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,15 +18,34 @@ const SMALL_BYTES: usize = 4 * 1024;
 /// [`BUFFER_BYTES`].
 const INITIAL_WINDOW_BYTES: usize = 14_600;
 
+const QUEUED_WRITES_MAX: usize = 256;
+
 /// One direction of the connections that one host opened to another.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Flow {
     pub(crate) caller: usize,
     pub(crate) callee: usize,
     pub(crate) is_response: bool,
+    /// The size of the write that is about to be sent.
+    pub(crate) bytes: usize,
+}
+
+impl Flow {
+    pub(crate) fn touches(self, host: usize) -> bool {
+        self.caller == host || self.callee == host
+    }
+
+    pub(crate) fn sender(self) -> usize {
+        if self.is_response {
+            self.callee
+        } else {
+            self.caller
+        }
+    }
 }
 
 type IsBlocked = Box<dyn Fn(Flow) -> bool + Send + Sync>;
+type DelayOf = Box<dyn Fn(Flow) -> Duration + Send>;
 
 /// A link that carries everything that one host sends, in the order in which it was sent.
 struct Uplink {
@@ -50,6 +69,7 @@ pub(crate) struct TestNetwork {
     /// By address: the listening host and its backlog.
     listeners: Mutex<BTreeMap<String, (usize, mpsc::UnboundedSender<DuplexStream>)>>,
     is_blocked: watch::Sender<IsBlocked>,
+    delay_of: Arc<Mutex<Option<DelayOf>>>,
     crashed: watch::Sender<Option<usize>>,
     uplink: Arc<Mutex<Option<Uplink>>>,
     breaks_after: Arc<Mutex<Duration>>,
@@ -60,6 +80,7 @@ impl TestNetwork {
         Arc::new(Self {
             listeners: Mutex::default(),
             is_blocked: watch::Sender::new(Box::new(|_| false)),
+            delay_of: Arc::default(),
             crashed: watch::Sender::new(None),
             uplink: Arc::default(),
             breaks_after: Arc::new(Mutex::new(Duration::MAX)),
@@ -73,6 +94,11 @@ impl TestNetwork {
     /// Delays the bytes of the matching flows until a later call unblocks them. Replaces the previous rule.
     pub(crate) fn block(&self, is_blocked: impl Fn(Flow) -> bool + Send + Sync + 'static) {
         drop(self.is_blocked.send_replace(Box::new(is_blocked)));
+    }
+
+    /// Delays each write, and those behind it on its connection. Replaces the previous rule.
+    pub(crate) fn delay(&self, delay_of: impl Fn(Flow) -> Duration + Send + 'static) {
+        *self.delay_of.lock().unwrap() = Some(Box::new(delay_of));
     }
 
     /// Closes the connections of `host` and refuses new ones, as the kernel does for a process that has died.
@@ -113,12 +139,14 @@ impl TestNetwork {
                 caller,
                 callee,
                 is_response,
+                bytes: 0,
             };
             let delivery = deliver(
                 from,
                 to,
                 flow,
                 self.is_blocked.subscribe(),
+                Arc::clone(&self.delay_of),
                 Arc::clone(&self.uplink),
                 Arc::clone(&self.breaks_after),
             );
@@ -140,20 +168,20 @@ async fn deliver(
     mut to: WriteHalf<DuplexStream>,
     flow: Flow,
     mut is_blocked: watch::Receiver<IsBlocked>,
+    delay_of: Arc<Mutex<Option<DelayOf>>>,
     uplink: Arc<Mutex<Option<Uplink>>>,
     breaks_after: Arc<Mutex<Duration>>,
 ) -> io::Result<()> {
-    let sender = if flow.is_response {
-        flow.callee
-    } else {
-        flow.caller
-    };
-    let (queue, mut queued) = mpsc::channel::<(Option<Instant>, Vec<u8>)>(16);
+    let (queue, mut queued) = mpsc::channel::<(Option<Instant>, Vec<u8>)>(QUEUED_WRITES_MAX);
     let send = async move {
         let mut buffer = vec![0; BUFFER_BYTES];
         let mut window = INITIAL_WINDOW_BYTES;
         loop {
             let length = from.read(&mut buffer[..window]).await?;
+            let flow = Flow {
+                bytes: length,
+                ..flow
+            };
             let limit = *breaks_after.lock().unwrap();
             let released = is_blocked.wait_for(|is_blocked| !is_blocked(flow));
             let is_open = matches!(timeout(limit, released).await, Ok(Ok(_)));
@@ -164,9 +192,11 @@ async fn deliver(
                 .lock()
                 .unwrap()
                 .as_mut()
-                .and_then(|link| link.enqueue(sender, length));
+                .and_then(|link| link.enqueue(flow.sender(), length));
+            let delay = delay_of.lock().unwrap().as_ref().map(|delay_of| delay_of(flow));
+            let delayed = delay.map(|delay| Instant::now() + delay);
             queue
-                .send((arrival, buffer[..length].to_vec()))
+                .send((arrival.max(delayed), buffer[..length].to_vec()))
                 .await
                 .map_err(io::Error::other)?;
             if let Some(arrival) = arrival.filter(|_| length > SMALL_BYTES) {

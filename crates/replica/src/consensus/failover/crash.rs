@@ -24,6 +24,7 @@ use super::observations::LeaderObservations;
 use super::timeline::FailoverTimeline;
 use crate::base::leadership::FailoverStep;
 use crate::base::profile::Timing;
+use crate::consensus::health::table::HealthTable;
 use crate::consensus::raft::instance::{Raft, current_vote, effective_membership, member_name};
 use crate::consensus::raft::types::{self, leader_term_of};
 use crate::consensus::term::LeaderTerm;
@@ -45,6 +46,8 @@ pub(crate) struct LeaderDownReport {
     pub(crate) last: Option<Position>,
     /// The reporter only suspects the leader, because it is silent.
     pub(crate) is_suspicion: bool,
+    /// The reporter itself is degraded.
+    pub(crate) is_degraded: bool,
 }
 
 /// The task that starts an election when a majority reports that the leader has failed.
@@ -54,6 +57,7 @@ pub(crate) struct CrashElection {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) observations: Arc<LeaderObservations>,
+    pub(crate) health: Arc<HealthTable>,
     pub(crate) timeline: Arc<FailoverTimeline>,
     pub(crate) timing: Timing,
 }
@@ -76,11 +80,11 @@ impl CrashElection {
                         term = received.leader_term.term.0,
                         "a peer reports that the leader has failed"
                     );
-                    let LeaderDownReport { from, leader_term, last, boot, is_suspicion } = received;
+                    let LeaderDownReport { from, leader_term, last, boot, is_suspicion, is_degraded } = received;
                     // Ignore a report about another process run of the leader.
                     if self.observations.leader_boot_id(leader_term).is_none_or(|known| known == boot) {
                         let valid_for = self.valid_for(is_suspicion);
-                        tally.record(started.elapsed(), Report { from, leader_term, last, valid_for });
+                        tally.record(started.elapsed(), Report { from, leader_term, last, is_degraded, valid_for });
                     }
                 }
                 Some(_) = tasks.join_next() => continue,
@@ -136,12 +140,18 @@ impl CrashElection {
             return;
         }
         if is_new_crash || !(has_crashed || reported_silent) {
+            let evidence = if has_crashed {
+                "the leader's process is gone"
+            } else if self.health.must_replace_leader(leader_term.term) {
+                "the leader is degraded"
+            } else {
+                "the leader is silent"
+            };
             tracing::info!(
                 leader = %member_name(&self.raft, leader_term.leader),
                 leader_node = leader_term.leader.0,
                 term = leader_term.term.0,
-                "{}; notifying the other voters",
-                if has_crashed { "the leader's process is gone" } else { "the leader is silent" }
+                "{evidence}; notifying the other voters"
             );
         }
         if has_crashed {
@@ -153,12 +163,14 @@ impl CrashElection {
         }
         let valid_for = self.valid_for(!has_crashed);
         let last = self.store.log_state().last;
+        let is_degraded = self.health.is_degraded(self.me);
         tally.record(
             now,
             Report {
                 from: self.me,
                 leader_term,
                 last,
+                is_degraded,
                 valid_for,
             },
         );
@@ -172,6 +184,7 @@ impl CrashElection {
             boot: boot.to_bytes().to_vec().into(),
             last: last.map(convert::to_position),
             suspicion: !has_crashed,
+            degraded: is_degraded,
         };
         let (_, members) = self.voters();
         for member in members

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::observations::LeaderObservations;
 use crate::base::profile::Timing;
+use crate::consensus::health::table::HealthTable;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::raft::instance::{Raft, wait_for_is_leader};
 use crate::consensus::raft::types::leader_term_of;
@@ -136,12 +137,13 @@ struct LastResponse {
     probed_at: Option<Instant>,
 }
 
-/// Runs the [`SilenceDetector`] on the leader that this replica follows.
+/// Runs the [`SilenceDetector`] on the leader that this replica follows. A degraded leader counts as silent.
 pub(crate) struct FailureDetector {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft,
     pub(crate) peer_table: Arc<PeerTable>,
     pub(crate) observations: Arc<LeaderObservations>,
+    pub(crate) health: Arc<HealthTable>,
     pub(crate) timing: Timing,
 }
 
@@ -166,7 +168,9 @@ impl FailureDetector {
             // Reset the detector for a new leader: the silence before an election must not count as a gap.
             let heard_at = leader.filter(|_| !is_new).map(|leader| leader.at);
             let is_silent = detector.tick(Instant::now(), heard_at);
-            self.observations.set_silent(leader_term.filter(|_| is_silent));
+            let is_suspect =
+                |leader_term: &LeaderTerm| is_silent || self.health.must_replace_leader(leader_term.term);
+            self.observations.set_silent(leader_term.filter(is_suspect));
 
             if is_silent {
                 suspect = leader;

@@ -4,9 +4,9 @@
 //! including this replica's own. The decision waits briefly for the remaining voters, and is not repeated
 //! until this replica's report expires.
 //!
-//! The reporter with the highest `(last position, node)` becomes the candidate. That is openraft's order of
-//! candidates, so it can win. Each other reporter delays its own campaign according to its rank in that
-//! order.
+//! The reporter with the highest last position becomes the candidate, so that it can win. Among equals, one that is
+//! not degraded comes first, and then the highest node id, as in openraft's order of candidates. Each other reporter
+//! delays its own campaign according to its rank in that order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,6 +29,8 @@ pub(crate) struct Report {
     pub(crate) leader_term: LeaderTerm,
     /// The reporter's last log entry.
     pub(crate) last: Option<Position>,
+    /// The reporter itself is degraded.
+    pub(crate) is_degraded: bool,
     /// How long the report counts after it arrived.
     pub(crate) valid_for: Duration,
 }
@@ -101,11 +103,11 @@ impl FailureReports {
         {
             return None;
         }
-        let reports: BTreeMap<NodeId, Option<Position>> = self
+        let reports: BTreeMap<NodeId, Report> = self
             .reports
             .values()
             .filter(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
-            .map(|(report, _)| (report.from, report.last))
+            .map(|(report, _)| (report.from, *report))
             .collect();
         let has_majority = || {
             quorate_types::planted_bug!(NoCrashQuorum => return true;); // A bug that only tests can inject.
@@ -124,14 +126,14 @@ impl FailureReports {
             self.waiting_since = Some((leader_term, since));
             return None;
         }
-        let mut ranking: Vec<(Option<Position>, NodeId)> = reports
+        let mut ranking: Vec<(Option<Position>, bool, NodeId)> = reports
             .into_iter()
             .filter(|(node, _)| voter_sets.iter().any(|set| set.contains(node)))
-            .map(|(node, last)| (last, node))
+            .map(|(node, report)| (report.last, !report.is_degraded, node))
             .collect();
         ranking.sort_unstable_by(|a, b| b.cmp(a));
-        let candidate = ranking.first()?.1;
-        let rank = ranking.iter().position(|(_, node)| *node == self.me)?;
+        let candidate = ranking.first()?.2;
+        let rank = ranking.iter().position(|(.., node)| *node == self.me)?;
         self.decided = Some((leader_term, now + self.reports.get(&self.me)?.0.valid_for));
         Some(ElectionDecision {
             leader_term,
@@ -175,6 +177,7 @@ mod tests {
             from: NodeId(from),
             leader_term: TERM,
             last: at(index),
+            is_degraded: false,
             valid_for: VALID_FOR,
         }
     }
@@ -289,6 +292,7 @@ mod tests {
                     from: NodeId(*from),
                     leader_term: *leader_term,
                     last: at(*last),
+                    is_degraded: false,
                     valid_for: VALID_FOR,
                 };
                 reports.record(Duration::from_millis(*ms), report);

@@ -2,9 +2,10 @@
 //!
 //! - **Crash**: a dedicated TCP connection to the leader shows that its process is gone, and the
 //!   followers start an election at once ([`crash`]).
-//! - **Silence**: the failure [`detector`] suspects the leader, which leads to the same election.
+//! - **Silence**: the failure [`detector`] suspects the leader, which leads to the same election. It also suspects
+//!   a leader that [`super::health`] has found degraded.
 //! - **Timeout**: openraft's own election with pre-vote, as the fallback.
-//! - **Transfer** ([`transfer`]): on request, at shutdown, or when the leader's disk stalls ([`disk_check`]).
+//! - **Transfer** ([`transfer`]): on request, or at shutdown.
 //!
 //! All of them only decide when an ordinary Raft election starts, and no read relies on a lease. A wrong
 //! report can therefore cause a needless election, but no lost entry or stale read (docs/safety.md).
@@ -14,7 +15,6 @@
 
 pub(crate) mod crash;
 pub(crate) mod detector;
-pub(crate) mod disk_check;
 pub(crate) mod failure_reports;
 pub(crate) mod observations;
 pub(crate) mod quorum_check;

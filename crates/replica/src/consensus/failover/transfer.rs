@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::observations::LeaderObservations;
 use crate::base::leadership::Leadership;
+use crate::consensus::health::table::HealthTable;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::raft::instance::{Raft, current_vote, effective_membership, member_name};
 use crate::consensus::raft::types::leader_term_of;
@@ -116,6 +117,7 @@ pub(crate) struct TransferTask {
     pub(crate) raft: Raft,
     pub(crate) observations: Arc<LeaderObservations>,
     pub(crate) peer_table: Arc<PeerTable>,
+    health: Arc<HealthTable>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     stopping: watch::Receiver<bool>,
     requests: mpsc::Receiver<Request>,
@@ -127,6 +129,7 @@ impl TransferTask {
         raft: Raft,
         observations: Arc<LeaderObservations>,
         peer_table: Arc<PeerTable>,
+        health: Arc<HealthTable>,
         leadership: watch::Receiver<Leadership>,
         stopping: watch::Receiver<bool>,
     ) -> (LeadershipTransfers, Self) {
@@ -140,6 +143,7 @@ impl TransferTask {
             raft,
             observations,
             peer_table,
+            health,
             leadership,
             stopping,
             requests,
@@ -244,7 +248,8 @@ impl TransferTask {
             .collect()
     }
 
-    /// The connected voters, best first: those that are nearly caught up, then by matched index.
+    /// The connected voters, best first: those that are nearly caught up, then those that are not degraded, then
+    /// by matched index.
     fn candidates(&self) -> Vec<NodeId> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);
@@ -259,7 +264,7 @@ impl TransferTask {
                 let matched = matched(&node).unwrap_or(0);
                 let near = last.saturating_sub(matched) <= LAG_ENTRIES_MAX;
                 let is_connected = self.peer_table.peer(node).connected_boot.is_some();
-                (is_connected, near, matched, node)
+                (is_connected, near, !self.health.is_degraded(node), matched, node)
             })
             .filter(|(is_connected, ..)| *is_connected)
             .collect();

@@ -144,6 +144,7 @@ fn check_member(components: &Components, from: NodeId) -> Result<(), Status> {
 #[tonic::async_trait]
 impl Peer for PeerService {
     type AppendStream = ResponseStream<wire::AppendResponse>;
+    type ProbeStream = ResponseStream<wire::DelayReport>;
     type ProposeStream = ResponseStream<wire::ProposeResponse>;
     type ReadIndexStream = ResponseStream<wire::ReadIndexResponse>;
     type SavedVoteStream = ResponseStream<wire::Vote>;
@@ -282,6 +283,13 @@ impl Peer for PeerService {
         let (consensus, caller) = self.admit(&request)?;
         consensus.receive_crash_report(caller, &request.into_inner())?;
         Ok(Response::new(wire::DownReportResponse {}))
+    }
+
+    async fn probe(
+        &self,
+        request: Request<Streaming<wire::ProbeRequest>>,
+    ) -> Result<Response<Self::ProbeStream>, Status> {
+        self.serve_stream(request, streams::report_delays)
     }
 
     async fn snapshot_offset(

@@ -1,4 +1,4 @@
-//! Serves followers' read index and lease requests. On the wire, `patience_ms` is the timeout, and `vouches`
+//! Serves followers' read index and lease requests, and the peers' probes. On the wire, `patience_ms` is the timeout, and `vouches`
 //! means that the follower will itself check that it still follows this leader.
 
 use std::sync::Arc;
@@ -34,6 +34,14 @@ pub(crate) async fn report_vote(
     // A replica that has not voted reports term 0, which has no leader.
     let vote = saved_vote(&*components.store).map(to_wire_vote);
     Ok(vote.unwrap_or_default())
+}
+
+pub(crate) async fn report_delays(
+    components: Arc<Components>,
+    _: NodeId,
+    _: wire::ProbeRequest,
+) -> Result<wire::DelayReport, Status> {
+    Ok((&components.consensus.health.own_report()).into())
 }
 
 pub(crate) async fn serve_leases(

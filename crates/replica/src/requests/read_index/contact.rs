@@ -90,10 +90,12 @@ impl ContactMonitor {
     }
 
     /// Updates [`Self::state`] from the time since the leader's last heartbeat, which `observations` records.
+    /// A replica that is `stalled` counts as cut off.
     async fn monitor_heartbeats(
         self,
         observations: Arc<LeaderObservations>,
         mut leadership: watch::Receiver<Leadership>,
+        stalled: watch::Receiver<bool>,
     ) {
         let step = self.timing.heartbeat;
         let cut_off_after = CUT_OFF_AFTER_MIN.max(self.timing.election_max * 2);
@@ -122,6 +124,7 @@ impl ContactMonitor {
             before = now;
             let state = match silence {
                 _ if *self.lost.borrow() => ContactState::Lost,
+                _ if *stalled.borrow() && !before.is_me => ContactState::CutOff,
                 silence if silence >= cut_off_after => ContactState::CutOff,
                 silence if silence >= step * 2 => ContactState::Silent,
                 _ => ContactState::Good,
@@ -139,6 +142,8 @@ pub(crate) struct ContactMonitorTask {
     pub(crate) peers: Arc<Peers>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) observations: Arc<LeaderObservations>,
+    /// True while the entries do not reach this replica's disk, although a majority without it commits them.
+    pub(crate) stalled: watch::Receiver<bool>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) requests: CallStream<wire::ReadIndexRequest, wire::ReadIndexResponse>,
@@ -147,7 +152,10 @@ pub(crate) struct ContactMonitorTask {
 impl ContactMonitorTask {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let (observations, leadership) = (Arc::clone(&self.observations), self.leadership.clone());
-        let heartbeats = self.contact.clone().monitor_heartbeats(observations, leadership);
+        let heartbeats =
+            self.contact
+                .clone()
+                .monitor_heartbeats(observations, leadership, self.stalled.clone());
         tokio::select! {
             () = self.check_forever() => {}
             () = heartbeats => {}

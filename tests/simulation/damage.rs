@@ -1,9 +1,7 @@
 //! The damage scenario: a light load, and two episodes of damaged files. After each, the cluster must return
 //! to full strength with every acknowledged write.
 
-mod cluster;
-
-use quorate::MemoryDisk;
+use quorate::{MemoryDisk, SnapshotEvery};
 use quorate_store::MemoryDamage;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -12,9 +10,9 @@ use rand::{RngExt, SeedableRng};
 use crate::cluster::{Report, print_on_panic};
 use crate::oracle::Oracle;
 use crate::report::{self, Stats};
-use cluster::Cluster;
+use crate::small_cluster::{Cluster, Setup};
 
-/// The seeds from this one on run this scenario.
+/// The million seeds from this one on run this scenario.
 pub(crate) const FIRST_SEED: u64 = 1_000_000;
 
 type Episode = fn(&mut Scenario) -> Result<(), String>;
@@ -39,9 +37,13 @@ struct Scenario {
 pub(crate) fn run(seed: u64) -> Report {
     let oracle = Oracle::default();
     print_on_panic(&oracle);
-    let size = if seed % 5 == 4 { 5 } else { 3 };
+    let setup = Setup {
+        size: if seed % 5 == 4 { 5 } else { 3 },
+        snapshot: SnapshotEvery { entries: 12, keep: 0 },
+        value_bytes: &[0],
+    };
     let mut scenario = Scenario {
-        cluster: Cluster::new(seed, size, &oracle),
+        cluster: Cluster::new(seed, setup, &oracle),
         rng: StdRng::seed_from_u64(seed),
     };
     let mut episodes = [EPISODES[0], EPISODES[1 + seed as usize % 4]];

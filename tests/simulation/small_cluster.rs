@@ -14,6 +14,7 @@ use quorate_kv::{KvOp, KvPut, KvRange, KvTxn};
 use quorate_store::RepairableStore;
 use tokio::time::{Instant, sleep};
 
+use crate::bad_links::Impairment;
 use crate::clock;
 use crate::network::{NetworkFaults, SimNetwork, member_config};
 use crate::oracle::Oracle;
@@ -25,9 +26,21 @@ const WRITE_PAUSE: Duration = Duration::from_millis(150);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(40);
 
+#[derive(Clone, Copy)]
+pub(crate) struct Setup {
+    pub(crate) size: usize,
+    pub(crate) snapshot: SnapshotEvery,
+    /// Each host writes values of these sizes in turn.
+    pub(crate) value_bytes: &'static [usize],
+}
+
 #[derive(Default)]
 struct Observed {
     acknowledged: Vec<String>,
+    /// The host of each write, and whether the write succeeded within [`CALL_TIMEOUT`].
+    writes: Vec<(usize, bool)>,
+    /// The latest term in which a host has served as the leader, and that host.
+    leader: Option<(u64, usize)>,
     /// The hosts that have been ready, among only voters, and have read every acknowledged key.
     healthy: BTreeSet<usize>,
 }
@@ -35,7 +48,7 @@ struct Observed {
 #[derive(Clone)]
 struct Host {
     index: usize,
-    size: usize,
+    setup: Setup,
     disk: MemoryDisk,
     net_faults: NetworkFaults,
     oracle: Oracle,
@@ -52,36 +65,52 @@ impl Host {
         };
         let coordinator = Coordinator::builder()
             .name(name)
-            .replicas(NAMES[..self.size].iter().map(|host| member_config(host, host)))
+            .replicas(
+                NAMES[..self.setup.size]
+                    .iter()
+                    .map(|host| member_config(host, host)),
+            )
             .store(Arc::new(store))
             .network(Arc::new(network))
             .clock(Arc::new(SimClock(Arc::default())))
             .profile(Profile::Zone)
-            .snapshot(SnapshotEvery { entries: 12, keep: 0 })
+            .snapshot(self.setup.snapshot)
             .start()
             .await?;
         tokio::select! {
             fault = coordinator.fault() => Err(format!("{name} stopped: {}", format_error_chain(&*fault)).into()),
             () = self.write_and_read(coordinator.replica()) => Ok(()),
+            () = self.record_leadership(coordinator.replica()) => Ok(()),
+        }
+    }
+
+    async fn record_leadership(&self, replica: &Replica) {
+        let mut leadership = replica.leadership();
+        while leadership.changed().await.is_ok() {
+            let (now, mut observed) = (leadership.borrow(), self.observed.borrow_mut());
+            observed.leader = observed
+                .leader
+                .max(now.serving.then_some((now.term.0, self.index)));
         }
     }
 
     async fn write_and_read(&self, replica: &Replica) {
-        loop {
+        for bytes in self.setup.value_bytes.iter().cycle() {
             sleep(WRITE_PAUSE.mul_f64(0.5 + entropy::random_fraction())).await;
             let key = entropy::random_u64().to_string();
             let put = KvOp::Put(KvPut {
                 key: key.clone().into(),
+                value: vec![0; *bytes].into(),
                 ..KvPut::default()
             });
             let txn = KvTxn {
                 success: vec![put],
                 ..KvTxn::default()
             };
-            if let Ok((Ok(_), _)) = replica
-                .propose_anywhere(txn.into(), Instant::now() + CALL_TIMEOUT)
-                .await
-            {
+            let written = replica.propose_anywhere(txn.into(), Instant::now() + CALL_TIMEOUT);
+            let succeeded = matches!(written.await, Ok((Ok(_), _)));
+            self.observed.borrow_mut().writes.push((self.index, succeeded));
+            if succeeded {
                 self.observed.borrow_mut().acknowledged.push(key);
             }
             if !self.observed.borrow().healthy.contains(&self.index) {
@@ -96,7 +125,7 @@ impl Host {
             self.oracle.record_applied(name, index.0, status.digest);
         }
         let is_full =
-            status.members.len() == self.size && status.members.iter().all(|(_, is_voter)| *is_voter);
+            status.members.len() == self.setup.size && status.members.iter().all(|(_, is_voter)| *is_voter);
         if !is_full || replica.readiness() != Readiness::Ready {
             return;
         }
@@ -118,8 +147,8 @@ impl Host {
     }
 }
 
-pub(super) struct Cluster {
-    pub(super) disks: Vec<MemoryDisk>,
+pub(crate) struct Cluster {
+    pub(crate) disks: Vec<MemoryDisk>,
     sim: turmoil::Sim<'static>,
     net_faults: NetworkFaults,
     oracle: Oracle,
@@ -127,7 +156,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn new(seed: u64, size: usize, oracle: &Oracle) -> Self {
+    pub(crate) fn new(seed: u64, setup: Setup, oracle: &Oracle) -> Self {
         entropy::seed(seed);
         clock::set(EPOCH);
         let sim = turmoil::Builder::new()
@@ -139,7 +168,7 @@ impl Cluster {
             .tcp_capacity(65_536)
             .build();
         let mut cluster = Self {
-            disks: (0..size).map(|_| MemoryDisk::new()).collect(),
+            disks: (0..setup.size).map(|_| MemoryDisk::new()).collect(),
             sim,
             net_faults: NetworkFaults::default(),
             oracle: oracle.clone(),
@@ -148,7 +177,7 @@ impl Cluster {
         for (index, disk) in cluster.disks.iter().enumerate() {
             let host = Host {
                 index,
-                size,
+                setup,
                 disk: disk.clone(),
                 net_faults: cluster.net_faults.clone(),
                 oracle: oracle.clone(),
@@ -159,15 +188,40 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn trace(&self, what: &str) {
+    pub(crate) fn trace(&self, what: &str) {
         self.oracle.trace(self.sim.elapsed(), what);
     }
 
-    pub(super) fn acknowledged(&self) -> u64 {
+    pub(crate) fn acknowledged(&self) -> u64 {
         self.observed.borrow().acknowledged.len() as u64
     }
 
-    pub(super) fn crash(&mut self, host: usize) {
+    /// The host of each write since the last call, and whether the write succeeded within a second.
+    pub(crate) fn take_writes(&self) -> Vec<(usize, bool)> {
+        std::mem::take(&mut self.observed.borrow_mut().writes)
+    }
+
+    /// The latest term in which a host has served as the leader, and that host.
+    pub(crate) fn leader(&self) -> Option<(u64, usize)> {
+        self.observed.borrow().leader
+    }
+
+    pub(crate) fn impair(&self, from: usize, to: usize, impairment: Impairment) {
+        self.trace(&format!("from r{from} to r{to}: {impairment:?}"));
+        let [from, to] = [from, to].map(|host| self.sim.lookup(NAMES[host]));
+        self.net_faults.bad_links().impair(from, to, impairment);
+    }
+
+    /// Ends the faults of all links, and the delays of all disks.
+    pub(crate) fn repair(&self) {
+        self.net_faults.bad_links().repair_all();
+        for disk in &self.disks {
+            disk.stall(false);
+            disk.slow_down(Duration::ZERO);
+        }
+    }
+
+    pub(crate) fn crash(&mut self, host: usize) {
         self.trace(&format!("r{host} crashes"));
         self.net_faults.set_running(self.sim.lookup(NAMES[host]), false);
         self.observed.borrow_mut().healthy.remove(&host);
@@ -175,13 +229,13 @@ impl Cluster {
         self.sim.crash(NAMES[host]);
     }
 
-    pub(super) fn start(&mut self, host: usize) {
+    pub(crate) fn start(&mut self, host: usize) {
         self.trace(&format!("r{host} starts"));
         self.net_faults.set_running(self.sim.lookup(NAMES[host]), true);
         self.sim.bounce(NAMES[host]);
     }
 
-    pub(super) fn run_for(&mut self, ms: u64) -> Result<(), String> {
+    pub(crate) fn run_for(&mut self, ms: u64) -> Result<(), String> {
         let end = self.sim.elapsed() + Duration::from_millis(ms);
         while self.sim.elapsed() < end {
             clock::set(self.sim.since_epoch());
@@ -194,7 +248,7 @@ impl Cluster {
     }
 
     /// Runs until no disk is damaged, every replica votes, and each has read every acknowledged key.
-    pub(super) fn reach_full_strength(&mut self) -> Result<(), String> {
+    pub(crate) fn reach_full_strength(&mut self) -> Result<(), String> {
         let deadline = self.sim.elapsed() + REPAIR_TIMEOUT;
         self.observed.borrow_mut().healthy.clear();
         loop {

@@ -1,0 +1,206 @@
+//! The delays that one replica measures, and the report in which it shares them. No I/O.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use quorate_types::{NodeId, Term};
+use tokio::time::Instant;
+
+use crate::consensus::transport::wire;
+
+/// The time between two samples, and the pause between two probes.
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+const WINDOW_SAMPLES: usize = 20;
+/// A delay is *lasting* if this many samples of the window reach it, so that one pause is not enough.
+const LASTING_SAMPLES: usize = 6;
+/// One of this many newest samples must reach it too, so that a fault that has ended no longer counts.
+const RECENT_SAMPLES: usize = 5;
+
+/// A replica is *busy* if it has received this much, about 250 kB/s, in two of the last [`BUSY_SAMPLES`].
+const BUSY_BYTES: u64 = 50_000;
+/// More than [`RECENT_SAMPLES`], so that a replica stays busy until the delays of its load no longer count.
+const BUSY_SAMPLES: usize = 9;
+
+/// A summary of the last four seconds of a link or a disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Delay {
+    /// Evidence of a fault.
+    pub(crate) lasting: Duration,
+    /// Evidence of health, if it is short.
+    pub(crate) worst: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Samples {
+    newest_first: VecDeque<Duration>,
+}
+
+impl Samples {
+    /// Adds a sample, and returns the new summary.
+    pub(super) fn add(&mut self, sample: Duration) -> Delay {
+        self.newest_first.push_front(sample);
+        self.newest_first.truncate(WINDOW_SAMPLES);
+        let mut longest_first = Vec::from(self.newest_first.clone());
+        longest_first.sort_unstable_by(|a, b| b.cmp(a));
+        let repeated = longest_first.get(LASTING_SAMPLES - 1);
+        let recent = self.newest_first.iter().take(RECENT_SAMPLES).max();
+        Delay {
+            lasting: repeated.min(recent).copied().unwrap_or_default(),
+            worst: longest_first[0],
+        }
+    }
+}
+
+/// Times the probes of one peer. The fastest round trip is subtracted, because distance is no fault.
+#[derive(Debug, Default)]
+pub(super) struct LinkTimer {
+    /// When the oldest probe without a response was sent.
+    waiting_since: Option<Instant>,
+    /// The longest wait that has ended since the last sample.
+    longest_wait: Duration,
+    fastest: Option<Duration>,
+    samples: Samples,
+}
+
+impl LinkTimer {
+    pub(super) fn probe_sent(&mut self, now: Instant) {
+        self.waiting_since.get_or_insert(now);
+    }
+
+    pub(super) fn response_received(&mut self, now: Instant, round_trip: Duration) {
+        let waited = self.waiting_since.take().map(|since| now - since);
+        self.longest_wait = self.longest_wait.max(waited.unwrap_or_default());
+        self.fastest = Some(self.fastest.unwrap_or(round_trip).min(round_trip));
+    }
+
+    pub(super) fn sample(&mut self, now: Instant) -> Delay {
+        let waiting = self.waiting_since.map(|since| now - since).unwrap_or_default();
+        let wait = std::mem::take(&mut self.longest_wait).max(waiting);
+        self.samples
+            .add(wait.saturating_sub(self.fastest.unwrap_or_default()))
+    }
+}
+
+/// Tells from the bytes that a replica receives from its peers whether it is busy.
+#[derive(Debug, Default)]
+pub(super) struct LoadMeter {
+    received_before: u64,
+    was_busy: VecDeque<bool>,
+}
+
+impl LoadMeter {
+    pub(super) fn sample(&mut self, received_total: u64) -> bool {
+        let received = received_total - std::mem::replace(&mut self.received_before, received_total);
+        self.was_busy.push_front(received >= BUSY_BYTES);
+        self.was_busy.truncate(BUSY_SAMPLES);
+        self.was_busy.iter().filter(|was_busy| **was_busy).count() >= 2
+    }
+}
+
+/// What one replica tells its peers in each response to a probe.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct DelayReport {
+    /// The age of its oldest unsynced write.
+    pub(crate) disk: Delay,
+    pub(crate) links: BTreeMap<NodeId, Delay>,
+    /// It receives many entries or a snapshot, behind which a probe has to wait.
+    pub(crate) is_busy: bool,
+    /// It wants to replace the leader of this term.
+    pub(crate) replace_term: Option<Term>,
+}
+
+impl From<&DelayReport> for wire::DelayReport {
+    fn from(report: &DelayReport) -> Self {
+        let ms = |delay: Duration| u32::try_from(delay.as_millis()).unwrap_or(u32::MAX);
+        let encode = |delay: &Delay| wire::Delay {
+            lasting_ms: ms(delay.lasting),
+            worst_ms: ms(delay.worst),
+        };
+        let links = report.links.iter().map(|(node, delay)| wire::LinkDelay {
+            node: node.0,
+            delay: Some(encode(delay)),
+        });
+        Self {
+            disk: Some(encode(&report.disk)),
+            links: links.collect(),
+            busy: report.is_busy,
+            replace_term: report.replace_term.map(|term| term.0),
+        }
+    }
+}
+
+impl From<wire::DelayReport> for DelayReport {
+    fn from(report: wire::DelayReport) -> Self {
+        let decode = |delay: Option<wire::Delay>| {
+            let delay = delay.unwrap_or_default();
+            Delay {
+                lasting: Duration::from_millis(delay.lasting_ms.into()),
+                worst: Duration::from_millis(delay.worst_ms.into()),
+            }
+        };
+        let links = report.links.into_iter();
+        Self {
+            disk: decode(report.disk),
+            links: links
+                .map(|link| (NodeId(link.node), decode(link.delay)))
+                .collect(),
+            is_busy: report.busy,
+            replace_term: report.replace_term.map(Term),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    #[test]
+    fn a_delay_lasts_if_it_is_repeated_and_recent() {
+        let stall = [200, 400, 600, 800, 1_000, 1_200];
+        let cases: [(&str, Vec<u64>, u64, u64); 5] = [
+            (
+                "a pause of a second",
+                [&[1; 20][..], &stall[..5]].concat(),
+                1,
+                1_000,
+            ),
+            ("a stall", [&[1; 20][..], &stall].concat(), 200, 1_200),
+            ("every third probe is late", [1, 1, 300].repeat(7), 300, 300),
+            ("a stall that has ended", [&stall[..], &[1; 5]].concat(), 1, 1_200),
+            ("a stall that is forgotten", [&stall[..], &[1; 20]].concat(), 1, 1),
+        ];
+        for (name, values, lasting, worst) in cases {
+            let (mut samples, mut delay) = (Samples::default(), Delay::default());
+            for value in values {
+                delay = samples.add(ms(value));
+            }
+            assert_eq!((delay.lasting, delay.worst), (ms(lasting), ms(worst)), "{name}");
+        }
+    }
+
+    #[test]
+    fn distance_is_no_delay_but_repeated_attempts_add_up() {
+        let (mut link, start) = (LinkTimer::default(), Instant::now());
+        link.probe_sent(start);
+        link.response_received(start + ms(150), ms(150));
+        assert_eq!(link.sample(start + ms(200)).worst, ms(0));
+        link.probe_sent(start + ms(1_000));
+        link.probe_sent(start + ms(2_000));
+        assert_eq!(link.sample(start + ms(2_050)).worst, ms(900));
+        link.response_received(start + ms(2_150), ms(150));
+        assert_eq!(link.sample(start + ms(2_250)).worst, ms(1_000));
+    }
+
+    #[test]
+    fn one_burst_makes_no_replica_busy() {
+        let mut meter = LoadMeter::default();
+        assert!(!meter.sample(10 * BUSY_BYTES));
+        assert!(meter.sample(11 * BUSY_BYTES));
+        let still_busy = (0..100).take_while(|_| meter.sample(11 * BUSY_BYTES)).count();
+        assert!((RECENT_SAMPLES + 2..WINDOW_SAMPLES).contains(&still_busy));
+    }
+}

@@ -1,0 +1,114 @@
+//! Probes one peer, and collects its reports.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_types::{Member, NodeId};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::delays::SAMPLE_INTERVAL;
+use super::table::HealthTable;
+use crate::consensus::transport::call_stream::CallStream;
+use crate::consensus::transport::peers::{Peer, Peers};
+use crate::consensus::transport::wire;
+use crate::consensus::transport::wire::peer_client::PeerClient;
+
+/// More than an ordinary packet, even if HTTP/2 writes the first kilobyte apart. With jumbo frames a probe passes
+/// alone, but not behind an entry that is stuck.
+static PADDING: [u8; 2_600] = [0; 2_600];
+/// A probe that fails sooner was refused, as by a peer that is down or starting. That says nothing about the link.
+const REFUSED_WITHIN: Duration = Duration::from_millis(100);
+/// The pause before a peer of an older release, which has no probes, is tried again.
+const OLD_RELEASE_PAUSE: Duration = Duration::from_secs(5);
+
+type ProbeStream = CallStream<wire::ProbeRequest, wire::DelayReport>;
+
+pub(super) struct Prober {
+    pub(super) node: NodeId,
+    pub(super) members: watch::Receiver<Vec<Member>>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) table: Arc<HealthTable>,
+}
+
+impl Prober {
+    pub(super) async fn run(self) {
+        tokio::join!(self.time_probes(), self.fetch_overdue_reports());
+    }
+
+    async fn time_probes(&self) {
+        let (mut stream, node) = (ProbeStream::default(), self.node);
+        loop {
+            let sent = Instant::now();
+            self.table.state().links.entry(node).or_default().probe_sent(sent);
+            let result = self.probe(&mut stream, Peer::bulk_client, &PADDING).await;
+            if result.is_ok() {
+                let mut state = self.table.state();
+                let link = state.links.entry(node).or_default();
+                link.response_received(Instant::now(), sent.elapsed());
+            } else if sent.elapsed() < REFUSED_WITHIN || is_old_release(&result) {
+                self.table.state().links.remove(&node);
+            }
+            pause_after(result).await;
+        }
+    }
+
+    /// While the timed probes are stuck, small ones on the heartbeats' connection may still bring the reports.
+    async fn fetch_overdue_reports(&self) {
+        let mut stream = ProbeStream::default();
+        loop {
+            let is_overdue = {
+                let state = self.table.state();
+                let is_recent = |(_, asked_at): &(_, Instant)| asked_at.elapsed() < SAMPLE_INTERVAL * 2;
+                state.links.contains_key(&self.node) && !state.reports.get(&self.node).is_some_and(is_recent)
+            };
+            let result = match is_overdue {
+                true => self.probe(&mut stream, Peer::priority_client, &[]).await,
+                false => Ok(()),
+            };
+            pause_after(result).await;
+        }
+    }
+
+    async fn probe(
+        &self,
+        stream: &mut ProbeStream,
+        connection: fn(&Peer) -> PeerClient<Channel>,
+        padding: &'static [u8],
+    ) -> Result<(), Status> {
+        let peer = self.peer().ok_or_else(|| Status::not_found("not a member"))?;
+        let (mut client, asked_at) = (connection(&peer), Instant::now());
+        let request = wire::ProbeRequest {
+            padding: Bytes::from_static(padding),
+        };
+        let call = |requests| async move { client.probe(requests).await };
+        let report = stream.call(&peer, request, call).await?;
+        let mut state = self.table.state();
+        let known = state.reports.get(&self.node);
+        if known.is_none_or(|(_, known_at)| *known_at <= asked_at) {
+            state.reports.insert(self.node, (report.into(), asked_at));
+            self.table.report_received.notify_one();
+        }
+        Ok(())
+    }
+
+    fn peer(&self) -> Option<Arc<Peer>> {
+        let members = self.members.borrow();
+        let member = members.iter().find(|member| member.node == self.node)?;
+        self.peers.get(member).ok()
+    }
+}
+
+fn is_old_release(result: &Result<(), Status>) -> bool {
+    matches!(result, Err(status) if status.code() == Code::Unimplemented)
+}
+
+async fn pause_after(result: Result<(), Status>) {
+    match is_old_release(&result) {
+        true => sleep(OLD_RELEASE_PAUSE).await,
+        false => sleep(SAMPLE_INTERVAL).await,
+    }
+}

@@ -1,0 +1,67 @@
+//! The measurements, reports and findings that the probes, the monitor and the rest of the replica share.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use quorate_types::{NodeId, Term};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use super::delays::{DelayReport, LinkTimer};
+use super::verdict::Verdict;
+
+#[derive(Debug, Default)]
+pub(crate) struct HealthTable {
+    state: Mutex<State>,
+    pub(super) report_received: Notify,
+    pub(super) is_stalled: watch::Sender<bool>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) links: BTreeMap<NodeId, LinkTimer>,
+    /// Each peer's last report, and when this replica asked for it.
+    pub(super) reports: BTreeMap<NodeId, (DelayReport, Instant)>,
+    pub(super) own_report: DelayReport,
+    pub(super) findings: Findings,
+}
+
+/// What this replica concludes from the reports.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Findings {
+    /// Leaves out peers without a liveness link, which are reported as unreachable.
+    pub(crate) degraded: BTreeMap<NodeId, Verdict>,
+    /// This replica's slow links that no degraded replica explains.
+    pub(crate) slow_links: BTreeMap<NodeId, Verdict>,
+    /// A degraded leader that stays, because replacing the previous one did not help.
+    pub(crate) kept_leader: Option<NodeId>,
+    /// A majority wants to replace the leader of this term.
+    pub(super) replace_term: Option<Term>,
+}
+
+impl HealthTable {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn own_report(&self) -> DelayReport {
+        self.state().own_report.clone()
+    }
+
+    pub(crate) fn findings(&self) -> Findings {
+        self.state().findings.clone()
+    }
+
+    pub(crate) fn is_degraded(&self, node: NodeId) -> bool {
+        self.state().findings.degraded.contains_key(&node)
+    }
+
+    pub(crate) fn must_replace_leader(&self, term: Term) -> bool {
+        self.state().findings.replace_term == Some(term)
+    }
+
+    /// True while this follower cannot complete its clients' writes, and a majority without it can.
+    pub(crate) fn is_stalled(&self) -> watch::Receiver<bool> {
+        self.is_stalled.subscribe()
+    }
+}
