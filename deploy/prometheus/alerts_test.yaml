@@ -56,6 +56,25 @@ tests:
                 a (quorate ) has no liveness link to node 2. If that node is running, port 2382 is blocked between them,
                 and its crash would be detected only by timeout.
 
+  # Node 2 is degraded half of the time, and node 3 for one scrape.
+  - interval: 15s
+    input_series:
+      - series: 'quorate_member_degraded{job="quorate", instance="a", node="2"}'
+        values: 0x20 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0 1 0
+      - series: 'quorate_member_degraded{job="quorate", instance="a", node="3"}'
+        values: 0x20 1 0x20
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateReplicaDegraded
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: quorate
+              node: "2"
+            exp_annotations:
+              summary: A replica is far slower than the others
+              description: "Node 2 of quorate  has a slow network, CPU or disk. `quorate status` shows the evidence."
+
   # All are down: only `up` is left, which is enough to alert.
   - interval: 15s
     input_series:

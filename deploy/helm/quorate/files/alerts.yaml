@@ -100,6 +100,18 @@ groups:
             {{ $labels.node }}. If that node is running, port 2382 is blocked between them, and its crash would be
             detected only by timeout.
 
+      # A lossy link gives a verdict only now and then, so this uses the share of the time.
+      - alert: QuorateReplicaDegraded
+        expr: max by (job, namespace, node) (avg_over_time(quorate_member_degraded[5m])) > 0.2
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica is far slower than the others
+          description: >-
+            Node {{ $labels.node }} of {{ $labels.job }} {{ $labels.namespace }} has a slow network, CPU or disk.
+            `quorate status` shows the evidence.
+
       - alert: QuorateLeaderChangesOften
         expr: |
           max by (job, namespace) (
@@ -121,7 +133,7 @@ groups:
         annotations:
           summary: A leader was replaced after an election timeout
           description: >-
-            The leader of {{ $labels.job }} {{ $labels.namespace }} stopped sending heartbeats, and no crash was
+            The leader of {{ $labels.job }} {{ $labels.namespace }} was silent or degraded, and no crash was
             detected. Look for a power loss, a network failure or a hung process. If the timeouts are too short for this
             network, use another profile.
 
