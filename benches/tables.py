@@ -29,6 +29,14 @@ REQUESTS = {
     "list": "list of 100 keys",
     "put-at-leader": "put at the leader",
 }
+PARTIAL_FAULTS = {
+    "mtu": "The leader's links to its peers drop large packets",
+    "clients-cut": "Clients cannot reach the leader",
+    "slow-uplink": "The leader's uplink has 500 kbit/s",
+    "loss": "The leader loses 30% of its packets",
+}
+PARTIAL_CONTROLS = {"none": "No fault", "loss-everywhere": "Every host loses 10% of its packets"}
+PARTIAL_CLIENTS = {"quorate": "Quorate, native client", "quorate-proxy": "Quorate, proxy", "etcd": "etcd"}
 OUTSIDE_MEAN = ("list", "put-at-leader")
 
 
@@ -65,6 +73,23 @@ def outages(records: list[Record]) -> None:
 
 def large(records: list[Record]) -> None:
     table("Fault | State (MB) | p50 (ms) | Max (ms)", [(f"`{one['fault']}`", one["state_mb"], one["p50_ms"], max(one["gaps_ms"])) for one in records], 1)
+
+
+def partial(records: list[Record]) -> None:
+    def recovery(one: Record) -> list[str]:
+        if one["fault"] in PARTIAL_CONTROLS:
+            return ["-", "-"]
+        recovered = sum(each["recovery_s"] is not None for each in one["each"])
+        return ["failed" if one["recovery_s"] is None else f"{one['recovery_s']:.1f}", f"{recovered} of {len(one['each'])}"]
+
+    def row(one: Record) -> list[str]:
+        shares = (f"{one[name]:g}%" for name in ("on_time_percent", "on_time_after_10_s_percent"))
+        terms = f"{one['new_terms']:g} ({max(each['new_terms'] for each in one['each'])})"
+        fault = (PARTIAL_FAULTS | PARTIAL_CONTROLS)[one["fault"]]
+        return [fault, PARTIAL_CLIENTS[one["system"]], *shares, f"{one['longest_gap_s']:.1f}", *recovery(one), terms]
+
+    head = "Fault | System | Within 1 s | After the first 10 s | Longest gap (s) | Served again (s) | Rounds that recovered | New terms (max)"
+    table(head, map(row, records))
 
 
 def distance(records: list[Record]) -> None:
@@ -159,7 +184,7 @@ def proxy(records: list[Record]) -> None:
 
 TABLES: dict[str, Callable[[list[Record]], None]] = {
     **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
-    **{step.__name__: step for step in (large, distance, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
+    **{step.__name__: step for step in (large, partial, distance, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
 }
 
 

@@ -97,17 +97,33 @@ class Hosts:
         self.addresses = [f"10.77.{subnet}.{host + 1}" for host in range(COUNT)]
         self.virtual_ip = f"10.77.{subnet}.100"
         self.virtual_ip_interface = "eth0"
+        self.attached: list[str] = []
         ip(f"link add {self.bridge} up type bridge")
         ip(f"address add 10.77.{subnet}.254/24 dev {self.bridge}")
         for name, address in zip(self.names, self.addresses, strict=True):
-            ip(f"netns add {name}")
-            ip(f"link add {name} up master {self.bridge} type veth peer name eth0 netns {name}")
-            ip(f"-n {name} address add {address}/24 dev eth0")
-            ip(f"-n {name} link set eth0 up")
-            ip(f"-n {name} link set lo up")
+            self.attach(name, address)
         if delay_ms:
             tunnels = [self.tunnel(host) for host in range(COUNT)]
             multiprocessing.get_context("fork").Process(target=relay, args=(tunnels, delay_ms / 1000), daemon=True).start()
+
+    def attach(self, name: str, address: str) -> None:
+        ip(f"netns add {name}")
+        ip(f"link add {name} up master {self.bridge} type veth peer name eth0 netns {name}")
+        ip(f"-n {name} address add {address}/24 dev eth0")
+        ip(f"-n {name} link set eth0 up")
+        ip(f"-n {name} link set lo up")
+        self.attached.append(name)
+
+    def add_client_host(self) -> tuple[str, str]:
+        """Adds a host whose packets cross the bridge, as those of the members do. Returns its name and address."""
+        name, address = f"h{self.subnet}-client", f"10.77.{self.subnet}.200"
+        self.attach(name, address)
+        return name, address
+
+    def remove(self) -> None:
+        for name in self.attached:
+            ip(f"netns delete {name}")
+        ip(f"link delete {self.bridge}")
 
     def separate_client_network(self) -> None:
         """Moves the virtual IP to a second link, which can fail while the replicas stay reachable."""
