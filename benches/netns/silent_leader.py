@@ -89,9 +89,10 @@ async def failover(cluster: Cluster, fault: str) -> tuple[float, list[str]]:
 
 
 def start_clusters(options: argparse.Namespace, directory: Path) -> list[Cluster]:
-    systems: dict[str, tuple[Path | None, tuple[str, ...]]] = {"quorate": (options.quorate, ()), "etcd": (options.etcd, ())}
+    holder = ("--memory-holder",) if options.memory_holder else ()
+    systems: dict[str, tuple[Path | None, tuple[str, ...]]] = {"quorate": (options.quorate, holder), "etcd": (options.etcd, ())}
     if options.tuned:
-        systems["quorate-tuned"] = options.quorate, (f"--leader-silence-min-ms={options.tuned}",)
+        systems["quorate-tuned"] = options.quorate, (*holder, f"--leader-silence-min-ms={options.tuned}")
         systems["etcd-10-50"] = options.etcd, ("--heartbeat-interval=10", "--election-timeout=50")
     return [
         Cluster(system, program, Hosts(options.round_trip_ms / 2), directory, options.as_pid_1, flags)
@@ -180,7 +181,7 @@ def main() -> int:
     scenarios = parser.add_subparsers(required=True)
     faults = scenarios.add_parser("failover", help="the gap after a fault at the leader, seen through the followers")
     requests = scenarios.add_parser("latency", help="the time of a put and of a linearizable get, at the leader and at a follower")
-    requests.set_defaults(run=latency, tuned=None, as_pid_1=False)
+    requests.set_defaults(run=latency, tuned=None, as_pid_1=False, memory_holder=False)
     for scenario in (faults, requests):
         scenario.add_argument("--etcd", type=Path, help="an etcd binary to alternate with")
         scenario.add_argument("--round-trip-ms", type=float, default=0, help="the mean delay to add between two members")
@@ -189,6 +190,7 @@ def main() -> int:
     faults.add_argument("--rounds", type=int, default=9)
     faults.add_argument("--state-mb", type=int, default=0, help="store this much data first")
     faults.add_argument("--as-pid-1", action="store_true", help="give each member a PID namespace, as a container does")
+    faults.add_argument("--memory-holder", action="store_true", help="start Quorate with it; kill-both is then like a kill without it")
     faults.add_argument("--no-huge-pages", action="store_true", help="turn transparent huge pages off for all members")
     faults.set_defaults(run=failovers)
     quiet = scenarios.add_parser("steady", help="needless elections on a busy host, without and with 20 ms of delay")

@@ -7,6 +7,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{TestCluster, wait_until};
 
+async fn with_holder() -> TestCluster {
+    TestCluster::start_with(1, |config| config.argument("--memory-holder")).await
+}
+
 fn holder_of(replica: &Process) -> Option<i32> {
     let pid = replica.pid().unwrap();
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
@@ -31,7 +35,7 @@ fn send(pid: i32, signal: Signal) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_holder_keeps_no_file_and_ends_after_each_kill_even_if_it_was_stopped() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = with_holder().await;
     for signal in [Signal::TERM, Signal::HUP, Signal::STOP] {
         let replica = cluster.leader().await;
         let holder = holder_of(replica).unwrap();
@@ -50,7 +54,7 @@ async fn the_holder_keeps_no_file_and_ends_after_each_kill_even_if_it_was_stoppe
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_orderly_stop_leaves_no_process_and_a_killed_holder_costs_nothing() {
     for signal in [Signal::TERM, Signal::STOP, Signal::KILL] {
-        let cluster = TestCluster::start(1).await;
+        let cluster = with_holder().await;
         let holder = holder_of(cluster.leader().await).unwrap();
         send(holder, signal);
         let replica = cluster.leader().await;
@@ -61,7 +65,7 @@ async fn an_orderly_stop_leaves_no_process_and_a_killed_holder_costs_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_holder_can_be_turned_off() {
-    let cluster = TestCluster::start_with(1, |config| config.argument("--memory-holder=false")).await;
+async fn a_replica_is_one_process_by_default() {
+    let cluster = TestCluster::start(1).await;
     assert_eq!(holder_of(cluster.leader().await), None);
 }

@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     for warning in &member.warnings {
         tracing::warn!("{warning}");
     }
-    if member.settings.memory_holder != Some(false) {
+    if member.settings.memory_holder == Some(true) {
         quorate_process::setup::start_memory_holder();
     }
     serve::run_replica(builder, &log)

@@ -118,7 +118,7 @@ pub const SETTINGS: &[Setting] = &[
          election timeout. By default the profile decides"),
     setting("memory-holder", "BOOL", None,
         "On Linux, share the memory with a second process, so that peers notice a crash sooner. \
-         On by default, except in a program that embeds a replica"),
+         Off by default, because `pidof` and `ps` then count both processes"),
     setting("session-grace-ms", "MS", Some("1000"),
         "How long a worker has to resume its session after its stream breaks; at most 1h"),
     setting("auto-compaction-mode", "MODE", Some("periodic"),

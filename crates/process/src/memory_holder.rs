@@ -58,6 +58,14 @@ pub(crate) fn start() -> io::Result<()> {
     Ok(())
 }
 
+/// Ends this process without its exit handlers, because [`stop`] would end the holder before the sockets close.
+pub(crate) fn exit_if_started(code: c_int) {
+    if HOLDER.get().is_some() {
+        // Safety: the call uses no memory, and does not return.
+        unsafe { libc::_exit(code) }
+    }
+}
+
 /// The holder shares the thread-local storage of the thread that started it, so it only makes system calls.
 extern "C" fn hold(argument: *mut c_void) -> c_int {
     let parent = argument.addr() as c_uint;
@@ -94,4 +102,44 @@ extern "C" fn stop() {
 fn close_range(first: c_uint, last: c_uint) -> bool {
     // Safety: only the holder passes a range with open descriptors, and it has its own copies of them.
     unsafe { libc::syscall(libc::SYS_close_range, first, last, 0 as c_long) == 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::process::Command;
+
+    use rustix::process::{Pid, WaitOptions, set_child_subreaper, waitpid};
+
+    use super::*;
+    use crate::{log, setup};
+
+    const IS_CHILD: &str = "MEMORY_HOLDER_TEST_CHILD";
+
+    /// Runs itself again, as the process that panics.
+    #[test]
+    fn the_holder_outlives_a_panic() {
+        if std::env::var_os(IS_CHILD).is_some() {
+            start().unwrap();
+            setup::exit_on_panic(log::start_non_blocking("off", false).unwrap(), || true);
+            panic!("holder={}=", HOLDER.get().unwrap());
+        }
+        set_child_subreaper(Some(getpid())).unwrap();
+        let child = Command::new(std::env::current_exe().unwrap())
+            .args(["--nocapture", "the_holder_outlives_a_panic"])
+            .env(IS_CHILD, "1")
+            .output()
+            .unwrap();
+        let stderr = String::from_utf8(child.stderr).unwrap();
+        assert_eq!(child.status.code(), Some(4), "{stderr}");
+        let holder = stderr
+            .split("holder=")
+            .nth(1)
+            .and_then(|rest| rest.split('=').next());
+        let holder = Pid::from_raw(holder.unwrap().parse().unwrap());
+        // This process has adopted the holder, unless the child has killed it and waited for it.
+        let (_, status) = waitpid(holder, WaitOptions::empty()).unwrap().unwrap();
+        assert_eq!(status.exit_status(), Some(0));
+    }
 }

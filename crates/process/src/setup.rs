@@ -90,6 +90,8 @@ pub fn exit_on_panic(log: NonBlockingLog, is_fatal: fn() -> bool) {
         if log.drain() {
             default(panic);
         }
+        #[cfg(target_os = "linux")]
+        crate::memory_holder::exit_if_started(FATAL_ERROR_EXIT_CODE);
         std::process::exit(FATAL_ERROR_EXIT_CODE);
     }));
 }

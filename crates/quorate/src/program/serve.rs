@@ -101,7 +101,7 @@ fn checked(settings: Result<Settings, String>) -> Result<Settings, Failure> {
 /// Runs `quorate serve`. Returns only if it cannot start.
 pub fn serve(arguments: ServeArgs, environment: &Environment) -> Result<(), Failure> {
     let (settings, log) = arguments.start_process(environment, "0")?;
-    if settings.memory_holder != Some(false) {
+    if settings.memory_holder == Some(true) {
         setup::start_memory_holder();
     }
     run_replica(Builder::from_settings(&settings), &log)
