@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,6 +29,7 @@ pub(super) struct Chunk {
     /// Offset of its first byte in the whole log.
     pub(super) start: u64,
     pub(super) bytes: u64,
+    pub(super) inode: u64,
 }
 
 /// The chunks in `directory`, oldest first.
@@ -41,11 +42,16 @@ pub(super) fn list_chunks(directory: &Path) -> Result<Vec<Chunk>, OpenError> {
         let Some(name) = name.to_str().filter(|name| name.starts_with("r-")) else {
             continue;
         };
-        let bytes = file.metadata().map_err(io_error)?.len();
+        let found = file.metadata().map_err(io_error)?;
         let path = file.path();
         let digits: String = name.chars().filter(char::is_ascii_digit).collect();
         match digits.parse().ok().filter(|start| file_name(*start) == name) {
-            Some(start) => chunks.push(Chunk { path, start, bytes }),
+            Some(start) => chunks.push(Chunk {
+                path,
+                start,
+                bytes: found.len(),
+                inode: found.ino(),
+            }),
             // Skipping this file could skip the newest entries.
             None => {
                 return Err(OpenError::LogDamaged {
@@ -199,11 +205,14 @@ impl ChunkFiles {
 
     fn create_chunk(&mut self) -> io::Result<()> {
         let (start, path) = (self.written, self.directory.join(file_name(self.written)));
-        self.files.insert(start, permissions::create_new(&path)?);
+        let file = permissions::create_new(&path)?;
+        let inode = file.metadata()?.ino();
+        self.files.insert(start, file);
         self.shared.durable().push(Chunk {
             path,
             start,
             bytes: 0,
+            inode,
         });
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::directory::DirectoryLock;
+use super::lock::DirectoryLock;
 use super::metadata_db::DurableSled;
 use super::snapshot_dir::SnapshotFiles;
 use crate::error::{StoreError, StoreFault};

@@ -13,7 +13,7 @@ use quorate_types::Position;
 use tokio::time::Instant;
 
 use super::chunks::{ChunkFiles, SharedChunks, list_chunks};
-use super::directory::DirectoryLock;
+use super::lock::DirectoryLock;
 use super::log_index::LogIndex;
 use super::record::Record;
 use crate::error::{OpenError, StoreError, StoreFault};

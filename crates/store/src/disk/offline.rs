@@ -7,7 +7,8 @@ use std::path::Path;
 use quorate_host::entropy;
 use quorate_types::Incarnation;
 
-use super::directory::{DirectoryLock, DirectoryPaths, sync_directory};
+use super::directory::{DirectoryPaths, sync_directory};
+use super::lock::DirectoryLock;
 use super::misplaced;
 use super::open::{CheckedDirectory, check_directory, surviving_metadata};
 use super::options::DiskOptions;

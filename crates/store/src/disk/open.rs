@@ -8,17 +8,19 @@ use std::time::Duration;
 use quorate_host::entropy;
 use quorate_types::{Incarnation, Position};
 
-use super::directory::{DirectoryLock, DirectoryPaths, replace_file};
+use super::directory::{DirectoryPaths, replace_file};
 use super::files::{FilesState, SharedMetadata};
 use super::inspect::{LogScan, inspect};
+use super::lock::DirectoryLock;
 use super::log::DiskLog;
 use super::metadata_db::{
     DurableSled, MetadataError, StoredMetadata, encode_metadata, encode_snapshot, set_aside,
 };
 use super::misplaced;
 use super::options::DiskOptions;
+use super::own_files::OwnFiles;
 use super::permissions::any_user_can_enter;
-use super::replacement::prepare_directory;
+use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, prepare_directory};
 use super::snapshot_dir::{SnapshotFiles, SnapshotScan, position_of, scan};
 use crate::error::{OpenError, SnapshotError};
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile};
@@ -152,7 +154,13 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
     };
     let newest = snapshots.newest.map(|(snapshot, _)| snapshot);
     save_metadata(&directory, &sled, &metadata)?;
-    lock.expect_identity(&directory.identity, &IdentityFile::from(&metadata));
+    let own_files = OwnFiles::new(
+        &directory,
+        IdentityFile::from(&metadata),
+        log.shared_chunks(),
+        [NEXT_DIR, NEXT_TMP_DIR],
+    );
+    lock.expect_files(own_files.map_err(|error| OpenError::io("reading", root, error))?);
     if let Some(newest) = &newest {
         let saved = sled.write(encode_snapshot(newest.id));
         saved.map_err(|error| OpenError::io("writing metadata to", &directory.metadata, error))?;

@@ -16,7 +16,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::directory::{DirectoryLock, DirectoryPaths, make_directory, sync_directory};
+use super::directory::{DirectoryPaths, make_directory, sync_directory};
+use super::lock::DirectoryLock;
 use super::permissions;
 use crate::error::OpenError;
 use crate::identity::IdentityFile;

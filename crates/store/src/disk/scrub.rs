@@ -12,8 +12,9 @@ use quorate_host::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::chunks::{Chunk, SharedChunks};
-use super::directory::{DirectoryLock, replace_file};
+use super::directory::replace_file;
 use super::files::FilesThread;
+use super::lock::DirectoryLock;
 use super::record::Record;
 use super::snapshot_dir::READ_BUFFER_BYTES;
 use super::threads::on_own_thread;

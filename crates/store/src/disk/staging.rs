@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::directory::{DirectoryLock, DirectoryPaths, make_directory, replace_file, sync_directory};
+use super::directory::{DirectoryPaths, make_directory, replace_file, sync_directory};
 use super::etcd_data::EtcdData;
+use super::lock::DirectoryLock;
 use super::options::DiskOptions;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, remove_tree, replace};
 use super::store::DiskStore;

@@ -8,7 +8,8 @@ use quorate_host::BoxFuture;
 use quorate_types::format_error_chain;
 
 use super::chunks::write_log;
-use super::directory::{DirectoryLock, DirectoryPaths, displaced_error, make_directory, replace_file};
+use super::directory::{DirectoryPaths, make_directory, replace_file};
+use super::lock::{DirectoryLock, displaced_error};
 use super::open::{check_snapshots, surviving_metadata};
 use super::options::DiskOptions;
 use super::record::Record;

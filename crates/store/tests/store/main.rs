@@ -4,6 +4,7 @@
 mod behaviour;
 mod damage;
 mod earlier_releases;
+mod lost_lock;
 mod model;
 mod permissions;
 mod repair;
