@@ -21,6 +21,7 @@ mod keepalive;
 mod memory;
 mod network;
 mod priority;
+mod slow_dials;
 mod socket;
 mod tcp;
 
@@ -35,5 +36,6 @@ pub use keepalive::{KeepaliveStream, PING_TIMEOUT_OFF, TrafficCounter};
 pub use memory::{ResidentMemory, hard_memory_limit_bytes, memory_limit_bytes};
 pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream};
 pub use priority::lower_thread_priority;
+pub use slow_dials::continue_slow_dials;
 pub use socket::{Socket, TcpCounters};
 pub use tcp::Tcp;

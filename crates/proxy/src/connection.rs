@@ -31,6 +31,8 @@ use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, idle_interval}
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// This is longer, so that an overloaded replica does not spend its time on connections that were given up.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+/// One in this many attempts waits for [`KEEPALIVE_TIMEOUT`] instead, so that a slower path connects too.
+const LONG_ATTEMPT_EVERY: usize = 5;
 const TOPOLOGY_PATH: &str = "/quorate.v1.Cluster/WatchTopology";
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// This is long, so that a freeze of a replica does not close the connection: the replica would take that for
@@ -113,11 +115,13 @@ pub(crate) struct Http2Connection {
 
 impl Http2Connection {
     /// Dials the resolved `socket`. TLS verifies the replica's certificate against the name in `address`.
+    /// `attempt` counts the caller's earlier attempts.
     pub(crate) async fn open(
         network: &dyn Network,
         address: &str,
         socket: SocketAddr,
         client: &DisconnectSignal,
+        attempt: usize,
     ) -> Result<(Self, ReplicaReport), String> {
         let disconnect = DisconnectSignal {
             token: client.token.child_token(),
@@ -162,8 +166,12 @@ impl Http2Connection {
             };
             Ok((connection, report?))
         };
-        let opened = timeout(FIRST_RESPONSE_TIMEOUT, Box::pin(open)).await;
-        opened.map_err(|_| format!("no response within {FIRST_RESPONSE_TIMEOUT:?}"))?
+        let limit = match (attempt + 1).is_multiple_of(LONG_ATTEMPT_EVERY) {
+            true => KEEPALIVE_TIMEOUT,
+            false => FIRST_RESPONSE_TIMEOUT,
+        };
+        let opened = timeout(limit, Box::pin(open)).await;
+        opened.map_err(|_| format!("no response within {limit:?}"))?
     }
 
     /// A round trip for which the replica needs neither its disk nor its peers.

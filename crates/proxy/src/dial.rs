@@ -86,8 +86,9 @@ impl Dialer {
 
     async fn connect(&self) -> Http2Connection {
         let mut last_error = String::new();
+        let mut attempt = 0;
         loop {
-            let error = match self.open(&self.target).await {
+            let error = match self.open(&self.target, attempt).await {
                 Ok(http2) => return http2,
                 Err(error) => error,
             };
@@ -101,6 +102,7 @@ impl Dialer {
             }
             self.try_other_replicas().await;
             sleep(REDIAL_DELAY).await;
+            attempt += 1;
         }
     }
 
@@ -108,7 +110,7 @@ impl Dialer {
     async fn try_other_replicas(&self) {
         let others = self.replicas.start_comparison(&self.target).into_iter();
         let mut dials: FuturesUnordered<_> = others
-            .map(|other| async move { self.open(&other.target).await.map(|_| other.target.node) })
+            .map(|other| async move { self.open(&other.target, 0).await.map(|_| other.target.node) })
             .collect();
         while let Some(dialled) = dials.next().await {
             if let Ok(node) = dialled {
@@ -119,10 +121,10 @@ impl Dialer {
         }
     }
 
-    async fn open(&self, target: &Endpoint) -> Result<Http2Connection, String> {
+    async fn open(&self, target: &Endpoint, attempt: usize) -> Result<Http2Connection, String> {
         let network = &*self.replicas.network;
         let (http2, report) =
-            Http2Connection::open(network, &target.address, target.socket, &self.disconnect).await?;
+            Http2Connection::open(network, &target.address, target.socket, &self.disconnect, attempt).await?;
         // Another cluster may have taken over the address since the probe connection was opened.
         self.replicas.check_cluster(&report)?;
         Ok(http2)

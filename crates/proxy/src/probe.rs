@@ -145,8 +145,14 @@ impl Prober {
         let Some(socket) = self.resolve(attempt).await? else {
             return Ok(None);
         };
-        let (http2, report) =
-            Http2Connection::open(&*replicas.network, address, socket, &DisconnectSignal::default()).await?;
+        let (http2, report) = Http2Connection::open(
+            &*replicas.network,
+            address,
+            socket,
+            &DisconnectSignal::default(),
+            attempt,
+        )
+        .await?;
         seeds::adopt_if_first(replicas, &report).await;
         replicas.on_report(&report)?;
         let member = report.members.get(address);

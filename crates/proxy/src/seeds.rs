@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::connection::{DisconnectSignal, Http2Connection, ReplicaReport};
 use crate::replicas::ReplicaMonitor;
 
-const DNS_TIMEOUT: Duration = Duration::from_secs(4);
+/// Longer than a resolver takes to try all its name servers. Reported addresses are dialled meanwhile.
+const DNS_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while no replica serves.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -78,7 +79,7 @@ async fn foreign_reports(
             return Err(());
         }
         let dials = sockets.into_iter().map(|socket| async move {
-            match Http2Connection::open(network, seed, socket, &DisconnectSignal::default()).await {
+            match Http2Connection::open(network, seed, socket, &DisconnectSignal::default(), 0).await {
                 Ok((_, report)) if report.cluster == adopted.cluster => Err(()),
                 opened => Ok(opened.ok().map(|(_, report)| report)),
             }

@@ -120,6 +120,7 @@ impl Proxy {
         }
         let (listener, address) = listen(&*plain, &settings.listen).await?;
         let metrics = Arc::new(Metrics::default());
+        let network = quorate_host::continue_slow_dials(network);
         let replicas = Arc::new(ReplicaMonitor::new(network, settings.seeds, Arc::clone(&metrics)));
         background.spawn(probe::probe_all(Arc::clone(&replicas)));
         background.spawn(seeds::follow(Arc::clone(&replicas)));

@@ -44,6 +44,7 @@ struct State {
     names: BTreeMap<String, u8>,
     listeners: BTreeMap<SocketAddr, UnboundedSender<DuplexStream>>,
     connections: usize,
+    lookup_delay: Duration,
     fault: Option<Fault>,
 }
 
@@ -60,6 +61,11 @@ impl MemoryNetwork {
 
     pub(super) fn set_name(&self, name: &str, host: u8) {
         self.state().names.insert(name.to_owned(), host);
+    }
+
+    /// Delays the lookups of the proxy and its clients.
+    pub(super) fn set_lookup_delay(&self, delay: Duration) {
+        self.state().lookup_delay = delay;
     }
 
     pub(super) fn set_fault(&self, fault: impl Fn(&mut Packet) -> Action + Send + 'static) {
@@ -188,7 +194,14 @@ impl Network for MemoryNetwork {
             )))
         };
         let socket = address.parse().ok().or_else(by_name);
-        Box::pin(async move { Ok(vec![socket.ok_or(io::ErrorKind::NotFound)?]) })
+        let is_delayed = self.host.is_none() && address.parse::<SocketAddr>().is_err();
+        let delay = Some(self.state().lookup_delay).filter(|delay| is_delayed && !delay.is_zero());
+        Box::pin(async move {
+            if let Some(delay) = delay {
+                sleep(delay).await;
+            }
+            Ok(vec![socket.ok_or(io::ErrorKind::NotFound)?])
+        })
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {

@@ -143,6 +143,29 @@ async fn a_path_that_loses_large_packets_is_left() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_lookups_dials_and_first_responses_succeed_in_the_end() {
+    for (lookup, dial, first_bytes) in [(6, 0, 0), (0, 5, 0), (0, 0, 10)] {
+        let network = MemoryNetwork::default();
+        let _cluster = network.cluster(&["a"], 1, MemoryLatency::default()).await;
+        network.set_lookup_delay(lookup * SECOND);
+        network.set_fault(move |packet| match &packet.bytes[..] {
+            [] => Action::Delay(dial * SECOND),
+            [b'P', b'R', b'I', b' ', ..] => Action::Delay(first_bytes * SECOND),
+            _ => Action::Pass,
+        });
+        let _proxy = network.proxy(&["a"]).await;
+        let client = network.channel();
+        write(&client, "first", 0).await;
+        // The client gets a connection of its own, so the dials end.
+        sleep(90 * SECOND).await;
+        let failed = network.metric("failed_dials").await;
+        sleep(30 * SECOND).await;
+        assert_eq!(network.metric("failed_dials").await, failed);
+        write(&client, "second", 0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_accepts_no_dials_is_left() {
     for failure in [|| Action::Reset, || Action::Stall] {
         let setup = Setup::new().await;

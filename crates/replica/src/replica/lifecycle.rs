@@ -7,7 +7,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorate_host::{BoxFuture, entropy};
+use quorate_host::{BoxFuture, continue_slow_dials, entropy};
 use quorate_store::Store;
 use quorate_types::BootId;
 use tokio::sync::{Mutex, watch};
@@ -31,6 +31,7 @@ use crate::consensus::liveness::latency::max_round_trip;
 use crate::consensus::liveness::listener;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::log_comparison::LogComparison;
+use crate::consensus::transport::lookups::{continue_slow_lookups, wait_for_dns};
 use crate::requests::read_index::contact::ContactMonitor;
 
 /// How long a stopping leader tries to transfer leadership before it stops anyway.
@@ -64,6 +65,8 @@ impl Replica {
         let bootstrap = Bootstrap::new(&config, metadata.incarnation, metadata.identity.as_ref(), boot);
         let others = config.listed.iter().filter(|listed| listed.name != config.name);
         let others = others.map(|listed| listed.liveness_address.as_str());
+        host.network = continue_slow_lookups(continue_slow_dials(host.network));
+        wait_for_dns(&*host.network, others.clone()).await;
         let round_trip = max_round_trip(&*host.network, others).await;
         let mut timing = config.profile.timing();
         timing.silence_min = config.leader_silence_min;

@@ -34,6 +34,7 @@ mod relocation;
 mod repairs;
 mod restored_epochs;
 mod reverted_disks;
+mod slow_connections;
 mod slow_disks;
 mod stale_dns;
 mod test_network; // Helper: an in-memory network whose traffic a test can block.

@@ -33,6 +33,9 @@ pub(crate) struct PodNetwork {
     pub(crate) blocked: BTreeSet<(IpAddr, IpAddr)>,
     /// If set, all connections appear to come from this address, as behind a NAT gateway.
     pub(crate) nat_source: Option<IpAddr>,
+    pub(crate) lookup_delay: Duration,
+    /// How long a dial takes after the pod has accepted it, as for a TLS handshake.
+    pub(crate) handshake_delay: Duration,
     /// The addresses that pods have now. A dial to any other address hangs.
     live: BTreeSet<IpAddr>,
     listeners: BTreeMap<SocketAddr, mpsc::UnboundedSender<Stream>>,
@@ -221,6 +224,13 @@ impl Pod {
     }
 }
 
+/// Unlike `sleep`, this does not yield for a delay of zero.
+async fn wait(delay: Duration) {
+    if !delay.is_zero() {
+        sleep(delay).await;
+    }
+}
+
 impl Network for Pod {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move {
@@ -229,6 +239,8 @@ impl Network for Pod {
             }
             let (host, port) = address.rsplit_once(':').unwrap();
             let port = port.parse().unwrap();
+            let delay = self.net.lock().unwrap().lookup_delay;
+            wait(delay).await;
             let ips = self.net.lock().unwrap().dns.get(host).cloned();
             let ips = ips.ok_or(io::ErrorKind::NotFound)?;
             Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
@@ -239,7 +251,11 @@ impl Network for Pod {
         Box::pin(async move {
             let to = self.resolve(address).await?[0];
             match self.connect(to) {
-                Some(connected) => connected,
+                Some(connected) => {
+                    let (stream, delay) = (connected?, self.net.lock().unwrap().handshake_delay);
+                    wait(delay).await;
+                    Ok(stream)
+                }
                 None => std::future::pending().await,
             }
         })

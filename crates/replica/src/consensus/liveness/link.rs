@@ -19,13 +19,17 @@ use tokio_util::sync::CancellationToken;
 use super::ProcessIdentity;
 use super::evidence::{LinkEvent, ProcessChange};
 use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, send};
+use super::outage_log::OutageLog;
 use super::peer_table::PeerTable;
 
 /// The probe interval for peers other than the leader. Their probes only measure the round trip.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// A link without a probe response for this long is closed and redialled. That proves nothing about the peer.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A slower lookup or dial continues in the background, and a later attempt takes it over.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
+/// The exchange of hellos gets the dial's timeout, doubled after each late one, up to this factor.
+const HELLO_FACTOR_MAX: u32 = 4;
 /// The timeout of the first dial after a break, plus a few round trips. It doubles with each further dial.
 /// Linux silently drops a SYN that arrives while a dying process's listener is being closed, and resends it
 /// only after a second. Without this short timeout, one crash in fifty was detected only after
@@ -53,6 +57,9 @@ pub(crate) async fn maintain_link(
         network,
         peer_table,
         other_replica: None,
+        hello_factor: 1,
+        failures: Vec::new(),
+        outage_log: OutageLog::default(),
     };
     tokio::select! {
         () = link.run() => {}
@@ -68,6 +75,10 @@ struct LivenessLink {
     peer_table: Arc<PeerTable>,
     /// The other replica that last responded at the peer's address, so that it is logged only once.
     other_replica: Option<(ClusterId, NodeId)>,
+    hello_factor: u32,
+    /// Why each step of the current round has failed.
+    failures: Vec<String>,
+    outage_log: OutageLog,
 }
 
 impl LivenessLink {
@@ -80,6 +91,9 @@ impl LivenessLink {
                 continue;
             }
             self.peer_table.record_failed_dial(self.peer.node);
+            self.failures.dedup();
+            self.outage_log
+                .record_failure(&self.peer, &self.failures.join("; "));
             sleep(pause.mul_f64(0.5 + entropy::random_fraction())).await;
             pause = (pause * 2).min(PAUSE_MAX);
             dial_timeout = (dial_timeout * 2).min(DIAL_TIMEOUT);
@@ -98,6 +112,7 @@ impl LivenessLink {
     /// Tries each address once, for at most `dial_timeout`. Returns true if a link was established and has
     /// ended. Unverified IP addresses of the peer come last, so that a working host name is never bypassed.
     async fn dial_each_address(&mut self, dial_timeout: Duration) -> bool {
+        self.failures.clear();
         let broken = self.peer_table.broken_address(self.peer.node);
         if let Some(address) = broken
             && self.try_address(address, dial_timeout).await
@@ -105,8 +120,12 @@ impl LivenessLink {
             return true;
         }
         self.refresh_addresses();
-        let resolved = timeout(DIAL_TIMEOUT, self.network.resolve(&self.peer.liveness_address)).await;
-        let resolved = resolved.ok().and_then(Result::ok).unwrap_or_default();
+        // A slow lookup must not delay the next dial of the broken address.
+        let resolved = within(dial_timeout, self.network.resolve(&self.peer.liveness_address)).await;
+        let resolved = resolved.unwrap_or_else(|error| {
+            self.failures.push(format!("DNS: {error}"));
+            Vec::new()
+        });
         for address in &resolved {
             if self.try_address(*address, dial_timeout).await {
                 return true;
@@ -121,13 +140,13 @@ impl LivenessLink {
     }
 
     /// Like [`Self::try_address`], but a failure is no evidence: the address may never have been the peer's.
-    async fn try_hint(&self, address: SocketAddr, dial_timeout: Duration) -> bool {
+    async fn try_hint(&mut self, address: SocketAddr, dial_timeout: Duration) -> bool {
         // `dial_place` dials a resolved address; the host name is only for TLS verification.
         let dialing = self.network.dial_place(address, &self.peer.liveness_address);
         let Ok(Ok(mut stream)) = timeout(dial_timeout, dialing).await else {
             return false;
         };
-        let Ok(Ok(remote)) = timeout(dial_timeout, self.handshake(&mut stream)).await else {
+        let Ok(remote) = self.handshake(&mut stream, dial_timeout).await else {
             return false;
         };
         if !self.is_peer(&remote) {
@@ -152,27 +171,31 @@ impl LivenessLink {
     /// Dials one address, and serves the link until it ends. Returns whether it was established.
     async fn try_address(&mut self, address: SocketAddr, dial_timeout: Duration) -> bool {
         let dialing = self.network.dial_place(address, &self.peer.liveness_address);
-        let dialed = timeout(dial_timeout, dialing).await;
-        let mut stream = match dialed {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                self.record(LinkEvent::Refused(address));
-                return false;
-            }
-            Ok(Err(_)) | Err(_) => {
-                self.record(LinkEvent::Unanswered);
+        let mut stream = match within(dial_timeout, dialing).await {
+            Ok(stream) => stream,
+            Err(error) => {
+                self.record(match error.kind() {
+                    io::ErrorKind::ConnectionRefused => LinkEvent::Refused(address),
+                    _ => LinkEvent::Unanswered,
+                });
+                self.failures.push(format!("{address}: {error}"));
                 return false;
             }
         };
-        let remote = match timeout(dial_timeout, self.handshake(&mut stream)).await {
-            Ok(Ok(remote)) => remote,
-            Ok(Err(_)) => return false,
-            Err(_) => {
-                self.record(LinkEvent::Unanswered);
+        let remote = match self.handshake(&mut stream, dial_timeout).await {
+            Ok(remote) => remote,
+            Err(error) => {
+                if error.kind() == io::ErrorKind::TimedOut {
+                    self.record(LinkEvent::Unanswered);
+                }
+                self.failures
+                    .push(format!("{address}: connected, but the handshake failed: {error}"));
                 return false;
             }
         };
         if !self.is_peer(&remote) {
+            self.failures
+                .push(format!("{address}: another replica responded"));
             let other_replica = Some((remote.cluster, remote.node));
             if std::mem::replace(&mut self.other_replica, other_replica) != other_replica {
                 tracing::warn!(
@@ -188,7 +211,9 @@ impl LivenessLink {
         true
     }
 
-    async fn serve(&self, stream: Stream, remote: ProcessIdentity, address: SocketAddr) {
+    async fn serve(&mut self, stream: Stream, remote: ProcessIdentity, address: SocketAddr) {
+        self.hello_factor = 1;
+        self.outage_log.record_success(&self.peer);
         // Mark the address as verified first, because recording the hello opens the gRPC connections.
         let _verified = self.peer_table.peer_ips.mark_verified(&self.peer, address);
         self.peer_table
@@ -211,11 +236,22 @@ impl LivenessLink {
         }
     }
 
-    async fn handshake(&self, stream: &mut Stream) -> io::Result<ProcessIdentity> {
-        send(stream, &hello::encode_hello(&self.me)).await?;
-        let mut remote = [0; HELLO_BYTES];
-        stream.read_exact(&mut remote).await?;
-        hello::decode_hello(&remote).map_err(io::Error::other)
+    async fn handshake(
+        &mut self,
+        stream: &mut Stream,
+        dial_timeout: Duration,
+    ) -> io::Result<ProcessIdentity> {
+        let exchange = async {
+            send(stream, &hello::encode_hello(&self.me)).await?;
+            let mut remote = [0; HELLO_BYTES];
+            stream.read_exact(&mut remote).await?;
+            hello::decode_hello(&remote).map_err(io::Error::other)
+        };
+        let remote = timeout(dial_timeout * self.hello_factor, exchange).await;
+        remote.unwrap_or_else(|_| {
+            self.hello_factor = (self.hello_factor * 2).min(HELLO_FACTOR_MAX);
+            Err(io::ErrorKind::TimedOut.into())
+        })
     }
 
     /// `fast_peer` names the peer that is probed more often (the leader), and its probe interval.
@@ -266,6 +302,11 @@ impl LivenessLink {
             }
         }
     }
+}
+
+async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let result = timeout(limit, step).await;
+    result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 fn nanoseconds(duration: Duration) -> u64 {

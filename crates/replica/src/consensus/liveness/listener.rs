@@ -1,6 +1,6 @@
 //! Accepts liveness links (TCP connections that detect crashes), and answers their handshakes and probes.
 //!
-//! An unidentified connection costs at most 64 bytes and two seconds. Peers of another cluster, and
+//! An unidentified connection costs at most 64 bytes and ten seconds. Peers of another cluster, and
 //! connections beyond [`CONNECTIONS_MAX`], are rejected. Peers interpret a closed port as a crash, so the
 //! replica opens this listener first and closes it last.
 
@@ -23,7 +23,8 @@ use super::peer_table::PeerTable;
 
 /// A cluster of five needs four connections. The remainder allows for overlapping reconnects.
 const CONNECTIONS_MAX: usize = 64;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// It includes the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection that is silent for this long is closed, because its other end has gone without closing it.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 

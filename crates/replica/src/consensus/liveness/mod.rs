@@ -18,6 +18,7 @@ pub(crate) mod latency;
 pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod listener;
+mod outage_log;
 pub(crate) mod peer_table;
 mod shared_port;
 

@@ -1,13 +1,17 @@
 //! The two calls that need no membership: asking a replica who it is, and asking to join its cluster.
 
+use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::Network;
 use quorate_types::{BootId, ClusterId, Incarnation, Index, Member, MemberName, NodeId};
 use tokio::time::timeout;
+use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use super::wire::peer_client::PeerClient;
 use super::{convert, peers, wire};
 
 /// A peer that does not respond within this time is asked again later.
@@ -74,7 +78,42 @@ pub(crate) async fn identify_peer(
     address: &str,
     network: &Arc<dyn Network>,
 ) -> Result<PeerIdentity, String> {
-    let mut client = peers::dial(address, network).map_err(|error| error.to_string())?;
+    PeerPoller::new(network).identify(name, address).await
+}
+
+/// Asks peers repeatedly, and keeps the connections that work. With slow handshakes, new connections to
+/// several peers might never be open in the same round.
+pub(crate) struct PeerPoller<'a> {
+    network: &'a Arc<dyn Network>,
+    clients: BTreeMap<String, PeerClient<Channel>>,
+}
+
+impl<'a> PeerPoller<'a> {
+    pub(crate) fn new(network: &'a Arc<dyn Network>) -> Self {
+        let clients = BTreeMap::new();
+        Self { network, clients }
+    }
+
+    pub(crate) async fn identify(
+        &mut self,
+        name: &MemberName,
+        address: &str,
+    ) -> Result<PeerIdentity, String> {
+        let mut client = match self.clients.remove(address) {
+            Some(client) => client,
+            None => peers::dial(address, self.network).map_err(|error| error.to_string())?,
+        };
+        let identity = identify(&mut client, name, address).await?;
+        self.clients.insert(address.to_owned(), client);
+        Ok(identity)
+    }
+}
+
+async fn identify(
+    client: &mut PeerClient<Channel>,
+    name: &MemberName,
+    address: &str,
+) -> Result<PeerIdentity, String> {
     let request = Request::new(wire::IdentifyRequest {
         name: name.to_string(),
     });
@@ -148,7 +187,14 @@ fn response_or_reason<T, E>(
         Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => {
             Err(status.message().to_owned())
         }
-        Ok(Err(_)) => Err(format!("no response from {address}")),
+        Ok(Err(status)) => {
+            let causes = std::iter::successors(status.source(), |cause| (*cause).source());
+            let cause = causes
+                .last()
+                .map(|cause| format!(": {cause}"))
+                .unwrap_or_default();
+            Err(format!("no response from {address}{cause}"))
+        }
         Err(_) => Err(format!("no response from {address} in time")),
     }
 }

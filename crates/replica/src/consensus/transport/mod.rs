@@ -9,6 +9,7 @@ pub(crate) mod client;
 mod commit_delay;
 pub(crate) mod convert;
 pub(crate) mod identify;
+pub(crate) mod lookups;
 pub(crate) mod moves;
 pub(crate) mod peer_ips;
 pub(crate) mod peers;

@@ -44,7 +44,7 @@ use crate::base::fault::Fault;
 use crate::consensus::liveness::ProcessIdentity;
 use crate::consensus::liveness::listener::OnDialBeforeJoin;
 use crate::consensus::transport::caller::Caller;
-use crate::consensus::transport::identify::{PeerIdentity, identify_peer};
+use crate::consensus::transport::identify::{PeerIdentity, PeerPoller};
 use crate::consensus::transport::{convert, wire};
 use crate::recover::applied_members;
 use cluster_check::{ClusterCheck, check_cluster};
@@ -293,8 +293,9 @@ impl Bootstrap {
         };
         let started = Instant::now();
         let (mut all_empty_since, mut log_at) = (None, started);
+        let mut poller = PeerPoller::new(network);
         loop {
-            let (mut responses, missing) = self.ask_peers(network).await;
+            let (mut responses, missing) = self.ask_peers(&mut poller).await;
             let is_new = directory.is_none() && responses.values().all(|response| response.cluster.is_none());
             all_empty_since =
                 (is_new && missing.is_empty()).then(|| all_empty_since.unwrap_or_else(Instant::now));
@@ -394,11 +395,11 @@ impl Bootstrap {
     /// The responses of the listed peers, and a description of each peer that gave none.
     async fn ask_peers(
         &self,
-        network: &Arc<dyn Network>,
+        poller: &mut PeerPoller<'_>,
     ) -> (BTreeMap<MemberName, PeerIdentity>, Vec<String>) {
         let (mut responses, mut missing) = (BTreeMap::new(), Vec::new());
         for peer in self.listed_peers() {
-            match identify_peer(&peer.name, &peer.peer_address, network).await {
+            match poller.identify(&peer.name, &peer.peer_address).await {
                 Ok(response) => _ = responses.insert(peer.name.clone(), response),
                 Err(why) => missing.push(format!("{} ({why})", peer.name)),
             }
@@ -461,11 +462,11 @@ impl Bootstrap {
         own_cluster: ClusterId,
         network: &Arc<dyn Network>,
     ) -> Option<Fault> {
-        let mut pause = ROUND_PAUSE;
+        let (mut pause, mut poller) = (ROUND_PAUSE, PeerPoller::new(network));
         loop {
             let mut responses = BTreeMap::new();
             for peer in self.listed_peers() {
-                if let Ok(response) = identify_peer(&peer.name, &peer.peer_address, network).await
+                if let Ok(response) = poller.identify(&peer.name, &peer.peer_address).await
                     && let Some(cluster) = response.cluster
                 {
                     responses.insert(peer.name.clone(), cluster);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_host::{BoxFuture, Listener, Network, Stream};
 use quorate_types::MemberName;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::base::config::ReplicaConfig;
 use crate::consensus::transport::identify::{PeerIdentity, identify_peer};
@@ -24,7 +24,8 @@ use crate::consensus::transport::peer_ips::host_name;
 pub(super) const DNS_CACHE_MAX: Duration = Duration::from_secs(35);
 /// Pods with a higher ordinal are not asked. A cluster has at most seven voters.
 const ORDINAL_MAX: u32 = 9;
-/// The lookup of a pod that does not exist may go to an upstream server that never responds.
+/// The lookup of a pod that does not exist may go to an upstream server that never responds. So a lookup gets
+/// only this long, plus twice the time that the Service's took.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct StatefulSet {
@@ -78,12 +79,14 @@ impl StatefulSet {
 
     pub(super) async fn scan(&self, network: &Arc<dyn Network>) -> PodScan {
         let mut scan = PodScan::default();
+        let began = Instant::now();
         // Outside Kubernetes the domain may have no addresses. Then only the pods' own names are tried.
         let pods = network.resolve(&self.service).await.unwrap_or_default();
+        let limit = LOOKUP_TIMEOUT + began.elapsed() * 2;
         let mut unknown: BTreeSet<SocketAddr> = pods.into_iter().collect();
         if !unknown.is_empty() {
             for address in &self.listed {
-                if !remove_all(&mut unknown, &lookup(address, network).await) {
+                if !remove_all(&mut unknown, &lookup(address, limit, network).await) {
                     scan.dns_warning = Some(format!(
                         "waiting for DNS: {} does not include {address} yet, so it may lack other pods too",
                         self.service
@@ -94,7 +97,7 @@ impl StatefulSet {
                 return scan;
             }
         }
-        self.ask_by_name(&mut unknown, &mut scan, network).await;
+        self.ask_by_name(&mut unknown, &mut scan, limit, network).await;
         for pod in unknown {
             match self.ask_by_address(pod, network).await {
                 Some((name, response)) => _ = scan.responses.insert(name, response),
@@ -113,12 +116,13 @@ impl StatefulSet {
         &self,
         unknown: &mut BTreeSet<SocketAddr>,
         scan: &mut PodScan,
+        lookup_timeout: Duration,
         network: &Arc<dyn Network>,
     ) {
         let mut asked = Vec::new();
         for (name, address) in &self.unlisted {
             asked.push(async move {
-                let resolved = lookup(address, network).await;
+                let resolved = lookup(address, lookup_timeout, network).await;
                 if resolved.is_empty() {
                     return None;
                 }
@@ -158,8 +162,8 @@ impl StatefulSet {
     }
 }
 
-async fn lookup(address: &str, network: &Arc<dyn Network>) -> Vec<SocketAddr> {
-    let resolved = timeout(LOOKUP_TIMEOUT, network.resolve(address)).await;
+async fn lookup(address: &str, limit: Duration, network: &Arc<dyn Network>) -> Vec<SocketAddr> {
+    let resolved = timeout(limit, network.resolve(address)).await;
     resolved.ok().and_then(Result::ok).unwrap_or_default()
 }
 
