@@ -8,6 +8,7 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{
     AuthUserChangePasswordRequest, AuthenticateRequest, MoveLeaderRequest, PutRequest, SnapshotRequest,
+    StatusRequest,
 };
 use tokio::time::timeout;
 use tonic::Status;
@@ -16,7 +17,9 @@ use crate::damage::wait_for_http;
 use crate::disaster::{create_database, has_database, replica_list, restore};
 use crate::proxy::auth::{enable_auth, login};
 use crate::proxy::with_headers;
-use crate::support::{LONG_TIMEOUT, TestCluster, channel, kill, terminate, test_dir};
+use crate::support::{
+    LONG_TIMEOUT, TestCluster, assert_exit_code, channel, kill, terminate, test_dir, wait_until,
+};
 
 async fn assert_takes_no_write(cluster: &TestCluster) {
     let put = PutRequest {
@@ -182,4 +185,46 @@ async fn local_passwords_open_a_backup_only_while_there_is_no_intact_leader() {
     assert!(save(address, &[("grpc-timeout", "1S")]).await.is_err());
     let token = go_login(address, "root").await.unwrap();
     assert!(!save(address, &[("token", &token)]).await.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deposed_leader_without_its_directory_ends_on_sigterm() {
+    let cluster = TestCluster::start(3).await;
+    let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
+    let old = cluster.leader().await;
+    fs::remove_dir_all(old.data_dir()).unwrap();
+    create_database(&client, "during").await;
+    let others = || {
+        cluster
+            .processes()
+            .iter()
+            .filter(|process| process.name() != old.name())
+    };
+    let has_successor = async || {
+        let mut maintenance = MaintenanceClient::new(channel(&others().next().unwrap().client_address()));
+        let status = maintenance.status(StatusRequest {}).await;
+        status.is_ok_and(|status| others().any(|process| process.node().0 == status.get_ref().leader))
+    };
+    wait_until(has_successor).await;
+    create_database(&client, "after").await;
+    terminate(old).await;
+    assert_exit_code(old, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_cluster_continues_after_every_lock_file_was_deleted() {
+    let cluster = TestCluster::start(3).await;
+    let locks = || {
+        cluster
+            .processes()
+            .iter()
+            .map(|process| process.data_dir().join("LOCK"))
+    };
+    for lock in locks() {
+        fs::remove_file(lock).unwrap();
+    }
+    create_database(&cluster.client().unwrap().with_deadline(LONG_TIMEOUT), "after").await;
+    wait_until(async || locks().all(|lock| lock.exists())).await;
+    cluster.assert_converged().await;
+    cluster.assert_no_crash();
 }

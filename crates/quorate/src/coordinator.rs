@@ -95,6 +95,8 @@ impl Coordinator {
     /// In order: reports not ready, transfers leadership while still serving and redirecting clients, drains
     /// requests in flight, closes the client port, and stops the replica. The liveness (crash detection)
     /// port closes last, because peers treat the closing of that port as the end of this process.
+    ///
+    /// If the disk hangs, this gives up on it. The data directory then stays locked until the disk responds.
     pub async fn shutdown(self) {
         self.0.shutdown().await;
     }

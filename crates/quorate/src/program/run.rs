@@ -1,5 +1,7 @@
 //! Starts the replica, and runs it until a signal or a fatal error, such as a disk failure.
 
+use std::time::Duration;
+
 use quorate_process::exit::Failure;
 use quorate_process::notify;
 use quorate_process::signals::Signals;
@@ -8,10 +10,14 @@ use quorate_types::format_error_chain;
 use crate::coordinator::Builder;
 use crate::error::StartError;
 
+/// The process exits this long after a signal, plus the drain timeout, even if the replica's thread is blocked.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+
 pub(super) async fn run(builder: Builder) -> Result<(), Failure> {
     // Handle signals before anything is opened, so that a signal during startup is not lost.
     let mut signals = Signals::interrupt_and_terminate()?;
     let has_etcd_flags = builder.0.etcd_membership;
+    let shutdown_timeout = builder.0.server.drain_timeout.saturating_add(SHUTDOWN_TIMEOUT);
     let coordinator = tokio::select! {
         started = builder.start() => started.map_err(|error| to_failure(&error))?,
         name = signals.next() => {
@@ -50,7 +56,9 @@ pub(super) async fn run(builder: Builder) -> Result<(), Failure> {
     // record would occupy a core for 0.1 s, just when another replica takes over.
     std::mem::forget(replica);
     tokio::select! {
-        () = coordinator.shutdown() => Ok(()),
+        stopped = tokio::time::timeout(shutdown_timeout, coordinator.shutdown()) => stopped.map_err(|_| {
+            Failure::Fault(format!("the replica did not stop within {shutdown_timeout:?}; check its disk"))
+        }),
         name = signals.next() => Err(Failure::Failed(format!("shutdown interrupted by a second signal ({name})"))),
     }
 }

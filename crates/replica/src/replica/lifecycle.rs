@@ -40,6 +40,10 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// are moving over then, their writes need a majority, and an exiting process takes CPU and disk from its
 /// neighbours.
 const LINGER_AFTER_TRANSFER: Duration = Duration::from_millis(150);
+/// Raft does not stop while it waits for a write. Closing the store fails a write that waits for its directory.
+const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Every acknowledged write is durable, so a replica whose disk hangs can stop without closing its store.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Replica {
     /// Starts a replica on `store`. `config` must come from [`ReplicaConfig::checked`].
@@ -227,17 +231,26 @@ impl Replica {
     }
 
     /// Stops the replica. The liveness listener closes last. A second call waits for the first to finish.
+    /// If the disk hangs, this returns without it, and the data directory stays locked until the disk responds.
     pub async fn stop(&self) {
         let mut stopped = self.inner.stopped.lock().await;
         if *stopped {
             return;
         }
         self.inner.stopping.send_replace(true);
-        if let Some(components) = self.inner.bootstrap.components() {
-            components.consensus.shutdown().await;
+        if let Some(components) = self.inner.bootstrap.components()
+            && timeout(RAFT_STOP_TIMEOUT, components.consensus.shutdown())
+                .await
+                .is_err()
+        {
+            tracing::warn!(
+                "Raft has not stopped yet, probably because a write is blocked; closing the store"
+            );
         }
         self.inner.background_tasks.cancel_and_join().await;
-        self.inner.store.close().await;
+        if timeout(CLOSE_TIMEOUT, self.inner.store.close()).await.is_err() {
+            tracing::error!("the disk does not respond; stopping without closing the data directory");
+        }
         self.inner.liveness.cancel_and_join().await;
         *stopped = true;
     }

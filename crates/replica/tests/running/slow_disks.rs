@@ -194,3 +194,23 @@ fn a_leader_with_a_stalled_disk_steps_down_once_the_other_disks_recover() {
         assert_eq!(next.status().last_change.unwrap().reason, ChangeReason::Timeout);
     });
 }
+
+#[test]
+fn a_deposed_leader_stops_although_its_disk_hangs() {
+    paused::run(async {
+        let cluster = Cluster::start(3).await;
+        let old = &cluster.replicas[0];
+        cluster.disks[0].stall(true);
+        let write = old.propose_anywhere(create_database("unsynced"), Instant::now() + SLOW_SYNC);
+        let _ = write.await;
+        let leads = |replica: &&Replica| replica.leadership().borrow().serving;
+        poll_until("a new leader", || cluster.replicas[1..].iter().find(leads)).await;
+        // The old leader now waits for the disk to save its new vote.
+        sleep(SLOW_SYNC).await;
+        let stop = async {
+            old.prepare_stop().await;
+            old.stop().await;
+        };
+        tokio::time::timeout(Duration::from_secs(20), stop).await.unwrap();
+    });
+}

@@ -34,7 +34,7 @@ pub struct DiskStore {
     files: FilesThread,
     shared: Arc<SharedMetadata>,
     scrub: DiskScrub,
-    /// Empty once the threads have been joined.
+    /// Empty once [`Store::close`] has begun. If its caller gives up on a disk that hangs, the drop does not block.
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// No value is ever sent; the channel closes when both threads have exited.
     threads_exited: watch::Receiver<()>,
@@ -67,17 +67,20 @@ impl DiskStore {
         }
     }
 
-    /// Joins the threads, which must have been told to exit.
-    fn join(&self) {
-        let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
-        for thread in threads {
-            // Skip the current thread: a write callback that owns the store may drop it on the log thread.
-            if thread.thread().id() == thread::current().id() {
-                continue;
-            }
-            // The threads catch their own panics and turn them into faults.
-            let _ = thread.join();
+    fn take_threads(&self) -> Vec<JoinHandle<()>> {
+        std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Joins the threads, which must have been told to exit.
+fn join(threads: Vec<JoinHandle<()>>) {
+    for thread in threads {
+        // Skip the current thread: a write callback that owns the store may drop it on the log thread.
+        if thread.thread().id() == thread::current().id() {
+            continue;
         }
+        // The threads catch their own panics and turn them into faults.
+        let _ = thread.join();
     }
 }
 
@@ -143,8 +146,11 @@ fn run_log_thread(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Op
 impl Drop for DiskStore {
     fn drop(&mut self) {
         self.log_queue.begin_closing();
-        self.files.stop_blocking();
-        self.join();
+        let threads = self.take_threads();
+        if !threads.is_empty() {
+            self.files.stop_blocking();
+            join(threads);
+        }
     }
 }
 
@@ -277,10 +283,11 @@ impl Store for DiskStore {
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.log_queue.begin_closing();
+            let threads = self.take_threads();
             self.files.stop().await;
             let mut threads_exited = self.threads_exited.clone();
             while threads_exited.changed().await.is_ok() {}
-            self.join();
+            join(threads);
         })
     }
 }
