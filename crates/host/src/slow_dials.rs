@@ -21,8 +21,8 @@ use crate::network::{BoxFuture, Listener, Network, Stream};
 /// A dial that ends or is dropped within this time neither continues nor takes over an earlier one.
 const SLOW_AFTER: Duration = Duration::from_millis(100);
 const CONTINUE_FOR: Duration = Duration::from_secs(30);
-/// Longer than the pause between two attempts, and shorter than a replica waits for a connection's first bytes.
-const KEEP_FOR: Duration = Duration::from_secs(8);
+/// A replica's client port closes a connection that has sent nothing for five seconds.
+const KEEP_FOR: Duration = Duration::from_secs(4);
 /// The limit for each target. A replica has four connections to a peer's port.
 const CONTINUED_MAX: usize = 4;
 

@@ -144,22 +144,23 @@ async fn a_path_that_loses_large_packets_is_left() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_lookups_dials_and_first_responses_succeed_in_the_end() {
-    for (lookup, dial, first_bytes) in [(6, 0, 0), (0, 5, 0), (0, 0, 10)] {
+    for (lookup, dial, settings) in [(6, 0, 0), (0, 5, 0), (0, 0, 10)] {
         let network = MemoryNetwork::default();
         let _cluster = network.cluster(&["a"], 1, MemoryLatency::default()).await;
         network.set_lookup_delay(lookup * SECOND);
         network.set_fault(move |packet| match &packet.bytes[..] {
             [] => Action::Delay(dial * SECOND),
-            [b'P', b'R', b'I', b' ', ..] => Action::Delay(first_bytes * SECOND),
+            // The SETTINGS frame, with which the replica's side of a connection begins.
+            [0, 0, _, 4, 0, 0, 0, 0, 0, ..] => Action::Delay(settings * SECOND),
             _ => Action::Pass,
         });
         let _proxy = network.proxy(&["a"]).await;
         let client = network.channel();
         write(&client, "first", 0).await;
         // The client gets a connection of its own, so the dials end.
-        sleep(90 * SECOND).await;
+        sleep((10 + 4 * settings) * SECOND).await;
         let failed = network.metric("failed_dials").await;
-        sleep(30 * SECOND).await;
+        sleep(10 * SECOND).await;
         assert_eq!(network.metric("failed_dials").await, failed);
         write(&client, "second", 0).await;
     }
