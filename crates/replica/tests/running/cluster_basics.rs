@@ -115,7 +115,7 @@ async fn a_follower_redirects_to_the_leader() {
 
 #[tokio::test]
 #[ignore = "in real time; the gate runs it"]
-async fn a_leader_with_a_stalled_disk_transfers_leadership() {
+async fn a_leader_with_a_stalled_disk_is_replaced() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     cluster.disk(leader).stall(true);
@@ -135,7 +135,7 @@ async fn a_leader_with_a_stalled_disk_transfers_leadership() {
     let image = cluster.replica(next).read(in_30s()).await.unwrap();
     assert!(image.describe_database("books").is_ok());
     let change = cluster.replica(next).status().last_change.unwrap();
-    assert_eq!(change.reason, ChangeReason::Transfer);
+    assert_eq!(change.reason, ChangeReason::Timeout);
     cluster.disk(leader).stall(false);
 }
 
