@@ -20,6 +20,7 @@ const SERVICES: &[&str] = &[
     "id",
     "index",
     "member",
+    "path",
     "pool",
     "pool_policy",
     "query",

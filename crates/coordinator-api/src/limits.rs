@@ -19,6 +19,8 @@ pub(crate) const PAGE_TOKEN_BYTES_MAX: usize = 1_024;
 pub(crate) const BATCH_ITEMS_MAX: usize = 256;
 /// The maximum number of pools whose routes are watched, including pools that do not exist.
 pub(crate) const ROUTED_POOLS_MAX: usize = 1_024;
+/// The maximum size of a probe of a path. It needs no login, and its response is as large.
+pub(crate) const PROBE_BYTES_MAX: usize = 16 << 10;
 
 /// The programs in one response of `FencedPrograms`, the keys of each, and the bytes of each key.
 pub(crate) const FENCED_PROGRAMS_MAX: usize = 1_000;

@@ -20,7 +20,8 @@ pub enum EndReason {
     ClosedByClient,
     /// The client sent nothing for too long.
     TimedOut,
-    /// The server closed the connection, because it is stopping or rejects what the client sent.
+    /// The server closed the connection, because it is stopping or rejects what the client sent. Any end of
+    /// a relayed connection counts as this, because the relay may have caused it.
     ClosedByServer,
 }
 
@@ -37,6 +38,7 @@ struct Inner {
     remote: Option<SocketAddr>,
     has_short_ping_timeout: AtomicBool,
     is_fenced: AtomicBool,
+    is_relayed: AtomicBool,
     reads: AtomicU64,
     go_away: Notify,
     state: Mutex<State>,
@@ -111,6 +113,18 @@ impl Connection {
         self.0.is_fenced.load(Ordering::Relaxed)
     }
 
+    /// Records that the connection passes through another replica. Returns false if that was known.
+    #[must_use]
+    pub fn mark_relayed(&self) -> bool {
+        !self.0.is_relayed.swap(true, Ordering::Relaxed)
+    }
+
+    /// Whether [`Self::mark_relayed`] was called.
+    #[must_use]
+    pub fn is_relayed(&self) -> bool {
+        self.0.is_relayed.load(Ordering::Relaxed)
+    }
+
     /// A number that rises whenever the client has sent something, which includes responses to pings.
     #[must_use]
     pub fn read_count(&self) -> u64 {
@@ -178,6 +192,7 @@ impl ServedConnection {
             remote,
             has_short_ping_timeout: AtomicBool::new(false),
             is_fenced: AtomicBool::new(false),
+            is_relayed: AtomicBool::new(false),
             reads: AtomicU64::new(0),
             go_away: Notify::new(),
             state: Mutex::new(State::Open(Vec::new())),

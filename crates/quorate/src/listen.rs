@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, incoming};
 use quorate_replica::{Listeners, MemberConfig};
+use quorate_server::{Relay, divert_tunnels};
 use quorate_types::{Member, MemberName};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -50,6 +51,7 @@ pub(crate) async fn listen(
     peer_network: &Arc<dyn Network>,
     network: &dyn Network,
     tls: &LoadedTls,
+    relay: &Relay,
     addresses: &ListenAddresses,
     config: &MemberConfig,
 ) -> Result<OpenPorts, StartError> {
@@ -99,8 +101,14 @@ pub(crate) async fn listen(
         addresses.clients.clone()
     };
     let clients = open(network, Port::Clients, &clients, wildcard).await?;
-    let mut clients = Vec::from_iter(clients.into_iter().map(|listener| tls.client_listener(listener)));
-    clients.extend(open(network, Port::Clients, &addresses.plaintext_clients, wildcard).await?);
+    let with_tls = |listener| tls.client_listener(divert_tunnels(listener, relay, tls.covers_clients()));
+    let mut clients = Vec::from_iter(clients.into_iter().map(with_tls));
+    let plaintext = open(network, Port::Clients, &addresses.plaintext_clients, wildcard).await?;
+    clients.extend(
+        plaintext
+            .into_iter()
+            .map(|listener| divert_tunnels(listener, relay, false)),
+    );
     let http = open(network, Port::Http, &addresses.http, wildcard).await?;
     Ok(OpenPorts {
         replica,
@@ -336,7 +344,8 @@ mod tests {
                 ..ListenAddresses::default()
             };
             let tls = TlsSettings::default().load(&config).unwrap();
-            listen(&peer_network, &*network, &tls, &local, &config)
+            let relay = Relay::new(network.clone());
+            listen(&peer_network, &*network, &tls, &relay, &local, &config)
                 .await
                 .unwrap();
             let bound = network.addresses.lock().unwrap().join(" ");

@@ -124,12 +124,21 @@ impl StartOptions {
         let fast_closing_network = self.network.first_to_end();
         let transport = fast_closing_network.unwrap_or_else(|| Arc::clone(&self.network));
         let peer_network = tls.peer_network(transport);
+        let relay = quorate_server::Relay::new(Arc::clone(&self.network));
         let OpenPorts {
             replica: listeners,
             clients,
             http,
             members,
-        } = listen::listen(&peer_network, &*self.network, &tls, &self.listen, &own_config).await?;
+        } = listen::listen(
+            &peer_network,
+            &*self.network,
+            &tls,
+            &relay,
+            &self.listen,
+            &own_config,
+        )
+        .await?;
         let http_address = http.as_ref().and_then(|listener| listener.local_address().ok());
         // A store of the caller's may be simulated or in memory, so the process's size says nothing about it.
         let memory = matches!(storage, Storage::Directory(_)).then(crate::allocator::process_memory);
@@ -150,6 +159,7 @@ impl StartOptions {
             flush_times: Box::new(move || stats_store.stats().flush_times),
             clock: Arc::clone(&self.clock),
             requires_client_auth,
+            relay,
             program: hooks,
         };
         let replica = Replica::start(

@@ -38,7 +38,7 @@ impl ConnectionLimits {
 
 /// Accepts until `stop`, then closes the listener. Each connection runs `serve` as a task of `tasks`.
 pub async fn accept<F>(
-    mut listener: Listener,
+    listener: Listener,
     connections_max: usize,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -47,6 +47,20 @@ pub async fn accept<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     let permits = Arc::new(Semaphore::new(connections_max));
+    accept_with_permits(listener, permits, tasks, stop, serve).await;
+}
+
+/// Like [`accept`], for a limit that is shared. Each connection holds one of the `permits`.
+pub(crate) async fn accept_with_permits<F>(
+    mut listener: Listener,
+    permits: Arc<Semaphore>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+    serve: impl Fn(Stream) -> F,
+) where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let connections_max = permits.available_permits();
     let mut last_warning: Option<Instant> = None;
     loop {
         let accepted = tokio::select! {

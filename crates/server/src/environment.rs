@@ -6,6 +6,8 @@ use quorate_host::Clock;
 use quorate_machine::StateImage;
 use quorate_types::Histogram;
 
+use crate::relay::Relay;
+
 /// Returns whether the worker session with this id has an open stream to this replica.
 pub type SessionStreamLookup = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
@@ -24,6 +26,8 @@ pub struct Environment {
     /// Whether clients need a login or a certificate to read the catalog. If so, the console and the metrics,
     /// which require neither, hide the names of workers, collections and elected roles.
     pub requires_client_auth: bool,
+    /// The relay to which the client port diverts tunnels.
+    pub relay: Relay,
     /// What the embedding program adds.
     pub program: ProgramHooks,
 }

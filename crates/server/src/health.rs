@@ -36,6 +36,7 @@ const SERVICES: &[&str] = &[
     "quorate.v1.Ids",
     "quorate.v1.Index",
     "quorate.v1.Members",
+    "quorate.v1.Paths",
     "quorate.v1.PendingMembers",
     "quorate.v1.PoolItems",
     "quorate.v1.PoolPolicies",

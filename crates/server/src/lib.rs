@@ -6,6 +6,7 @@
 //!
 //! - `server` accepts connections, and starts and stops everything.
 //! - `preface` detects a connection's HTTP version, and `streams` routes its requests.
+//! - `divert` detects a request for a tunnel to the leader, and `relay` serves it.
 //! - `http` has the HTTP endpoints and etcd's JSON gateway.
 //! - `console` collects the console's data.
 
@@ -16,6 +17,7 @@ mod connection_end;
 mod console;
 mod deprecated;
 mod descriptors;
+mod divert;
 mod environment;
 mod health;
 mod http;
@@ -23,6 +25,7 @@ mod keepalive;
 pub mod limits;
 mod metrics;
 mod preface;
+mod relay;
 mod server;
 pub mod status_message;
 mod streams;
@@ -30,8 +33,10 @@ mod streams;
 pub use accept::accept;
 pub use console::report::program_report_of;
 pub use descriptors::check_descriptors;
+pub use divert::divert_tunnels;
 pub use environment::{Environment, ProgramHooks, SessionStreamLookup};
 pub use keepalive::Keepalive;
 pub use metrics::family as metric_family;
 pub use preface::{DetectedStream, Protocol, detect_protocol};
+pub use relay::Relay;
 pub use server::{Lifecycle, Listeners, Options, Server, Services};

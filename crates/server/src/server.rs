@@ -15,12 +15,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_host::{Listener, PING_TIMEOUT_OFF, ServedConnection, Stream, open_files_max};
 use quorate_replica::Replica;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
-use crate::accept::{ConnectionLimits, accept};
+use crate::accept::{ConnectionLimits, accept, accept_with_permits};
 use crate::connection_end::{EndRecordingStream, classify};
 use crate::console::{Console, ConsoleSources};
 use crate::environment::{Environment, SessionStreamLookup};
@@ -128,6 +129,15 @@ impl Server {
             health::routes(replica.clone(), stopping.clone(), &program.descriptors),
         );
         let routes = MeteredRoutes::new(services.routes.prepare(), &program.services, &program.descriptors);
+        let limits = ConnectionLimits::for_open_file_limit(open_files_max());
+        let permits = Arc::new(Semaphore::new(limits.clients));
+        let relay = &environment.relay;
+        relay.start(
+            replica.clone(),
+            Arc::clone(&permits),
+            tasks.clone(),
+            stopping.clone(),
+        );
         let environment = Arc::new(environment);
         let (console, console_task) = Console::new(ConsoleSources {
             replica: replica.clone(),
@@ -147,12 +157,11 @@ impl Server {
             draining: server.draining.clone(),
             abort: abort.clone(),
         };
-        let limits = ConnectionLimits::for_open_file_limit(open_files_max());
         let serve = move |stream| connections.clone().serve(stream);
         let (clients, draining) = (server.clients.clone(), server.draining.clone());
-        tasks.spawn(accept(
+        tasks.spawn(accept_with_permits(
             listeners.clients,
-            limits.clients,
+            permits,
             clients,
             draining,
             serve,
@@ -274,9 +283,10 @@ impl ConnectionHandler {
         let Some((ended, was_shut_down)) = ended else {
             return;
         };
-        let is_shutting_down = was_shut_down || self.draining.is_cancelled();
+        // A relay closes its connections when it stops, so their end says nothing about the client.
+        let is_by_server = was_shut_down || self.draining.is_cancelled() || served.connection().is_relayed();
         // Publish why the connection ended, so that services can tell a client's crash from a shutdown.
-        served.report_end(classify(recorder.end(), (&ended).into(), is_shutting_down));
+        served.report_end(classify(recorder.end(), (&ended).into(), is_by_server));
         if let Err(error) = ended {
             tracing::debug!(%error, "a client connection broke");
         }

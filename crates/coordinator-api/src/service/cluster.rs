@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::stream;
 use quorate_api::v1;
-use quorate_host::entropy;
+use quorate_host::{Connection, entropy};
 use quorate_replica::{Leadership, Unavailable};
 use quorate_server::Lifecycle;
 use quorate_server::status_message::{self, ClusterMembers};
@@ -103,6 +103,10 @@ impl v1::cluster_server::Cluster for Cluster {
             if let Ok(value) = format!("{address}={ip}").parse() {
                 response.metadata_mut().append("quorate-member-ip", value);
             }
+        }
+        if let Some(connection) = request.extensions().get::<Connection>() {
+            let id = connection.id().into();
+            response.metadata_mut().insert("quorate-connection-id", id);
         }
         Ok(response)
     }

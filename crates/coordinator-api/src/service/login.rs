@@ -13,7 +13,11 @@ use crate::{deadline, status};
 
 /// Methods that need no login: clients use them to find a replica to log in at, and operators need them when
 /// there is no leader.
-const METHODS_WITHOUT_LOGIN: [&str; 2] = ["/quorate.v1.Cluster/Status", "/quorate.v1.Cluster/WatchTopology"];
+const METHODS_WITHOUT_LOGIN: [&str; 3] = [
+    "/quorate.v1.Cluster/Status",
+    "/quorate.v1.Cluster/WatchTopology",
+    "/quorate.v1.Paths/Probe",
+];
 
 /// Puts the check in front of all routes, so that a new RPC is covered by default.
 pub(super) fn require_login(router: Router, authorizer: Arc<dyn Authorizer>) -> Router {

@@ -7,6 +7,7 @@ mod handler;
 mod ids;
 mod login;
 mod members;
+mod paths;
 mod policies;
 mod pool_items;
 mod pool_routes;
@@ -34,6 +35,7 @@ use tower::util::MapResponseLayer;
 
 use crate::auth::Authorizer;
 use crate::context::ServiceContext;
+use crate::limits::PROBE_BYTES_MAX;
 use crate::session::registry::StreamRegistry;
 use crate::status;
 
@@ -64,6 +66,7 @@ pub fn start(
     let fenced = fenced_programs::FencedPrograms(context.clone());
     let ids = ids::Ids(context.clone());
     let members = members::Members(context.clone());
+    let paths = v1::paths_server::PathsServer::new(paths::Paths(Arc::clone(&registry.path_changes)));
     let pool_items = pool_items::PoolItems(context.clone());
     let pools = pools::Pools {
         context: context.clone(),
@@ -89,6 +92,7 @@ pub fn start(
         .add_service(with_limit!(fenced_programs_server::FencedProgramsServer, fenced))
         .add_service(with_limit!(ids_server::IdsServer, ids))
         .add_service(with_limit!(members_server::MembersServer, members.clone()))
+        .add_service(paths.max_decoding_message_size(PROBE_BYTES_MAX))
         .add_service(with_limit!(pending_members_server::PendingMembersServer, members))
         .add_service(with_limit!(pool_items_server::PoolItemsServer, pool_items))
         .add_service(with_limit!(pools_server::PoolsServer, pools))

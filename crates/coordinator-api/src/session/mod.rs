@@ -3,6 +3,7 @@
 mod lifecycle;
 mod notifier;
 pub(crate) mod order_window;
+pub(crate) mod path_changes;
 mod pending_updates;
 mod pool_orders;
 pub(crate) mod pool_stream;

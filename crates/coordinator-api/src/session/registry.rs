@@ -5,6 +5,7 @@
 //! - The session has no newer stream, so a worker that has already reconnected is not affected.
 //! - This replica is the leader and is not stopping. Otherwise the break says nothing about the worker.
 //! - The server did not close the connection as unresponsive. A slow worker keeps its full TTL.
+//! - The connection is neither relayed nor being replaced by a relayed one.
 //!
 //! One task watches the state for all streams, and records in [`super::pending_updates`] which assignment
 //! changes each worker must be sent.
@@ -26,6 +27,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::path_changes::PathChanges;
 use super::pending_updates::{PendingUpdates, RecentHistory};
 use super::probes::{Prober, Probes};
 use super::short_grace::promote_standbys;
@@ -49,6 +51,7 @@ const CONCURRENT_UPDATES_MAX: usize = 1;
 pub(crate) struct StreamRegistry {
     state: Mutex<State>,
     pub(super) pending_updates: Arc<PendingUpdates>,
+    pub(crate) path_changes: Arc<PathChanges>,
     /// A stream holds a permit while it builds an assignment message.
     pub(super) update_permits: Arc<Semaphore>,
     started: Instant,
@@ -86,6 +89,7 @@ impl StreamRegistry {
         Self {
             state: Mutex::default(),
             pending_updates: Arc::default(),
+            path_changes: Arc::default(),
             update_permits: Arc::new(Semaphore::new(CONCURRENT_UPDATES_MAX)),
             started: Instant::now(),
             tasks,
@@ -304,6 +308,14 @@ impl Registration {
         replica: Replica,
     ) {
         let (registry, session) = (Arc::clone(&self.registry), self.session);
+        let may_be_path = |connection: &Connection| registry.path_changes.may_explain_break(connection);
+        if connection.as_ref().is_some_and(may_be_path) {
+            tracing::info!(
+                session = session.0,
+                "a worker that uses a relay lost its stream; its session keeps its TTL"
+            );
+            return;
+        }
         let check = async move {
             if !worker_disconnected(connection).await {
                 tracing::info!(

@@ -32,6 +32,11 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
         families.extend(worker_health::families(&image, environment.requires_client_auth));
     }
     families.extend(call_families(routes));
+    families.push(Family::gauge(
+        "quorate_relayed_connections",
+        "Connections that this replica relays for clients that cannot reach the leader",
+        environment.relay.tunnel_count() as f64,
+    ));
     families.extend(process::families());
     families.extend(etcd::traffic_families(replica, &status));
     let (server_text, replica_text) = (family::text(families), replica.metrics_text());

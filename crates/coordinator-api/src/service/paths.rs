@@ -1,0 +1,25 @@
+//! The `Paths` service: responds to a client's probes, and records which connections are relayed.
+
+use std::sync::Arc;
+
+use quorate_api::v1;
+use quorate_host::Connection;
+use tonic::{Request, Response};
+
+use super::handler::RpcResult;
+use crate::session::path_changes::PathChanges;
+
+pub(super) struct Paths(pub(super) Arc<PathChanges>);
+
+#[tonic::async_trait]
+impl v1::paths_server::Paths for Paths {
+    async fn probe(&self, request: Request<v1::ProbePathRequest>) -> RpcResult<v1::ProbePathResponse> {
+        let (_, extensions, probe) = request.into_parts();
+        if let Some(connection) = extensions.get::<Connection>().filter(|_| probe.relayed) {
+            self.0.on_relayed(connection, probe.replaces);
+        }
+        let mut response = v1::ProbePathResponse::default();
+        response.padding = probe.padding;
+        Ok(Response::new(response))
+    }
+}
