@@ -30,6 +30,7 @@ mod pool_and_table;
 mod pool_state;
 mod proxy;
 mod quota;
+mod relay;
 mod restart;
 mod routes;
 mod search;

@@ -108,11 +108,12 @@ impl Builder {
         }
         let tls = self.tls.as_ref().map(ClientTls::load).transpose();
         let tls = tls.map_err(|error| Error::invalid(error.file().setting(), error.line()))?;
-        let network = match &tls {
-            Some(tls) => tls.network(self.network),
-            None => self.network,
-        };
-        let core = Core::start(self.seeds, network, self.credentials.map(Login::new));
+        let core = Core::start(
+            self.seeds,
+            self.network,
+            tls.clone(),
+            self.credentials.map(Login::new),
+        );
         if let Some(tls) = tls {
             core.spawn_tls_reload(tls);
         }

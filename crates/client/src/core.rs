@@ -24,7 +24,12 @@ pub(crate) struct Core {
 
 impl Core {
     /// Starts connecting to the cluster. Must be called inside a tokio runtime.
-    pub(crate) fn start(seeds: Vec<String>, network: Arc<dyn Network>, login: Option<Login>) -> Arc<Self> {
+    pub(crate) fn start(
+        seeds: Vec<String>,
+        network: Arc<dyn Network>,
+        tls: Option<ClientTls>,
+        login: Option<Login>,
+    ) -> Arc<Self> {
         let topology = Arc::new(Topology::new(seeds, login));
         let caller = Caller {
             topology: Arc::clone(&topology),
@@ -36,7 +41,7 @@ impl Core {
             caller,
             tasks: Mutex::new(Some(JoinSet::new())),
         });
-        core.spawn(maintain_connections(Arc::clone(&topology), network));
+        core.spawn(maintain_connections(Arc::clone(&topology), network, tls));
         core.spawn(async move { topology.probe_leader().await });
         core
     }

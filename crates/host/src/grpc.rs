@@ -53,6 +53,7 @@ pub fn connect_lazy(endpoint: &Endpoint, network: Arc<dyn Network>) -> Channel {
 
 /// Like [`connect_lazy`], for links that may be slow: [`KeepaliveStream`] replaces hyper's ping timeout, so a
 /// ping that waits behind data does not end the connection. Read errors are recorded in `last_error`.
+/// The caller must limit the wait for the server's first byte.
 ///
 /// The channel dials only once. A second connection could reach another server than the caller has verified.
 #[must_use]
@@ -75,7 +76,9 @@ pub fn connect_lazy_with_keepalive(
             let socket = stream.socket();
             let stream = DiagnosticStream::new(stream, last_error);
             let stream = KeepaliveStream::new(stream, socket, ping_after, move || ping_timeout);
-            Ok::<_, io::Error>(TokioIo::new(stream.with_traffic(traffic)))
+            Ok::<_, io::Error>(TokioIo::new(
+                stream.starting_at_first_read().with_traffic(traffic),
+            ))
         }
     });
     let endpoint = endpoint

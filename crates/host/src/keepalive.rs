@@ -36,6 +36,8 @@ pub struct KeepaliveStream<S> {
 
 #[derive(Clone, Copy)]
 enum State {
+    /// Nothing times out before the first read.
+    Opening,
     LastRead(Instant),
     /// `waited` adds up the timer's steps, so that a pause of this process does not count against the peer.
     Pinged {
@@ -72,6 +74,12 @@ impl<S> KeepaliveStream<S> {
         self
     }
 
+    /// Leaves the wait for the peer's first byte to the caller's timeout, because a handshake may be slow.
+    pub(crate) fn starting_at_first_read(mut self) -> Self {
+        self.state = State::Opening;
+        self
+    }
+
     pub(crate) fn with_traffic(mut self, traffic: TrafficCounter) -> Self {
         self.traffic = Some(traffic);
         self
@@ -102,6 +110,10 @@ impl<S> KeepaliveStream<S> {
     fn check(&mut self) {
         let now = Instant::now();
         let (waited, counters) = match self.state {
+            State::Opening => {
+                self.timer.as_mut().reset(now + self.ping_after);
+                return;
+            }
             State::LastRead(at) if now < at + self.ping_after => {
                 self.timer.as_mut().reset(at + self.ping_after);
                 return;

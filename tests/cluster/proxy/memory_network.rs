@@ -20,7 +20,7 @@ const CLIENT_PORT: u16 = 2379;
 const PACKET_BYTES_MAX: usize = 16 << 10;
 
 /// What happens to a dial or a packet between the proxy and a replica.
-pub(super) enum Action {
+pub(crate) enum Action {
     Pass,
     Delay(Duration),
     /// Nothing more passes in this direction, even after the fault.
@@ -28,13 +28,15 @@ pub(super) enum Action {
     Reset,
 }
 
-pub(super) struct Packet {
+pub(crate) struct Packet {
     /// The host `n` has the address 127.0.1.n.
-    pub(super) host: u64,
+    pub(crate) host: u64,
+    /// The host that opened the connection; `None` for a client or the proxy.
+    pub(crate) dialler: Option<u8>,
     /// Connections to replicas are numbered from 1.
-    pub(super) connection: usize,
+    pub(crate) connection: usize,
     /// Empty for a dial.
-    pub(super) bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
 }
 
 type Fault = Box<dyn Fn(&mut Packet) -> Action + Send>;
@@ -49,7 +51,7 @@ struct State {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct MemoryNetwork {
+pub(crate) struct MemoryNetwork {
     state: Arc<Mutex<State>>,
     host: Option<u8>,
 }
@@ -57,6 +59,13 @@ pub(super) struct MemoryNetwork {
 impl MemoryNetwork {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
+    }
+
+    pub(crate) fn on_host(&self, host: u8) -> Self {
+        Self {
+            host: Some(host),
+            ..self.clone()
+        }
     }
 
     pub(super) fn set_name(&self, name: &str, host: u8) {
@@ -68,11 +77,11 @@ impl MemoryNetwork {
         self.state().lookup_delay = delay;
     }
 
-    pub(super) fn set_fault(&self, fault: impl Fn(&mut Packet) -> Action + Send + 'static) {
+    pub(crate) fn set_fault(&self, fault: impl Fn(&mut Packet) -> Action + Send + 'static) {
         self.state().fault = Some(Box::new(fault));
     }
 
-    pub(super) fn last_connection(&self) -> usize {
+    pub(crate) fn last_connection(&self) -> usize {
         self.state().connections
     }
 
@@ -87,7 +96,7 @@ impl MemoryNetwork {
             .await
     }
 
-    pub(super) async fn cluster_with(
+    pub(crate) async fn cluster_with(
         &self,
         names: &[&str],
         first_host: u8,
@@ -106,10 +115,7 @@ impl MemoryNetwork {
                 .name(*name)
                 .replicas(members.clone())
                 .store(Arc::new(MemoryStore::open(&MemoryDisk::new(), disk).unwrap()))
-                .network(Arc::new(Self {
-                    host: Some(host),
-                    ..self.clone()
-                }))
+                .network(Arc::new(self.on_host(host)))
                 .start()
         });
         futures_util::future::try_join_all(starts).await.unwrap()
@@ -156,6 +162,7 @@ impl MemoryNetwork {
     async fn transmit(&self, (host, connection): (u64, usize), bytes: &[u8]) -> io::Result<Vec<u8>> {
         let mut packet = Packet {
             host,
+            dialler: self.host,
             connection,
             bytes: bytes.to_vec(),
         };

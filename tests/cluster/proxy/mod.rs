@@ -11,7 +11,7 @@ mod limits;
 mod locks;
 mod log;
 mod many_clients;
-mod memory_network;
+pub(crate) mod memory_network;
 mod paths;
 mod process;
 mod program;

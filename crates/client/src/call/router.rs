@@ -39,8 +39,9 @@ pub(crate) struct Router {
     /// The client's view of the cluster: the cached leader, and a route (connection) to each replica.
     views: watch::Receiver<Arc<TopologyView>>,
     target: Target,
-    /// How many times the cached leader had changed when an attempt at the leader last failed.
-    failed_leader_version: Option<u64>,
+    /// The leader version and the connection id of the last attempt at the leader that failed. A new path is
+    /// tried at once, because the other replica that would be asked instead may be the relay that has failed.
+    failed_leader: Option<(u64, u64)>,
     /// The replica of the last attempt that was not addressed to the cached leader.
     last_tried: Option<NodeId>,
     /// Attempts in a row that failed, for [`Target::Any`].
@@ -67,7 +68,7 @@ impl Router {
         Self {
             views,
             target,
-            failed_leader_version: None,
+            failed_leader: None,
             last_tried: None,
             failures: 0,
             pause_count: 0,
@@ -103,7 +104,7 @@ impl Router {
     pub(crate) fn on_failure(&mut self, route: &Route) {
         self.failures += 1;
         if route.is_leader {
-            self.failed_leader_version = Some(route.leader_version);
+            self.failed_leader = Some((route.leader_version, route.connection_id));
         }
     }
 
@@ -138,7 +139,7 @@ impl Router {
 
     /// Clears the recorded failures, so that the leader may be tried at once.
     pub(crate) fn reset_backoff(&mut self) {
-        self.failed_leader_version = None;
+        self.failed_leader = None;
         self.failures = 0;
         self.pause_count = 0;
     }
@@ -230,13 +231,13 @@ impl Router {
             if let Some(leader) = view
                 .leader_route
                 .as_ref()
-                .filter(|leader| self.failed_leader_version != Some(leader.leader_version))
+                .filter(|leader| self.failed_leader != Some((leader.leader_version, leader.connection_id)))
             {
                 return Some(leader.clone());
             }
             if let Some(other) = self.next_non_leader(&view).filter(|_| pause_over) {
                 self.last_tried = Some(other.node);
-                self.failed_leader_version = None;
+                self.failed_leader = None;
                 return Some(other);
             }
             tokio::select! {

@@ -19,7 +19,7 @@ use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::error::{Error, Outcome};
 use crate::session::{CloseReason, RESPONSE_TIMEOUT, close_reason, failover_delay, resume_delay};
 use crate::status_text::describe_status;
-use crate::topology::{Route, Topology};
+use crate::topology::{KeepaliveTimer, Route, Topology};
 
 pub(super) const PREPARES_HEADER: &str = "quorate-prepares";
 
@@ -87,7 +87,9 @@ impl Connection {
                 continue;
             }
             self.failures = self.failures.saturating_add(1);
-            let ended = router.run_attempt(&route, Box::pin(self.serve(&route))).await;
+            let ended = router
+                .run_attempt(&route, Box::pin(self.serve(topology, &route)))
+                .await;
             if self.failures == 0 {
                 served_by = Some(route.node);
                 router.reset_backoff();
@@ -124,7 +126,7 @@ impl Connection {
     }
 
     /// Opens one stream, and serves it until it ends.
-    async fn serve(&mut self, route: &Route) -> Result<CloseReason, Status> {
+    async fn serve(&mut self, topology: &Topology, route: &Route) -> Result<CloseReason, Status> {
         let (ttl, mut sent_at) = (self.ttl(), Instant::now());
         let (requests, outgoing) = unbounded_channel();
         let _ = requests.send(RequestKind::Open(self.open.clone()));
@@ -136,6 +138,7 @@ impl Connection {
             let mut responses = client.join_pool(outgoing).await?.into_inner();
             Ok::<_, Status>((receive(&mut responses).await?, responses))
         });
+        let opening = topology.report_if_overdue(opening);
         let (opened, responses) = match opening.await.map_err(|_| no_response())?? {
             (Some(ResponseKind::Opened(opened)), responses) => (opened, responses),
             (Some(ResponseKind::Closed(closed)), _) => return Ok(close_reason(&closed)),
@@ -149,6 +152,7 @@ impl Connection {
         emit(Event::Opened(requests.clone()));
         let (requests, responses) = self.stream.insert((requests, responses));
         let (mut in_flight, mut heard_at) = (VecDeque::new(), Instant::now());
+        let mut timer = KeepaliveTimer::default();
         loop {
             // A `kept_alive` can wait behind thousands of orders, so only silence breaks the stream.
             let silent_since = in_flight.front().map(|oldest| heard_at.max(*oldest));
@@ -157,10 +161,12 @@ impl Connection {
                 () = sleep_until(sent_at + ttl / 6) => {
                     sent_at = Instant::now();
                     in_flight.push_back(sent_at);
+                    timer.on_sent();
                     let _ = requests.send(RequestKind::KeepAlive(v1::KeepAlive {}));
                 }
                 response = receive(responses) => match response.inspect(|_| heard_at = Instant::now())? {
                     Some(ResponseKind::KeptAlive(kept)) => {
+                        timer.on_response();
                         self.resume_within = Duration::from_millis(kept.resume_within_ms);
                         if let Some(sent_at) = in_flight.pop_front() {
                             emit(Event::Renewed(sent_at));
@@ -171,6 +177,7 @@ impl Connection {
                     Some(ResponseKind::Closed(closed)) => return Ok(close_reason(&closed)),
                     Some(ResponseKind::Opened(_)) | None => {}
                 },
+                () = timer.overdue() => topology.report_overdue(),
                 () = sleep_until(silent_since.unwrap_or(sent_at) + ttl / 3), if silent_since.is_some() => {
                     return Err(no_response());
                 }

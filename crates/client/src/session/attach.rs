@@ -90,7 +90,8 @@ pub(super) async fn attach(
             let first = responses.message().await?;
             Ok::<_, Status>((responses, first.and_then(|first| first.kind)))
         });
-        result
+        topology
+            .report_if_overdue(result)
             .await
             .map(|result| result.map(|(responses, first)| (sent, responses, first)))
     };

@@ -19,7 +19,7 @@ use super::state::{SessionState, SessionTracker, failover_delay, resume_delay};
 use crate::assignments::SharedAssignments;
 use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
-use crate::topology::Leader;
+use crate::topology::{KeepaliveTimer, Leader};
 
 /// A request to close the session. The task responds when the cluster has closed it.
 pub(super) type CloseRequest = oneshot::Sender<()>;
@@ -113,7 +113,7 @@ impl KeepaliveTask {
     }
 
     async fn serve_stream(&mut self, stream: &mut SessionStream) -> StreamEnd {
-        let mut close_sent = false;
+        let (mut close_sent, mut timer) = (false, KeepaliveTimer::default());
         self.resume_window = Duration::from_millis(stream.opened.resume_within_ms);
         let assignments = self.assignments.clone();
         if let Some(assignments) = &assignments {
@@ -133,6 +133,7 @@ impl KeepaliveTask {
                 response = stream.responses.message() => match response {
                     Ok(Some(v1::AttachResponse { kind: Some(kind) })) => match kind {
                         attach_response::Kind::KeptAlive(kept) => {
+                            timer.on_response();
                             self.tracker.on_keepalive_ack(Duration::from_millis(kept.ttl_ms));
                             self.resume_window = Duration::from_millis(kept.resume_within_ms);
                             self.publish();
@@ -167,7 +168,9 @@ impl KeepaliveTask {
                         return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                     }
                     self.tracker.on_keepalive_sent(Instant::now());
+                    timer.on_sent();
                 }
+                () = timer.overdue() => self.core.topology.report_overdue(),
                 report = next_request(assignments.as_deref()) => if stream.requests.try_send(request(report)).is_err() {
                     return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                 },

@@ -19,7 +19,7 @@ const CONNECTED_DELAY_MAX: Duration = Duration::from_secs(4);
 /// A connection that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// A replica responds at once, so a new connection that is silent for this long is closed.
+/// A replica responds at once, so a new connection that is silent for this long is late, and another is dialled.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 

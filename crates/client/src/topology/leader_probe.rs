@@ -27,7 +27,7 @@ impl Topology {
             Ok(response) => response,
             Err(_) => {
                 self.report_late_response();
-                response.await
+                self.report_if_overdue(response).await
             }
         }
     }

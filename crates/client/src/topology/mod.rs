@@ -6,22 +6,30 @@
 //! they would queue behind the connection attempt.
 
 mod backoff;
+mod breaker;
 mod connection;
 mod ip_fallback;
 mod leader_probe;
+mod overdue;
+mod path;
+mod redial;
 mod report;
 mod rotation;
 mod state;
 mod tracker;
+mod tunnel;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_host::Network;
+use quorate_tls::ClientTls;
 use tokio::task::{AbortHandle, JoinSet};
 
 use ip_fallback::IpFallbackNetwork;
 pub(crate) use leader_probe::LATE_THRESHOLD;
+pub(crate) use overdue::{KeepaliveTimer, OVERDUE_AFTER};
+use path::{Networks, keep_path};
 pub use report::Leader;
 pub(crate) use state::{Route, Topology, TopologyView, wait_until_closed};
 
@@ -29,12 +37,29 @@ pub(crate) use state::{Route, Topology, TopologyView, wait_until_closed};
 /// connections. The rest are ignored.
 const CONNECTIONS_MAX: usize = 32;
 
-/// Keeps a connection to each of `topology.addresses_to_dial`, one task each, until the client is closed.
-pub(crate) async fn maintain_connections(topology: Arc<Topology>, network: Arc<dyn Network>) {
-    let network: Arc<dyn Network> = Arc::new(IpFallbackNetwork {
+/// Keeps the connections to the replicas, and a path to the leader, until the client is closed.
+pub(crate) async fn maintain_connections(
+    topology: Arc<Topology>,
+    plain: Arc<dyn Network>,
+    tls: Option<ClientTls>,
+) {
+    let direct = Arc::new(IpFallbackNetwork {
         topology: Arc::downgrade(&topology),
-        inner: network,
+        inner: match &tls {
+            Some(tls) => tls.network(Arc::clone(&plain)),
+            None => Arc::clone(&plain),
+        },
     });
+    let networks = Networks { direct, plain, tls };
+    tokio::select! {
+        biased;
+        () = dial_addresses(Arc::clone(&topology), Arc::clone(&networks.direct)) => {}
+        () = keep_path(&topology, &networks) => {}
+    }
+}
+
+/// Keeps a connection to each of `topology.addresses_to_dial`, one task each, until the client is closed.
+async fn dial_addresses(topology: Arc<Topology>, network: Arc<dyn Network>) {
     let mut addresses_to_dial = topology.addresses_to_dial.subscribe();
     let mut views = topology.watch_view();
     let mut tasks: JoinSet<()> = JoinSet::new();
@@ -61,7 +86,7 @@ pub(crate) async fn maintain_connections(topology: Arc<Topology>, network: Arc<d
         for address in addresses {
             running.entry(address).or_insert_with_key(|address| {
                 let (topology, network) = (Arc::clone(&topology), Arc::clone(&network));
-                tasks.spawn(connection::keep_connected(
+                tasks.spawn(redial::keep_connected(
                     topology,
                     network,
                     Arc::from(address.as_str()),

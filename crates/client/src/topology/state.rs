@@ -8,6 +8,7 @@ use quorate_api::v1;
 use quorate_types::NodeId;
 use tokio::sync::{Notify, watch};
 
+use super::breaker::Breaker;
 use super::report::{Leader, ReplicaReport};
 use super::tracker::LeaderTracker;
 use crate::login::Login;
@@ -25,6 +26,20 @@ pub(crate) struct Route {
     /// Whether the replica was the cached leader when this route was created.
     pub(crate) is_leader: bool,
     pub(crate) transport: Transport,
+}
+
+/// A handle to a connection.
+#[derive(Debug, Clone)]
+pub(super) struct Link {
+    pub(super) address: Arc<str>,
+    /// Identifies the connection among all that this client has made.
+    pub(super) id: u64,
+    /// The replica's id for the connection. `None` if its release neither relays nor responds to probes.
+    pub(super) id_at_replica: Option<u64>,
+    /// Calls use a tunnel from its first report on, until its address is removed.
+    pub(super) is_tunnel: bool,
+    pub(super) transport: Transport,
+    pub(super) breaker: Breaker,
 }
 
 /// The reachable replicas and the leader, at one instant.
@@ -46,10 +61,13 @@ pub(crate) struct Topology {
     state: Mutex<State>,
     pub(super) views: watch::Sender<Arc<TopologyView>>,
     leaders: watch::Sender<Option<Leader>>,
+    /// The node and the address of the latest leader, even if it is suspect.
+    pub(super) latest_leader: watch::Sender<Option<(NodeId, String)>>,
     pub(super) addresses_to_dial: watch::Sender<BTreeSet<String>>,
     /// Incremented when the leader becomes unreachable, so that redials skip their backoff.
     urgent_redials: watch::Sender<u64>,
     pub(super) late_response: Notify,
+    pub(super) overdue_response: Notify,
     pub(super) replicas_report_ips: AtomicBool,
     pub(super) login: Option<Arc<Login>>,
 }
@@ -57,7 +75,7 @@ pub(crate) struct Topology {
 #[derive(Debug)]
 struct State {
     tracker: LeaderTracker,
-    transports: BTreeMap<Arc<str>, (u64, Transport)>,
+    links: BTreeMap<Arc<str>, Link>,
     last_connection_id: u64,
     closed: bool,
 }
@@ -69,13 +87,15 @@ impl Topology {
             addresses_to_dial: watch::Sender::new(tracker.addresses_to_dial()),
             state: Mutex::new(State {
                 tracker,
-                transports: BTreeMap::new(),
+                links: BTreeMap::new(),
                 last_connection_id: 0,
                 closed: false,
             }),
             views: watch::Sender::new(Arc::new(TopologyView::default())),
             leaders: watch::Sender::new(None),
+            latest_leader: watch::Sender::new(None),
             urgent_redials: watch::Sender::new(0),
+            overdue_response: Notify::new(),
             late_response: Notify::new(),
             replicas_report_ips: AtomicBool::new(false),
             login: login.map(Arc::new),
@@ -107,41 +127,60 @@ impl Topology {
         self.change(|state| state.closed = true);
     }
 
-    pub(super) fn on_report(
-        &self,
-        address: &Arc<str>,
-        connection_id: u64,
-        transport: &Transport,
-        report: ReplicaReport,
-    ) {
+    /// The connection that the calls to `node` use.
+    pub(super) fn link_to(&self, node: NodeId) -> Option<Link> {
+        let state = self.lock();
+        state.links.get(state.tracker.address_of(node)?).cloned()
+    }
+
+    /// One connection to each replica that responds without a tunnel.
+    pub(super) fn direct_links(&self) -> Vec<(NodeId, Link)> {
+        let state = self.lock();
+        let link = |node| {
+            Some((
+                node,
+                state.links.get(state.tracker.direct_address_of(node)?)?.clone(),
+            ))
+        };
+        state
+            .tracker
+            .responding_nodes()
+            .into_iter()
+            .filter_map(link)
+            .collect()
+    }
+
+    pub(super) fn on_report(&self, link: &Link, report: ReplicaReport) {
+        let address = &link.address;
         self.change(|state| {
+            if link.is_tunnel {
+                state.tracker.prefer(address);
+            }
             if state.tracker.on_report(address, report) {
-                state
-                    .transports
-                    .insert(Arc::clone(address), (connection_id, transport.clone()));
+                state.links.insert(Arc::clone(address), link.clone());
             } else {
-                state.transports.remove(address);
+                state.links.remove(address);
             }
         });
     }
 
     pub(super) fn on_connection_lost(&self, address: &str, why: String) {
         self.change(|state| {
-            state.transports.remove(address);
+            state.links.remove(address);
             state.tracker.on_connection_lost(address, why);
         });
     }
 
     pub(super) fn on_address_removed(&self, address: &str) {
         self.change(|state| {
-            state.transports.remove(address);
+            state.links.remove(address);
             state.tracker.on_address_removed(address);
         });
     }
 
     /// Whether no replica responds.
     pub(super) fn is_disconnected(&self) -> bool {
-        self.lock().transports.is_empty()
+        self.lock().links.is_empty()
     }
 
     pub(super) fn next_connection_id(&self) -> u64 {
@@ -173,6 +212,10 @@ impl Topology {
         });
         let leader = state.tracker.leader().filter(|_| !state.closed).cloned();
         self.leaders.send_if_modified(|old| set_if_changed(old, leader));
+        let latest = state.tracker.latest_leader();
+        let latest = latest.map(|leader| (leader.node, leader.address.clone()));
+        self.latest_leader
+            .send_if_modified(|old| set_if_changed(old, latest));
         self.addresses_to_dial
             .send_if_modified(|old| set_if_changed(old, state.tracker.addresses_to_dial()));
         self.urgent_redials
@@ -191,15 +234,14 @@ impl State {
         let cached_leader = self.tracker.leader().cloned();
         let leader_version = self.tracker.leader_version();
         let routes = self.tracker.responding_nodes().into_iter().filter_map(|node| {
-            let (address, (connection_id, transport)) =
-                self.transports.get_key_value(self.tracker.address_of(node)?)?;
+            let link = self.links.get(self.tracker.address_of(node)?)?;
             Some(Route {
                 node,
-                address: Arc::clone(address),
-                connection_id: *connection_id,
+                address: Arc::clone(&link.address),
+                connection_id: link.id,
                 leader_version,
                 is_leader: cached_leader.as_ref().is_some_and(|leader| leader.node == node),
-                transport: transport.clone(),
+                transport: link.transport.clone(),
             })
         });
         let routes: Vec<Route> = routes.collect();

@@ -18,6 +18,8 @@ pub(super) struct LeaderTracker {
     seeds: BTreeSet<String>,
     cluster: Option<ClusterId>,
     states: BTreeMap<String, AddressState>,
+    /// The address of a tunnel. While it responds, it takes precedence over its replica's own addresses.
+    preferred: Option<String>,
     members: Vec<v1::MemberInfo>,
     /// The source of the member list: the reporting replica's term, and whether it was the leader.
     members_rank: (Term, bool),
@@ -41,6 +43,7 @@ impl LeaderTracker {
             seeds: seeds.into_iter().collect(),
             cluster: None,
             states: BTreeMap::new(),
+            preferred: None,
             members: Vec::new(),
             members_rank: (Term(0), false),
             latest_leader: None,
@@ -98,6 +101,15 @@ impl LeaderTracker {
         self.latest_leader.as_ref().filter(|_| !self.is_leader_suspect)
     }
 
+    /// The leader with the highest rank, even if it is suspect.
+    pub(super) fn latest_leader(&self) -> Option<&Leader> {
+        self.latest_leader.as_ref()
+    }
+
+    pub(super) fn prefer(&mut self, address: &str) {
+        self.preferred = Some(address.to_owned());
+    }
+
     /// Incremented whenever a newer leader is cached, or a suspect leader confirms that it leads.
     pub(super) fn leader_version(&self) -> u64 {
         self.leader_version
@@ -116,15 +128,24 @@ impl LeaderTracker {
         self.states.get(address)?.responder
     }
 
-    /// The address at which `node` responds, preferably its advertised one.
+    /// The address at which `node` is used.
     pub(super) fn address_of(&self, node: NodeId) -> Option<&str> {
+        let preferred = self.preferred.as_deref();
+        let preferred = preferred.filter(|address| self.responder_at(address) == Some(node));
+        preferred.or_else(|| self.direct_address_of(node))
+    }
+
+    /// The address at which `node` responds without a tunnel, preferably its advertised one.
+    pub(super) fn direct_address_of(&self, node: NodeId) -> Option<&str> {
         let advertised = self
             .advertised_address(node)
             .filter(|address| self.responder_at(address) == Some(node));
         advertised.or_else(|| {
             let mut states = self.states.iter();
             states
-                .find(|(_, state)| state.responder == Some(node))
+                .find(|(address, state)| {
+                    state.responder == Some(node) && self.preferred.as_ref() != Some(*address)
+                })
                 .map(|(address, _)| address.as_str())
         })
     }

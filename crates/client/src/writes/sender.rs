@@ -18,7 +18,7 @@ use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
 use crate::error::Outcome;
 use crate::request_ids::RequestIdGuard;
-use crate::topology::{LATE_THRESHOLD, Route};
+use crate::topology::{LATE_THRESHOLD, OVERDUE_AFTER, Route};
 use crate::transport::{RESPONSE_BYTES_MAX, Transport};
 use crate::write_request::streamed_with_id;
 
@@ -155,7 +155,8 @@ impl WriteSender {
         }
         let client = v1::writes_client::WritesClient::<Transport>::new(route.transport.clone());
         let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
-        let mut responses = match client.write(ReceiverStream::new(outgoing)).await {
+        let opening = client.write(ReceiverStream::new(outgoing));
+        let mut responses = match self.core.topology.report_if_overdue(opening).await {
             Ok(responses) => responses.into_inner(),
             Err(status) => return StreamEnd::OpenFailed(status),
         };
@@ -196,6 +197,9 @@ impl WriteSender {
             Some(late_at) if late_at > now => late_at,
             _ => {
                 self.core.topology.report_late_response();
+                if late_at.is_some_and(|late_at| late_at + OVERDUE_AFTER <= now) {
+                    self.core.topology.report_overdue();
+                }
                 now + LATE_THRESHOLD
             }
         }

@@ -1,0 +1,142 @@
+//! Closes a connection from outside, which fails all of its calls and streams.
+//!
+//! Dropping a channel does not do that: its connection lives for as long as any call or dial is in flight.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use quorate_host::{BoxFuture, Listener, Network, Stream};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// Controls one connection. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Breaker(watch::Sender<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    is_dialled: bool,
+    break_after: Option<Duration>,
+}
+
+impl Breaker {
+    /// The network through which the connection must be dialled.
+    pub(super) fn network(&self, inner: Arc<dyn Network>) -> Arc<dyn Network> {
+        let breaker = self.clone();
+        Arc::new(BreakableNetwork { breaker, inner })
+    }
+
+    pub(super) fn is_dialled(&self) -> bool {
+        self.0.borrow().is_dialled
+    }
+
+    pub(super) fn break_after(&self, delay: Duration) {
+        self.0.send_modify(|state| state.break_after = Some(delay));
+    }
+
+    async fn wait_for_break(self) {
+        let mut states = self.0.subscribe();
+        let ordered = states.wait_for(|state| state.break_after.is_some());
+        let delay = ordered.await.ok().and_then(|state| state.break_after);
+        if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
+            sleep(delay).await;
+        }
+    }
+}
+
+fn broken() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the client changed its path")
+}
+
+struct BreakableNetwork {
+    breaker: Breaker,
+    inner: Arc<dyn Network>,
+}
+
+impl Network for BreakableNetwork {
+    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        self.inner.resolve(address)
+    }
+
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async move {
+            let mut breaking = Box::pin(self.breaker.clone().wait_for_break());
+            let stream = tokio::select! {
+                biased;
+                () = &mut breaking => return Err(broken()),
+                dialled = self.inner.dial(address) => dialled?,
+            };
+            self.breaker.0.send_modify(|state| state.is_dialled = true);
+            let socket = stream.socket();
+            Ok(Stream::new(BreakableStream(Some((stream, breaking)))).with_socket(socket))
+        })
+    }
+
+    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        self.inner.listen(address)
+    }
+}
+
+/// The stream and the wait for its break; `None` afterwards.
+struct BreakableStream(Option<(Stream, BoxFuture<'static, ()>)>);
+
+impl BreakableStream {
+    /// Looks for a break only when the stream is pending, which keeps the check off the path of data.
+    fn poll<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        operation: impl FnOnce(Pin<&mut Stream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if let Some((stream, breaking)) = &mut self.0 {
+            if let Poll::Ready(result) = operation(Pin::new(stream), cx) {
+                return Poll::Ready(result);
+            }
+            ready!(breaking.as_mut().poll(cx));
+            self.0 = None;
+        }
+        Poll::Ready(Err(broken()))
+    }
+}
+
+impl AsyncRead for BreakableStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.poll(cx, |stream, cx| stream.poll_read(cx, buffer))
+    }
+}
+
+impl AsyncWrite for BreakableStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll(cx, |stream, cx| stream.poll_write(cx, bytes))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll(cx, |stream, cx| stream.poll_flush(cx))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll(cx, |stream, cx| stream.poll_shutdown(cx))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(cx, |stream, cx| stream.poll_write_vectored(cx, buffers))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|(stream, _)| stream.is_write_vectored())
+    }
+}

@@ -1,0 +1,125 @@
+//! Keeps a connection to one address.
+//!
+//! A connection that breaks or falls silent is replaced by a new channel, so that requests never queue behind
+//! a reconnection attempt. The host name is resolved each time. One late attempt continues beside the newer
+//! ones, because its path may only be slow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_host::{Network, entropy};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::backoff::{Backoff, DELAY_MAX};
+use super::breaker::Breaker;
+use super::connection::Connection;
+use super::rotation::network_after;
+use super::state::Topology;
+
+/// An address that has failed for this long is logged as a warning, once. A restart takes less.
+const WARN_AFTER: Duration = Duration::from_secs(10);
+
+type Attempt<'a> = BoxFuture<'a, Result<Connection, String>>;
+
+enum Failure<'a> {
+    Ended(String),
+    Late(String, Attempt<'a>),
+}
+
+/// Keeps a connection to `address` until the task is aborted.
+pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Network>, address: Arc<str>) {
+    let mut urgent_redials = topology.urgent_redials();
+    let mut backoff = Backoff::default();
+    // Counted only while no replica responds: one that does names the others.
+    let mut failures = 0;
+    let (mut delay, mut late_attempt) = (None, None);
+    let mut warn_at = Some(Instant::now() + WARN_AFTER);
+    loop {
+        let (network, limit) = (network_after(failures, &network), backoff.response_timeout());
+        let next_attempt = async {
+            if let Some(delay) = delay {
+                wait_to_redial(delay, &mut urgent_redials).await;
+            }
+            connect(&topology, network, &address, limit).await
+        };
+        let connected = tokio::select! {
+            biased;
+            connection = success_of(&mut late_attempt) => Ok(connection),
+            connected = next_attempt => connected,
+        };
+        let mut lifetime = Duration::ZERO;
+        let why = match connected {
+            Ok(connection) => {
+                late_attempt = None;
+                let began = Instant::now();
+                let why = connection.watch(&topology).await;
+                (lifetime, warn_at) = (began.elapsed(), Some(Instant::now() + WARN_AFTER));
+                why
+            }
+            Err(Failure::Ended(why)) => why,
+            Err(Failure::Late(why, attempt)) => {
+                backoff.record_timeout();
+                late_attempt.get_or_insert(attempt);
+                why
+            }
+        };
+        if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+            tracing::warn!(%address, why, "cannot connect to a replica");
+        } else {
+            tracing::debug!(%address, why, "no connection to a replica");
+        }
+        topology.on_connection_lost(&address, why);
+        let is_disconnected = topology.is_disconnected();
+        failures = if is_disconnected { failures + 1 } else { 0 };
+        // Redials skip their backoff when the leader becomes unreachable. Ignore the signal that this
+        // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
+        urgent_redials.mark_unchanged();
+        delay = Some(backoff.next_delay(lifetime, is_disconnected, entropy::random_fraction()));
+    }
+}
+
+async fn wait_to_redial(delay: Duration, urgent_redials: &mut watch::Receiver<u64>) {
+    tokio::select! {
+        biased;
+        changed = urgent_redials.changed() => match changed {
+            Ok(()) => sleep(delay.min(Backoff::urgent_delay(entropy::random_fraction()))).await,
+            Err(_) => sleep(DELAY_MAX).await,
+        },
+        () = sleep(delay) => {}
+    }
+}
+
+/// An attempt is late if it has no response within `limit`, or no connection within half of that.
+async fn connect<'a>(
+    topology: &'a Topology,
+    network: Arc<dyn Network>,
+    address: &Arc<str>,
+    limit: Duration,
+) -> Result<Connection, Failure<'a>> {
+    let breaker = Breaker::default();
+    let mut attempt = Connection::open(topology, network, Arc::clone(address), breaker.clone());
+    for _ in 0..2 {
+        if let Ok(ended) = timeout(limit / 2, &mut attempt).await {
+            return ended.map_err(Failure::Ended);
+        }
+        if !breaker.is_dialled() {
+            let why = format!("no connection within {:?}", limit / 2);
+            return Err(Failure::Late(why, attempt));
+        }
+    }
+    Err(Failure::Late(format!("no response within {limit:?}"), attempt))
+}
+
+/// Never returns if there is no attempt, or if it fails. The newer attempts report why the address fails.
+async fn success_of(slot: &mut Option<Attempt<'_>>) -> Connection {
+    if let Some(attempt) = slot {
+        let ended = attempt.await;
+        *slot = None;
+        if let Ok(connection) = ended {
+            return connection;
+        }
+    }
+    std::future::pending().await
+}

@@ -1,0 +1,295 @@
+//! The Rust client reaches the leader through another replica, and only when it must. All times are simulated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::{Coordinator, MemoryLatency};
+use quorate_client::{Client, RoleState, Session, SessionState, v1};
+use quorate_host::{Network, Stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::proxy::memory_network::{Action, MemoryNetwork, Packet};
+
+const SECOND: Duration = Duration::from_secs(1);
+const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+const MTU: usize = 1_400;
+
+struct Setup {
+    network: MemoryNetwork,
+    client: Client,
+    leader: u64,
+    replicas: Vec<Coordinator>,
+}
+
+fn address(host: u64) -> String {
+    format!("127.0.1.{host}:2379")
+}
+
+fn connect(network: &MemoryNetwork, host: u64) -> Client {
+    let builder = Client::builder([address(host)]).network(Arc::new(network.clone()));
+    builder.deadline(60 * SECOND).connect().unwrap()
+}
+
+fn stall_if(condition: bool) -> Action {
+    if condition { Action::Stall } else { Action::Pass }
+}
+
+/// Returns how long a write of several packets takes.
+async fn write(client: &Client) -> Duration {
+    let began = Instant::now();
+    client.pool("pool").put("key", vec![1; 3 * MTU], 1).await.unwrap();
+    began.elapsed()
+}
+
+impl Setup {
+    async fn new(replicas: usize, session_grace: Duration) -> Self {
+        let (network, disk) = (MemoryNetwork::default(), MemoryLatency::default());
+        let replicas = network.cluster_with(&NAMES[..replicas], 1, disk, |builder| {
+            builder.session_grace(session_grace)
+        });
+        let (replicas, client) = (replicas.await, connect(&network, 1));
+        sleep(5 * SECOND).await;
+        write(&client).await;
+        let leader = client.ready().await.unwrap().address;
+        let position = NAMES.iter().position(|name| leader.starts_with(name)).unwrap();
+        Self {
+            network,
+            client,
+            leader: position as u64 + 1,
+            replicas,
+        }
+    }
+
+    fn hosts(&self) -> impl Iterator<Item = u64> {
+        1..=self.replicas.len() as u64
+    }
+
+    fn follower(&self) -> u64 {
+        self.hosts().find(|host| *host != self.leader).unwrap()
+    }
+
+    /// Applies `fault` to what passes between clients and replicas, but not between replicas.
+    fn set_client_fault(&self, fault: impl Fn(&Packet) -> Action + Send + 'static) {
+        self.network.set_fault(move |packet| match packet.dialler {
+            None => fault(packet),
+            Some(_) => Action::Pass,
+        });
+    }
+
+    /// The host of each tunnel, by the metrics.
+    async fn relays(&self) -> Vec<u64> {
+        let mut relays = Vec::new();
+        for host in self.hosts() {
+            let (network, mut page) = (self.network.on_host(100), String::new());
+            let mut stream = network.dial(&address(host)).await.unwrap();
+            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
+            stream.read_to_string(&mut page).await.unwrap();
+            let mut lines = page.lines();
+            let count = lines.find_map(|line| line.strip_prefix("quorate_relayed_connections "));
+            relays.extend(vec![host; count.unwrap().parse().unwrap()]);
+        }
+        relays
+    }
+
+    async fn open_session(&self) -> Session {
+        let worker = v1::Worker {
+            kind: v1::WorkerKind::QueryNode.into(),
+            name: "worker".to_owned(),
+            address: "worker:1".to_owned(),
+            ..Default::default()
+        };
+        self.client.session(worker, 10 * SECOND).open().await.unwrap()
+    }
+
+    async fn request_tunnel(&self, host: u64, node: u64) -> (String, Stream) {
+        let (mut stream, mut response) = (self.network.dial(&address(host)).await.unwrap(), [0; 64]);
+        let request = format!("CONNECT node-{node}.quorate.invalid:443 HTTP/1.1\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let length = stream.read(&mut response).await.unwrap();
+        (
+            String::from_utf8_lossy(&response[9..length.min(12)]).into(),
+            stream,
+        )
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_sessions_and_roles_survive_each_fault_and_return_to_the_direct_path() {
+    let setup = Setup::new(3, SECOND).await;
+    let (client, leader) = (&setup.client, setup.leader);
+    let (session, elected) = (setup.open_session().await, client.ready().await.unwrap());
+    let candidate = client.roles().campaign("role", "holder").start().await.unwrap();
+    let token = || match *candidate.state().borrow() {
+        RoleState::Active(grant) => Some(grant.token),
+        _ => None,
+    };
+    sleep(5 * SECOND).await;
+    let first_token = token().unwrap();
+    let faults: [(&str, fn(&Packet) -> Action); 3] = [
+        ("silence", |_| Action::Stall),
+        ("resets", |_| Action::Reset),
+        ("an MTU black hole", |packet| stall_if(packet.bytes.len() > MTU)),
+    ];
+    for (name, fault) in faults {
+        setup.set_client_fault(move |packet| match packet.host == leader {
+            true => fault(packet),
+            false => Action::Pass,
+        });
+        let took = write(client).await;
+        assert!(took < 3 * SECOND / 2, "{name}: {took:?}");
+        for _ in 0..12 {
+            sleep(SECOND).await;
+            assert!(write(client).await < SECOND / 10, "{name}");
+        }
+        assert_eq!(setup.relays().await.len(), 1, "{name}");
+        setup.set_client_fault(|_| Action::Pass);
+        let healed = Instant::now();
+        while !setup.relays().await.is_empty() {
+            assert!(healed.elapsed() < 60 * SECOND, "{name}");
+            assert!(write(client).await < SECOND / 10, "{name}");
+            sleep(5 * SECOND).await;
+        }
+        sleep(SECOND).await;
+        assert_eq!(*session.state().borrow(), SessionState::Ready, "{name}");
+        assert_eq!(token(), Some(first_token), "{name}");
+    }
+    assert_eq!(client.ready().await.unwrap(), elected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_change_of_path_nor_the_loss_of_a_relay_is_a_crash() {
+    // A session that is taken for crashed ends before it can resume.
+    let setup = Setup::new(5, Duration::from_millis(10)).await;
+    let (session, leader) = (setup.open_session().await, setup.leader);
+    // Only the response is lost, so the leader sees the client close the direct connection.
+    let is_lost = move |packet: &Packet| packet.host == leader && packet.bytes.len() > MTU;
+    setup.set_client_fault(move |packet| stall_if(is_lost(packet)));
+    setup.client.pool("pool").get("key").await.unwrap().unwrap();
+    let mut lost = Vec::new();
+    for is_reset in [true, false, true] {
+        sleep(2 * SECOND).await;
+        let relays = setup.relays().await;
+        lost.push(*relays.iter().find(|relay| !lost.contains(*relay)).unwrap());
+        let lost = lost.clone();
+        setup.set_client_fault(move |packet| match lost.contains(&packet.host) {
+            true if is_reset => Action::Reset,
+            is_cut => stall_if(is_cut || is_lost(packet)),
+        });
+        let took = write(&setup.client).await;
+        assert!(took < 3 * SECOND, "{took:?}");
+    }
+    sleep(15 * SECOND).await;
+    assert_eq!(*session.state().borrow(), SessionState::Ready);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_session_changes_its_path_before_it_expires() {
+    let setup = Setup::new(3, SECOND).await;
+    let (session, leader) = (setup.open_session().await, setup.leader);
+    setup.set_client_fault(move |packet| stall_if(packet.host == leader));
+    for _ in 0..20 {
+        sleep(SECOND).await;
+        assert!(session.confirmed_until() > Instant::now());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_reachable_replica_leads_to_each_leader() {
+    let setup = Setup::new(3, SECOND).await;
+    let reachable = setup.follower();
+    setup.set_client_fault(move |packet| stall_if(packet.host != reachable));
+    let client = connect(&setup.network, reachable);
+    for member in setup.client.members().iter().cycle().take(6) {
+        assert!(write(&client).await < SECOND);
+        if client.ready().await.unwrap().node.0 != member.node_id {
+            let to = quorate_types::NodeId(member.node_id);
+            client.cluster().transfer_leadership(Some(to)).await.unwrap();
+            assert!(write(&client).await < SECOND);
+            assert_eq!(client.ready().await.unwrap().node, to);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_leader_a_slow_link_or_a_full_connection_changes_no_path() {
+    let setup = Setup::new(3, SECOND).await;
+    let (session, leader) = (setup.open_session().await, setup.leader);
+    let (mut states, open) = (session.state(), setup.network.last_connection());
+    states.mark_unchanged();
+    let cases: [Box<dyn Fn(&mut Packet) -> bool + Send>; 3] = [
+        Box::new(move |packet| packet.host == leader),
+        Box::new(|packet| packet.dialler.is_none()),
+        Box::new(move |packet| packet.host == leader && packet.connection <= open),
+    ];
+    for (case, is_slow) in cases.into_iter().enumerate() {
+        setup.network.set_fault(move |packet| match is_slow(packet) {
+            true => Action::Delay(SECOND),
+            false => Action::Pass,
+        });
+        for _ in 0..3 {
+            assert!(write(&setup.client).await >= 2 * SECOND);
+        }
+        setup.network.set_fault(|_| Action::Pass);
+        sleep(10 * SECOND).await;
+        assert!(
+            !states.has_changed().unwrap(),
+            "case {case}: the session lost its stream"
+        );
+        assert!(setup.relays().await.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_an_outage_of_all_paths_changes_no_path() {
+    let setup = Setup::new(3, SECOND).await;
+    // The outage ends at each step of a check. What it has dropped is resent after two seconds.
+    for outage_ms in [600, 800, 900, 1_100] {
+        let ends = Instant::now() + Duration::from_millis(outage_ms);
+        setup.set_client_fault(move |_| match Instant::now() < ends {
+            true => Action::Delay(2 * SECOND),
+            false => Action::Pass,
+        });
+        assert!(write(&setup.client).await >= 2 * SECOND, "{outage_ms} ms");
+        sleep(3 * SECOND).await;
+        assert!(setup.relays().await.is_empty(), "{outage_ms} ms");
+        sleep(2 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_relays_only_to_its_leader_and_only_while_that_leads() {
+    let setup = Setup::new(3, SECOND).await;
+    let (leader, follower) = (setup.client.ready().await.unwrap().node.0, setup.follower());
+    assert_eq!(setup.request_tunnel(setup.leader, leader).await.0, "421");
+    assert_eq!(setup.request_tunnel(follower, leader + 1).await.0, "421");
+
+    let (status, mut silent) = setup.request_tunnel(follower, leader).await;
+    assert_eq!((&*status, setup.relays().await), ("200", vec![follower]));
+    assert!(timeout(6 * SECOND, silent.read_u8()).await.unwrap().is_err());
+
+    let (_, mut tunnel) = setup.request_tunnel(follower, leader).await;
+    setup.client.cluster().transfer_leadership(None).await.unwrap();
+    assert!(timeout(SECOND, tunnel.read_u8()).await.unwrap().is_err());
+    assert!(setup.relays().await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_dial_or_handshake_connects_as_soon_as_it_ends() {
+    let setup = Setup::new(1, SECOND).await;
+    let steps: [fn(&Packet) -> bool; 2] = [
+        |packet| packet.bytes.is_empty(),
+        // The server's SETTINGS frame.
+        |packet| packet.bytes.starts_with(&[0, 0]) && packet.bytes.get(3..5) == Some(&[4, 0]),
+    ];
+    for is_slow in steps {
+        for delay in [8 * SECOND, 40 * SECOND] {
+            setup.set_client_fault(move |packet| match is_slow(packet) {
+                true => Action::Delay(delay),
+                false => Action::Pass,
+            });
+            let took = write(&connect(&setup.network, 1)).await;
+            assert!((delay..delay + SECOND).contains(&took), "{took:?}");
+        }
+    }
+}
