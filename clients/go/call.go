@@ -65,7 +65,9 @@ func (c *call) begin() (*attempt, error) {
 			}
 			return a, nil
 		}
+		overdue := route.expectResponse()
 		err := c.conn.login.renew(ctx, route.conn, c.staleToken)
+		overdue.Stop()
 		a.cancel()
 		if status.Code(err) == codes.Unauthenticated {
 			return nil, c.rejected(err)

@@ -48,12 +48,11 @@ func NewConn(config Config) (*Conn, error) {
 		transport = credentials.NewTLS(config.TLS)
 	}
 	options := append([]grpc.DialOption{
-		grpc.WithTransportCredentials(transport),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(responseBytesMax)),
 	}, config.DialOptions...)
 	return &Conn{
 		config:    config,
-		topology:  newTopology(seeds, options),
+		topology:  newTopology(seeds, transport, options),
 		login:     login{config: config, busy: make(chan struct{}, 1)},
 		writes:    newWrites(),
 		resendFor: time.Minute,
@@ -97,7 +96,9 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, response any,
 		var server peer.Peer
 		trailer = nil
 		options := append(slices.Clip(options), grpc.Trailer(&trailer), grpc.Peer(&server))
+		overdue := attempt.route.expectResponse()
 		err = attempt.route.conn.Invoke(attempt.ctx, method, request, response, options...)
+		overdue.Stop()
 		attempt.cancel()
 		if err == nil {
 			return nil

@@ -1,10 +1,12 @@
 package quorate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
 	"slices"
+	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
@@ -24,21 +26,39 @@ const (
 
 var errNoResponse = errors.New("no response")
 
-// A dialer opens connections to one address, up to the replica's first response.
-type dialer struct {
+// A path leads to the replica at an address, or through it to the leader.
+type path struct {
 	address string
-	options []grpc.DialOption
-	lookup  func(ctx context.Context, host string) ([]string, error)
+	// The leader's node id if the replica relays, or else 0.
+	leader uint64
 	// A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
 	direct bool
+}
+
+// A dialer opens connections on one path, up to the replica's first response.
+type dialer struct {
+	path
+	// The name that TLS verifies, if it is not the address.
+	authority string
+	options   []grpc.DialOption
+	lookup    func(ctx context.Context, host string) ([]string, error)
 }
 
 type connection struct {
 	*grpc.ClientConn
 	reports     grpc.ClientStream
 	firstReport *wire.Topology
-	direct      bool
-	err         error
+	path
+	// The replica's id for the connection, or 0 if its release neither relays nor responds to probes.
+	id uint64
+	// Ends the reports. Their reader then ends the route, and closes the connection.
+	disconnect context.CancelFunc
+	err        error
+}
+
+func (c *connection) close() {
+	c.disconnect()
+	c.Close()
 }
 
 // connect returns the result of the first attempt that ends.
@@ -49,11 +69,12 @@ func (d *dialer) connect(ctx context.Context) (winner *connection, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		attempt := &connection{ClientConn: conn, firstReport: &wire.Topology{}, direct: d.direct}
+		ctx, disconnect := context.WithCancel(ctx)
+		attempt := &connection{ClientConn: conn, firstReport: &wire.Topology{}, path: d.path, disconnect: disconnect}
 		d.direct = !d.direct
 		defer func() {
 			if attempt != winner {
-				attempt.Close()
+				attempt.close()
 			}
 		}()
 		go func() {
@@ -91,7 +112,7 @@ func (d *dialer) newClient(ctx context.Context) (*grpc.ClientConn, error) {
 	if d.direct {
 		options = append(options, grpc.WithNoProxy())
 	}
-	return grpc.NewClient("passthrough:///"+d.address, options...)
+	return grpc.NewClient("passthrough:///"+cmp.Or(d.authority, d.address), options...)
 }
 
 func (c *connection) openWatch(ctx context.Context) (err error) {
@@ -102,5 +123,10 @@ func (c *connection) openWatch(ctx context.Context) (err error) {
 	if err := c.reports.SendMsg(&wire.WatchTopologyRequest{Hurried: true}); err != nil {
 		return err
 	}
-	return c.reports.RecvMsg(c.firstReport)
+	if err := c.reports.RecvMsg(c.firstReport); err != nil {
+		return err
+	}
+	headers, err := c.reports.Header()
+	c.id, _ = strconv.ParseUint(value(headers, "quorate-connection-id"), 10, 64)
+	return err
 }

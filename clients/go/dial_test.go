@@ -3,7 +3,6 @@ package quorate
 import (
 	"context"
 	"net"
-	"slices"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -19,7 +18,8 @@ func TestOneWorkingAddressOfANameIsEnough(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
-		d := dialer{address: "seed.test:1", options: append(slices.Clip(f.conn.topology.options), dial), direct: true}
+		d := f.conn.topology.dialer(path{address: "seed.test:1", direct: true})
+		d.options = append(d.options, dial)
 		d.lookup = func(context.Context, string) ([]string, error) { return []string{"127.0.0.2", "127.0.0.3"}, nil }
 		conn, err := d.connect(f.ctx)
 		equal(t, err, nil)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,6 +25,12 @@ type fake struct {
 	members  []*wire.MemberInfo
 	servers  []*grpc.Server
 	arrivals chan arrival
+	seed     uint64
+	// The servers' own addresses.
+	listening []string
+	// Whether the replicas claim to relay, and the probes of tunnels that named the connection to replace.
+	relays        bool
+	relayedProbes atomic.Int32
 
 	mu      sync.Mutex
 	leader  *wire.LeaderHint
@@ -36,10 +43,10 @@ type arrival struct {
 	result chan error
 }
 
-func newFake(t *testing.T, config Config) *fake {
+func newFake(t *testing.T, config Config, setups ...func(*fake)) *fake {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
-	f := &fake{T: t, ctx: ctx, arrivals: make(chan arrival, 100), elected: make(chan struct{})}
+	f := &fake{T: t, seed: 3, ctx: ctx, arrivals: make(chan arrival, 100), elected: make(chan struct{})}
 	for i := range uint64(3) {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		equal(t, err, nil)
@@ -47,10 +54,16 @@ func newFake(t *testing.T, config Config) *fake {
 		go server.Serve(listener)
 		t.Cleanup(server.Stop)
 		f.servers = append(f.servers, server)
+		f.listening = append(f.listening, listener.Addr().String())
 		f.members = append(f.members, &wire.MemberInfo{ClientAddress: listener.Addr().String()})
 	}
+	f.mu.Lock()
+	for _, setup := range setups {
+		setup(f)
+	}
+	f.mu.Unlock()
 	f.elect(1, 1)
-	config.Seeds = []string{f.members[2].ClientAddress}
+	config.Seeds = []string{f.members[f.seed-1].ClientAddress}
 	conn, err := NewConn(config)
 	equal(t, err, nil)
 	t.Cleanup(func() { conn.Close() })
@@ -72,9 +85,21 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 		var elected chan struct{}
 		if method, _ := grpc.MethodFromServerStream(stream); method == "/quorate.v1.Cluster/WatchTopology" {
 			f.mu.Lock()
+			if f.relays {
+				stream.SetHeader(metadata.Pairs("quorate-connection-id", "7"))
+			}
 			stream.SendMsg(&wire.Topology{ClusterId: []byte("fake"), NodeId: node, Leader: f.leader, Members: f.members})
 			elected = f.elected
 			f.mu.Unlock()
+		} else if method == "/quorate.v1.Paths/Probe" {
+			var request wire.ProbePathRequest
+			if err := stream.RecvMsg(&request); err != nil {
+				return err
+			}
+			if request.Relayed && request.Replaces == 7 {
+				f.relayedProbes.Add(1)
+			}
+			return stream.SendMsg(&wire.Empty{})
 		} else {
 			f.arrivals <- arrival{stream, node, result}
 		}

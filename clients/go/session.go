@@ -116,10 +116,14 @@ func (s *session) attach(a *attempt) error {
 	}
 	late := time.AfterFunc(timeout, func() { cancel(errors.New("the leader does not respond")) })
 	defer late.Stop()
-	due := time.NewTimer(s.TTL / 6)
+	due, overdue := time.NewTimer(s.TTL/6), a.route.expectResponse()
+	defer overdue.Stop()
 	renewed := func(resumeWithinMs uint64) {
 		select {
 		case renewedAt = <-pending:
+			if overdue.Stop(); len(pending) > 0 {
+				overdue.Reset(overdueAfter)
+			}
 			if s.Strict {
 				s.runs.extend(renewedAt.Add(s.TTL * 2 / 3))
 			}
@@ -152,7 +156,7 @@ func (s *session) attach(a *attempt) error {
 			renewed(response.Opened.ResumeWithinMs)
 			s.runs.reportAll()
 			s.connected.Store(true)
-			spawn(&sender, func() { s.send(ctx, stream, due, pending) })
+			spawn(&sender, func() { s.send(ctx, stream, due, overdue, pending) })
 		case response.KeptAlive != nil:
 			renewed(response.KeptAlive.ResumeWithinMs)
 		case response.Order != nil:
@@ -170,7 +174,7 @@ func (s *session) attach(a *attempt) error {
 	}
 }
 
-func (s *session) send(ctx context.Context, stream grpc.ClientStream, due *time.Timer, pending chan<- time.Time) {
+func (s *session) send(ctx context.Context, stream grpc.ClientStream, due, overdue *time.Timer, pending chan<- time.Time) {
 	for drain := s.drain; ; {
 		request := &wire.JoinPoolRequest{}
 		select {
@@ -181,7 +185,9 @@ func (s *session) send(ctx context.Context, stream grpc.ClientStream, due *time.
 			if len(pending) == cap(pending) {
 				continue
 			}
-			pending <- time.Now()
+			if pending <- time.Now(); len(pending) == 1 {
+				overdue.Reset(overdueAfter)
+			}
 			request.KeepAlive = &wire.Empty{}
 		case <-drain:
 			request.Drain, drain = &wire.Empty{}, nil

@@ -3,6 +3,7 @@ package quorate
 import (
 	"context"
 	"io"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -27,6 +28,8 @@ type stream struct {
 	grpc.ClientStream
 	call    call
 	attempt *attempt
+	// Runs until the first response.
+	overdue *time.Timer
 	desc    *grpc.StreamDesc
 	method  string
 	options []grpc.CallOption
@@ -45,7 +48,7 @@ func (s *stream) open() error {
 		if err == nil {
 			// The caller may cancel the stream without reading its end.
 			context.AfterFunc(attempt.ctx, attempt.cancel)
-			s.ClientStream, s.attempt = opened, attempt
+			s.ClientStream, s.attempt, s.overdue = opened, attempt, attempt.route.expectResponse()
 			return nil
 		}
 		attempt.cancel()
@@ -71,7 +74,9 @@ func (s *stream) SendMsg(request any) error {
 
 func (s *stream) RecvMsg(response any) error {
 	for s.err == nil {
-		if err := s.ClientStream.RecvMsg(response); err != nil {
+		err := s.ClientStream.RecvMsg(response)
+		s.overdue.Stop()
+		if err != nil {
 			s.err = s.resend(err)
 			continue
 		}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net"
@@ -15,28 +16,40 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"quorate/clients/go/internal/wire"
 )
 
 const (
 	// A replica repeats its topology at least every five seconds.
-	silenceMax = 12 * time.Second
+	reportInterval, silenceMax = 5 * time.Second, 12 * time.Second
+	// An address that has failed for this long is logged, once. A restart takes less.
+	warnAfter = 10 * time.Second
 	// A worker must be back before the leader promotes the standbys of its items.
 	redialMin, redialMax = 20 * time.Millisecond, time.Second
 )
 
-// A route is a connection to the leader. Its context ends when the connection breaks or another replica leads.
+// A route is a connection to the leader. Its context ends when the connection breaks, another replica leads, or its
+// path fails.
 type route struct {
 	conn   *grpc.ClientConn
 	node   uint64
 	ctx    context.Context
 	cancel context.CancelFunc
+	link   *connection
+	// Signals a response that takes so long that the path needs a check.
+	overdue chan struct{}
+}
+
+// expectResponse reports an overdue response, unless the timer is stopped in time.
+func (r *route) expectResponse() *time.Timer {
+	return time.AfterFunc(overdueAfter, func() { notify(r.overdue) })
 }
 
 type replica struct {
 	// Set while the replica responds.
-	conn   *grpc.ClientConn
+	conn   *connection
 	node   uint64
 	err    error
 	redial chan struct{}
@@ -45,23 +58,28 @@ type replica struct {
 
 // topology keeps a connection to every replica, so that a failover needs no handshake.
 type topology struct {
-	ctx      context.Context
-	cancel   context.CancelFunc
-	seeds    []string
-	options  []grpc.DialOption
-	watchers sync.WaitGroup
+	ctx       context.Context
+	cancel    context.CancelFunc
+	seeds     []string
+	transport credentials.TransportCredentials
+	options   []grpc.DialOption
+	watchers  sync.WaitGroup
 
 	mu       sync.Mutex
 	cluster  []byte
 	replicas map[string]*replica
 	leader   *wire.LeaderHint
 	route    *route
-	// Closed and replaced for each new route.
+	// Closed and replaced when the route changes.
 	routed chan struct{}
+	// The leader as it is reached through another replica. While it responds, it has the route.
+	tunnel *replica
+	// Stops the leader's pathChooser.
+	stopChoosing context.CancelFunc
 }
 
-func newTopology(seeds []string, options []grpc.DialOption) *topology {
-	t := &topology{seeds: seeds, options: options, replicas: map[string]*replica{}, routed: make(chan struct{})}
+func newTopology(seeds []string, transport credentials.TransportCredentials, options []grpc.DialOption) *topology {
+	t := &topology{seeds: seeds, transport: transport, options: options, replicas: map[string]*replica{}, routed: make(chan struct{})}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -78,12 +96,26 @@ func (t *topology) close() {
 	t.watchers.Wait()
 }
 
+func (t *topology) dialer(path path) dialer {
+	transport := t.transport
+	if path.leader != 0 {
+		transport = tunnelCredentials{transport, path.leader}
+	}
+	options := append([]grpc.DialOption{grpc.WithTransportCredentials(transport)}, t.options...)
+	return dialer{path: path, options: options, lookup: net.DefaultResolver.LookupHost}
+}
+
+// currentRoute returns the route or nil, and a channel that is closed when that changes.
+func (t *topology) currentRoute() (*route, <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.route, t.routed
+}
+
 // wait returns the route to the leader, or nil if the context ends or the topology is closed first.
 func (t *topology) wait(ctx context.Context) *route {
 	for ctx.Err() == nil && t.ctx.Err() == nil {
-		t.mu.Lock()
-		route, routed := t.route, t.routed
-		t.mu.Unlock()
+		route, routed := t.currentRoute()
 		if route != nil {
 			return route
 		}
@@ -103,7 +135,7 @@ func (t *topology) replicaAfter(node uint64) (*grpc.ClientConn, uint64) {
 	conns := map[uint64]*grpc.ClientConn{}
 	for _, r := range t.replicas {
 		if r.conn != nil {
-			conns[r.node] = r.conn
+			conns[r.node] = r.conn.ClientConn
 		}
 	}
 	if len(conns) == 0 {
@@ -140,7 +172,7 @@ func (t *topology) redirect(leader *wire.LeaderHint) {
 	t.reroute()
 }
 
-// The callers of add, follow and reroute hold the lock.
+// The callers of add, follow, choosePath, reroute and setRoute hold the lock.
 func (t *topology) add(address string) *replica {
 	if t.replicas[address] == nil {
 		ctx, stop := context.WithCancel(t.ctx)
@@ -155,10 +187,24 @@ func (t *topology) add(address string) *replica {
 
 func (t *topology) follow(leader *wire.LeaderHint) {
 	if leader.GetAddress() != "" && compareLeaders(leader, t.leader) > 0 {
+		if leader.NodeId != t.leader.GetNodeId() || leader.Address != t.leader.GetAddress() {
+			t.choosePath(leader)
+		}
 		t.leader = leader
 		if r := t.add(leader.Address); r.conn == nil {
 			notify(r.redial)
 		}
+	}
+}
+
+func (t *topology) choosePath(leader *wire.LeaderHint) {
+	if t.stopChoosing != nil {
+		t.stopChoosing()
+	}
+	chooser := &pathChooser{topology: t, leader: leader}
+	chooser.ctx, t.stopChoosing = context.WithCancel(t.ctx)
+	if t.ctx.Err() == nil {
+		spawn(&t.watchers, chooser.run)
 	}
 }
 
@@ -170,41 +216,60 @@ func compareLeaders(a, b *wire.LeaderHint) int {
 // reroute finds the leader by its node id, because a seed may be the only address at which this client can reach it.
 func (t *topology) reroute() {
 	var found *replica
+	leads := func(r *replica) bool {
+		return r != nil && r.conn != nil && t.leader != nil && r.node == t.leader.NodeId
+	}
+	isRouted := func(r *replica) bool { return r != nil && t.route != nil && t.route.link == r.conn }
 	for _, r := range t.replicas {
-		if r.conn != nil && t.leader != nil && r.node == t.leader.NodeId {
-			if t.route != nil && t.route.conn == r.conn {
-				return
-			}
+		if leads(r) && !isRouted(found) {
 			found = r
 		}
 	}
+	if leads(t.tunnel) {
+		found = t.tunnel
+	}
+	if isRouted(found) {
+		return
+	}
 	if t.route != nil {
 		t.route.cancel()
-		t.route = nil
+		t.setRoute(nil)
 	}
 	if found != nil {
 		ctx, cancel := context.WithCancel(t.ctx)
-		t.route = &route{found.conn, found.node, ctx, cancel}
-		close(t.routed)
-		t.routed = make(chan struct{})
+		t.setRoute(&route{found.conn.ClientConn, found.node, ctx, cancel, found.conn, make(chan struct{}, 1)})
 	}
+}
+
+func (t *topology) setRoute(route *route) {
+	close(t.routed)
+	t.route, t.routed = route, make(chan struct{})
+}
+
+func (t *topology) lose(r *replica, why error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r.conn, r.err = nil, why
+	t.reroute()
 }
 
 // keepConnected replaces a connection that breaks or falls silent, which also resolves its host name again.
 func (t *topology) keepConnected(ctx context.Context, address string, r *replica) {
-	dialer := dialer{address: address, options: t.options, lookup: net.DefaultResolver.LookupHost}
+	dialer := t.dialer(path{address: address})
+	failingSince, warned := time.Now(), false
 	for delay := redialMin; ctx.Err() == nil; delay = min(2*delay, redialMax) {
 		began := time.Now()
 		conn, err := dialer.connect(ctx)
 		if err == nil {
 			err = t.watch(conn, r)
+			failingSince, warned = time.Now(), false
+		} else if !warned && time.Since(failingSince) >= warnAfter && ctx.Err() == nil {
+			slog.Warn("cannot connect to a replica of Quorate", "address", address, "error", err)
+			warned = true
 		}
-		t.mu.Lock()
-		r.conn, r.err = nil, err
-		t.reroute()
-		t.mu.Unlock()
+		t.lose(r, err)
 		if conn != nil {
-			conn.Close()
+			conn.close()
 		}
 		if time.Since(began) > redialMax {
 			delay = redialMin
@@ -214,10 +279,17 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 }
 
 func (t *topology) watch(conn *connection, r *replica) error {
+	overdue := time.AfterFunc(reportInterval, func() {
+		if route, _ := t.currentRoute(); route != nil && route.link == conn {
+			notify(route.overdue)
+		}
+	})
+	defer overdue.Stop()
 	for report := conn.firstReport; ; {
-		if err := t.apply(report, conn.ClientConn, r); err != nil {
+		if err := t.apply(report, conn, r); err != nil {
 			return err
 		}
+		overdue.Reset(reportInterval)
 		report = &wire.Topology{}
 		// The route must end before the connection closes, so that its calls fail as they do in a failover.
 		received := make(chan error, 1)
@@ -233,7 +305,7 @@ func (t *topology) watch(conn *connection, r *replica) error {
 	}
 }
 
-func (t *topology) apply(report *wire.Topology, conn *grpc.ClientConn, r *replica) error {
+func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(report.ClusterId) == 0 {

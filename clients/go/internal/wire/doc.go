@@ -5,4 +5,4 @@
 // the same encoding. tests/workers compares these files with the originals.
 package wire
 
-//go:generate protoc -Iquorate/goclient=. --go_out=. --go_opt=module=quorate/clients/go/internal/wire quorate/goclient/cluster.proto quorate/goclient/requests.proto quorate/goclient/responses.proto quorate/goclient/writes.proto quorate/goclient/listing.proto quorate/goclient/policy.proto quorate/goclient/routes.proto
+//go:generate protoc -Iquorate/goclient=. --go_out=. --go_opt=module=quorate/clients/go/internal/wire quorate/goclient/cluster.proto quorate/goclient/requests.proto quorate/goclient/responses.proto quorate/goclient/writes.proto quorate/goclient/listing.proto quorate/goclient/policy.proto quorate/goclient/routes.proto quorate/goclient/path.proto

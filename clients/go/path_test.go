@@ -1,0 +1,79 @@
+package quorate
+
+import (
+	"bufio"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"quorate/clients/go/internal/wire"
+)
+
+// front listens in place of a node. It relays to node 1 on request, and otherwise loses all from a large packet on.
+func (f *fake) front(node uint64, tunnels *atomic.Int32, mtu int) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	equal(f.T, err, nil)
+	f.Cleanup(func() { listener.Close() })
+	serve := func(client net.Conn) {
+		defer client.Close()
+		reader, target := bufio.NewReader(client), node
+		if first, _ := reader.Peek(1); string(first) == "C" {
+			if request, err := http.ReadRequest(reader); err != nil || request.Host != "node-1.quorate.invalid:443" {
+				return
+			}
+			target = 1
+			tunnels.Add(1)
+			io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n")
+		}
+		server, err := net.Dial("tcp", f.listening[target-1])
+		if err != nil {
+			return
+		}
+		defer server.Close()
+		go io.Copy(client, server)
+		for packet := make([]byte, 1<<16); err == nil; {
+			var length int
+			if length, err = reader.Read(packet); length > mtu {
+				io.Copy(io.Discard, reader)
+				return
+			}
+			server.Write(packet[:length])
+		}
+	}
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			go serve(client)
+		}
+	}()
+	f.members[node-1].ClientAddress = listener.Addr().String()
+}
+
+func TestACallThatStallsAtTheLeaderIsResentThroughAnotherReplica(t *testing.T) {
+	var tunnels atomic.Int32
+	f := newFake(t, Config{RequestIDs: true}, func(f *fake) {
+		f.relays, f.seed = true, 1
+		f.front(1, &tunnels, 1400)
+		f.front(2, &tunnels, 1<<16)
+		f.front(3, &tunnels, 1<<16)
+	})
+	result := make(chan error, 1)
+	request := wrapperspb.String(strings.Repeat("x", 4000))
+	go func() { result <- f.conn.Invoke(f.ctx, "/test.Service/Method", request, &wire.Empty{}) }()
+	f.at(1).respond(&wire.Empty{})
+	equal(t, <-result, nil)
+	equal(t, tunnels.Load() > 0, true)
+	equal(t, f.relayedProbes.Load() > 0, true)
+
+	f.elect(2, 2)
+	for route, changed := f.conn.topology.currentRoute(); route == nil || route.node != 2; route, changed = f.conn.topology.currentRoute() {
+		<-changed
+	}
+	next := f.invoke("/test.Service/Method")
+	f.at(2).respond(&wire.Empty{})
+	equal(t, <-next, nil)
+}
