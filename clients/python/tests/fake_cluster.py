@@ -43,6 +43,8 @@ class Fake:
         self.arrivals, self.elected, self.cluster_id = asyncio.Queue(), asyncio.Event(), b"fake"
         self.servers = {node: grpc.aio.server(handlers=[Routes(self, node)]) for node in (1, 2, 3)}
         self.addresses = {n: f"127.0.0.1:{s.add_insecure_port('127.0.0.1:0')}" for n, s in self.servers.items()}
+        # Those of a topology stream.
+        self.headers = ()
         self.elect(1, 1)
 
     def elect(self, node, term):
@@ -52,6 +54,7 @@ class Fake:
 
     async def watch(self, node, _, context):
         members = [MemberInfo(client_address=address) for address in self.addresses.values()]
+        await context.send_initial_metadata(self.headers)
         while elected := self.elected:
             report = Topology(cluster_id=self.cluster_id, node_id=node, leader=self.leader, members=members)
             await context.write(report.SerializeToString())

@@ -23,13 +23,19 @@ class Connection:
     channel: grpc.aio.Channel
     reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]"
     first_report: Topology
+    # The replica's id for the connection, or 0 if its release neither relays nor responds to probes.
+    id: int = 0
+    # The address that was dialed, whether that avoided the web proxy, and whether the replica there relays.
+    address: str = ""
+    direct: bool = False
+    relayed: bool = False
 
 
 class Dialer:
     def __init__(self, address: str, tls: Tls | None, options: Options) -> None:
         self._address, self._tls, self._options = address, tls, options
         # A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
-        self._direct = False
+        self.direct = False
 
     async def connect(self) -> Connection:
         """Returns the result of the first attempt that ends."""
@@ -37,12 +43,13 @@ class Dialer:
         try:
             for _ in range(ATTEMPTS):
                 channel = self._channel()
-                attempts[asyncio.create_task(open_watch(channel))] = channel, self._direct
-                self._direct = not self._direct
+                attempts[asyncio.create_task(open_watch(channel))] = channel, self.direct
+                self.direct = not self.direct
                 done, _ = await asyncio.wait(attempts, timeout=ATTEMPT_INTERVAL_SECONDS, return_when="FIRST_COMPLETED")
                 for attempt in done:
                     connection = attempt.result()
-                    _, self._direct = attempts.pop(attempt)
+                    _, self.direct = attempts.pop(attempt)
+                    connection.address, connection.direct = self._address, self.direct
                     return connection
             raise TimeoutError
         finally:
@@ -54,7 +61,7 @@ class Dialer:
         given = dict(self._options)
         defaults = {
             "grpc.max_receive_message_length": RESPONSE_BYTES_MAX,
-            "grpc.enable_http_proxy": int(not self._direct or "grpc.http_proxy" in given),
+            "grpc.enable_http_proxy": int(not self.direct or "grpc.http_proxy" in given),
             # Otherwise a new channel inherits the connection, or the backoff, of the one that it replaces.
             "grpc.use_local_subchannel_pool": 1,
         }
@@ -66,7 +73,9 @@ class Dialer:
 
 async def open_watch(channel: grpc.aio.Channel) -> Connection:
     reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(hurried=True))
-    return Connection(channel, reports, await next_report(reports))
+    first_report = await next_report(reports)
+    headers = await reports.initial_metadata()
+    return Connection(channel, reports, first_report, int(headers.get("quorate-connection-id") or 0))
 
 
 async def next_report(reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]") -> Topology:

@@ -15,6 +15,7 @@ from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed
 from .attempts import FINAL_CODES, Headers
 from .copies import CopyTable
 from .errors import reason_of
+from .path import OVERDUE_SECONDS
 from .runs import ItemHandler, RunTable
 from .topology import SILENCE_SECONDS, Route
 
@@ -37,6 +38,8 @@ class Outbox:
         self.opened = self.ended = self._keepalive_due = False
         # The send time of each `open` or `keep_alive` that awaits its response.
         self.sent_at: deque[float] = deque()
+        # Set when one of them takes so long that the path needs a check.
+        self.overdue = asyncio.Event()
 
     async def requests(self, opening: JoinPoolRequest) -> AsyncIterator[JoinPoolRequest]:
         yield self._renewal(opening)
@@ -73,7 +76,12 @@ class Outbox:
         self.sent_at.append(self._loop.time())
         self._keepalive_due = False
         self._loop.call_later(self._interval, self._on_keepalive_due)
+        self._loop.call_later(OVERDUE_SECONDS, self._check_response, self.sent_at[-1])
         return request
+
+    def _check_response(self, sent_at: float) -> None:
+        if self.sent_at and self.sent_at[0] <= sent_at:
+            self.overdue.set()
 
     def _on_keepalive_due(self) -> None:
         self._keepalive_due = True
@@ -130,6 +138,7 @@ class PoolSession:
             window = int(self._ttl / 2 * READS_PER_SECOND_MIN)
             headers += (("quorate-order-window", str(window)),)
         outbox = self._outbox = Outbox(self.runs, self._leaving, self._ttl / 6, window)
+        outbox.overdue = route.overdue
         stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening), metadata=headers + self._headers)
         try:
             # A new session waits for the replicas' disks, and has nothing to lose.

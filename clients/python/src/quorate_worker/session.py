@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import logging
 import random
+from collections import deque
 from collections.abc import AsyncIterator, Mapping
 
 from quorate.v1.assignment_pb2 import DrainWorker, TakeWork, ViewSeen, WorkKind
@@ -84,9 +85,13 @@ class Session:
             takes_work=TakeWork(revision=0) if self._handlers else None,
         )
 
+        overdue: deque[asyncio.TimerHandle] = deque()
+
         async def requests() -> AsyncIterator[AttachRequest]:
             yield AttachRequest(open=opening)
             while request := await outbox.get():
+                if request.HasField("keep_alive"):
+                    overdue.append(leader.expect_response())
                 yield request
 
         stream = SessionsStub(leader.channel).Attach(requests(), metadata=headers)
@@ -97,6 +102,8 @@ class Session:
                     silence.reschedule(asyncio.get_running_loop().time() + self._ttl)
                     if response.closed.why in (SessionClosed.WHY_FENCED, SessionClosed.WHY_CLOSED):
                         return
+                    if response.HasField("kept_alive") and overdue:
+                        overdue.popleft().cancel()
                     self._handle(response)
                     sender = sender or asyncio.create_task(self._send_reports_and_keepalives())
         finally:

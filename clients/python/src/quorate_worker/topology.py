@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import math
 import random
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -15,13 +16,18 @@ from quorate.v1.error_pb2 import LeaderHint
 from .config import Tls
 from .dial import Connection, Dialer, Options, next_report
 from .errors import leader_changed
+from .path import OVERDUE_SECONDS, Paths
 
 log = logging.getLogger(__name__)
 # A replica repeats its topology at least every five seconds.
-SILENCE_SECONDS = 12
+REPORT_SECONDS, SILENCE_SECONDS = 5, 12
 # A worker must be back before the leader promotes the standbys of its items.
 REDIAL_SECONDS_MIN, REDIAL_SECONDS_MAX = 0.02, 1.0
 WARNING_SECONDS = 5
+# An address that has failed for this long is logged, once. A restart takes less.
+FAILING_SECONDS = 10
+# After a return to the direct path, the calls in the tunnel have this long to finish.
+DRAIN_SECONDS = 10
 
 
 async def wait_at_most(event: asyncio.Event, seconds: float) -> bool:
@@ -37,12 +43,18 @@ def rank(leader: LeaderHint) -> tuple[int, int]:
 
 
 class Route:
-    """A connection to the leader. It ends when the connection breaks or another replica leads."""
+    """A connection to the leader. It ends when the connection breaks, another replica leads, or its path fails."""
 
     def __init__(self, channel: grpc.aio.Channel, node_id: int) -> None:
         self.channel, self.node_id = channel, node_id
         self.ended = asyncio.Event()
         self.on_end: set[Callable[[], object]] = set()
+        # Set when a response takes so long that the path needs a check.
+        self.overdue = asyncio.Event()
+
+    def expect_response(self) -> asyncio.TimerHandle:
+        """Reports an overdue response, unless the timer is cancelled in time."""
+        return asyncio.get_running_loop().call_later(OVERDUE_SECONDS, self.overdue.set)
 
     def end(self) -> None:
         self.ended.set()
@@ -52,7 +64,7 @@ class Route:
     @contextlib.asynccontextmanager
     async def guard(self) -> AsyncIterator[None]:
         """Interrupts the block with UNAVAILABLE when the route ends."""
-        scope = asyncio.timeout(None)
+        scope, overdue = asyncio.timeout(None), self.expect_response()
 
         def interrupt() -> None:
             scope.reschedule(0)
@@ -66,6 +78,7 @@ class Route:
                 raise leader_changed() from None
             raise
         finally:
+            overdue.cancel()
             self.on_end.discard(interrupt)
 
 
@@ -77,6 +90,17 @@ class Replica:
     state: str = "no response yet"
     redial: asyncio.Event = field(default_factory=asyncio.Event)
     watcher: asyncio.Task[None] = field(init=False)
+    # Set with `channel`, as is the timeout of the next report.
+    connection: Connection | None = None
+    silence: asyncio.Timeout | None = None
+    # A former route, which ends with the connection.
+    draining: Route | None = None
+
+    def disconnect(self) -> None:
+        if self.connection and self.silence and not self.silence.expired():
+            self.silence.reschedule(0)
+        # A report can arrive before that timeout fires.
+        self.connection = None
 
 
 class Topology:
@@ -90,6 +114,10 @@ class Topology:
         self._cluster_id = b""
         self._leader = LeaderHint()
         self._warned_at = 0.0
+        # The leader as it is reached through another replica. While it responds, it has the route.
+        self._tunnel = Replica()
+        # The tasks that choose the path to the leader. Those of former leaders are cancelled.
+        self._choosers: set[asyncio.Task[None]] = set()
         for seed in seeds:
             self._add(seed)
 
@@ -99,7 +127,9 @@ class Topology:
             self._set_route(None)
             for replica in self._replicas.values():
                 replica.watcher.cancel()
-        await asyncio.wait([replica.watcher for replica in self._replicas.values()])
+            for chooser in self._choosers:
+                chooser.cancel()
+        await asyncio.wait([*self._choosers, *(replica.watcher for replica in self._replicas.values())])
 
     async def wait_for_leader(self) -> Route:
         while not self.route:
@@ -124,6 +154,8 @@ class Topology:
 
     def follow(self, leader: LeaderHint) -> None:
         if leader.address and rank(leader) > rank(self._leader) and not self.closed:
+            if (leader.node_id, leader.address) != (self._leader.node_id, self._leader.address):
+                self._start_chooser(leader)
             self._leader = leader
             self._add(leader.address).redial.set()
         self._reroute()
@@ -132,6 +164,8 @@ class Topology:
         # By node id, because a seed may be the only address at which this client can reach the leader.
         node_id = self._leader.node_id
         channels = [each.channel for each in self._replicas.values() if each.channel and each.node_id == node_id]
+        if self._tunnel.channel and self._tunnel.node_id == node_id:
+            channels = [self._tunnel.channel]
         if self.route and self.route.channel not in channels:
             self._set_route(None)
         if channels and not self.route and not self.closed:
@@ -144,6 +178,59 @@ class Topology:
         self.changed.set()
         self.changed = asyncio.Event()
 
+    def _start_chooser(self, leader: LeaderHint) -> None:
+        def connections() -> list[Connection]:
+            return [each.connection for each in self._replicas.values() if each.channel and each.connection]
+
+        for former in self._choosers:
+            if not former.cancelling():
+                former.cancel()
+        chooser = asyncio.create_task(self._choose_path(Paths(leader, self._tls, self._options, connections)))
+        self._choosers.add(chooser)
+        chooser.add_done_callback(self._choosers.discard)
+
+    async def _choose_path(self, paths: Paths) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                route, changed = self.route, self.changed
+                replicas = (self._tunnel, *self._replicas.values())
+                used = next((each for each in replicas if route and each.channel is route.channel), Replica())
+                replacing = tasks.create_task(self._replace(paths, used, route, tasks))
+                await changed.wait()
+                replacing.cancel()
+
+    async def _replace(self, paths: Paths, used: Replica, route: Route | None, tasks: asyncio.TaskGroup) -> None:
+        """Runs until the route changes."""
+        while True:
+            found = await paths.replacement(used.connection, route.overdue if route else asyncio.Event())
+            if found.relayed:
+                tasks.create_task(self._keep_tunnel(paths, found))
+            else:
+                # The leader's own address has a connection already.
+                await found.channel.close()
+            used.disconnect()
+
+    async def _keep_tunnel(self, paths: Paths, connection: Connection) -> None:
+        log.warning("reaching the leader at %s through %s", self._leader.address, connection.address)
+        tunnel = self._tunnel = Replica()
+        returning = asyncio.create_task(self._return_to_direct_path(paths, tunnel))
+        try:
+            await self._watch(connection, tunnel)
+        except (grpc.aio.AioRpcError, OSError, ValueError):
+            log.info("the connection through %s has ended", connection.address)
+        finally:
+            returning.cancel()
+
+    async def _return_to_direct_path(self, paths: Paths, tunnel: Replica) -> None:
+        await paths.wait_for_direct_path()
+        if self.route and self.route.channel is tunnel.channel:
+            # The tunnel's route does not end yet, so that its calls can finish.
+            tunnel.draining, self.route, self._tunnel = self.route, None, Replica()
+            self._set_route(None)
+            self._reroute()
+            await asyncio.sleep(DRAIN_SECONDS)
+        tunnel.disconnect()
+
     def _add(self, address: str) -> Replica:
         if address not in self._replicas:
             replica = self._replicas[address] = Replica()
@@ -153,14 +240,22 @@ class Topology:
     async def _keep_connected(self, address: str, replica: Replica) -> None:
         """Replaces a connection that breaks or falls silent, which also resolves its host name again."""
         dialer, delay = Dialer(address, self._tls, self._options), 0.0
+        warn_at = time.monotonic() + FAILING_SECONDS
         while True:
             began = time.monotonic()
             try:
-                await self._watch(await dialer.connect(), replica)
+                connection = await dialer.connect()
+                try:
+                    await self._watch(connection, replica)
+                finally:
+                    warn_at = time.monotonic() + FAILING_SECONDS
             except grpc.aio.AioRpcError as error:
                 replica.state = error.details() or error.code().name
             except (OSError, ValueError) as error:
                 replica.state = str(error) or "no response"
+            if time.monotonic() >= warn_at:
+                log.warning("cannot connect to the replica at %s: %s", address, replica.state)
+                warn_at = math.inf
             if time.monotonic() - began > REDIAL_SECONDS_MAX:
                 delay = 0
             delay = min(max(2 * delay, REDIAL_SECONDS_MIN), REDIAL_SECONDS_MAX)
@@ -168,16 +263,24 @@ class Topology:
             replica.redial.clear()
 
     async def _watch(self, connection: Connection, replica: Replica) -> None:
-        report = connection.first_report
+        def report_overdue() -> None:
+            if self.route and self.route.channel is connection.channel:
+                self.route.overdue.set()
+
+        report, replica.connection = connection.first_report, connection
         try:
-            while True:
+            while replica.connection:
                 self._apply(report, connection.channel, replica)
-                async with asyncio.timeout(SILENCE_SECONDS):
+                overdue = asyncio.get_running_loop().call_later(REPORT_SECONDS, report_overdue)
+                async with asyncio.timeout(SILENCE_SECONDS) as replica.silence:
                     report = await next_report(connection.reports)
+                overdue.cancel()
         finally:
             connection.reports.cancel()
-            replica.channel = None
+            replica.channel = replica.connection = None
             self._reroute()
+            if replica.draining:
+                replica.draining.end()
             await connection.channel.close()
 
     def _apply(self, report: cluster_pb2.Topology, channel: grpc.aio.Channel, replica: Replica) -> None:
