@@ -10,6 +10,8 @@ class Relay:
     def __init__(self, target, host=HOST, port=0, before=None):
         """Awaits `before(reader, writer)` at the start of each connection."""
         self._before = before
+        # If set, a larger read stalls its direction for good, as a dropped packet stalls TCP.
+        self.mtu = None
         self._target, self._writers, self._open = target.split(":"), [], asyncio.Event()
         self._open.set()
         self._server = block_on(lambda: asyncio.start_server(self._serve, host, port))
@@ -22,6 +24,7 @@ class Relay:
             LOOP.call_soon_threadsafe(writer.transport.abort)
 
     def heal(self):
+        self.mtu = None
         LOOP.call_soon_threadsafe(self._open.set)
 
     def close(self):
@@ -39,5 +42,8 @@ class Relay:
 
     async def _copy(self, reader, writer):
         with contextlib.suppress(OSError), contextlib.closing(writer):
+            stalled = False
             while (data := await reader.read(65536)) and await self._open.wait():
-                writer.write(data)
+                stalled |= len(data) > (self.mtu or len(data))
+                if not stalled:
+                    writer.write(data)

@@ -62,9 +62,8 @@ def test_the_first_address_loses_packets(cluster, assert_joins):
             assert_joins(port)
 
 
-@pytest.mark.parametrize(("program", "seconds"), [("rust", 3), ("python", 7), ("go", 7)], indirect=["program"])
-def test_every_handshake_is_slow(cluster, assert_joins, seconds):
-    with closing(Relay(cluster.seeds, before=lambda *_: asyncio.sleep(seconds))) as relay:
+def test_every_handshake_is_slow(cluster, assert_joins):
+    with closing(Relay(cluster.seeds, before=lambda *_: asyncio.sleep(8))) as relay:
         assert_joins(relay.address.split(":")[1])
 
 

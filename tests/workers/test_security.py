@@ -6,20 +6,12 @@ import time
 from pathlib import Path
 
 import pytest
+from certificates import new_certificate
 from quorate_worker import Login, Pool, Tls
-from replicas import ENVIRONMENT, HOST, WAIT_SECONDS, Cluster, block_on, wait_for
+from replicas import ENVIRONMENT, WAIT_SECONDS, Cluster, block_on, wait_for
 
 pytestmark = pytest.mark.slow
 TOKEN_TTL = 3
-
-
-def new_certificate(directory, name):
-    cert, key = str(directory / f"{name}.crt"), str(directory / f"{name}.key")
-    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc"]
-    for extension in (f"subjectAltName=IP:{HOST}", "basicConstraints=critical,CA:FALSE"):
-        command += ["-addext", extension]
-    subprocess.run([*command, "-subj", f"/CN={name}", "-out", cert, "-keyout", key], check=True)
-    return cert, key
 
 
 @pytest.fixture(scope="module")
