@@ -23,7 +23,7 @@ pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// The HTTP/2 flow control window of one connection.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// A client that connects has this long to send the HTTP/2 preface, or to begin an HTTP/1 request.
-pub const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
+pub const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An HTTP/1 connection to the client port is closed after this long without a request. Far above the polling
 /// intervals of clients, so that a request rarely races with the close.
 pub const CLIENT_HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);

@@ -22,7 +22,7 @@ use tokio_rustls::server::TlsStream;
 use crate::certificate::common_name;
 use crate::rules::LoadedRules;
 
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a failed handshake, the client has this long to read the alert, and may send `LINGER_BYTES_MAX`.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 const LINGER_BYTES_MAX: usize = 64 * 1024;
