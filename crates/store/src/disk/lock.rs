@@ -1,7 +1,8 @@
 //! The lock on a data directory. It also shows whether the directory is still the one that was locked.
 //!
 //! A store that has lost only its `LOCK` file creates another. It never takes over a file that is already there,
-//! because the process that created it may have changed the data.
+//! because the process that created it may have changed the data. A running store also locks `log/`, which keeps
+//! a second process out while `LOCK` is missing.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -15,7 +16,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
-use super::directory::FileId;
+use super::directory::{DirectoryPaths, FileId};
 use super::own_files::OwnFiles;
 use super::permissions;
 use crate::error::OpenError;
@@ -36,6 +37,8 @@ const PROBE_WRITES: usize = 5;
 pub(super) struct DirectoryLock {
     path: PathBuf,
     own_files: OnceLock<OwnFiles>,
+    log_directory: PathBuf,
+    log_lock: OnceLock<File>,
     state: Mutex<State>,
     was_displaced: AtomicBool,
 }
@@ -80,6 +83,12 @@ impl DirectoryLock {
     fn acquire_with_retry(root: &Path, mut pause: impl FnMut()) -> Result<Self, OpenError> {
         let path = root.join("LOCK");
         let io_error = |error| OpenError::io("locking", root, error);
+        let log_directory = DirectoryPaths::new(root).log;
+        let is_held = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
+        if !path.exists() && lock_directory(&log_directory).is_err_and(is_held) {
+            let path = root.to_owned();
+            return Err(OpenError::Locked { path, pid: None });
+        }
         let file = permissions::open_or_create(&path).map_err(io_error)?;
         let began = Instant::now();
         while let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -98,6 +107,8 @@ impl DirectoryLock {
         Ok(Self {
             path,
             own_files: OnceLock::new(),
+            log_directory,
+            log_lock: OnceLock::new(),
             state: Mutex::new(State::new(file).map_err(io_error)?),
             was_displaced: AtomicBool::new(false),
         })
@@ -110,6 +121,10 @@ impl DirectoryLock {
     /// From now on, any other intact `IDENTITY` displaces the directory. `cp` keeps the inode of `LOCK`.
     pub(super) fn expect_files(&self, own: OwnFiles) {
         let _ = self.own_files.set(own);
+        // Some network file systems cannot lock a directory. `LOCK` alone protects those.
+        if let Ok(lock) = lock_directory(&self.log_directory) {
+            let _ = self.log_lock.set(lock);
+        }
     }
 
     /// Whether the directory's path no longer leads to this lock, or another directory was copied over it.
@@ -206,6 +221,12 @@ impl DirectoryLock {
         };
         (0..PROBE_WRITES).map(write).collect()
     }
+}
+
+fn lock_directory(path: &Path) -> io::Result<File> {
+    let directory = File::open(path)?;
+    flock(&directory, FlockOperation::NonBlockingLockExclusive)?;
+    Ok(directory)
 }
 
 fn write_pid(lock: &File) -> io::Result<()> {

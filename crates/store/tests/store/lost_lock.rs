@@ -77,8 +77,18 @@ async fn the_store_stays_blocked_if_anything_else_has_changed() {
 }
 
 #[tokio::test]
+async fn a_second_store_cannot_open_the_directory_while_the_lock_file_is_missing() {
+    let (dir, store) = store_without_lock().await;
+    let second = DiskStore::open(dir.path(), DiskOptions::default()).await;
+    assert!(matches!(second, Err(OpenError::Locked { .. })));
+    append(&store, entries(1, 40..41)).await.unwrap();
+}
+
+#[tokio::test]
 async fn the_store_stays_blocked_after_another_one_has_opened_the_directory() {
     let (dir, store) = store_without_lock().await;
+    // An older release creates the file without a further check.
+    fs::write(dir.path().join("LOCK"), "").unwrap();
     open(dir.path()).await.unwrap().close().await;
     fs::remove_file(dir.path().join("LOCK")).unwrap();
     assert_blocks(&store, 40, "opened and closed").await;
