@@ -4,11 +4,15 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 
 	"google.golang.org/grpc/credentials"
 )
+
+// The relay's response comes before TLS, so anything on the path can send it.
+const tunnelResponseBytesMax = 1024
 
 // tunnelCredentials ask the replica that gRPC has dialed for a tunnel to its leader, as path.proto describes. The real
 // handshake follows, so TLS verifies the leader. A dialer could do the same, but would replace the user's own.
@@ -28,7 +32,7 @@ func (c tunnelCredentials) ClientHandshake(ctx context.Context, authority string
 		return nil, nil, err
 	}
 	// The buffer takes nothing of the leader's, which waits for the client's first bytes.
-	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	response, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, tunnelResponseBytesMax)), nil)
 	if err != nil {
 		return nil, nil, err
 	}

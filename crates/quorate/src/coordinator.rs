@@ -96,7 +96,8 @@ impl Coordinator {
     /// requests in flight, closes the client port, and stops the replica. The liveness (crash detection)
     /// port closes last, because peers treat the closing of that port as the end of this process.
     ///
-    /// If the disk hangs, this gives up on it. The data directory then stays locked until the disk responds.
+    /// If the disk's work, such as a snapshot, has not ended after 10 s, this returns without it. The data
+    /// directory then stays locked until it has.
     pub async fn shutdown(self) {
         self.0.shutdown().await;
     }

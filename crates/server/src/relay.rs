@@ -124,8 +124,13 @@ async fn serve(
     };
     let replaced = async {
         let is_replaced = |now: &Leadership| leader_of(now).as_ref() != Some(&leader);
-        drop(leadership.wait_for(is_replaced).await);
-        sleep(TUNNEL_LINGER).await;
+        // The same leader can be back after the linger, as when it has won another election.
+        while leadership.wait_for(is_replaced).await.is_ok() {
+            sleep(TUNNEL_LINGER).await;
+            if is_replaced(&leadership.borrow()) {
+                return;
+            }
+        }
     };
     tokio::select! {
         biased;

@@ -249,7 +249,9 @@ impl Replica {
         }
         self.inner.background_tasks.cancel_and_join().await;
         if timeout(CLOSE_TIMEOUT, self.inner.store.close()).await.is_err() {
-            tracing::error!("the disk does not respond; stopping without closing the data directory");
+            tracing::error!(
+                "the disk has not finished its work; stopping without closing the data directory"
+            );
         }
         self.inner.liveness.cancel_and_join().await;
         *stopped = true;
