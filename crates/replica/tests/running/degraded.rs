@@ -146,23 +146,39 @@ fn a_degraded_replica_is_the_last_choice_but_leads_if_no_other_can() {
 }
 
 #[test]
-fn a_delay_that_follows_the_leadership_moves_it_once() {
+fn a_delay_that_follows_the_leadership_does_not_rotate_it() {
     paused::run(async {
         let cluster = Cluster::start(3).await;
         let ((term, _), began) = (cluster.leader(), Instant::now());
-        while began.elapsed() < SECOND * 20 {
+        // The first successor stays for 8 s, and the second for 32 s, also on an idle cluster.
+        while began.elapsed() < SECOND * 25 {
             if let (_, Some(leader)) = cluster.leader() {
                 cluster.delay_entries_of(leader);
             }
-            cluster.write(0).await;
             sleep(SECOND / 10).await;
         }
-        assert_eq!(cluster.leader().0, term + 1);
+        assert_eq!(cluster.leader().0, term + 2);
         assert!(
             cluster
                 .warnings(0)
                 .contains("replacing the previous one did not help")
         );
+    });
+}
+
+#[test]
+fn the_leaders_neighbour_behind_the_same_bad_link_does_not_take_over() {
+    paused::run(async {
+        let cluster = Cluster::start(5).await;
+        let (term, _) = cluster.leader();
+        let is_behind_link = |host: usize| host == 0 || host == 4;
+        let crosses_link = move |flow: Flow| is_behind_link(flow.caller) != is_behind_link(flow.callee);
+        cluster
+            .network
+            .block(move |flow| is_large(flow) && crosses_link(flow));
+        assert!(cluster.write(1).await < SECOND * 3);
+        let (now, leader) = cluster.leader();
+        assert_eq!((now, leader.map(is_behind_link)), (term + 1, Some(false)));
     });
 }
 

@@ -27,6 +27,8 @@ const GAP_FACTOR: u32 = 3;
 const GAP_HALF_LIFE: Duration = Duration::from_secs(60);
 /// A tick can be this late without any pause, which is a third of a short probe interval.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
+/// A degraded replica leaves the election to the others for this many election timeouts, which is twice their need.
+const ABSTAIN_ELECTION_TIMEOUTS: u32 = 4;
 
 /// Measures the leader's silence and adapts the threshold. It has no clock of its own.
 #[derive(Debug)]
@@ -154,6 +156,7 @@ impl FailureDetector {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut followed, mut followed_since) = (None, Instant::now());
         let mut suspect: Option<LastResponse> = None;
+        let mut abstained = false;
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let leader = self.leader();
             let leader_term = leader.map(|leader| leader.leader_term);
@@ -171,6 +174,10 @@ impl FailureDetector {
             let is_suspect =
                 |leader_term: &LeaderTerm| is_silent || self.health.must_replace_leader(leader_term.term);
             self.observations.set_silent(leader_term.filter(is_suspect));
+            let abstains = leader_term.is_some_and(|leader_term| self.abstains(leader_term));
+            if std::mem::replace(&mut abstained, abstains) != abstains {
+                self.raft.runtime_config().elect(!abstains);
+            }
 
             if is_silent {
                 suspect = leader;
@@ -201,6 +208,13 @@ impl FailureDetector {
                 detector.advance(Instant::now());
             }
         }
+    }
+
+    /// Whether this replica must not campaign at its election timeout. That ends, in case only it can win.
+    fn abstains(&self, leader_term: LeaderTerm) -> bool {
+        let limit = self.timing.election_max * ABSTAIN_ELECTION_TIMEOUTS;
+        let is_recent = |silence: Duration| silence < limit;
+        self.health.is_degraded(self.me) && self.observations.silence_of(leader_term).is_some_and(is_recent)
     }
 
     /// The leader that this replica follows, once it has sent an append.

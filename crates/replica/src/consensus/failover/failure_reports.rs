@@ -5,9 +5,11 @@
 //! until this replica's report expires.
 //!
 //! The reporter with the highest last position becomes the candidate, so that it can win. Among equals, one that is
-//! not degraded comes first, and then the highest node id, as in openraft's order of candidates. Each other reporter
-//! delays its own campaign according to its rank in that order.
+//! not degraded comes first, and then the highest node id, as in openraft's order of candidates. Degraded reporters
+//! come last whatever their logs, if the others are a majority. Each other reporter delays its own campaign according
+//! to its rank.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -126,14 +128,23 @@ impl FailureReports {
             self.waiting_since = Some((leader_term, since));
             return None;
         }
-        let mut ranking: Vec<(Option<Position>, bool, NodeId)> = reports
-            .into_iter()
-            .filter(|(node, _)| voter_sets.iter().any(|set| set.contains(node)))
-            .map(|(node, report)| (report.last, !report.is_degraded, node))
+        let is_healthy = |voter: &NodeId| reports.get(voter).is_some_and(|report| !report.is_degraded);
+        let has_healthy_majority = is_majority(voter_sets, is_healthy);
+        let mut ranking: Vec<&Report> = reports
+            .values()
+            .filter(|report| voter_sets.iter().any(|set| set.contains(&report.from)))
             .collect();
-        ranking.sort_unstable_by(|a, b| b.cmp(a));
-        let candidate = ranking.first()?.2;
-        let rank = ranking.iter().position(|(.., node)| *node == self.me)?;
+        ranking.sort_unstable_by_key(|report| {
+            let is_needless = has_healthy_majority && report.is_degraded;
+            (
+                is_needless,
+                Reverse(report.last),
+                report.is_degraded,
+                Reverse(report.from),
+            )
+        });
+        let candidate = ranking.first()?.from;
+        let rank = ranking.iter().position(|report| report.from == self.me)?;
         self.decided = Some((leader_term, now + self.reports.get(&self.me)?.0.valid_for));
         Some(ElectionDecision {
             leader_term,
@@ -189,6 +200,32 @@ mod tests {
             let result =
                 std::panic::catch_unwind(|| with_bug(Bug::NoCrashQuorum, a_majority_picks_the_longest_log));
             assert!(result.is_err());
+        }
+    }
+
+    #[test]
+    fn a_degraded_reporter_is_chosen_only_if_no_other_can_win() {
+        // The last indexes of nodes 1, 2 and so on. The last of those nodes is degraded.
+        for (indexes, want) in [(&[5, 5][..], 1), (&[5, 6], 2), (&[5, 4, 5, 6], 3)] {
+            let mut reports = FailureReports::new(ME);
+            let nodes: Vec<u64> = (1..).take(indexes.len()).collect();
+            for (node, index) in nodes.iter().zip(indexes) {
+                let is_degraded = Some(node) == nodes.last();
+                reports.record(
+                    Duration::ZERO,
+                    Report {
+                        is_degraded,
+                        ..report(*node, *index)
+                    },
+                );
+            }
+            let voters = [set(&[&nodes[..], &[9]].concat())];
+            let decision = reports.decide(Duration::ZERO, TERM, &voters);
+            assert_eq!(
+                decision.map(|decision| decision.candidate),
+                Some(NodeId(want)),
+                "{indexes:?}"
+            );
         }
     }
 

@@ -1,42 +1,28 @@
-//! Decides when a degraded leader is to be replaced, so that a delay that comes with the role does not rotate it. No I/O.
+//! Decides how long a degraded leader stays, so that a delay that comes with the role does not rotate it. No I/O.
 
 use std::time::Duration;
 
 use quorate_types::Term;
 use tokio::time::Instant;
 
-use super::verdict::STALL;
-
-/// A new leader is not replaced for this long, because its verdict may rest on a fault that has just ended.
-const GRACE: Duration = Duration::from_secs(2);
-/// A replacement did not help if the successor is degraded within this time.
-const PROBATION: Duration = Duration::from_secs(6);
-/// Such a successor stays for this long, and each further one for twice as long as the last.
-const PAUSE_MIN: Duration = Duration::from_secs(60);
-const PAUSE_MAX: Duration = Duration::from_secs(3_600);
-
-/// What a replica knows of the leader now.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct LeaderState {
-    pub(super) term: Term,
-    pub(super) is_degraded: bool,
-    /// Another replica wants to replace it.
-    pub(super) is_opposed: bool,
-    pub(super) committed: Option<u64>,
-}
+/// Every leader stays for this long, because its verdict may rest on a fault that has just ended.
+const TENURE_MIN: Duration = Duration::from_secs(2);
+/// Each replacement in a row that has not helped multiplies that time by this.
+const TENURE_FACTOR: u32 = 4;
+const TENURE_MAX: Duration = Duration::from_secs(3_600);
+/// A replacement has helped if the successor is not degraded for this long.
+const PROBATION: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Backoff {
     term: Term,
     term_began: Instant,
-    /// The commit index, and since when it has had that value.
-    committed: (Option<u64>, Instant),
-    /// When a replica last wanted to replace the leader of `term`.
-    opposed_at: Option<Instant>,
-    /// The leader of `term` took over from a degraded one.
-    is_successor: bool,
-    paused_until: Option<Instant>,
-    next_pause: Duration,
+    /// The leaders that were replaced in a row before that of `term`.
+    replacements: u32,
+    /// The leader of `term` was degraded during its probation.
+    has_failed_probation: bool,
+    /// When a majority last agreed to replace the leader of `term`.
+    agreed_at: Option<Instant>,
 }
 
 impl Backoff {
@@ -44,46 +30,55 @@ impl Backoff {
         Self {
             term: Term::default(),
             term_began: now,
-            committed: (None, now),
-            opposed_at: None,
-            is_successor: false,
-            paused_until: None,
-            next_pause: PAUSE_MIN,
+            replacements: 0,
+            has_failed_probation: false,
+            agreed_at: None,
         }
     }
 
-    pub(super) fn should_replace(&mut self, now: Instant, leader: LeaderState) -> bool {
-        if leader.term != self.term {
-            self.begin_term(now, leader.term);
+    /// `replacements` is the highest count that a peer reports for `term`. A former leader may have missed its own.
+    pub(super) fn observe(&mut self, now: Instant, term: Term, is_degraded: bool, replacements: u32) {
+        if term != self.term {
+            let was_replaced = self.agreed_at.is_some_and(|at| now - at < TENURE_MIN);
+            *self = Self {
+                term,
+                replacements: if was_replaced {
+                    self.unhelpful_replacements().saturating_add(1)
+                } else {
+                    0
+                },
+                ..Self::new(now)
+            };
         }
-        if leader.committed != self.committed.0 {
-            self.committed = (leader.committed, now);
-        }
-        if leader.is_opposed {
-            self.opposed_at = Some(now);
-        }
-        let age = now - self.term_began;
-        if !leader.is_degraded || age < GRACE {
-            return false;
-        }
-        if self.is_successor && age < PROBATION && self.paused_until.is_none() {
-            self.paused_until = Some(now + self.next_pause);
-            self.next_pause = (self.next_pause * 2).min(PAUSE_MAX);
-        }
-        // No successor can be worse than a leader that commits nothing.
-        !self.is_paused(now) || now - self.committed.1 > STALL
+        self.replacements = self.replacements.max(replacements);
+        self.has_failed_probation |= is_degraded && now - self.term_began < PROBATION;
     }
 
-    pub(super) fn is_paused(&self, now: Instant) -> bool {
-        self.paused_until.is_some_and(|until| now < until)
+    /// No successor can be worse than a leader that `is_stuck`, so that one stays only for the shortest time.
+    pub(super) fn allows_replacement(&self, now: Instant, is_stuck: bool) -> bool {
+        let replacements = if is_stuck {
+            0
+        } else {
+            self.unhelpful_replacements()
+        };
+        let tenure = TENURE_MIN.saturating_mul(TENURE_FACTOR.saturating_pow(replacements));
+        now - self.term_began >= tenure.min(TENURE_MAX)
     }
 
-    fn begin_term(&mut self, now: Instant, term: Term) {
-        if self.paused_until.take().is_none() {
-            self.next_pause = PAUSE_MIN;
+    pub(super) fn record_agreement(&mut self, now: Instant) {
+        self.agreed_at = Some(now);
+    }
+
+    pub(super) fn replacements(&self) -> u32 {
+        self.replacements
+    }
+
+    fn unhelpful_replacements(&self) -> u32 {
+        if self.has_failed_probation {
+            self.replacements
+        } else {
+            0
         }
-        self.is_successor = self.opposed_at.take().is_some_and(|at| now - at < GRACE);
-        (self.term, self.term_began) = (term, now);
     }
 }
 
@@ -92,40 +87,46 @@ mod tests {
     use super::*;
 
     /// The seconds for which each leader stays, if it is degraded after so many seconds.
-    fn tenures(degraded_after: &[u64], keeps_committing: bool) -> Vec<u64> {
+    fn tenures(degraded_after: &[u64], is_stuck: bool) -> Vec<u64> {
         let mut now = Instant::now();
         let mut backoff = Backoff::new(now);
         let tenure = |(term, after): (u64, &u64)| {
             let began = now;
             let is_last_second = |second: &u64| {
                 now = began + Duration::from_secs(*second);
-                let leader = LeaderState {
-                    term: Term(term),
-                    is_degraded: second >= after,
-                    is_opposed: second >= after,
-                    committed: Some(if keeps_committing { *second } else { term }),
-                };
-                backoff.should_replace(now, leader)
+                backoff.observe(now, Term(term), second >= after, 0);
+                second >= after && backoff.allows_replacement(now, is_stuck)
             };
-            (0..10_000).find(is_last_second).expect("the leader is replaced")
+            let tenure = (0..10_000).find(is_last_second).expect("the leader is replaced");
+            backoff.record_agreement(now);
+            tenure
         };
         (1..).zip(degraded_after).map(tenure).collect()
     }
 
     #[test]
     fn a_delay_that_follows_the_leadership_moves_it_ever_less_often() {
-        let want = [3, 63, 123, 243, 483, 963, 1_923, 3_603, 3_603];
-        assert_eq!(tenures(&[3; 9], true), want);
+        assert_eq!(tenures(&[3; 8], false), [3, 8, 32, 128, 512, 2_048, 3_600, 3_600]);
+        assert_eq!(tenures(&[15; 4], false), [15, 15, 32, 128]);
     }
 
     #[test]
     fn a_replacement_that_helped_delays_no_later_one() {
-        assert_eq!(tenures(&[15; 3], true), [15; 3]);
-        assert_eq!(tenures(&[3, 3, 15, 3], true), [3, 63, 15, 63]);
+        assert_eq!(tenures(&[3, 3, 3, 30, 3], false), [3, 8, 32, 30, 8]);
     }
 
     #[test]
-    fn a_leader_that_commits_nothing_gets_no_pause() {
-        assert_eq!(tenures(&[0; 3], false), [2, 4, 4]);
+    fn a_leader_that_commits_nothing_stays_only_for_the_shortest_time() {
+        assert_eq!(tenures(&[0; 4], true), [2; 4]);
+    }
+
+    #[test]
+    fn the_count_comes_from_peers_too_and_ends_with_any_other_leader_change() {
+        let now = Instant::now();
+        let (mut backoff, later) = (Backoff::new(now), now + Duration::from_secs(10));
+        backoff.observe(now, Term(1), true, 2);
+        assert!(!backoff.allows_replacement(later, false));
+        backoff.observe(later, Term(2), true, 0);
+        assert_eq!(backoff.replacements(), 0);
     }
 }

@@ -21,6 +21,11 @@ const BUSY_BYTES: u64 = 50_000;
 /// More than [`RECENT_SAMPLES`], so that a replica stays busy until the delays of its load no longer count.
 const BUSY_SAMPLES: usize = 9;
 
+/// A probe that fails sooner was refused. Until a first probe has waited this long, nothing is known of its link.
+pub(super) const REFUSED_WITHIN: Duration = Duration::from_millis(100);
+/// With a delay this long, clients time out. It is also the time after which a follower has lost its leader.
+pub(super) const STALL: Duration = Duration::from_secs(3);
+
 /// A summary of the last four seconds of a link or a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Delay {
@@ -73,11 +78,29 @@ impl LinkTimer {
         self.fastest = Some(self.fastest.unwrap_or(round_trip).min(round_trip));
     }
 
-    pub(super) fn sample(&mut self, now: Instant) -> Delay {
+    pub(super) fn sample(&mut self, now: Instant) -> Option<Delay> {
         let waiting = self.waiting_since.map(|since| now - since).unwrap_or_default();
         let wait = std::mem::take(&mut self.longest_wait).max(waiting);
-        self.samples
-            .add(wait.saturating_sub(self.fastest.unwrap_or_default()))
+        let is_known = self.fastest.is_some() || wait >= REFUSED_WITHIN;
+        is_known.then(|| {
+            self.samples
+                .add(wait.saturating_sub(self.fastest.unwrap_or_default()))
+        })
+    }
+}
+
+/// Tells whether a replica has entries that it cannot commit. An idle one has none.
+#[derive(Debug, Default)]
+pub(super) struct CommitMeter {
+    /// The commit index, and since when later entries have waited.
+    waiting: Option<(Option<u64>, Instant)>,
+}
+
+impl CommitMeter {
+    pub(super) fn sample(&mut self, now: Instant, committed: Option<u64>, last: Option<u64>) -> bool {
+        self.waiting
+            .take_if(|(before, _)| *before != committed || last <= committed);
+        last > committed && now - self.waiting.get_or_insert((committed, now)).1 > STALL
     }
 }
 
@@ -105,8 +128,13 @@ pub(crate) struct DelayReport {
     pub(crate) links: BTreeMap<NodeId, Delay>,
     /// It receives many entries or a snapshot, behind which a probe has to wait.
     pub(crate) is_busy: bool,
-    /// It wants to replace the leader of this term.
-    pub(crate) replace_term: Option<Term>,
+    /// It has committed none of its waiting entries for [`STALL`].
+    pub(crate) is_stuck: bool,
+    /// The term of its leader, to which the next two fields refer.
+    pub(crate) term: Term,
+    pub(crate) wants_replacement: bool,
+    /// The leaders that were replaced in a row before this one.
+    pub(crate) replacements: u32,
 }
 
 impl From<&DelayReport> for wire::DelayReport {
@@ -124,7 +152,10 @@ impl From<&DelayReport> for wire::DelayReport {
             disk: Some(encode(&report.disk)),
             links: links.collect(),
             busy: report.is_busy,
-            replace_term: report.replace_term.map(|term| term.0),
+            stuck: report.is_stuck,
+            term: report.term.0,
+            wants_replacement: report.wants_replacement,
+            replacements: report.replacements,
         }
     }
 }
@@ -145,7 +176,10 @@ impl From<wire::DelayReport> for DelayReport {
                 .map(|link| (NodeId(link.node), decode(link.delay)))
                 .collect(),
             is_busy: report.busy,
-            replace_term: report.replace_term.map(Term),
+            is_stuck: report.stuck,
+            term: Term(report.term),
+            wants_replacement: report.wants_replacement,
+            replacements: report.replacements,
         }
     }
 }
@@ -185,14 +219,26 @@ mod tests {
     #[test]
     fn distance_is_no_delay_but_repeated_attempts_add_up() {
         let (mut link, start) = (LinkTimer::default(), Instant::now());
+        let worst = |link: &mut LinkTimer, now| link.sample(now).map(|delay| delay.worst);
         link.probe_sent(start);
+        assert_eq!(worst(&mut link, start + ms(1)), None);
         link.response_received(start + ms(150), ms(150));
-        assert_eq!(link.sample(start + ms(200)).worst, ms(0));
+        assert_eq!(worst(&mut link, start + ms(200)), Some(ms(0)));
         link.probe_sent(start + ms(1_000));
         link.probe_sent(start + ms(2_000));
-        assert_eq!(link.sample(start + ms(2_050)).worst, ms(900));
+        assert_eq!(worst(&mut link, start + ms(2_050)), Some(ms(900)));
         link.response_received(start + ms(2_150), ms(150));
-        assert_eq!(link.sample(start + ms(2_250)).worst, ms(1_000));
+        assert_eq!(worst(&mut link, start + ms(2_250)), Some(ms(1_000)));
+    }
+
+    #[test]
+    fn only_a_replica_with_waiting_entries_is_stuck() {
+        let (mut meter, start) = (CommitMeter::default(), Instant::now());
+        let samples = [(0, 5, 5), (9, 5, 5), (10, 5, 6), (14, 5, 7), (15, 6, 7)];
+        let sample = |(second, committed, last): (u64, u64, u64)| {
+            meter.sample(start + ms(second * 1_000), Some(committed), Some(last))
+        };
+        assert_eq!(samples.map(sample), [false, false, false, true, false]);
     }
 
     #[test]

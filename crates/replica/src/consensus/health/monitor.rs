@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::backoff::{Backoff, LeaderState};
-use super::delays::{DelayReport, LoadMeter, SAMPLE_INTERVAL, Samples};
+use super::backoff::Backoff;
+use super::delays::{CommitMeter, DelayReport, LoadMeter, SAMPLE_INTERVAL, Samples};
 use super::probe::Prober;
 use super::table::{Findings, HealthTable};
 use super::verdict::Evidence;
@@ -28,6 +28,13 @@ use crate::consensus::transport::peers::Peers;
 const REPORT_TTL: Duration = Duration::from_secs(1);
 /// Busy hosts pause processes for tens of milliseconds, and TCP needs 200 ms to resend a packet.
 const LINK_LIMIT_MIN: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+struct Meters {
+    disk: Samples,
+    load: LoadMeter,
+    commits: CommitMeter,
+}
 
 pub(crate) struct HealthMonitor {
     pub(crate) me: NodeId,
@@ -47,6 +54,7 @@ impl HealthMonitor {
         let mut backoff = Backoff::new(Instant::now());
         loop {
             let nodes = self.other_members(&members.borrow_and_update());
+            self.forget_all_but(&nodes);
             let mut probers = self.start_probers(&nodes);
             let is_stopped = tokio::select! {
                 () = self.monitor(&mut backoff), if !nodes.is_empty() => true,
@@ -57,10 +65,15 @@ impl HealthMonitor {
             if is_stopped {
                 return;
             }
-            // The figures may concern a member that has left.
-            self.publish(Findings::default(), false);
-            *self.table.state() = Default::default();
         }
+    }
+
+    fn forget_all_but(&self, nodes: &BTreeSet<NodeId>) {
+        self.publish(Findings::default(), false);
+        let mut state = self.table.state();
+        state.links.retain(|node, _| nodes.contains(node));
+        state.reports.retain(|node, _| nodes.contains(node));
+        state.own_report = DelayReport::default();
     }
 
     fn other_members(&self, members: &[Member]) -> BTreeSet<NodeId> {
@@ -73,32 +86,41 @@ impl HealthMonitor {
             node: *node,
             members: self.members.clone(),
             peers: Arc::clone(&self.peers),
+            peer_table: Arc::clone(&self.peer_table),
             table: Arc::clone(&self.table),
         };
         nodes.iter().map(|node| prober(node).run()).collect()
     }
 
     async fn monitor(&self, backoff: &mut Backoff) {
-        let (mut disk, mut load) = (Samples::default(), LoadMeter::default());
+        let mut meters = Meters::default();
         let mut ticks = interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                _ = ticks.tick() => self.sample(&mut disk, &mut load),
+                _ = ticks.tick() => self.sample(&mut meters),
                 () = self.table.report_received.notified() => {}
             }
             self.judge(backoff);
         }
     }
 
-    fn sample(&self, disk: &mut Samples, load: &mut LoadMeter) {
+    fn sample(&self, meters: &mut Meters) {
+        let now = Instant::now();
         let unsynced_for = self.store.stats().oldest_unfinished.unwrap_or_default();
+        let is_stuck = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let committed = metrics.cluster_committed.map(|last| last.index);
+            meters.commits.sample(now, committed, metrics.last_log_index)
+        };
         let mut state = self.table.state();
         let links = state.links.iter_mut();
-        let links = links.map(|(node, link)| (*node, link.sample(Instant::now())));
+        let links = links.filter_map(|(node, link)| Some((*node, link.sample(now)?)));
         state.own_report.links = links.collect();
-        state.own_report.disk = disk.add(unsynced_for);
-        state.own_report.is_busy = load.sample(self.peer_table.traffic.received.get());
+        state.own_report.disk = meters.disk.add(unsynced_for);
+        state.own_report.is_busy = meters.load.sample(self.peer_table.traffic.received.get());
+        state.own_report.is_stuck = is_stuck;
     }
 
     fn judge(&self, backoff: &mut Backoff) {
@@ -113,31 +135,43 @@ impl HealthMonitor {
                 .max(self.timing.silence_floor()),
         };
         let mut findings = self.find_faults(&evidence);
-        let mut wanted = None;
-        if let Some(LeaderTerm { term, leader }) = leader_term {
-            let opposes = |(node, report): (&NodeId, &DelayReport)| {
-                *node != self.me && report.replace_term == Some(term)
-            };
-            let state = LeaderState {
-                term,
-                is_degraded: evidence.on_replica(leader).is_some(),
-                is_opposed: reports.iter().any(opposes),
-                committed: self
-                    .raft
-                    .metrics()
-                    .borrow_watched()
-                    .cluster_committed
-                    .map(|last| last.index),
-            };
-            if backoff.should_replace(Instant::now(), state) {
-                wanted = Some(term);
-            } else if state.is_degraded && backoff.is_paused(Instant::now()) {
-                findings.kept_leader = Some(leader);
-            }
+        if let Some(leader_term) = leader_term {
+            self.judge_leader(leader_term, &evidence, backoff, &mut findings);
         }
-        self.table.state().own_report.replace_term = wanted;
-        findings.replace_term = wanted.filter(|term| self.majority_agrees(&evidence, *term));
         self.publish(findings, evidence.is_stalled(self.me));
+    }
+
+    fn judge_leader(
+        &self,
+        LeaderTerm { term, leader }: LeaderTerm,
+        evidence: &Evidence<'_>,
+        backoff: &mut Backoff,
+        findings: &mut Findings,
+    ) {
+        let now = Instant::now();
+        let is_degraded = evidence.on_replica(leader).is_some();
+        let of_this_term = evidence.reports.values().filter(|report| report.term == term);
+        let replacements = of_this_term.map(|report| report.replacements).max();
+        backoff.observe(now, term, is_degraded, replacements.unwrap_or(0));
+
+        let is_stuck = evidence
+            .reports
+            .get(&leader)
+            .is_some_and(|report| report.is_stuck);
+        let is_due = is_degraded && backoff.allows_replacement(now, is_stuck);
+        if is_degraded && !is_due && backoff.replacements() > 0 {
+            findings.kept_leader = Some(leader);
+        }
+        // A degraded follower takes no part. Behind the leader's bad link it has the longest log, and would win.
+        let wants_replacement = is_due && !findings.degraded.contains_key(&self.me);
+        if wants_replacement && self.majority_agrees(evidence, term) {
+            backoff.record_agreement(now);
+            findings.replace_term = Some(term);
+        }
+        let report = &mut self.table.state().own_report;
+        report.term = term;
+        report.wants_replacement = wants_replacement;
+        report.replacements = backoff.replacements();
     }
 
     /// During a change of voters there are none, and so no verdicts.
@@ -181,8 +215,8 @@ impl HealthMonitor {
     /// suspects the leader delays its appends, so it must not act alone.
     fn majority_agrees(&self, evidence: &Evidence<'_>, term: Term) -> bool {
         let wants_to = |voter: &NodeId| {
-            let reported = evidence.reports.get(voter).and_then(|report| report.replace_term);
-            *voter == self.me || reported == Some(term)
+            let report = evidence.reports.get(voter);
+            *voter == self.me || report.is_some_and(|report| report.term == term && report.wants_replacement)
         };
         let followers = evidence
             .voters
@@ -194,11 +228,6 @@ impl HealthMonitor {
     fn publish(&self, findings: Findings, is_stalled: bool) {
         let before = std::mem::replace(&mut self.table.state().findings, findings.clone());
         self.log_changes(&before, &findings);
-        // A verdict implies that a majority can elect a leader without this replica as a candidate.
-        let is_degraded = findings.degraded.contains_key(&self.me);
-        if is_degraded != before.degraded.contains_key(&self.me) {
-            self.raft.runtime_config().elect(!is_degraded);
-        }
         let stalled = &self.table.is_stalled;
         stalled.send_if_modified(|old| std::mem::replace(old, is_stalled) != is_stalled);
     }

@@ -1,5 +1,6 @@
 //! Probes one peer, and collects its reports.
 
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +11,9 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::delays::SAMPLE_INTERVAL;
+use super::delays::{REFUSED_WITHIN, SAMPLE_INTERVAL};
 use super::table::HealthTable;
+use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::transport::call_stream::CallStream;
 use crate::consensus::transport::peers::{Peer, Peers};
 use crate::consensus::transport::wire;
@@ -20,8 +22,6 @@ use crate::consensus::transport::wire::peer_client::PeerClient;
 /// More than an ordinary packet, even if HTTP/2 writes the first kilobyte apart. With jumbo frames a probe passes
 /// alone, but not behind an entry that is stuck.
 static PADDING: [u8; 2_600] = [0; 2_600];
-/// A probe that fails sooner was refused, as by a peer that is down or starting. That says nothing about the link.
-const REFUSED_WITHIN: Duration = Duration::from_millis(100);
 /// The pause before a peer of an older release, which has no probes, is tried again.
 const OLD_RELEASE_PAUSE: Duration = Duration::from_secs(5);
 
@@ -31,6 +31,7 @@ pub(super) struct Prober {
     pub(super) node: NodeId,
     pub(super) members: watch::Receiver<Vec<Member>>,
     pub(super) peers: Arc<Peers>,
+    pub(super) peer_table: Arc<PeerTable>,
     pub(super) table: Arc<HealthTable>,
 }
 
@@ -45,15 +46,25 @@ impl Prober {
             let sent = Instant::now();
             self.table.state().links.entry(node).or_default().probe_sent(sent);
             let result = self.probe(&mut stream, Peer::bulk_client, &PADDING).await;
-            if result.is_ok() {
-                let mut state = self.table.state();
-                let link = state.links.entry(node).or_default();
-                link.response_received(Instant::now(), sent.elapsed());
-            } else if sent.elapsed() < REFUSED_WITHIN || is_old_release(&result) {
-                self.table.state().links.remove(&node);
+            match &result {
+                Ok(()) => {
+                    let mut state = self.table.state();
+                    let link = state.links.entry(node).or_default();
+                    link.response_received(Instant::now(), sent.elapsed());
+                }
+                Err(status) if self.is_absent(status, sent) => _ = self.table.state().links.remove(&node),
+                // The wait continues with the next attempt.
+                Err(_) => {}
             }
             pause_after(result).await;
         }
+    }
+
+    /// Whether a probe failed because the peer is down, starting or of an older release, and not because of the link.
+    fn is_absent(&self, status: &Status, sent: Instant) -> bool {
+        let is_peers_response = status.source().is_none();
+        let is_running = self.peer_table.peer(self.node).connected_boot.is_some();
+        is_peers_response || (sent.elapsed() < REFUSED_WITHIN && !is_running)
     }
 
     /// While the timed probes are stuck, small ones on the heartbeats' connection may still bring the reports.
@@ -102,13 +113,9 @@ impl Prober {
     }
 }
 
-fn is_old_release(result: &Result<(), Status>) -> bool {
-    matches!(result, Err(status) if status.code() == Code::Unimplemented)
-}
-
 async fn pause_after(result: Result<(), Status>) {
-    match is_old_release(&result) {
-        true => sleep(OLD_RELEASE_PAUSE).await,
-        false => sleep(SAMPLE_INTERVAL).await,
+    match result {
+        Err(status) if status.code() == Code::Unimplemented => sleep(OLD_RELEASE_PAUSE).await,
+        _ => sleep(SAMPLE_INTERVAL).await,
     }
 }

@@ -8,14 +8,12 @@ use std::time::Duration;
 
 use quorate_types::NodeId;
 
-use super::delays::{Delay, DelayReport};
+use super::delays::{Delay, DelayReport, STALL};
 
 /// Even equal disks can appear to differ by a factor of two, because a write may wait for the previous sync.
 const SLOWER_BY: u32 = 4;
 /// A disk may be this many times slower than a link, because the leader commits through the fastest disks.
 const DISK_ALLOWANCE: u32 = 10;
-/// With a delay this long, clients time out. It is also the time after which a follower has lost its leader.
-pub(super) const STALL: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
@@ -47,7 +45,7 @@ impl Evidence<'_> {
     pub(super) fn on_replica(&self, node: NodeId) -> Option<Verdict> {
         self.on_disk(node).or_else(|| {
             let to_peer = |peer: NodeId| match self.reports.contains_key(&peer) {
-                true => self.link(node, peer).lasting,
+                true => self.link(node, peer).unwrap_or_default().lasting,
                 false => Duration::MAX,
             };
             let to_majority = self.slowest_partner(self.voters_except([node]).map(to_peer))?;
@@ -58,7 +56,7 @@ impl Evidence<'_> {
 
     /// Whether the link from `node` to `peer` is slow, although `peer` reports and a majority without `node` is quick.
     pub(super) fn on_link(&self, node: NodeId, peer: NodeId) -> Option<Verdict> {
-        let delay = self.link(node, peer).lasting;
+        let delay = self.link(node, peer)?.lasting;
         let verdict = self.compare(node, Cause::Links, delay, self.link_limit);
         verdict.filter(|_| self.reports.contains_key(&peer) && !self.is_busy(node))
     }
@@ -102,7 +100,7 @@ impl Evidence<'_> {
     fn best_majority_without(&self, node: NodeId) -> Option<Duration> {
         let worst_disk = |voter: NodeId| Some(self.reports.get(&voter)?.disk.worst);
         let under = |leader: NodeId| {
-            let through = |peer: NodeId| Some(worst_disk(peer)?.max(self.link(leader, peer).worst));
+            let through = |peer: NodeId| Some(worst_disk(peer)?.max(self.link(leader, peer)?.worst));
             let partners = self.voters_except([node, leader]).filter_map(through);
             Some(worst_disk(leader)?.max(self.slowest_partner(partners)?))
         };
@@ -117,17 +115,14 @@ impl Evidence<'_> {
         delays.get(partners.checked_sub(1)?).copied()
     }
 
-    /// The worse of the two directions.
-    fn link(&self, one: NodeId, other: NodeId) -> Delay {
-        let measured = |from: NodeId, to: NodeId| {
-            let delay = self.reports.get(&from).and_then(|report| report.links.get(&to));
-            delay.copied().unwrap_or_default()
-        };
-        let (there, back) = (measured(one, other), measured(other, one));
-        Delay {
+    /// The worse of the two directions. `None` if neither end has measured the link.
+    fn link(&self, one: NodeId, other: NodeId) -> Option<Delay> {
+        let measured = |(from, to): (NodeId, NodeId)| self.reports.get(&from)?.links.get(&to).copied();
+        let directions = [(one, other), (other, one)].into_iter().filter_map(measured);
+        directions.reduce(|there, back| Delay {
             lasting: there.lasting.max(back.lasting),
             worst: there.worst.max(back.worst),
-        }
+        })
     }
 
     fn voters_except<const N: usize>(&self, excluded: [NodeId; N]) -> impl Iterator<Item = NodeId> {
@@ -148,6 +143,8 @@ mod tests {
         disks: &'static [(u64, u64)],
         busy: &'static [u64],
         without_report: &'static [u64],
+        /// These refuse each other's probes.
+        refused: &'static [u64],
     }
 
     impl Case {
@@ -157,6 +154,10 @@ mod tests {
                 lasting: Duration::from_millis(ms),
                 worst: Duration::from_millis(ms),
             };
+            let link_ms = |from, to| {
+                let listed = self.links.iter().find(|link| (link.0, link.1) == (from, to));
+                listed.map_or(1, |link| link.2)
+            };
             let report = |node: u64| DelayReport {
                 disk: delay(
                     self.disks
@@ -164,11 +165,12 @@ mod tests {
                         .find(|disk| disk.0 == node)
                         .map_or(1, |disk| disk.1),
                 ),
-                links: (self.links.iter().filter(|link| link.0 == node))
-                    .map(|(_, to, ms)| (NodeId(*to), delay(*ms)))
+                links: (1..=self.size)
+                    .filter(|to| *to != node && !(self.refused.contains(&node) && self.refused.contains(to)))
+                    .map(|to| (NodeId(to), delay(link_ms(node, to))))
                     .collect(),
                 is_busy: self.busy.contains(&node),
-                replace_term: None,
+                ..DelayReport::default()
             };
             let nodes = || 1..=self.size;
             let reporting = nodes().filter(|node| !self.without_report.contains(node));
@@ -201,11 +203,15 @@ mod tests {
             busy,
             ..of(3, SLOW_LEADER)
         };
+        let refused = |refused| Case {
+            refused,
+            ..of(3, SLOW_LEADER)
+        };
         let without = |without_report, case| Case {
             without_report,
             ..case
         };
-        let cases: [(&str, Case, &[u64], &[u64]); 17] = [
+        let cases: [(&str, Case, &[u64], &[u64]); 18] = [
             ("no fault", of(3, &[]), &[], &[]),
             ("slow towards the leader", of(3, SLOW_LEADER), &[1], &[]),
             (
@@ -228,6 +234,7 @@ mod tests {
                 &[],
             ),
             ("no other majority", without(&[3], of(3, SLOW_LEADER)), &[], &[]),
+            ("the others refuse each other", refused(&[2, 3]), &[], &[]),
             ("two voters", of(2, &[(1, 2, 9_000)]), &[], &[]),
             ("a follower is catching up", busy(&[3]), &[], &[]),
             ("the leader only receives", busy(&[1]), &[1], &[]),
