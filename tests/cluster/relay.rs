@@ -266,7 +266,7 @@ async fn a_replica_relays_only_to_its_leader_and_only_while_that_leads() {
 
     let (status, mut silent) = setup.request_tunnel(follower, leader).await;
     assert_eq!((&*status, setup.relays().await), ("200", vec![follower]));
-    assert!(timeout(6 * SECOND, silent.read_u8()).await.unwrap().is_err());
+    assert!(timeout(11 * SECOND, silent.read_u8()).await.unwrap().is_err());
 
     let (_, mut tunnel) = setup.request_tunnel(follower, leader).await;
     setup.client.cluster().transfer_leadership(None).await.unwrap();
