@@ -5,6 +5,8 @@ use std::time::Duration;
 use quorate_types::Term;
 use tokio::time::Instant;
 
+use super::delays::Tenure;
+
 /// Every leader stays for this long, because its verdict may rest on a fault that has just ended.
 const TENURE_MIN: Duration = Duration::from_secs(2);
 /// Each replacement in a row that has not helped multiplies that time by this.
@@ -36,8 +38,7 @@ impl Backoff {
         }
     }
 
-    /// `replacements` is the highest count that a peer reports for `term`. A former leader may have missed its own.
-    pub(super) fn observe(&mut self, now: Instant, term: Term, is_degraded: bool, replacements: u32) {
+    pub(super) fn observe(&mut self, now: Instant, term: Term, is_degraded: bool, reported: Tenure) {
         if term != self.term {
             let was_replaced = self.agreed_at.is_some_and(|at| now - at < TENURE_MIN);
             *self = Self {
@@ -50,7 +51,9 @@ impl Backoff {
                 ..Self::new(now)
             };
         }
-        self.replacements = self.replacements.max(replacements);
+        // A replica can learn of a term late, and a former leader may have missed its own replacement.
+        self.replacements = self.replacements.max(reported.replacements);
+        self.term_began = self.term_began.min(now.checked_sub(reported.age).unwrap_or(now));
         self.has_failed_probation |= is_degraded && now - self.term_began < PROBATION;
     }
 
@@ -69,8 +72,11 @@ impl Backoff {
         self.agreed_at = Some(now);
     }
 
-    pub(super) fn replacements(&self) -> u32 {
-        self.replacements
+    pub(super) fn tenure(&self, now: Instant) -> Tenure {
+        Tenure {
+            age: now - self.term_began,
+            replacements: self.replacements,
+        }
     }
 
     fn unhelpful_replacements(&self) -> u32 {
@@ -94,7 +100,7 @@ mod tests {
             let began = now;
             let is_last_second = |second: &u64| {
                 now = began + Duration::from_secs(*second);
-                backoff.observe(now, Term(term), second >= after, 0);
+                backoff.observe(now, Term(term), second >= after, Tenure::default());
                 second >= after && backoff.allows_replacement(now, is_stuck)
             };
             let tenure = (0..10_000).find(is_last_second).expect("the leader is replaced");
@@ -121,12 +127,14 @@ mod tests {
     }
 
     #[test]
-    fn the_count_comes_from_peers_too_and_ends_with_any_other_leader_change() {
-        let now = Instant::now();
-        let (mut backoff, later) = (Backoff::new(now), now + Duration::from_secs(10));
-        backoff.observe(now, Term(1), true, 2);
-        assert!(!backoff.allows_replacement(later, false));
-        backoff.observe(later, Term(2), true, 0);
-        assert_eq!(backoff.replacements(), 0);
+    fn the_count_and_the_age_come_from_peers_too_and_end_with_any_other_leader_change() {
+        let start = Instant::now();
+        let at = |second| start + Duration::from_secs(second);
+        let (mut backoff, age) = (Backoff::new(start), Duration::from_secs(10));
+        backoff.observe(at(10), Term(1), true, Tenure { age, replacements: 2 });
+        assert!(!backoff.allows_replacement(at(31), false));
+        assert!(backoff.allows_replacement(at(32), false));
+        backoff.observe(at(40), Term(2), true, Tenure::default());
+        assert_eq!(backoff.tenure(at(40)), Tenure::default());
     }
 }

@@ -120,6 +120,14 @@ impl LoadMeter {
     }
 }
 
+/// How long a replica's leader has led, and how it came to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Tenure {
+    pub(crate) age: Duration,
+    /// The leaders that were replaced in a row before this one.
+    pub(crate) replacements: u32,
+}
+
 /// What one replica tells its peers in each response to a probe.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DelayReport {
@@ -133,8 +141,7 @@ pub(crate) struct DelayReport {
     /// The term of its leader, to which the next two fields refer.
     pub(crate) term: Term,
     pub(crate) wants_replacement: bool,
-    /// The leaders that were replaced in a row before this one.
-    pub(crate) replacements: u32,
+    pub(crate) tenure: Tenure,
 }
 
 impl From<&DelayReport> for wire::DelayReport {
@@ -155,7 +162,8 @@ impl From<&DelayReport> for wire::DelayReport {
             stuck: report.is_stuck,
             term: report.term.0,
             wants_replacement: report.wants_replacement,
-            replacements: report.replacements,
+            replacements: report.tenure.replacements,
+            term_age_ms: ms(report.tenure.age),
         }
     }
 }
@@ -179,7 +187,10 @@ impl From<wire::DelayReport> for DelayReport {
             is_stuck: report.stuck,
             term: Term(report.term),
             wants_replacement: report.wants_replacement,
-            replacements: report.replacements,
+            tenure: Tenure {
+                age: Duration::from_millis(report.term_age_ms.into()),
+                replacements: report.replacements,
+            },
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use super::backoff::Backoff;
-use super::delays::{CommitMeter, DelayReport, LoadMeter, SAMPLE_INTERVAL, Samples};
+use super::delays::{CommitMeter, DelayReport, LoadMeter, SAMPLE_INTERVAL, Samples, Tenure};
 use super::probe::Prober;
 use super::table::{Findings, HealthTable};
 use super::verdict::Evidence;
@@ -151,15 +151,19 @@ impl HealthMonitor {
         let now = Instant::now();
         let is_degraded = evidence.on_replica(leader).is_some();
         let of_this_term = evidence.reports.values().filter(|report| report.term == term);
-        let replacements = of_this_term.map(|report| report.replacements).max();
-        backoff.observe(now, term, is_degraded, replacements.unwrap_or(0));
+        let reported = of_this_term.fold(Tenure::default(), |longest, report| Tenure {
+            age: longest.age.max(report.tenure.age),
+            replacements: longest.replacements.max(report.tenure.replacements),
+        });
+        backoff.observe(now, term, is_degraded, reported);
+        let tenure = backoff.tenure(now);
 
         let is_stuck = evidence
             .reports
             .get(&leader)
             .is_some_and(|report| report.is_stuck);
         let is_due = is_degraded && backoff.allows_replacement(now, is_stuck);
-        if is_degraded && !is_due && backoff.replacements() > 0 {
+        if is_degraded && !is_due && tenure.replacements > 0 {
             findings.kept_leader = Some(leader);
         }
         // A degraded follower takes no part. Behind the leader's bad link it has the longest log, and would win.
@@ -171,7 +175,7 @@ impl HealthMonitor {
         let report = &mut self.table.state().own_report;
         report.term = term;
         report.wants_replacement = wants_replacement;
-        report.replacements = backoff.replacements();
+        report.tenure = tenure;
     }
 
     /// During a change of voters there are none, and so no verdicts.
