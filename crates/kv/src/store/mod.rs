@@ -201,18 +201,25 @@ impl KvStore {
 
     /// Deletes the current rows of a range, and returns their changes.
     pub(crate) fn delete_range(&mut self, key: &[u8], range_end: &[u8]) -> &[Change] {
-        let keys = self.current_rows(key, range_end).map(|(key, _)| key.clone());
-        self.delete_all(keys.collect())
+        self.delete_all(self.current_rows(key, range_end).map(clone_entry).collect())
     }
 
-    fn delete_all(&mut self, keys: Vec<SharedKey>) -> &[Change] {
+    /// Deletes current rows, which must be in key order.
+    fn delete_all(&mut self, rows: Vec<(SharedKey, Arc<Row>)>) -> &[Change] {
+        self.rows.delete_sorted(&rows);
         let first = self.changes.len();
-        // Growing by doubling would need up to three times the memory, when the store may be full.
-        self.changes.reserve(keys.len());
-        for key in keys {
-            self.delete(&key);
+        self.changes.extend(rows.into_iter().map(|(key, row)| Change {
+            key,
+            before: Some(row),
+            after: None,
+        }));
+        let changes = &self.changes[first..];
+        self.old_versions
+            .insert_sorted(changes, self.rows.revision().next());
+        for change in changes {
+            self.leases.update_index(change);
         }
-        &self.changes[first..]
+        changes
     }
 
     fn write(&mut self, key: &[u8], written: Option<RowWrite>) -> Option<Arc<Row>> {
@@ -258,7 +265,11 @@ impl KvStore {
     }
 
     pub(crate) fn end_lease(&mut self, lease: i64) {
-        self.delete_all(self.leases.keys(lease).cloned().collect());
+        let rows = self
+            .leases
+            .keys(lease)
+            .filter_map(|key| self.rows.rows().get_key_value(key));
+        self.delete_all(rows.map(clone_entry).collect());
         self.leases.end(lease);
     }
 
@@ -295,6 +306,10 @@ impl KvStore {
     fn version_count(&self) -> usize {
         self.rows.row_count() + self.old_versions.iter_from(Bound::Unbounded).count()
     }
+}
+
+fn clone_entry((key, row): (&SharedKey, &Arc<Row>)) -> (SharedKey, Arc<Row>) {
+    (key.clone(), Arc::clone(row))
 }
 
 /// Converts etcd's `key` and `range_end` to bounds. Returns `None` if the range is empty.

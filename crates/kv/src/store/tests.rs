@@ -234,6 +234,61 @@ fn a_long_history_is_compacted_at_once_and_freed_in_steps() {
 }
 
 #[test]
+fn deleting_a_range_equals_deleting_each_key() {
+    let (mut by_range, mut by_key) = (KvStore::default(), KvStore::default());
+    for step in 0..600_u64 {
+        let [first, length, action, ..] = step.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
+        let keys = first % 100..first % 100 + length % 150;
+        let written = (action % 2 == 0).then(|| RowWrite {
+            value: Bytes::from(step.to_string()),
+            lease: 0,
+        });
+        if written.is_none() {
+            by_range.delete_range(&[keys.start + 1], &[keys.end + 1]);
+        }
+        for key in keys {
+            by_key.write(&[key + 1], written.clone());
+            if written.is_some() {
+                by_range.write(&[key + 1], written.clone());
+            }
+        }
+        // A transaction can delete twice, or delete what it has put.
+        if step % 3 == 2 {
+            assert_eq!(by_range.commit(), by_key.commit());
+            assert_eq!(by_range.rows.recomputed_digest(), by_key.rows.digest());
+            assert_eq!(
+                (by_range.rows.digest(), by_range.bytes()),
+                (by_key.rows.digest(), by_key.bytes())
+            );
+        }
+    }
+    let last = by_key.revision().0;
+    for compacted in [1, last / 2, last] {
+        for store in [&mut by_range, &mut by_key] {
+            assert!(store.compact(compacted).is_ok());
+            store.free_compacted(1_001);
+        }
+        assert_eq!(by_range.old_versions, by_key.old_versions);
+        for revision in (compacted..=last).map(Revision) {
+            for (key, end) in [(&[0][..], &[0][..]), (&[50], &[]), (&[40], &[90])] {
+                assert!(
+                    by_range
+                        .rows_at(key, end, revision)
+                        .eq(by_key.rows_at(key, end, revision))
+                );
+            }
+        }
+        for (id, _) in by_key.old_versions.iter_from(Bound::Unbounded).step_by(37) {
+            let [ours, theirs] = [&by_range, &by_key]
+                .map(|store| store.old_versions.iter_from(Bound::Excluded(id.clone())).next());
+            assert_eq!(ours, theirs);
+        }
+    }
+    by_range.free_compacted(usize::MAX);
+    assert_eq!(by_range.version_count(), by_range.rows.row_count());
+}
+
+#[test]
 fn an_old_revision_reads_as_it_did_when_it_was_current() {
     let mut store = KvStore::default();
     let mut seen = Vec::new();

@@ -148,15 +148,19 @@ impl<S: RowStorage> Keyspace<S> {
                 (key, Some(before), None)
             }
         };
-        if let Some(row) = before.as_deref().map(RowRef::new) {
-            self.digest = self.digest.wrapping_sub(row_digest(self.tag, &key, row));
-            self.bytes -= row_bytes(&key, row);
+        if let Some(row) = &before {
+            self.subtract_from_totals(&key, RowRef::new(row));
         }
         if let Some(row) = after.as_deref().map(RowRef::new) {
             self.digest = self.digest.wrapping_add(row_digest(self.tag, &key, row));
             self.bytes += row_bytes(&key, row);
         }
         Some(Change { key, before, after })
+    }
+
+    fn subtract_from_totals(&mut self, key: &[u8], row: RowRef<'_>) {
+        self.digest = self.digest.wrapping_sub(row_digest(self.tag, key, row));
+        self.bytes -= row_bytes(key, row);
     }
 
     /// Completes the next revision. If there are no changes, keeps the current revision and returns `None`.
@@ -262,6 +266,27 @@ impl Keyspace<SharedRows> {
         on_copy: impl FnMut(&SharedKey, &Row),
     ) -> Option<Vec<u8>> {
         defragment::copy_rows(&mut self.rows, from, written_before, on_copy)
+    }
+
+    /// Deletes current rows, given in key order. The caller must pass their changes to [`Keyspace::finish_revision`].
+    pub fn delete_sorted(&mut self, deleted: &[(SharedKey, Arc<Row>)]) {
+        for (key, row) in deleted {
+            self.subtract_from_totals(key, RowRef::new(row));
+        }
+        // An insert costs as much as a removal, so a few remaining rows are cheaper to put into a new tree.
+        let remaining = self.rows.len() - deleted.len();
+        if deleted.len() > 2 * remaining {
+            let mut deleted = deleted.iter().map(|(key, _)| key).peekable();
+            let kept = self
+                .rows
+                .iter()
+                .filter(|(key, _)| deleted.next_if_eq(key).is_none());
+            self.rows = kept.map(|(key, row)| (key.clone(), Arc::clone(row))).collect();
+        } else {
+            for (key, _) in deleted {
+                self.rows.remove(key);
+            }
+        }
     }
 
     /// The row of a key.
