@@ -11,10 +11,12 @@ use crate::consensus::transport::wire;
 /// The time between two samples, and the pause between two probes.
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 const WINDOW_SAMPLES: usize = 20;
-/// A delay is *lasting* if this many samples of the window reach it, so that one pause is not enough.
+/// A delay is *lasting* if this many samples of the window reach it, so that one short pause is not enough.
 const LASTING_SAMPLES: usize = 6;
 /// One of this many newest samples must reach it too, so that a fault that has ended no longer counts.
 const RECENT_SAMPLES: usize = 5;
+/// Fewer samples are enough if they are the newest, as when no probe passes at all.
+const CONSECUTIVE_SAMPLES: usize = 4;
 
 /// A replica is *busy* if it has received this much, about 250 kB/s, in two of the last [`BUSY_SAMPLES`].
 const BUSY_BYTES: u64 = 50_000;
@@ -49,8 +51,12 @@ impl Samples {
         longest_first.sort_unstable_by(|a, b| b.cmp(a));
         let repeated = longest_first.get(LASTING_SAMPLES - 1);
         let recent = self.newest_first.iter().take(RECENT_SAMPLES).max();
+        let consecutive = (0..CONSECUTIVE_SAMPLES)
+            .map(|age| self.newest_first.get(age))
+            .min()
+            .flatten();
         Delay {
-            lasting: repeated.min(recent).copied().unwrap_or_default(),
+            lasting: repeated.min(recent).max(consecutive).copied().unwrap_or_default(),
             worst: longest_first[0],
         }
     }
@@ -206,14 +212,16 @@ mod tests {
     #[test]
     fn a_delay_lasts_if_it_is_repeated_and_recent() {
         let stall = [200, 400, 600, 800, 1_000, 1_200];
-        let cases: [(&str, Vec<u64>, u64, u64); 5] = [
+        let cases: [(&str, Vec<u64>, u64, u64); 7] = [
             (
-                "a pause of a second",
-                [&[1; 20][..], &stall[..5]].concat(),
+                "a pause of a second that has ended",
+                [&[1; 20][..], &stall[..5], &[1]].concat(),
                 1,
                 1_000,
             ),
-            ("a stall", [&[1; 20][..], &stall].concat(), 200, 1_200),
+            ("a short pause", [&[1; 20][..], &stall[..3]].concat(), 1, 600),
+            ("a slow start", stall[..3].to_vec(), 0, 600),
+            ("a stall", [&[1; 20][..], &stall[..4]].concat(), 200, 800),
             ("every third probe is late", [1, 1, 300].repeat(7), 300, 300),
             ("a stall that has ended", [&stall[..], &[1; 5]].concat(), 1, 1_200),
             ("a stall that is forgotten", [&stall[..], &[1; 20]].concat(), 1, 1),
