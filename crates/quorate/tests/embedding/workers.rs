@@ -56,6 +56,15 @@ async fn a_follower_lists_and_watches_the_workers_of_a_pool_with_their_labels() 
 
 #[tokio::test]
 async fn a_plain_session_that_dies_with_the_leader_does_not_wait_for_its_ttl() {
+    only_the_dead_session_ends(async |cluster, leader| cluster.running[leader] = None).await;
+}
+
+#[tokio::test]
+async fn a_session_that_dies_during_a_transfer_does_not_wait_for_its_ttl() {
+    only_the_dead_session_ends(async |cluster, leader| cluster.transfer_to((leader + 1) % 3).await).await;
+}
+
+async fn only_the_dead_session_ends(replace_leader: impl AsyncFnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::start(3, |_, builder| builder).await;
     let proxy = |name: &str| v1::Worker {
         kind: v1::WorkerKind::Proxy.into(),
@@ -94,7 +103,7 @@ async fn a_plain_session_that_dies_with_the_leader_does_not_wait_for_its_ttl() {
             .sessions
     };
     assert_eq!(list().await.len(), 2);
-    cluster.running[leader] = None;
+    replace_leader(&mut cluster, leader).await;
     let left = until(async || Some(list().await).filter(|left| left.len() < 2)).await;
     assert_eq!(left[0].session_id, live.id());
 }

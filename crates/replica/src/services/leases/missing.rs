@@ -1,8 +1,8 @@
 //! Ends the sessions of workers that died together with the previous leader, without waiting for their TTL.
 //!
-//! When a leader's process ends, the kernel closes every worker's stream, so each live worker resumes at once. The
-//! new leader gives a missing worker only the grace period of a broken stream, once half of its pool or kind has
-//! shown that resuming works. Strict workers keep their TTL, and so do all workers after any other leader change.
+//! When a leader crashes or hands over, every worker's stream ends, so each live worker resumes at once. The new
+//! leader gives a missing worker only the grace period of a broken stream, once half of its pool or kind has
+//! shown that resuming works. Strict workers keep their TTL, and so do all workers after the silent loss of a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::lessor::Lessor;
-use crate::base::leadership::{ChangeReason, LeaderChange};
+use crate::base::leadership::ChangeReason;
 use crate::services::context::JobContext;
 use crate::state::applied::run_blocking;
 
@@ -22,6 +22,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const RESUME_TIME_MAX: Duration = Duration::from_secs(3);
 /// Finding a new leader takes longer than reconnecting, for which a shorter grace period may have been chosen.
 const GRACE_MIN: Duration = Duration::from_secs(1);
+/// Transfers are routine and rarely come with a death, so a worker that is paused or needs a relay gets more time.
+const GRACE_MIN_AFTER_TRANSFER: Duration = Duration::from_secs(2);
 /// The grace period grows by this many times the time that the first half took.
 const SLOWNESS_FACTOR: u32 = 3;
 
@@ -34,15 +36,20 @@ pub(crate) async fn run(context: JobContext, lessor: Arc<Lessor>, term: Term, te
 async fn find_missing(context: &JobContext, lessor: &Lessor, term: Term) {
     let (started, last_id) = (Instant::now(), context.applied_state.image().last_id());
     sleep(CHECK_INTERVAL).await;
-    let is_crash = |change: &LeaderChange| change.term == term && change.reason == ChangeReason::Crash;
-    if !context.last_leader_change.borrow().as_ref().is_some_and(is_crash) {
-        return;
-    }
+    let change = context.last_leader_change.borrow().clone();
+    let grace_min = match change
+        .filter(|change| change.term == term)
+        .map(|change| change.reason)
+    {
+        Some(ChangeReason::Crash) => GRACE_MIN,
+        Some(ChangeReason::Transfer) => GRACE_MIN_AFTER_TRANSFER,
+        _ => return,
+    };
     let mut groups = run_blocking(|| groups(&context.applied_state.image(), last_id));
     while !groups.is_empty() && started.elapsed() < RESUME_TIME_MAX {
         let grace = context
             .session_grace
-            .max(GRACE_MIN)
+            .max(grace_min)
             .saturating_add(started.elapsed() * SLOWNESS_FACTOR);
         run_blocking(|| {
             groups.retain(|group| !shorten(lessor, &context.applied_state.image(), group, grace))
