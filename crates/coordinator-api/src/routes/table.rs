@@ -61,6 +61,21 @@ pub(crate) fn revision_of(position: &[u8], cluster: &[u8]) -> Option<u64> {
     ))
 }
 
+/// What determines a response, within one revision.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct PageId {
+    first_route: Option<Order>,
+    snapshot: bool,
+    current: bool,
+}
+
+#[derive(Clone)]
+struct Page {
+    encoded: Bytes,
+    /// The first route that did not fit.
+    next: Option<Order>,
+}
+
 #[derive(Default)]
 pub(super) struct Table {
     cluster: Vec<u8>,
@@ -70,8 +85,8 @@ pub(super) struct Table {
     routes: BTreeMap<Order, (Arc<str>, Route)>,
     orders: BTreeMap<Arc<str>, Order>,
     deletions: BTreeSet<Order>,
-    /// The responses of this revision by their first route and their flags, which most readers share.
-    pages: BTreeMap<(Option<Order>, bool, bool), (Bytes, Option<Order>)>,
+    /// The responses of this revision, which most readers share.
+    pages: BTreeMap<PageId, Page>,
 }
 
 impl Table {
@@ -127,21 +142,41 @@ impl Table {
 
     /// The next encoded response for a reader, which must not be ahead of this table.
     pub(super) fn read(&mut self, cursor: &mut Cursor, current: bool) -> Bytes {
+        // A reader below the floor has missed deletions, so it starts again with a snapshot.
         let known = cursor.revision.filter(|revision| *revision >= self.floor);
-        let from = known.map_or((0, 0), |revision| cursor.next.unwrap_or((revision + 1, 0)));
-        let first = self.routes.range(from..).next().map(|(order, _)| *order);
-        let id = (first, known.is_none(), current);
-        let cached = self.pages.get(&id).cloned();
-        let (page, next) = cached.unwrap_or_else(|| self.encode(from, known.is_none(), current));
-        if self.pages.len() < CACHED_PAGES_MAX {
-            self.pages.insert(id, (page.clone(), next));
+        let from = match known {
+            Some(revision) => cursor.next.unwrap_or((revision + 1, 0)),
+            None => (0, 0),
+        };
+        let page = self.page(from, known.is_none(), current);
+
+        cursor.next = page.next;
+        cursor.revision = match (known, page.next) {
+            // The remaining pages must still have the deletions since the reader's revision.
+            (Some(revision), Some(_)) => Some(revision),
+            _ => Some(self.revision),
+        };
+        page.encoded
+    }
+
+    fn page(&mut self, from: Order, snapshot: bool, current: bool) -> Page {
+        let first_route = self.routes.range(from..).next().map(|(order, _)| *order);
+        let id = PageId {
+            first_route,
+            snapshot,
+            current,
+        };
+        if let Some(page) = self.pages.get(&id) {
+            return page.clone();
         }
-        cursor.revision = known.filter(|_| next.is_some()).or(Some(self.revision));
-        cursor.next = next;
+        let page = self.encode(from, snapshot, current);
+        if self.pages.len() < CACHED_PAGES_MAX {
+            self.pages.insert(id, page.clone());
+        }
         page
     }
 
-    fn encode(&self, from: Order, snapshot: bool, current: bool) -> (Bytes, Option<Order>) {
+    fn encode(&self, from: Order, snapshot: bool, current: bool) -> Page {
         /// The most that tags, lengths and a token add to a key or an owner.
         const OVERHEAD_BYTES: usize = 17;
         let mut response = v1::WatchRoutesResponse {
@@ -177,6 +212,9 @@ impl Table {
             response.position = [&self.cluster[..], &self.revision.to_be_bytes()].concat();
             response.current = current;
         }
-        (response.encode_to_vec().into(), next)
+        Page {
+            encoded: response.encode_to_vec().into(),
+            next,
+        }
     }
 }

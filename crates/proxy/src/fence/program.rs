@@ -153,25 +153,48 @@ impl Program {
         is_stopped: impl FnOnce() -> bool,
         now: Instant,
     ) -> Vec<(i64, Lease)> {
-        let (mut is_silent, mut has_missed_ping) = (!self.leases.is_empty(), false);
-        for Lease {
-            connection: (activity, reads),
-            ..
-        } in self.leases.values_mut()
-        {
-            let has_sent = std::mem::replace(reads, activity.read_count()) != *reads;
-            is_silent &= !has_sent;
-            has_missed_ping |= !has_sent && activity.is_prompt();
-        }
-        if !(has_missed_ping || is_silent && is_stopped()) {
+        // A program that cannot run cannot renew either, so its leases do not age meanwhile.
+        if self.check_responsive(is_stopped) {
             self.unresponsive = Duration::ZERO;
-            let has_expired = |_: &i64, lease: &mut Lease| {
-                lease.idle += elapsed;
-                lease.idle > lease.requested_ttl
-            };
-            return self.leases.extract_if(.., has_expired).collect();
+            self.age_leases(elapsed)
+        } else {
+            self.unresponsive += elapsed;
+            self.kill_if_unresponsive_for_too_long(now);
+            Vec::new()
         }
-        self.unresponsive += elapsed;
+    }
+
+    /// Compares each connection's reads with those at the last check.
+    fn check_responsive(&mut self, is_stopped: impl FnOnce() -> bool) -> bool {
+        let mut is_silent = !self.leases.is_empty();
+        let mut has_missed_ping = false;
+        for lease in self.leases.values_mut() {
+            let (activity, reads_before) = &mut lease.connection;
+            let reads = activity.read_count();
+            if reads != *reads_before {
+                is_silent = false;
+            } else if activity.is_prompt() {
+                has_missed_ping = true;
+            }
+            *reads_before = reads;
+        }
+        // Some clients respond to pings only now and then, so their silence alone proves nothing.
+        let is_unresponsive = has_missed_ping || (is_silent && is_stopped());
+        !is_unresponsive
+    }
+
+    /// Removes and returns the leases that have had no keepalive for their TTL.
+    fn age_leases(&mut self, elapsed: Duration) -> Vec<(i64, Lease)> {
+        for lease in self.leases.values_mut() {
+            lease.idle += elapsed;
+        }
+        let expired = self
+            .leases
+            .extract_if(.., |_, lease| lease.idle > lease.requested_ttl);
+        expired.collect()
+    }
+
+    fn kill_if_unresponsive_for_too_long(&mut self, now: Instant) {
         // A cluster without evictions does not report whether a standby waits.
         let has_short_lease = self.leases.keys().any(|id| FencedProgram::of(*id).is_none());
         let limit = self
@@ -181,7 +204,6 @@ impl Program {
         if self.unresponsive >= limit {
             self.kill("it does not respond to pings", now);
         }
-        Vec::new()
     }
 
     pub(super) fn on_heartbeat(&mut self, id: i64, sent: Instant, response: HeartbeatResponse, now: Instant) {

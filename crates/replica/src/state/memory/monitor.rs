@@ -26,6 +26,18 @@ const RELEASE_AGAIN_AFTER_S: [u64; 3] = [120, 15, 2];
 const PRESSURE_PERCENT: u64 = 70;
 /// Smaller deletions are not worth a defragmentation.
 const FREED_BYTES_MIN: u64 = 16 << 20;
+/// Under pressure, deletions that are this many times smaller are worth one.
+const PRESSURE_DIVISOR: u64 = 8;
+/// The resident memory may exceed the state by this percentage without being fragmented.
+const OVERHEAD_PERCENT: u64 = 25;
+/// Under pressure, free memory is released after each growth by this percentage of the limit.
+const RELEASE_GROWTH_PERCENT: u64 = 3;
+/// While the alarm is raised, free memory is released this often.
+const RELEASE_IN_ALARM_EVERY: Duration = Duration::from_secs(1);
+/// A defragmentation may always grow the process to this percentage of the limit.
+const DEFRAGMENT_ROOM_PERCENT: u64 = 75;
+/// It may also exceed that, or the memory at its start, by this percentage of the limit.
+const DEFRAGMENT_GROWTH_PERCENT: u64 = 4;
 
 /// The memory of the process that a replica runs in.
 pub trait ProcessMemory: Send + Sync {
@@ -120,11 +132,21 @@ impl Monitor {
     /// A defragmentation copies the state, so it waits for deletions in proportion to that.
     fn is_fragmented(&self) -> bool {
         let Usage { state, resident, .. } = self.usage;
-        let threshold = state.max(FREED_BYTES_MIN) / if self.is_under_pressure() { 8 } else { 1 };
-        self.freed_bytes >= threshold && resident > state + state / 4 && Instant::now() >= self.retry_at
+        let mut freed_bytes_min = state.max(FREED_BYTES_MIN);
+        if self.is_under_pressure() {
+            freed_bytes_min /= PRESSURE_DIVISOR;
+        }
+        let has_waste = resident > state + state * OVERHEAD_PERCENT / 100;
+        self.freed_bytes >= freed_bytes_min && has_waste && Instant::now() >= self.retry_at
     }
 
     fn measure(&mut self, state: &AppliedState) {
+        self.read_usage(state);
+        self.release_if_due();
+        self.update_alarm();
+    }
+
+    fn read_usage(&mut self, state: &AppliedState) {
         if self.limit_read_at.elapsed() >= READ_LIMIT_EVERY {
             (self.usage.limit, self.limit_read_at) = (self.process.limit_bytes(), Instant::now());
         }
@@ -136,16 +158,23 @@ impl Monitor {
         self.usage.state = state_bytes;
         self.usage.resident = self.process.resident_bytes();
         self.resident_min = self.resident_min.min(self.usage.resident);
-        let has_grown = self.usage.resident >= self.resident_min + self.usage.percent_of_limit(3);
+    }
+
+    fn release_if_due(&mut self) {
+        let has_grown =
+            self.usage.resident >= self.resident_min + self.usage.percent_of_limit(RELEASE_GROWTH_PERCENT);
         // Memory that is merely not released must neither raise the alarm nor keep it raised.
         let decides_alarm = self.usage.is_near_limit(self.is_near_limit)
-            && (!self.is_near_limit || self.released_at.elapsed() >= 10 * MEASURE_EVERY);
+            && (!self.is_near_limit || self.released_at.elapsed() >= RELEASE_IN_ALARM_EVERY);
         let is_planned = self.planned_releases.pop_if(|at| *at <= Instant::now()).is_some();
         if decides_alarm || is_planned || self.is_under_pressure() && has_grown {
             self.release();
         }
+    }
+
+    fn update_alarm(&mut self) {
         self.is_near_limit = self.usage.is_near_limit(self.is_near_limit);
-        let alarm = self.is_near_limit || state_bytes >= self.usage.state_max();
+        let alarm = self.is_near_limit || self.usage.state >= self.usage.state_max();
         self.gauge.usage.store(Some(Arc::new(self.usage)));
         match (self.gauge.alarm.swap(alarm, Ordering::Relaxed), alarm) {
             (false, true) => tracing::warn!("{}", self.usage.alarm_warning()),
@@ -163,7 +192,10 @@ impl Monitor {
     /// Returns false if it stopped early. It must, near the limit, while a snapshot or a backup holds the old rows.
     fn defragment(&mut self, state: &AppliedState) -> bool {
         let before = self.usage;
-        let resident_max = before.resident.max(before.percent_of_limit(75)) + before.percent_of_limit(4);
+        let room = before
+            .resident
+            .max(before.percent_of_limit(DEFRAGMENT_ROOM_PERCENT));
+        let resident_max = room + before.percent_of_limit(DEFRAGMENT_GROWTH_PERCENT);
         let freed_bytes = self.freed_bytes;
         let mut next = Some(DefragmentCursor::START);
         while let Some(cursor) = next {
