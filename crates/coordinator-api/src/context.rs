@@ -5,65 +5,7 @@
 //! election causes a slow response instead of an error. Calls are not forwarded: a redirect costs one extra
 //! hop once, whereas a forwarded call would have two deadlines and an ambiguous outcome.
 //!
-//! # For clients in other languages
-//!
-//! A client can send any request to any replica. To be as robust as `quorate-client`:
-//!
-//! 1. **Find the leader.** Open `Cluster.WatchTopology` on every known replica. The first message arrives at
-//!    once, and another on each change and at least every five seconds. Trust the message with the highest
-//!    `term`. An absent `leader` means that the replica knows of none. `members` lists all replicas with
-//!    their `client_address`. If a stream breaks or is silent for twelve seconds, reconnect to that replica.
-//!    If the leader's connection breaks while a call is waiting, try another replica after a few
-//!    milliseconds: with many clients, the topology update can take a second.
-//! 2. **Follow redirects.** Every error carries plain trailers (or headers, if the response has no body):
-//!
-//!    | trailer | meaning |
-//!    |---|---|
-//!    | `quorate-outcome` | `not-executed`: retry at any replica. `unknown`: it may have been executed; retry only with the same request id |
-//!    | `quorate-leader-address` | retry at once at this `host:port` |
-//!    | `quorate-leader-id`, `quorate-leader-term` | the leader's node id and term. Ignore a redirect whose term is below the highest you have seen |
-//!    | `quorate-reason` | why the cluster rejected the request (`Reason` in `error.proto`); do not retry it unchanged |
-//!
-//!    `grpc-status-details-bin` has the same information, as a `google.rpc.Status` with one
-//!    `quorate.v1.ErrorDetail`. An error without `quorate-outcome` comes from the transport, a proxy or a
-//!    dying process, not from a replica's handlers: treat it as `unknown`.
-//! 3. **Give writes a request id.** Choose 16 random bytes and call `Clients.Register` once. Give every write
-//!    a `RequestId`: your `client_id`, a `sequence` that counts up from 1, and as `floor` the lowest sequence
-//!    for which you have no response yet. A write that is sent twice with the same id is executed once, and
-//!    both calls get the same response. Without an id, a write whose outcome is `unknown` cannot be retried
-//!    safely.
-//! 4. **Set a deadline** (`grpc-timeout`). The replica holds the call no longer than that, and at most one
-//!    minute. The default is ten seconds.
-//! 5. **Back off** after an error without `quorate-leader-address` (10 to 100 milliseconds, with jitter),
-//!    then try the next replica. On `RESOURCE_EXHAUSTED` without a `quorate-reason`, wait and retry at the
-//!    same replica.
-//!
-//! ## An example
-//!
-//! Node 1 was the leader and was stopped for an upgrade; node 2 took over. A client sends a write to node 3:
-//!
-//! ```text
-//! > POST /quorate.v1.Root/CreateDatabase         to 10.0.0.3:2379
-//! > grpc-timeout: 2S
-//! >   request { client_id: 8f..1c  sequence: 42  floor: 41 }  name: "books"
-//! < grpc-status: 9                               FAILED_PRECONDITION
-//! < grpc-message: this replica is not the leader; the leader is node 2 at 10.0.0.2:2379
-//! < quorate-outcome: not-executed
-//! < quorate-leader-id: 2
-//! < quorate-leader-address: 10.0.0.2:2379
-//! < quorate-leader-term: 7
-//!
-//! > POST /quorate.v1.Root/CreateDatabase         to 10.0.0.2:2379, the same message
-//! (the connection breaks: node 2 died; the outcome is unknown)
-//!
-//! > POST /quorate.v1.Root/CreateDatabase         to 10.0.0.3:2379, the same message
-//! (held for some milliseconds; node 3 is elected)
-//! < database_id: 1207
-//! < grpc-status: 0
-//! ```
-//!
-//! If node 2 had executed the write before it died, the last response would be the same: sequence 42 is
-//! executed once.
+//! `docs/clients.md` has the client's side of this protocol.
 
 use std::sync::Arc;
 
