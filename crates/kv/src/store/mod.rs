@@ -195,6 +195,7 @@ impl KvStore {
         self.write(key, Some(written))
     }
 
+    #[cfg(test)]
     pub(crate) fn delete(&mut self, key: &[u8]) -> Option<Arc<Row>> {
         self.write(key, None)
     }
