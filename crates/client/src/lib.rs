@@ -93,7 +93,7 @@ pub use indexes::Indexes;
 pub use leader_channel::LeaderChannel;
 pub use pool::Pool;
 pub use pool_worker::{
-    Item, ItemCopy, ItemGuard, PoolWorker, PoolWorkerBuilder, PoolWorkerMonitor, PoolWorkerState,
+    HandlerTest, Item, ItemCopy, ItemGuard, PoolWorker, PoolWorkerBuilder, PoolWorkerMonitor, PoolWorkerState,
 };
 pub use query::Query;
 pub use roles::{Campaign, Candidate, Grant, ROLE_TTL_DEFAULT, RoleState, Roles};

@@ -16,12 +16,14 @@ from .route_table import Owner
 from .routes import NoSuchItem, Routes
 from .runs import Item
 from .session import Session
+from .testing import HandlerTest
 from .view import View
 
 __all__ = [
     "CHANNEL_OPTIONS",
     "Coordinator",
     "Handler",
+    "HandlerTest",
     "Item",
     "ItemCopy",
     "Job",
