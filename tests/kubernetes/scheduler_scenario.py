@@ -8,6 +8,7 @@ from pathlib import Path
 from cluster import leader
 from namespace import Namespace
 from release import BACKUPS, Release
+from workers_scenario import roll_out_workers
 
 
 def fail_leaders(namespace, accepted):
@@ -41,7 +42,7 @@ def scenario(namespace, binary):
     scheduler = ["env", f"QUORATE_SEEDS={','.join(namespace.pod_addresses())}", binary]
     output = namespace.directory / "worker.txt"
     with output.open("wb") as file:
-        namespace.start(*scheduler, "worker", "worker-1", stdout=file)
+        worker = namespace.start(*scheduler, "worker", "worker-1", stdout=file)
     accepted, done = [], threading.Event()
 
     def submit():
@@ -63,6 +64,8 @@ def scenario(namespace, binary):
     namespace.wait("every job has run", lambda: set(accepted) <= set(ran()))
     assert sorted(ran()) == sorted(accepted), "a job ran twice"
     print(f"passed: {len(accepted)} jobs ran once each, and no call failed")
+    worker.terminate()
+    roll_out_workers(namespace)
 
 
 def main(binary, directory):
