@@ -37,6 +37,7 @@ func withFlags() error {
 		onQuorate: flag.String("scheduler", "scheduler", "the example's binary, from a release build"),
 		onEtcd:    flag.String("etcd", "etcd", "the etcd binary"),
 	}
+	binaries[onEtcdWatching] = binaries[onEtcd]
 	directory := flag.String("dir", "target/scheduler-bench", "the directory for data and logs")
 	small := flag.Int("small", 1000, "the number of jobs in the small state")
 	large := flag.Int("large", 1_000_000, "the number of jobs in the large state")
@@ -61,7 +62,7 @@ func withFlags() error {
 	}
 	r := record{Commit: *commit, Date: time.Now().UTC().Format(time.DateOnly), Cores: runtime.NumCPU()}
 	r.Etcd, _, _ = strings.Cut(strings.TrimPrefix(string(version), "etcd Version: "), "\n")
-	for _, system := range []string{onQuorate, onEtcd} {
+	for _, system := range []string{onQuorate, onEtcd, onEtcdWatching} {
 		for _, jobs := range []int{*small, *large} {
 			s := setup{System: system, Binary: *binaries[system], Jobs: jobs, Rounds: *rounds}
 			s.Directory = filepath.Join(*directory, fmt.Sprint(system, "-", jobs))

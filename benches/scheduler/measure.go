@@ -23,6 +23,7 @@ import (
 
 const (
 	onQuorate, onEtcd = "quorate", "etcd"
+	onEtcdWatching    = "etcd-watching"
 	setupTimeout      = 5 * time.Minute
 	roundTimeout      = time.Minute
 	warmUp            = 300 * time.Millisecond
@@ -79,7 +80,7 @@ func measure(s setup) (err error) {
 	}
 	b.client = clients[0]
 	start := startEmbedded
-	if s.System == onEtcd {
+	if s.System != onQuorate {
 		start = startPair
 	}
 	log.Printf("%s: loading %d jobs", s.System, s.Jobs)

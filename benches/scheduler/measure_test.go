@@ -75,8 +75,9 @@ func TestOneFailedRoundFailsItsCell(t *testing.T) {
 	}
 	add(onQuorate, 1000, 90, 5, 10)
 	add(onEtcd, 1000, 2000, 2000, 2000)
+	add(onEtcdWatching, 1000, 1500, 1500, 1500)
 	add(onQuorate, 2000, 5, 5)
-	rows := "| kill | 1,000 | 10.0 ms | 2,000 ms | 200.0 |\n| kill | 2,000 | failed | not run | - |\n"
+	rows := "| kill | 1,000 | 10.0 ms | 2,000 ms | 1,500 ms | 150.0 |\n| kill | 2,000 | failed | not run | not run | - |\n"
 	if table := r.table(1000, 2000); !strings.Contains(table, rows) || r.failures() == nil {
 		t.Error(table, r.failures())
 	}

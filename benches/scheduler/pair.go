@@ -37,7 +37,7 @@ func startPair(bed *testbed.Testbed, s setup) (system, error) {
 		return nil, err
 	}
 	return p, testbed.Each(p.schedulers, func(n *testbed.Node) error {
-		n.Command = testbed.Command("standby", standbyConfig{Listen: n.Endpoint(), Etcd: p.etcd.Endpoints()})
+		n.Command = testbed.Command("standby", standbyConfig{Listen: n.Endpoint(), Etcd: p.etcd.Endpoints(), Watches: s.System == onEtcdWatching})
 		return n.Start()
 	})
 }

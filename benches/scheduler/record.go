@@ -43,11 +43,11 @@ func (r record) find(system string, jobs int, f fault) result {
 
 func (r record) table(small, large int) string {
 	var text strings.Builder
-	text.WriteString("| Fault | Jobs | Embedded Quorate | Active and standby on etcd | Ratio |\n|---|--:|--:|--:|--:|\n")
+	text.WriteString("| Fault | Jobs | Embedded Quorate | etcd, loading at takeover | etcd, watching | Watching / Quorate |\n|---|--:|--:|--:|--:|--:|\n")
 	for _, f := range faults {
 		for _, jobs := range []int{small, large} {
-			ours, theirs := r.find(onQuorate, jobs, f), r.find(onEtcd, jobs, f)
-			fmt.Fprintf(&text, "| %s | %s | %v | %v | %s |\n", f, withCommas(jobs), ours, theirs, ratio(theirs, ours))
+			ours, loading, watching := r.find(onQuorate, jobs, f), r.find(onEtcd, jobs, f), r.find(onEtcdWatching, jobs, f)
+			fmt.Fprintf(&text, "| %s | %s | %v | %v | %v | %s |\n", f, withCommas(jobs), ours, loading, watching, ratio(watching, ours))
 		}
 	}
 	fmt.Fprintf(&text, "\nQuorate after a kill, the large state against the small one: %s\n",

@@ -35,8 +35,9 @@ const (
 func bucketKey(id string) string { return "/jobs/" + string(id[len(id)-4]) + "/" + id }
 
 type standbyConfig struct {
-	Listen string
-	Etcd   []string
+	Listen  string
+	Etcd    []string
+	Watches bool
 }
 
 // etcdScheduler is the example's service in the usual design. It stores no responses, so a resent call can be applied twice.
@@ -56,7 +57,7 @@ type queuedJob struct {
 	testbed.Job
 }
 
-// runStandby waits for the election, loads the jobs, and serves until its lease ends.
+// runStandby takes over once it is elected, and serves until its lease ends.
 func runStandby(config standbyConfig) error {
 	etcd, err := testbed.EtcdClient(config.Etcd)
 	if err != nil {
@@ -79,7 +80,11 @@ func runStandby(config standbyConfig) error {
 	server := grpc.NewServer()
 	pb.RegisterSchedulerServer(server, s)
 	go server.Serve(listener)
-	if err := s.takeOver(session.Ctx(), config.Listen); err != nil {
+	takeOver := s.takeOver
+	if config.Watches {
+		takeOver = s.followAndTakeOver
+	}
+	if err := takeOver(session.Ctx(), config.Listen); err != nil {
 		return err
 	}
 	<-session.Done()
@@ -92,14 +97,15 @@ func (s *etcdScheduler) takeOver(ctx context.Context, address string) error {
 	if err := s.election.Campaign(ctx, address); err != nil {
 		return err
 	}
-	if err := s.load(ctx); err != nil {
+	// The reads need no common revision, because the election has fenced the only other writer.
+	if err := s.load(ctx, 0); err != nil {
 		return err
 	}
 	return s.commit(ctx, clientv3.OpPut(activeKey, address))
 }
 
-// load needs no common revision, because the election has fenced the only other writer.
-func (s *etcdScheduler) load(ctx context.Context) error {
+// load reads the jobs at a revision; 0 means the latest.
+func (s *etcdScheduler) load(ctx context.Context, revision int64) error {
 	// Garbage collection would only slow the takeover.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	start := time.Now()
@@ -108,7 +114,7 @@ func (s *etcdScheduler) load(ctx context.Context) error {
 	group.SetLimit(len(s.etcd.Endpoints()))
 	for i := range buckets {
 		group.Go(func() (err error) {
-			buckets[i], err = s.read(ctx, fmt.Sprintf("/jobs/%x/", i))
+			buckets[i], err = s.read(ctx, fmt.Sprintf("/jobs/%x/", i), revision)
 			return err
 		})
 	}
@@ -136,8 +142,8 @@ func (s *etcdScheduler) load(ctx context.Context) error {
 	return nil
 }
 
-func (s *etcdScheduler) read(ctx context.Context, prefix string) ([]queuedJob, error) {
-	response, err := s.etcd.Get(ctx, prefix, clientv3.WithPrefix())
+func (s *etcdScheduler) read(ctx context.Context, prefix string, revision int64) ([]queuedJob, error) {
+	response, err := s.etcd.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(revision))
 	if err != nil {
 		return nil, err
 	}

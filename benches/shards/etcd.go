@@ -135,12 +135,36 @@ func runEtcdWorker(ctx context.Context, c workerConfig) error {
 	}
 }
 
-func newEtcdRouter(ctx context.Context, _ setup, store []string, dialer grpc.DialOption) (router, error) {
+func newEtcdRouter(ctx context.Context, s setup, store []string, dialer grpc.DialOption) (router, error) {
 	etcd, err := testbed.EtcdClient(store, dialer)
 	if err != nil {
 		return nil, err
 	}
-	return watchMembers(ctx, etcd)
+	members, err := watchMembers(ctx, etcd)
+	if s.TriesSecond {
+		return eitherWorker{members}, err
+	}
+	return members, err
+}
+
+// eitherWorker turns to a shard's second worker once the owner has failed, or has not responded for ownerTimeout.
+type eitherWorker struct{ *members }
+
+const ownerTimeout = 100 * time.Millisecond
+
+func (e eitherWorker) call(ctx context.Context, shard string, attempt func(context.Context, string) error) error {
+	return e.members.call(ctx, shard, func(ctx context.Context, owner string) error {
+		first, cancel := context.WithTimeout(ctx, ownerTimeout)
+		defer cancel()
+		err := attempt(first, owner)
+		if err == nil {
+			return nil
+		}
+		if second := top(1, shard, without(e.Load().workers, owner)); len(second) > 0 {
+			return attempt(ctx, second[0])
+		}
+		return err
+	})
 }
 
 func (m *members) owner(shard string) string {

@@ -37,6 +37,8 @@ type design struct {
 	Name           string
 	OnEtcd, Strict bool
 	Copies         int
+	// The caller also tries the worker that has the copy.
+	TriesSecond bool
 }
 
 var designs = []design{
@@ -44,6 +46,7 @@ var designs = []design{
 	{Name: "quorate-strict", Copies: 1, Strict: true},
 	{Name: "etcd", OnEtcd: true},
 	{Name: "etcd-preloaded", OnEtcd: true, Copies: 1},
+	{Name: "etcd-second", OnEtcd: true, Copies: 1, TriesSecond: true},
 }
 
 type setup struct {

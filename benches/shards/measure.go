@@ -105,9 +105,11 @@ func (b *bench) round() (round, error) {
 	// This spreads the faults over the time between two renewals.
 	time.Sleep(rand.N(ttl / 2))
 	if b.Fault == rollingRestart {
+		began := time.Now()
 		if err = testbed.Each(b.workers, b.restart); err == nil {
 			err = launcher.Await(settleTimeout, func() error { _, err := b.balance(); return err })
 		}
+		c.round.RestartSeconds = time.Since(began).Round(100 * time.Millisecond).Seconds()
 	} else {
 		err = b.crash(c, b.workers[rand.N(workerCount)], b.Fault == powerOff)
 	}
