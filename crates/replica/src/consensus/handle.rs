@@ -95,14 +95,30 @@ impl Consensus {
     }
 
     /// Like [`Self::submit`], but Raft rejects `entry` unless this replica leads in `term`.
-    pub(crate) async fn submit_in_term(&self, term: Term, entry: Bytes) -> SubmitOutcome {
+    /// `until_queued` is dropped once no later entry can overtake this one.
+    pub(crate) async fn submit_in_term(
+        &self,
+        term: Term,
+        entry: Bytes,
+        until_queued: impl Send,
+    ) -> SubmitOutcome {
         quorate_types::planted_bug!(TermNotChecked => return self.submit(vec![entry]).await;);
         self.store.room().await;
         let leader = LeaderId {
             term: term.0,
             node_id: self.me,
         };
-        submit_as(&self.raft, leader, entry).await
+        submit_as(&self.raft, leader, entry, until_queued).await
+    }
+
+    pub(crate) fn has_other_voter(&self) -> bool {
+        let server = self.raft.server_metrics();
+        let server = server.borrow_watched();
+        server
+            .membership_config
+            .membership()
+            .voter_ids()
+            .any(|voter| voter != self.me)
     }
 
     pub(crate) fn quorum_ack(&self) -> QuorumAck {

@@ -34,33 +34,82 @@ impl Replica {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<ProposalResult, Unavailable>> {
         Box::pin(async move {
-            let components = self.components()?;
-            components.restored.wait_for_ids(deadline).await?;
-            if !frees_space {
-                self.inner.memory.admit(command, None)?;
-            }
-            let entry = command.encode(components.proposer.now_ms(), None);
-            if entry.len() > COMMAND_BYTES_MAX {
-                return Err(Unavailable::TooLarge { bytes: entry.len() });
-            }
-            let _permit = components.proposer.admission.admit(entry.len())?;
-            let (started, mut isolated) = (Instant::now(), components.consensus.isolated.clone());
-            let decided = tokio::select! {
-                biased;
-                Ok(_) = isolated.wait_for(|isolated| *isolated) => Err(Unavailable::OutcomeUnknown),
-                decided = timeout_at(deadline, commit(components, term, entry)) => {
-                    decided.unwrap_or(Err(Unavailable::OutcomeUnknown))
-                }
-            };
-            self.inner.metrics.record_proposal(started.elapsed(), &decided);
-            decided
+            let decided = self
+                .write_in_term(command, term, frees_space, deadline, None)
+                .await?;
+            Ok(decided.expect("a write without an order is submitted until Raft takes it"))
         })
+    }
+
+    /// Like [`Self::propose_in_term`], for commands whose order matters. `until_queued` is dropped once no later
+    /// command can overtake this one. Returns `None` if Raft takes no entries just now, although the term goes on.
+    #[doc(hidden)]
+    pub fn propose_once_in_term<'a>(
+        &'a self,
+        command: &'a Command,
+        term: Term,
+        frees_space: bool,
+        deadline: Instant,
+        until_queued: Box<dyn Send>,
+    ) -> BoxFuture<'a, Result<Option<ProposalResult>, Unavailable>> {
+        Box::pin(self.write_in_term(command, term, frees_space, deadline, Some(until_queued)))
+    }
+
+    /// Whether the membership has a voter that could lead a later term instead of this replica.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_other_voter(&self) -> bool {
+        self.components()
+            .is_ok_and(|components| components.consensus.has_other_voter())
+    }
+
+    async fn write_in_term(
+        &self,
+        command: &Command,
+        term: Term,
+        frees_space: bool,
+        deadline: Instant,
+        until_queued: Option<Box<dyn Send>>,
+    ) -> Result<Option<ProposalResult>, Unavailable> {
+        let components = self.components()?;
+        components.restored.wait_for_ids(deadline).await?;
+        if !frees_space {
+            self.inner.memory.admit(command, None)?;
+        }
+        let entry = command.encode(components.proposer.now_ms(), None);
+        if entry.len() > COMMAND_BYTES_MAX {
+            return Err(Unavailable::TooLarge { bytes: entry.len() });
+        }
+        let _permit = components.proposer.admission.admit(entry.len())?;
+        let (started, mut isolated) = (Instant::now(), components.consensus.isolated.clone());
+        let decided = tokio::select! {
+            biased;
+            Ok(_) = isolated.wait_for(|isolated| *isolated) => Err(Unavailable::OutcomeUnknown),
+            decided = timeout_at(deadline, commit(components, term, entry, until_queued)) => {
+                decided.unwrap_or(Err(Unavailable::OutcomeUnknown))
+            }
+        };
+        let Some(decided) = decided.transpose() else {
+            return Ok(None);
+        };
+        self.inner.metrics.record_proposal(started.elapsed(), &decided);
+        decided.map(Some)
     }
 }
 
-async fn commit(components: &Components, term: Term, entry: Bytes) -> Result<ProposalResult, Unavailable> {
+async fn commit(
+    components: &Components,
+    term: Term,
+    entry: Bytes,
+    mut until_queued: Option<Box<dyn Send>>,
+) -> Result<Option<ProposalResult>, Unavailable> {
+    let is_ordered = until_queued.is_some();
     let mut results = loop {
-        match components.consensus.submit_in_term(term, entry.clone()).await {
+        match components
+            .consensus
+            .submit_in_term(term, entry.clone(), until_queued.take())
+            .await
+        {
             SubmitOutcome::Appended(results) => break results,
             SubmitOutcome::Stopped => return Err(Unavailable::Stopped),
             SubmitOutcome::NotLeader | SubmitOutcome::NoQuorum => {
@@ -70,13 +119,16 @@ async fn commit(components: &Components, term: Term, entry: Bytes) -> Result<Pro
                 }
             }
         }
+        if is_ordered {
+            return Ok(None);
+        }
         sleep(RETRY_INTERVAL).await;
     };
     let applied = results.next().await.and_then(|mut ready| ready.pop()?);
     let applied = applied.ok_or(Unavailable::OutcomeUnknown)?;
-    Ok(ProposalResult {
+    Ok(Some(ProposalResult {
         outcome: applied.outcome.expect("the entry of a command has an outcome"),
         revision: applied.revision,
         index: applied.index,
-    })
+    }))
 }

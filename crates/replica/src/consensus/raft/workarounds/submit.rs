@@ -42,12 +42,18 @@ pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> SubmitOutcome {
 
 /// Like [`submit`], for one entry that only `leader` may append. openraft compares its vote in the step that
 /// appends, so no election can come between the two.
-pub(crate) async fn submit_as(raft: &Raft, leader: LeaderId, entry: Bytes) -> SubmitOutcome {
+pub(crate) async fn submit_as(
+    raft: &Raft,
+    leader: LeaderId,
+    entry: Bytes,
+    until_queued: impl Send,
+) -> SubmitOutcome {
     let (responder, result) = ProgressResponder::complete_only();
     let write = raft.write(CommandBytes(entry)).with_leader(leader);
     if write.responder(responder).await.is_err() {
         return SubmitOutcome::Stopped;
     }
+    drop(until_queued);
     let result = async {
         let written = result.await.map_err(|_| Fatal::Stopped)?;
         Ok(written.map(Into::into))
