@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prost::Message;
 use quorate_host::BoxFuture;
@@ -21,7 +22,7 @@ use crate::service::gate::Gate;
 use crate::service::handler::UserService;
 use crate::service::responses;
 use crate::store::handle::KeyStore;
-use crate::supervision::{build, handover};
+use crate::supervision::{build, handover, stuck_closure};
 
 type Task = Arc<dyn Fn(LeaderGuard) -> BoxFuture<'static, Result<(), TaskError>> + Send + Sync>;
 
@@ -35,6 +36,7 @@ pub(crate) struct Application {
     pub(crate) metrics: Vec<UserMetrics>,
     pub(crate) data_version: u32,
     pub(crate) request_bytes_max: Option<usize>,
+    pub(crate) transaction_budget: Option<Duration>,
 }
 
 impl Application {
@@ -50,9 +52,11 @@ impl Application {
             ..State::default()
         }));
         let (measured, reported) = (Arc::clone(&health), Arc::clone(&health));
+        let probed = Arc::clone(&health);
         let hooks = ProgramHooks {
             services: self.services.keys().copied().collect(),
             descriptors: self.descriptors.clone(),
+            liveness_failure: Box::new(move || probed.liveness_failure()),
             metrics: Box::new(move |image| metrics::text(&measured, image)),
             report: Box::new(move |image| Report::new(&reported.state.borrow(), image).encode_to_vec()),
         };
@@ -66,6 +70,8 @@ impl Application {
             problems.iter().map(ToString::to_string).collect()
         }));
         tokio::spawn(stopped().run_until_cancelled_owned(handover::supervise(store.clone())));
+        tokio::spawn(stopped().run_until_cancelled_owned(stuck_closure::detect(Arc::clone(&store.health))));
+        tokio::spawn(stopped().run_until_cancelled_owned(Arc::clone(&store.health.queue).expire_offers()));
         if !self.views.is_empty() {
             tokio::spawn(stopped().run_until_cancelled_owned(build::record(store.clone(), member)));
         }
@@ -89,6 +95,8 @@ impl Application {
             store: store.clone(),
             views,
             pipeline: Arc::default(),
+            transaction_budget: self.transaction_budget,
+            runtime: Handle::current(),
         };
         self.supervise(&store, member, program);
         if !self.tasks.is_empty() || !self.services.is_empty() {

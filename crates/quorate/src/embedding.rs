@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::runtime::Handle;
@@ -11,6 +12,7 @@ use tonic::server::NamedService;
 use tower::Service;
 
 use crate::coordinator::{Builder, Coordinator};
+use crate::health::closures::BUDGET_MAX;
 use crate::leader_guard::LeaderGuard;
 use crate::leader_task::{self, TaskError};
 use crate::service::handler::UserService;
@@ -45,7 +47,7 @@ impl Coordinator {
     /// A task that returns `Ok` is done for this term. One that fails, panics, or returns after a failed
     /// [`LeaderGuard::confirm`] is started again after a pause, which doubles from 100 ms to 30 s. From the fifth
     /// failure in a row on, the replica also transfers its leadership, unless the task has failed on the others too.
-    /// It does the same if the task's runtime is blocked for five seconds.
+    /// It does the same if the task's runtime is blocked for five seconds outside transactions.
     pub async fn lead<F>(&self, task: impl FnMut(LeaderGuard) -> F)
     where
         F: Future<Output = Result<(), TaskError>>,
@@ -123,6 +125,25 @@ impl Builder {
     /// fails with `RESOURCE_EXHAUSTED`. Idle streams do not count. By default there is no limit.
     pub fn request_bytes_in_flight_max(mut self, bytes: usize) -> Self {
         self.0.application.request_bytes_max = Some(bytes);
+        self
+    }
+
+    /// Limits the time of one run of a transaction's closure. The default is ten seconds, or no limit while this
+    /// replica is the only voter. `Duration::MAX` turns the limit off.
+    ///
+    /// Past the budget, the closure's reads and its transaction fail with [`StoreError::OverBudget`](crate::StoreError::OverBudget).
+    /// If the closure still runs at twice the budget, the replica transfers its leadership, and fails `/livez` until
+    /// the closure returns.
+    ///
+    /// # Panics
+    ///
+    /// If the budget is zero.
+    pub fn transaction_budget(mut self, budget: Duration) -> Self {
+        assert!(
+            !budget.is_zero(),
+            "a transaction budget of zero fails every transaction; Duration::MAX turns the limit off"
+        );
+        self.0.application.transaction_budget = Some(budget.min(BUDGET_MAX));
         self
     }
 

@@ -3,18 +3,20 @@
 //! Two replicas can hold guards at once, because a paused process does not notice that it was replaced. Raft
 //! rejects the writes of the older one, and its token lets other systems do the same.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_machine::{Command, Outcome};
 use quorate_replica::{Leadership, Unavailable};
 use quorate_state::feature::FEATURE_LEVEL_FIRST;
 use quorate_types::Term;
-use tokio::sync::{Mutex, watch};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::cancellation::uninterrupted;
+use crate::health::closures::{BUDGET_DEFAULT, Origin};
 use crate::store::error::StoreError;
 use crate::store::handle::{KeyStore, TIMEOUT};
 use crate::store::pipeline::Pipeline;
@@ -30,15 +32,21 @@ pub(crate) struct LeaderContext {
     /// The revision that each view has reached.
     pub(crate) views: Arc<[watch::Receiver<u64>]>,
     pub(crate) pipeline: Arc<Mutex<Pipeline>>,
+    /// What the program has set.
+    pub(crate) transaction_budget: Option<Duration>,
+    /// A runtime of the replica.
+    pub(crate) runtime: Handle,
 }
 
 impl LeaderContext {
-    pub(crate) fn guard(&self, term: Term) -> LeaderGuard {
+    /// `method` names the call or task in errors and metrics.
+    pub(crate) fn guard(&self, term: Term, method: &str) -> LeaderGuard {
         let mut context = self.clone();
         context.store.leader_term = Some(term);
         LeaderGuard {
             term,
             context,
+            origin: Origin::new(method),
             was_unconfirmed: Arc::default(),
         }
     }
@@ -52,7 +60,7 @@ impl LeaderContext {
             .stopped
             .run_until_cancelled(leadership.wait_for(|state| state.serving));
         let term = serving.await?.ok()?.term;
-        Some(self.guard(term))
+        Some(self.guard(term, "program"))
     }
 }
 
@@ -61,6 +69,7 @@ impl LeaderContext {
 pub struct LeaderGuard {
     term: Term,
     context: LeaderContext,
+    origin: Arc<Origin>,
     was_unconfirmed: Arc<AtomicBool>,
 }
 
@@ -94,7 +103,7 @@ impl LeaderGuard {
         self.term.0
     }
 
-    /// Returns the store, for reads and watches.
+    /// Returns the store, for reads and watches. Its [`KeyStore::txn`] is not bound to this term.
     #[must_use]
     pub fn store(&self) -> &KeyStore {
         &self.context.store
@@ -111,6 +120,7 @@ impl LeaderGuard {
     }
 
     pub(crate) async fn commit(&self, txn: Txn, frees_space: bool) -> Result<u64, StoreError> {
+        self.store().wait_for_barrier().await;
         self.store().warn_of_dropped_fields(&txn);
         let conflicts = txn.conflicts();
         let outcome = self.propose(&txn.build()?, frees_space).await?;
@@ -119,20 +129,49 @@ impl LeaderGuard {
         revision_of(outcome, &conflicts)
     }
 
+    /// Commits an empty entry, and so waits until every entry that Raft already has is applied.
+    pub(crate) async fn flush(&self) -> Result<(), StoreError> {
+        match self.propose(&Txn::new().build()?, true).await {
+            // The caller has written nothing.
+            Err(StoreError::OutcomeUnknown) => Err(StoreError::unavailable(Unavailable::TimedOut)),
+            result => result.map(drop),
+        }
+    }
+
     /// Waits until this leader's earlier writes are decided, or have become the concern of a later term.
     pub(crate) async fn settle(&self) {
         while !self.store().stopped.is_cancelled()
-            && !matches!(
-                self.commit(Txn::new(), true).await,
-                Ok(_) | Err(StoreError::NotLeader)
-            )
+            && !matches!(self.flush().await, Ok(()) | Err(StoreError::NotLeader))
         {
             sleep(SETTLE_INTERVAL).await;
         }
     }
 
-    pub(crate) fn pipeline(&self) -> &Mutex<Pipeline> {
-        &self.context.pipeline
+    /// Only for the holder of the turn.
+    pub(crate) fn pipeline(&self) -> MutexGuard<'_, Pipeline> {
+        self.context
+            .pipeline
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn origin(&self) -> &Arc<Origin> {
+        &self.origin
+    }
+
+    pub(crate) fn transaction_budget(&self) -> Option<Duration> {
+        let default = || self.store().replica.has_other_voter().then_some(BUDGET_DEFAULT);
+        self.context.transaction_budget.or_else(default)
+    }
+
+    /// The runtime for a task that other transactions wait for. The caller's own saves a switch of threads, but
+    /// one without worker threads stops whenever its `block_on` returns.
+    pub(crate) fn commit_runtime(&self) -> Handle {
+        let current = Handle::current();
+        match current.runtime_flavor() {
+            RuntimeFlavor::MultiThread => current,
+            _ => self.context.runtime.clone(),
+        }
     }
 
     /// A new cluster accepts no write until its members have agreed on a feature level.
@@ -147,24 +186,30 @@ impl LeaderGuard {
     }
 
     pub(crate) async fn propose(&self, command: &Command, frees_space: bool) -> Result<Outcome, StoreError> {
-        let deadline = Instant::now() + TIMEOUT;
+        let (replica, deadline) = (&self.store().replica, Instant::now() + TIMEOUT);
+        self.admit(command, deadline).await?;
+        let proposed = replica.propose_in_term(command, self.term, frees_space, deadline);
+        Ok(proposed.await.map_err(write_error)?.outcome)
+    }
+
+    /// Drops `until_queued` once no later command can overtake this one. Returns `None` if Raft did not append it.
+    pub(crate) async fn propose_once(
+        &self,
+        command: &Command,
+        frees_space: bool,
+        until_queued: Box<dyn Send>,
+    ) -> Result<Option<Outcome>, StoreError> {
+        let (replica, deadline) = (&self.store().replica, Instant::now() + TIMEOUT);
+        self.admit(command, deadline).await?;
+        let proposed = replica.propose_once_in_term(command, self.term, frees_space, deadline, until_queued);
+        Ok(proposed.await.map_err(write_error)?.map(|result| result.outcome))
+    }
+
+    async fn admit(&self, command: &Command, deadline: Instant) -> Result<(), StoreError> {
         self.wait_for_formation(deadline).await?;
         self.store().permission(Some(self.term)).await?;
-        self.store()
-            .read_local()?
-            .0
-            .supports(command)
-            .map_err(StoreError::rejected)?;
-        match self
-            .store()
-            .replica
-            .propose_in_term(command, self.term, frees_space, deadline)
-            .await
-        {
-            Ok(result) => Ok(result.outcome),
-            Err(Unavailable::NotLeader { .. } | Unavailable::Stopped) => Err(StoreError::NotLeader),
-            Err(why) => Err(StoreError::unavailable(why)),
-        }
+        let image = self.store().read_local()?.0;
+        image.supports(command).map_err(StoreError::rejected)
     }
 
     /// Waits until the views have everything that this replica has applied. Fails if the term ends first, or
@@ -232,6 +277,13 @@ impl std::fmt::Debug for LeaderGuard {
             .field("term", &self.term)
             .field("is_valid", &self.is_valid())
             .finish_non_exhaustive()
+    }
+}
+
+fn write_error(why: Unavailable) -> StoreError {
+    match why {
+        Unavailable::NotLeader { .. } | Unavailable::Stopped => StoreError::NotLeader,
+        why => StoreError::unavailable(why),
     }
 }
 

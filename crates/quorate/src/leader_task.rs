@@ -8,10 +8,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use quorate_types::format_error_chain;
 use tokio::runtime::Handle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::health::problem::panic_message;
+use crate::health::state::Health;
 use crate::health::tasks::{Stall, TaskRecord};
 use crate::leader_guard::{LeaderContext, LeaderGuard};
 
@@ -66,7 +67,7 @@ async fn run_until_done<F>(
         record.set_running(true);
         let run = async {
             // A new guard, because the last one remembers a failed `confirm`.
-            let mut run = pin!(run_once(context.guard(term), task));
+            let mut run = pin!(run_once(context.guard(term, record.name), task));
             if let Ok(result) = timeout(PAUSE_MAX, &mut run).await {
                 return result;
             }
@@ -107,25 +108,37 @@ fn pause_after(failures: u32) -> Duration {
         .min(PAUSE_MAX)
 }
 
-/// Records that the program's runtime, a transaction or a view is stuck. Raft has its own threads, so it would keep
-/// such a leader for ever.
+/// Records that the program's runtime or a view is stuck. Raft has its own threads, so it would keep such a leader
+/// for ever.
 pub(crate) async fn detect_stalls(context: LeaderContext, program: Handle) {
-    // It doubles, because a cause that all replicas share would otherwise end every term after a few seconds.
-    let mut limit = STALL_TIMEOUT;
+    // The limit doubles, because a cause that all replicas share would otherwise end every term after a few seconds.
+    // It stays up for a while, because a resent call brings its cause back.
+    let (mut limit, mut last_stall) = (STALL_TIMEOUT, Instant::now());
     while let Some(guard) = context.next_term().await {
-        let mut probe = AbortOnDropHandle::new(program.spawn(async move {
-            guard.store().health.closure_returned().await;
-            guard.wait_for_views().await
-        }));
-        match timeout(limit, &mut probe).await {
-            Ok(Ok(Ok(()))) => limit = STALL_TIMEOUT,
-            Ok(_) => {}
-            Err(_) => {
+        if last_stall.elapsed() >= STALL_TIMEOUT_MAX {
+            limit = STALL_TIMEOUT;
+        }
+        let mut probe = AbortOnDropHandle::new(program.spawn(async move { guard.wait_for_views().await }));
+        tokio::select! {
+            biased;
+            _ = &mut probe => {}
+            () = sleep_outside_closures(&context.store.health, limit) => {
                 let _stall = Stall::new(&context.store.health);
                 context.store.stopped.run_until_cancelled(probe).await;
-                limit = (limit * 2).min(STALL_TIMEOUT_MAX);
+                (limit, last_stall) = ((limit * 2).min(STALL_TIMEOUT_MAX), Instant::now());
             }
         }
         sleep(STALL_CHECK_INTERVAL).await;
+    }
+}
+
+/// The time in closures does not count: one may block the runtime's only thread, and has a budget of its own.
+async fn sleep_outside_closures(health: &Health, duration: Duration) {
+    let mut remaining = duration;
+    while !remaining.is_zero() {
+        let (started, before) = (Instant::now(), health.closures.total_time());
+        sleep(remaining).await;
+        let in_closures = health.closures.total_time().saturating_sub(before);
+        remaining = (remaining + in_closures).saturating_sub(started.elapsed());
     }
 }

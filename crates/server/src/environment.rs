@@ -38,6 +38,8 @@ pub struct ProgramHooks {
     pub services: Vec<&'static str>,
     /// Encoded descriptor sets that have passed [`crate::check_descriptors`].
     pub descriptors: Vec<&'static [u8]>,
+    /// Returns why the process needs a restart, if it does. `/livez` then fails.
+    pub liveness_failure: Box<dyn Fn() -> Option<String> + Send + Sync>,
     /// Returns its metrics in the OpenMetrics text format, without `# EOF`.
     pub metrics: Box<dyn Fn(&StateImage) -> String + Send + Sync>,
     /// Returns what other replicas get from [`crate::program_report_of`].

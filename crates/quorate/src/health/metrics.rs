@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::problem::{Kind, Problem, panic_message};
 use super::reserved_keys;
 use super::state::Health;
+use crate::queue::methods::MethodStats;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -73,7 +74,7 @@ pub(crate) fn text(health: &Health, image: &StateImage) -> String {
         (labels, Value::Counter(failures.count as f64))
     });
     let revision = image.kv_revision().0;
-    let families = vec![
+    let mut families = vec![
         Family {
             name: "quorate_program_problem_info",
             help: "1 for each of the program's warnings in the status",
@@ -126,7 +127,47 @@ pub(crate) fn text(health: &Health, image: &StateImage) -> String {
             health.request_bytes.load(Ordering::Relaxed) as f64,
         ),
     ];
+    families.extend(transaction_families(health));
     metric_family::text(families) + &state.user_metrics
+}
+
+fn transaction_families(health: &Health) -> [Family; 5] {
+    let methods = health.methods.all();
+    let family = |name, help, value: fn(&MethodStats) -> Value| Family {
+        name,
+        help,
+        samples: methods
+            .iter()
+            .map(|(method, stats)| (vec![("method", method.clone())], value(stats)))
+            .collect(),
+    };
+    [
+        family(
+            "quorate_program_transactions_queued",
+            "Transactions that wait to run their closures, or run them",
+            |stats| Value::Gauge(stats.queued as f64),
+        ),
+        family(
+            "quorate_program_transaction_wait_seconds",
+            "Time that a closure waited for those before it",
+            |stats| Value::Histogram(Box::new(stats.waits)),
+        ),
+        family(
+            "quorate_program_transaction_run_seconds",
+            "Time of one run of a closure",
+            |stats| Value::Histogram(Box::new(stats.runs)),
+        ),
+        family(
+            "quorate_program_transaction_reruns",
+            "Runs of a closure after its first",
+            |stats| Value::Counter(stats.reruns as f64),
+        ),
+        family(
+            "quorate_program_transaction_rejections",
+            "Transactions that were rejected because they would miss their deadlines",
+            |stats| Value::Counter(stats.rejections as f64),
+        ),
+    ]
 }
 
 /// Views or tasks can have the same name, and a series must appear once, so the highest value counts.

@@ -16,6 +16,7 @@ pub(crate) enum Kind {
     DroppedFields,
     TaskFailure,
     CallFailure,
+    OverBudget,
     Stall,
 }
 
@@ -29,6 +30,7 @@ impl Kind {
             Self::DroppedFields => "dropped_fields",
             Self::TaskFailure => "task_failure",
             Self::CallFailure => "call_failure",
+            Self::OverBudget => "over_budget",
             Self::Stall => "stall",
         }
     }
@@ -37,7 +39,7 @@ impl Kind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Problem {
     pub(crate) kind: Kind,
-    /// The view, table, task or service. It comes from the program's code, so there are few.
+    /// The view, table, task, service or method. It comes from the program's code, so there are few.
     pub(crate) source: String,
     /// The row's whole key, or empty.
     pub(crate) key: String,
@@ -58,7 +60,7 @@ impl Problem {
 
     /// For a reader without a login. Error messages can quote rows.
     pub(crate) fn without_data(mut self) -> Self {
-        if !matches!(self.kind, Kind::DataVersion | Kind::Stall) {
+        if !matches!(self.kind, Kind::DataVersion | Kind::OverBudget | Kind::Stall) {
             "the replica's log has the details".clone_into(&mut self.cause);
         }
         if !self.key.is_empty() {
@@ -110,6 +112,10 @@ impl fmt::Display for Problem {
                 "the leader task {source} failed repeatedly: {cause}; fix the cause"
             ),
             Kind::CallFailure => write!(f, "a call of {source} failed: {cause}; fix the cause"),
+            Kind::OverBudget => write!(
+                f,
+                "{cause}; look for an endless loop, split the work, or raise Builder::transaction_budget"
+            ),
             Kind::Stall => write!(f, "{cause}; look for blocking calls in tasks, handlers and views"),
         }
     }

@@ -66,7 +66,10 @@ impl Report {
             build: state.build.clone(),
             supported_version: state.supported_version,
             revision: reached.fold(image.kv_revision().0, u64::min),
-            can_lead: state.has_program && state.stalled_runtimes == 0 && state.obstacle(image).is_none(),
+            can_lead: state.has_program
+                && state.stalled_runtimes == 0
+                && state.stuck_closure.is_none()
+                && state.obstacle(image).is_none(),
             failed_term: state.failed_term,
             worked_term: state
                 .tasks

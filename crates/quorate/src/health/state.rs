@@ -1,21 +1,24 @@
 //! What the program's views, tasks and calls have recorded on this replica.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use quorate_machine::StateImage;
 use quorate_types::Term;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
+use super::closures::Closures;
 use super::problem::{Kind, Problem};
 use super::reserved_keys;
+use crate::queue::methods::Methods;
+use crate::queue::turns::Queue;
 
 /// How long the status shows a failure after it last happened.
 const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(300);
 pub(crate) const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
-const CLOSURE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The decoder's message for each row of one table, by the row's revision and whole key.
 pub(crate) type UndecodableRows = BTreeMap<(u64, String), String>;
@@ -24,8 +27,11 @@ pub(crate) struct Health {
     /// No code of the user runs while this is locked.
     pub(crate) state: watch::Sender<State>,
     pub(crate) request_bytes: AtomicUsize,
-    /// Counts the starts and the returns of transactions' closures, so it is odd while one runs.
-    closure_steps: AtomicU64,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) methods: Methods,
+    pub(crate) closures: Closures,
+    /// Logs the first write through a leader's store that has outlasted its term.
+    pub(crate) late_write_warning: Once,
 }
 
 #[derive(Default)]
@@ -42,6 +48,7 @@ pub(crate) struct State {
     /// The last term in which a task kept failing here, or 0.
     pub(crate) failed_term: u64,
     pub(crate) stalled_runtimes: usize,
+    pub(crate) stuck_closure: Option<StuckClosure>,
     /// Undecodable rows up to this revision do not keep leader code from running.
     pub(crate) skips_up_to: u64,
     /// Says which member may be able to decode the later ones.
@@ -50,6 +57,11 @@ pub(crate) struct State {
     pub(crate) stuck: Option<Term>,
     pub(crate) failures: BTreeMap<(Kind, String), Failures>,
     pub(crate) user_metrics: String,
+}
+
+pub(crate) struct StuckClosure {
+    pub(crate) problem: Problem,
+    pub(crate) has_budget: bool,
 }
 
 pub(crate) struct ViewHealth {
@@ -82,24 +94,18 @@ impl Health {
         Self {
             state: watch::Sender::new(state),
             request_bytes: AtomicUsize::new(0),
-            closure_steps: AtomicU64::new(0),
+            queue: Arc::default(),
+            methods: Methods::default(),
+            closures: Closures::default(),
+            late_write_warning: Once::new(),
         }
     }
 
-    /// Runs the closure of a transaction, which must not unwind. Only one runs at a time.
-    pub(crate) fn run_closure<T>(&self, closure: impl FnOnce() -> T) -> T {
-        self.closure_steps.fetch_add(1, Relaxed);
-        let result = closure();
-        self.closure_steps.fetch_add(1, Relaxed);
-        result
-    }
-
-    /// Waits for the closure that runs now, if any.
-    pub(crate) async fn closure_returned(&self) {
-        let steps = self.closure_steps.load(Relaxed);
-        while steps % 2 == 1 && self.closure_steps.load(Relaxed) == steps {
-            sleep(CLOSURE_POLL_INTERVAL).await;
-        }
+    /// Why only a restart may help this replica.
+    pub(crate) fn liveness_failure(&self) -> Option<String> {
+        let state = self.state.borrow();
+        let stuck = state.stuck_closure.as_ref().filter(|stuck| stuck.has_budget)?;
+        Some(stuck.problem.to_string())
     }
 
     /// Counts and logs a failure, and shows it in the status for a while.
@@ -204,12 +210,11 @@ impl State {
 
     /// Why leader code works badly here, although it may run.
     pub(crate) fn impairments(&self) -> impl Iterator<Item = Problem> {
-        let cause = "the program's runtime or a transaction is blocked, or a view is far behind";
+        let cause = "the program's runtime is blocked, or a view is far behind";
         let stall = (self.stalled_runtimes > 0).then(|| Problem::new(Kind::Stall, "program", "", cause));
-        self.tasks
-            .values()
-            .filter_map(|task| task.failure.clone())
-            .chain(stall)
+        let stuck = self.stuck_closure.iter().map(|stuck| stuck.problem.clone());
+        let tasks = self.tasks.values().filter_map(|task| task.failure.clone());
+        stuck.chain(tasks).chain(stall)
     }
 
     pub(crate) fn undecodable(&self) -> impl Iterator<Item = &(String, UndecodableRows)> {

@@ -10,7 +10,7 @@ const FAILURES_BEFORE_TRANSFER: u32 = 5;
 pub(crate) struct TaskRecord<'a> {
     health: &'a Health,
     id: u64,
-    name: &'static str,
+    pub(crate) name: &'static str,
     /// Failures in a row, counted across terms.
     failures: u32,
 }

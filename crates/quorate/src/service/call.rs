@@ -3,22 +3,30 @@
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use prost::Message;
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::responses::Slot;
 use crate::cancellation::uninterrupted;
 use crate::leader_guard::LeaderGuard;
+use crate::leader_transact::CallOptions;
 use crate::store::error::StoreError;
 use crate::store::transaction::Transaction;
 use crate::store::txn::Txn;
+
+/// For a caller without a deadline. No caller gets more, so this bounds the queue of transactions.
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// One call of a service that was added with [`Builder::leader_service`](crate::Builder::leader_service).
 #[derive(Clone)]
 pub struct Call {
     pub(super) leader: LeaderGuard,
+    /// Set if the caller has a deadline.
+    pub(super) deadline: Option<Instant>,
     /// Gone once the handler has responded.
     pub(super) state: Weak<Mutex<CallState>>,
 }
@@ -46,6 +54,9 @@ impl Call {
     ///
     /// If the call has a request id, the same transaction stores the response. A resent call then gets it from
     /// any later leader, and the handler does not run again. An error is not stored. A call commits once.
+    ///
+    /// If the transactions before it leave too little of the caller's deadline, it fails with `RESOURCE_EXHAUSTED`
+    /// and writes nothing.
     pub async fn transact<M: Message>(
         &self,
         mut body: impl FnMut(&mut Transaction<'_>) -> Result<M, Status> + Send,
@@ -61,7 +72,10 @@ impl Call {
             }
             Ok(Response::new(response))
         };
-        self.leader.transact_with(respond, Some(on_commit)).await
+        let deadline = self.deadline.unwrap_or_else(|| Instant::now() + TIMEOUT_MAX);
+        self.leader
+            .transact_with(respond, Some(CallOptions { deadline, on_commit }))
+            .await
     }
 
     /// Commits `txn` as [`LeaderGuard::txn`] does, and returns `response`, which the handler must return as it is.

@@ -7,6 +7,7 @@ use http::{Request, Response};
 use quorate_coordinator_api::{Authorizer, call_deadline, redirect, unauthorized, unavailable};
 use quorate_host::Connection;
 use quorate_replica::Unavailable;
+use quorate_types::Term;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
@@ -93,6 +94,7 @@ impl Gate {
                 let state = CallState::new(slot);
                 head.extensions.insert(Call {
                     leader: leader.clone(),
+                    deadline: metadata.contains_key("grpc-timeout").then_some(deadline),
                     state: Arc::downgrade(&state),
                 });
                 handler::run(&self.program, service, Request::from_parts(head, body), leader).await
@@ -106,7 +108,7 @@ impl Gate {
         metadata: &MetadataMap,
         deadline: Instant,
     ) -> Result<Admission, Status> {
-        self.leader_or_redirect().await?;
+        self.term_or_redirect().await?;
         self.authorizer
             .require_login(metadata, deadline)
             .await
@@ -117,7 +119,9 @@ impl Gate {
         };
         loop {
             // The term comes first. If it ends before the read, the handler cannot commit.
-            let leader = self.leader_or_redirect().await?;
+            let leader = self
+                .context
+                .guard(self.term_or_redirect().await?, head.uri.path());
             let snapshot = Snapshot(
                 self.context
                     .store
@@ -160,10 +164,10 @@ impl Gate {
     }
 
     /// Holds the call during an election.
-    async fn leader_or_redirect(&self) -> Result<LeaderGuard, Status> {
+    async fn term_or_redirect(&self) -> Result<Term, Status> {
         let mut leadership = self.context.store.replica.leadership();
         let settled = leadership.wait_for(|state| state.serving || (state.leader.is_some() && !state.is_me));
         let state = settled.await.map_err(|_| unavailable(Unavailable::Stopped))?;
-        redirect(&state).map_or_else(|| Ok(self.context.guard(state.term)), Err)
+        redirect(&state).map_or(Ok(state.term), Err)
     }
 }

@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
@@ -40,11 +41,24 @@ pub(super) async fn run(
     let handler = cancellation.run(Box::pin(respond(service, request, leader.clone())));
     let handler = program.spawn(within_term(leader.clone(), handler));
     // The term is watched here too, because the program's runtime may be blocked.
-    match within_term(leader, handler).await {
+    let handled = tokio::select! {
+        biased;
+        status = stuck(leader.clone()) => return Err(status),
+        handled = within_term(leader, handler) => handled,
+    };
+    match handled {
         Some(Ok(Some(Some(response)))) => Ok(response),
         Some(Err(error)) if error.is_panic() => Err(panicked()),
         _ => Err(StoreError::NotLeader.into()),
     }
+}
+
+/// Waits until a closure of this call is stuck, so that its handler cannot respond. The error is final, because a
+/// resent call would block the next leader too.
+async fn stuck(leader: LeaderGuard) -> Status {
+    let budget = *leader.origin().stuck.wait().await;
+    let method = leader.origin().method.clone();
+    StoreError::OverBudget { method, budget }.into()
 }
 
 async fn within_term<F: Future>(leader: LeaderGuard, future: F) -> Option<F::Output> {
@@ -75,10 +89,19 @@ async fn respond(service: UserService, request: Request<Body>, leader: LeaderGua
     }
     head.headers.insert("quorate-stream-term", leader.token().into());
     let (sender, mut receiver) = mpsc::channel(1);
+    let mut stuck = Box::pin(stuck(leader.clone()).fuse());
     tokio::spawn(cancellation.run(forward(body, sender, leader)));
     let later = stream::poll_fn(move |context| {
         let _ends_with_the_stream = &forwarder;
-        receiver.poll_recv(context)
+        match receiver.poll_recv(context) {
+            Poll::Pending => stuck.poll_unpin(context).map(|status| {
+                receiver.close();
+                let mut frame = trailers(&status);
+                frame.trailers_mut().into_iter().for_each(mark_executed);
+                Some(frame)
+            }),
+            ready => ready,
+        }
     });
     let frames = stream::iter(ready).chain(later).map(Ok::<_, Status>);
     Response::from_parts(head, Body::new(StreamBody::new(frames)))

@@ -1,10 +1,14 @@
 //! Why a read or a write of the program's tables failed.
 
+use std::time::Duration;
+
 use quorate_kv::{KvAlarmKind, KvRejection};
 use quorate_machine::Rejection;
 use quorate_replica::Unavailable;
 use quorate_types::limits::COMMAND_BYTES_MAX;
 use tonic::Status;
+
+use crate::queue::turns::NoTurn;
 
 /// Why a read or a write failed. A write may have been applied only after [`Self::OutcomeUnknown`].
 ///
@@ -55,9 +59,30 @@ pub enum StoreError {
     /// The changes that a watch needs are no longer kept.
     #[error("the changes were compacted; read the table again, and watch from there")]
     Compacted,
+    /// A closure ran for longer than its [budget](crate::Builder::transaction_budget). Clients do not resend the call.
+    #[error("a transaction of {method} exceeded its budget of {budget:?}, and wrote nothing")]
+    #[non_exhaustive]
+    OverBudget {
+        /// The path of the gRPC method, or the name of the leader task.
+        method: String,
+        /// The limit for one run of the closure.
+        budget: Duration,
+    },
+    /// The transactions before this one leave too little of its call's deadline. It is safe to try again.
+    #[error(
+        "the leader is too busy to finish the transaction before its deadline, and wrote nothing; try again later"
+    )]
+    Overloaded,
 }
 
 impl StoreError {
+    pub(crate) fn no_turn(why: NoTurn) -> Self {
+        match why {
+            NoTurn::TooLate => Self::Overloaded,
+            NoTurn::Blocked => Self::Unavailable("the transactions before this one took too long".to_owned()),
+        }
+    }
+
     pub(crate) fn unavailable(why: Unavailable) -> Self {
         match why {
             Unavailable::OutcomeUnknown => Self::OutcomeUnknown,
@@ -98,7 +123,8 @@ impl From<StoreError> for Status {
             }
             StoreError::Conflict | StoreError::Changed { .. } => Self::aborted(message),
             StoreError::Exists { .. } => Self::already_exists(message),
-            StoreError::Full(_) => Self::resource_exhausted(message),
+            StoreError::Full(_) | StoreError::Overloaded => Self::resource_exhausted(message),
+            StoreError::OverBudget { .. } => Self::failed_precondition(message),
             StoreError::Invalid(_) => Self::invalid_argument(message),
             StoreError::Undecodable { .. } => Self::internal(message),
             StoreError::Compacted => Self::out_of_range(message),

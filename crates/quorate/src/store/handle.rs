@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_replica::{Replica, Unavailable};
 use quorate_types::Term;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::error::StoreError;
@@ -54,11 +54,13 @@ impl KeyStore {
 
     /// Commits a transaction through whichever replica leads, at most once, and returns the store's revision.
     ///
-    /// For a decision that only the leader may make, use [`LeaderGuard::txn`](crate::LeaderGuard::txn).
+    /// Even through a leader's guard, it can commit after that leader's term; the log warns of the first such write.
+    /// For a decision that only the leader may make, use [`LeaderGuard::transact`](crate::LeaderGuard::transact).
     pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
         if txn.has_put() {
             self.check_quota(&txn)?;
         }
+        self.wait_for_barrier().await;
         self.permission(self.leader_term).await?;
         self.warn_of_dropped_fields(&txn);
         let (conflicts, command) = (txn.conflicts(), txn.build()?);
@@ -66,7 +68,33 @@ impl KeyStore {
             self.replica.propose_anywhere(command, Instant::now() + TIMEOUT),
         ))
         .await;
-        revision_of(proposed.map_err(StoreError::unavailable)?.0, &conflicts)
+        let revision = revision_of(proposed.map_err(StoreError::unavailable)?.0, &conflicts)?;
+        self.warn_if_term_has_ended();
+        Ok(revision)
+    }
+
+    /// Lets a transaction go first that direct writes, such as the caller's, keep from committing.
+    pub(crate) async fn wait_for_barrier(&self) {
+        if let Some(barrier) = self.health.queue.begin_direct_write() {
+            let mut leadership = self.replica.leadership();
+            let deposed = leadership.wait_for(|state| !state.serving);
+            // The write is correct without the wait, so a closure that is stuck only delays it.
+            let _ = timeout(TIMEOUT, barrier.run_until_cancelled(deposed)).await;
+        }
+    }
+
+    fn warn_if_term_has_ended(&self) {
+        if let Some(term) = self.leader_term
+            && self.replica.leadership().borrow().term != term
+        {
+            self.health.late_write_warning.call_once(|| {
+                tracing::warn!(
+                    %term,
+                    "a write through leader.store().txn succeeded after that leader's term had ended; use transact \
+                     for a decision that only the leader may make"
+                );
+            });
+        }
     }
 
     pub(crate) fn warn_of_dropped_fields(&self, txn: &Txn) {

@@ -11,6 +11,7 @@ mod permission;
 pub(crate) mod pipeline;
 pub(crate) mod pool_workers;
 pub(crate) mod proposal;
+mod read_set;
 pub(crate) mod snapshot;
 pub(crate) mod table;
 pub(crate) mod transaction;

@@ -55,10 +55,29 @@ impl Pipeline {
             .filter(|chain| !chain.is_closed.load(Relaxed) && chain.bytes.load(Relaxed) < CHAIN_BYTES_MAX)
     }
 
-    /// Waits for the commits in flight, so that the new snapshot has their writes.
-    pub(crate) async fn start_chain(&mut self, store: &KeyStore) -> Result<Arc<Chain>, StoreError> {
-        if let Some(ended) = &self.chain_ended {
-            ended.cancelled().await;
+    /// Uses up `count` ids, if that many are reserved.
+    pub(crate) fn take_ids(&mut self, count: u64) -> bool {
+        let has_enough = count <= self.ids.end - self.ids.start;
+        if has_enough {
+            self.ids.start += count;
+        }
+        has_enough
+    }
+
+    /// Waits for the commits in flight.
+    pub(crate) fn chain_ended(&self) -> impl Future<Output = ()> + use<> {
+        let ended = self.chain_ended.clone();
+        async move {
+            if let Some(ended) = ended {
+                ended.cancelled().await;
+            }
+        }
+    }
+
+    /// Returns `None` while commits are in flight, because the new snapshot must have their writes.
+    pub(crate) fn start_chain(&mut self, store: &KeyStore) -> Result<Option<Arc<Chain>>, StoreError> {
+        if self.chain.strong_count() > 0 {
+            return Ok(None);
         }
         let ended = CancellationToken::new();
         let chain = Arc::new(Chain {
@@ -71,7 +90,7 @@ impl Pipeline {
             _ended: ended.clone().drop_guard(),
         });
         (self.chain, self.chain_ended) = (Arc::downgrade(&chain), Some(ended));
-        Ok(chain)
+        Ok(Some(chain))
     }
 }
 

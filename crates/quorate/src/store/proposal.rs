@@ -1,7 +1,5 @@
 //! Converts a [`Transaction`] to the command that checks its reads and applies its writes.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use quorate_coordinator::{PoolChange, PoolCommand};
 use quorate_kv::{KvCompare, KvOperand, KvRelation, KvTxn};
@@ -13,6 +11,9 @@ use super::pending::{KeyRange, PendingState, UNCOMMITTED, Writes, key_after};
 use super::transaction::{Changes, Transaction};
 use super::txn::{OPERATIONS_MAX, as_root, check_key, write_op};
 
+/// Roughly what a row takes beside its key and value, so that many small rows do not pass for less than a large one.
+const ROW_OVERHEAD_BYTES: usize = 64;
+
 pub(crate) struct Proposal {
     pub(crate) command: Command,
     pub(crate) writes: Writes,
@@ -22,17 +23,19 @@ pub(crate) struct Proposal {
 }
 
 /// What a transaction adds, which decides whether a full store accepts it.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Growth {
     Nothing,
     /// Counts against the memory limit, but not against the quota: items of pools, or updates that go with a deletion.
     MemoryOnly,
+    /// May exceed the quota by a tenth: updates, or new rows that go with a deletion.
     Updates,
     NewRows,
 }
 
 impl Proposal {
     pub(crate) fn new(tx: Transaction<'_>) -> Result<Self, StoreError> {
+        tx.check_size()?;
         let (before, growth) = (tx.before, growth(tx.before, &tx.changes));
         let Changes {
             mut writes,
@@ -41,16 +44,12 @@ impl Proposal {
             error,
             ..
         } = tx.changes;
-        error.map_or(Ok(()), Err)?;
+        if let Some(error) = error {
+            return Err(error);
+        }
         writes.extend(response);
         writes.keys().try_for_each(|key| check_key(key))?;
-        let reads = BTreeSet::from_iter(tx.reads.into_inner());
-        let operations = reads.len() + writes.len() + items.len();
-        if operations > OPERATIONS_MAX {
-            return Err(StoreError::Invalid(format!(
-                "the transaction has {operations} reads and writes; at most {OPERATIONS_MAX} are allowed, and a range counts as one"
-            )));
-        }
+        let reads = tx.reads.into_inner().into_ranges();
         let ops = writes
             .iter()
             .map(|(key, row)| write_op(key.clone().into(), row.as_ref().map(|row| row.value.clone())));
@@ -88,7 +87,7 @@ fn range_read(before: &PendingState, keys: &KeyRange) -> RangeRead {
 }
 
 /// The same check for a cluster that is being upgraded: each row is unchanged, and each gap between rows is empty.
-fn compares(before: &PendingState, reads: &BTreeSet<KeyRange>) -> Result<Vec<KvCompare>, StoreError> {
+fn compares(before: &PendingState, reads: &[KeyRange]) -> Result<Vec<KvCompare>, StoreError> {
     let equal = |key: &[u8], range_end: &[u8], operand| KvCompare {
         key: Bytes::copy_from_slice(key),
         range_end: Bytes::copy_from_slice(range_end),
@@ -121,8 +120,38 @@ fn compares(before: &PendingState, reads: &BTreeSet<KeyRange>) -> Result<Vec<KvC
     Ok(compares)
 }
 
+/// What the writes of a transaction do to the rows before it.
+#[derive(Default)]
+struct Effect {
+    creates: bool,
+    updates: bool,
+    deletes: bool,
+    bytes_before: usize,
+    bytes_after: usize,
+}
+
+fn effect(before: &PendingState, writes: &Writes) -> Effect {
+    let mut effect = Effect::default();
+    for (key, row) in writes {
+        let size = |value: &[u8]| ROW_OVERHEAD_BYTES + key.len() + value.len();
+        let old = before
+            .rows(&KeyRange::of(key))
+            .next()
+            .map(|(_, row)| size(&row.value));
+        let new = row.as_ref().map(|row| size(&row.value));
+        match (old, new) {
+            (None, Some(_)) => effect.creates = true,
+            (Some(_), Some(_)) => effect.updates = true,
+            (Some(_), None) => effect.deletes = true,
+            (None, None) => {}
+        }
+        effect.bytes_before += old.unwrap_or(0);
+        effect.bytes_after += new.unwrap_or(0);
+    }
+    effect
+}
+
 fn growth(before: &PendingState, changes: &Changes) -> Growth {
-    let puts = || changes.writes.iter().filter(|(_, row)| row.is_some());
     let takes_space = |item: &PoolCommand| match &item.change {
         PoolChange::Put { key, payload, .. } => {
             let stored = before.snapshot.pool(&item.pool).and_then(|pool| pool.item(key));
@@ -134,23 +163,26 @@ fn growth(before: &PendingState, changes: &Changes) -> Growth {
     let only_responds = changes.response.is_some()
         && changes.writes.is_empty()
         && changes.items.iter().all(PoolCommand::grows_state);
-    let exists = |key: &[u8]| before.rows(&KeyRange::of(key)).next().is_some();
-    let deletes_row = || {
-        changes
-            .writes
-            .iter()
-            .any(|(key, row)| row.is_none() && exists(key))
-    };
-    if puts().any(|(key, _)| !exists(key)) {
-        Growth::NewRows
-    } else if puts().next().is_some() && deletes_row() {
-        Growth::MemoryOnly
-    } else if puts().next().is_some() || only_responds {
-        Growth::Updates
-    } else if changes.items.iter().any(takes_space) {
+    let of_items = if changes.items.iter().any(takes_space) {
         Growth::MemoryOnly
     } else {
         Growth::Nothing
+    };
+    let rows = effect(before, &changes.writes);
+    if rows.deletes {
+        if rows.bytes_after < rows.bytes_before {
+            of_items
+        } else if rows.creates {
+            Growth::Updates
+        } else {
+            Growth::MemoryOnly
+        }
+    } else if rows.creates {
+        Growth::NewRows
+    } else if rows.updates || only_responds {
+        Growth::Updates
+    } else {
+        of_items
     }
 }
 
@@ -251,6 +283,57 @@ mod tests {
             apply(&mut machine, &first.command).unwrap();
             apply(&mut machine, &second).unwrap();
         });
+    }
+
+    #[test]
+    fn repeated_and_overlapping_reads_cost_as_much_as_one() {
+        for level in LEVELS {
+            let (_, before) = start(level);
+            let once = propose(&before, |tx| _ = tx.range(ROWS, ..).count());
+            let often = propose(&before, |tx| READS.iter().for_each(|(read, _)| read(tx)));
+            assert_eq!(often.command, once.command);
+        }
+    }
+
+    #[test]
+    fn a_transaction_stops_growing_at_its_limit_and_fails_even_if_the_closure_goes_on() {
+        let steps: [fn(&mut Transaction<'_>, &str); 5] = [
+            |tx, key| _ = tx.get(ROWS, key),
+            |tx, key| _ = tx.prefix(ROWS, key).count(),
+            |tx, key| tx.put(ROWS, key, &1),
+            |tx, key| tx.delete(ROWS, key),
+            |tx, key| tx.delete_item("pool", key),
+        ];
+        let (_, before) = start(CHECKED_TXNS);
+        for step in steps {
+            let mut tx = Transaction::new(&before, 0..0);
+            (0..OPERATIONS_MAX).for_each(|key| step(&mut tx, &format!("{key:05}")));
+            assert_eq!(tx.check_size(), Ok(()));
+            ["x", "y", "z"].into_iter().for_each(|key| step(&mut tx, key));
+            assert!(tx.range(ROWS, ..).map(|row| row.is_err()).eq([true]));
+            let recorded = tx.reads.borrow().len() + tx.changes.writes.len() + tx.changes.items.len();
+            assert_eq!(recorded, OPERATIONS_MAX + 1);
+            assert!(matches!(Proposal::new(tx), Err(StoreError::Invalid(_))));
+        }
+    }
+
+    #[test]
+    fn a_removal_counts_by_what_it_leaves() {
+        let (_, before) = start(CHECKED_TXNS);
+        for (deleted, written, want) in [
+            ("b d", "event", Growth::Nothing),
+            ("b", "d", Growth::Nothing),
+            ("b", "c", Growth::Updates),
+            ("b", "event index", Growth::Updates),
+            ("b", "b", Growth::Updates),
+            ("absent missing", "c", Growth::NewRows),
+        ] {
+            let proposal = propose(&before, |tx| {
+                deleted.split(' ').for_each(|key| tx.delete(ROWS, key));
+                written.split(' ').for_each(|key| tx.put(ROWS, key, &1));
+            });
+            assert_eq!(proposal.growth, want, "delete {deleted}, put {written}");
+        }
     }
 
     #[test]

@@ -13,19 +13,26 @@ use quorate_state::Row;
 use super::data_version::DATA_VERSION;
 use super::error::StoreError;
 use super::pending::{KeyRange, PendingState, Writes, key_after, uncommitted_row, with_writes};
+use super::read_set::ReadSet;
 use super::table::Table;
+use super::txn::OPERATIONS_MAX;
+use crate::health::closures::ClosureRun;
 use crate::health::problem::Problem;
 
 /// The reads and writes of one run of a closure; see [`LeaderGuard::transact`](crate::LeaderGuard::transact).
 ///
 /// Reads come from memory, see one consistent state, and include this transaction's own writes. A write that is
 /// invalid or too large fails the whole transaction when the closure returns.
+///
+/// Reads fail once the closure has exceeded its [budget](crate::Builder::transaction_budget), or 10,000 reads and
+/// writes. The transaction then fails too, even if the closure ignores the error.
 pub struct Transaction<'a> {
     pub(super) before: &'a PendingState,
-    pub(super) reads: RefCell<Vec<KeyRange>>,
+    pub(super) reads: RefCell<ReadSet>,
     pub(super) changes: Changes,
     ids: Range<u64>,
     ids_requested: Cell<u64>,
+    run: Option<&'a ClosureRun>,
 }
 
 #[derive(Default)]
@@ -46,7 +53,50 @@ impl<'a> Transaction<'a> {
             changes: Changes::default(),
             ids,
             ids_requested: Cell::new(0),
+            run: None,
         }
+    }
+
+    /// Applies the budget of `run`.
+    pub(crate) fn within(mut self, run: &'a ClosureRun) -> Self {
+        self.run = Some(run);
+        self
+    }
+
+    pub(crate) fn check_budget(&self) -> Result<(), StoreError> {
+        if let Some(run) = self.run
+            && let Some(budget) = run.exceeded_budget()
+        {
+            let method = run.origin.method.clone();
+            return Err(StoreError::OverBudget { method, budget });
+        }
+        Ok(())
+    }
+
+    /// Once this is true, no read or write is recorded. So it stays true, and an endless loop takes no more memory.
+    fn is_too_large(&self) -> bool {
+        let Changes {
+            writes,
+            items,
+            response,
+            ..
+        } = &self.changes;
+        self.reads.borrow().len() + writes.len() + items.len() + usize::from(response.is_some())
+            > OPERATIONS_MAX
+    }
+
+    pub(super) fn check_size(&self) -> Result<(), StoreError> {
+        if self.is_too_large() {
+            return Err(StoreError::Invalid(format!(
+                "the transaction has too many reads and writes; at most {OPERATIONS_MAX} are allowed, and a range counts as one"
+            )));
+        }
+        Ok(())
+    }
+
+    fn check_limits(&self) -> Result<(), StoreError> {
+        self.check_budget()?;
+        self.check_size()
     }
 
     /// The cluster's data version. Write a new field or variant only once it has been
@@ -57,6 +107,7 @@ impl<'a> Transaction<'a> {
 
     /// Returns the value of the row with this key.
     pub fn get<T>(&self, table: Table<T>, key: &str) -> Result<Option<T>, StoreError> {
+        self.check_limits()?;
         let row = self.get_raw(table.stored_key(key).as_bytes());
         row.map(|row| Ok(table.decode(key.as_bytes(), &row)?.value))
             .transpose()
@@ -69,7 +120,7 @@ impl<'a> Transaction<'a> {
         }
         let keys = KeyRange::of(key);
         let row = self.before.rows(&keys).next().map(|(_, row)| Arc::clone(row));
-        self.reads.borrow_mut().push(keys);
+        self.reads.borrow_mut().add(&keys.start, &keys.end);
         row
     }
 
@@ -112,13 +163,17 @@ impl<'a> Transaction<'a> {
         table: Table<T>,
         mut rest: KeyRange,
     ) -> impl Iterator<Item = Result<(String, T), StoreError>> + use<'_, 'a, T> {
-        let read = self.reads.borrow().len();
-        self.reads.borrow_mut().push(KeyRange {
-            start: rest.start.clone(),
-            end: rest.start.clone(),
-        });
+        let mut has_failed = false;
         std::iter::from_fn(move || {
-            let (key, row) = self.next_row(read, &mut rest)?;
+            // The iterator ends after this error, because `count` or `flatten` would otherwise never return.
+            if has_failed {
+                return None;
+            }
+            if let Err(error) = self.check_limits() {
+                has_failed = true;
+                return Some(Err(error));
+            }
+            let (key, row) = self.next_row(&mut rest)?;
             Some(
                 table
                     .decode(table.key_in(&key)?, &row)
@@ -127,25 +182,33 @@ impl<'a> Transaction<'a> {
         })
     }
 
-    /// Takes the first row of `rest`, and extends the recorded read with the index `read` over it.
-    fn next_row(&self, read: usize, rest: &mut KeyRange) -> Option<(Vec<u8>, Arc<Row>)> {
+    /// Takes the first row of `rest`, and records the read up to that row.
+    fn next_row(&self, rest: &mut KeyRange) -> Option<(Vec<u8>, Arc<Row>)> {
         let next = with_writes(self.before.rows(rest), &self.changes.writes, rest).next();
         let next = next.map(|(key, row)| (key.to_vec(), Arc::clone(row)));
-        rest.start = next
+        let read_end = next
             .as_ref()
             .map_or_else(|| rest.end.clone(), |(key, _)| key_after(key));
+        let read_start = std::mem::replace(&mut rest.start, read_end);
         quorate_types::planted_bug!(RangeNotChecked => {
-            self.reads.borrow_mut().extend(next.as_ref().map(|(key, _)| KeyRange::of(key)));
+            if let Some((key, _)) = &next {
+                self.reads.borrow_mut().add(key, &rest.start);
+            }
             return next;
         });
-        self.reads.borrow_mut()[read].end.clone_from(&rest.start);
+        self.reads.borrow_mut().add(&read_start, &rest.start);
         next
     }
 
     /// Creates or replaces a row.
     pub fn put<T>(&mut self, table: Table<T>, key: &str, value: &T) {
+        if self.is_too_large() {
+            return;
+        }
         let stored_key = table.stored_key(key);
-        if let Some((_, old)) = self.before.rows(&KeyRange::of(stored_key.as_bytes())).next() {
+        let is_first_put = !matches!(self.changes.writes.get(stored_key.as_bytes()), Some(Some(_)));
+        if is_first_put && let Some((_, old)) = self.before.rows(&KeyRange::of(stored_key.as_bytes())).next()
+        {
             self.changes
                 .dropped_fields
                 .extend(table.field_check().dropped_from(&stored_key, old));
@@ -162,6 +225,7 @@ impl<'a> Transaction<'a> {
 
     /// Creates a row, or fails with [`StoreError::Exists`].
     pub fn insert<T>(&mut self, table: Table<T>, key: &str, value: &T) -> Result<(), StoreError> {
+        self.check_limits()?;
         let stored_key = table.stored_key(key);
         if self.get_raw(stored_key.as_bytes()).is_some() {
             return Err(StoreError::Exists { key: stored_key });
@@ -172,7 +236,9 @@ impl<'a> Transaction<'a> {
 
     /// Deletes a row, if it exists.
     pub fn delete<T>(&mut self, table: Table<T>, key: &str) {
-        self.changes.writes.insert(table.stored_key(key).into(), None);
+        if !self.is_too_large() {
+            self.changes.writes.insert(table.stored_key(key).into(), None);
+        }
     }
 
     /// Creates or changes an item of a pool. The same content changes nothing.
@@ -180,22 +246,26 @@ impl<'a> Transaction<'a> {
     /// Below feature level 13, a transaction that changes a pool fails with [`StoreError::Unavailable`].
     pub fn put_item(&mut self, pool: &str, key: &str, payload: &[u8], weight: u64) {
         let (key, payload) = (key.to_owned(), Bytes::copy_from_slice(payload));
-        self.changes
-            .items
-            .push(PoolChange::Put { key, payload, weight }.in_pool(pool));
+        self.change_pool(PoolChange::Put { key, payload, weight }.in_pool(pool));
     }
 
     /// Deletes an item of a pool, if it exists. Like [`Self::put_item`], it needs feature level 13.
     pub fn delete_item(&mut self, pool: &str, key: &str) {
-        self.changes
-            .items
-            .push(PoolChange::Delete(key.to_owned()).in_pool(pool));
+        self.change_pool(PoolChange::Delete(key.to_owned()).in_pool(pool));
     }
 
-    /// Returns an id that is unique in the cluster, and higher than the ids of all transactions that have finished.
+    fn change_pool(&mut self, command: PoolCommand) {
+        if !self.is_too_large() {
+            self.changes.items.push(command);
+        }
+    }
+
+    /// Returns an id that is unique in the cluster. Transactions commit in the order of their ids, so a reader that
+    /// has seen a row with one id has missed none with a lower id.
     ///
     /// Pass its error on with `?`. The leader then reserves more ids, and runs the closure again.
     pub fn id(&self) -> Result<u64, StoreError> {
+        self.check_budget()?;
         let id = self.ids.start + self.ids_requested.replace(self.ids_requested.get() + 1);
         let used_up = || StoreError::Unavailable("the reserved ids are used up".to_owned());
         self.ids.contains(&id).then_some(id).ok_or_else(used_up)
@@ -215,7 +285,11 @@ impl<'a> Transaction<'a> {
     }
 
     pub(crate) fn discard_changes(&mut self) {
-        self.changes = Changes::default();
+        // The size may be why the closure has failed, and that error must reach the caller.
+        self.changes = Changes {
+            error: self.check_size().err(),
+            ..Changes::default()
+        };
     }
 }
 

@@ -20,7 +20,7 @@ const KEY_BYTES_MAX: usize = 4_096;
 /// Writes to any tables, which are applied together if all conditions hold, and otherwise not at all.
 ///
 /// It may have 10,000 conditions and writes, keys of 4 KiB, and 1.5 MiB in all. Of two writes to one row, the
-/// later one counts.
+/// later one counts. Leader code is simpler with [`LeaderGuard::transact`](crate::LeaderGuard::transact).
 #[derive(Debug, Clone, Default)]
 #[must_use = "a transaction does nothing until it is committed"]
 pub struct Txn {

@@ -6,4 +6,5 @@
 
 pub(crate) mod build;
 pub(crate) mod handover;
+pub(crate) mod stuck_closure;
 mod undecodable;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use quorate::Call;
 use tonic::body::Body;
 use tonic::client::GrpcService;
@@ -30,6 +30,19 @@ pub(crate) fn service_of_requests<F: Future<Output = Handled> + Send + 'static>(
     Echo(Arc::new(move |request| handler(request).boxed()))
 }
 
+impl Echo {
+    /// Runs the handler for each message, within the response stream.
+    fn handle_each(
+        self,
+        request: Request<Streaming<String>>,
+    ) -> stream::BoxStream<'static, Result<String, Status>> {
+        let (metadata, extensions, texts) = request.into_parts();
+        let responses = texts
+            .and_then(move |text| self.0(Request::from_parts(metadata.clone(), extensions.clone(), text)));
+        responses.map_ok(Response::into_inner).boxed()
+    }
+}
+
 impl NamedService for Echo {
     const NAME: &'static str = "test.Echo";
 }
@@ -52,6 +65,12 @@ impl tower::Service<http::Request<Body>> for Echo {
         let mut grpc = Grpc::new(ProstCodec::<String, String>::default());
         if request.uri().path().ends_with("/Stream") {
             Box::pin(async move { Ok(grpc.streaming(echo, request).await) })
+        } else if request.uri().path().ends_with("/Each") {
+            let service = self.clone();
+            let each = tower::service_fn(move |request| {
+                std::future::ready(Ok(Response::new(service.clone().handle_each(request))))
+            });
+            Box::pin(async move { Ok(grpc.streaming(each, request).await) })
         } else {
             Box::pin(async move { Ok(grpc.unary(unary, request).await) })
         }
@@ -85,5 +104,19 @@ pub(crate) async fn open_stream(
         "/test.Echo/Stream".parse().unwrap(),
         ProstCodec::default(),
     );
+    response.await.unwrap().into_inner()
+}
+
+/// Streams the handler's responses to `texts`.
+pub(crate) async fn call_each(
+    channel: impl GrpcService<Body, ResponseBody = Body>,
+    texts: &[&str],
+) -> Streaming<String> {
+    let mut grpc = tonic::client::Grpc::new(channel);
+    assert!(grpc.ready().await.is_ok());
+    let request = Request::new(stream::iter(Vec::from_iter(
+        texts.iter().map(ToString::to_string),
+    )));
+    let response = grpc.streaming(request, "/test.Echo/Each".parse().unwrap(), ProstCodec::default());
     response.await.unwrap().into_inner()
 }

@@ -2,12 +2,15 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod budgets;
 mod callers;
 mod cancellation;
 mod cluster;
+mod contention;
 mod echo;
 mod health;
 mod operator;
+mod overload;
 mod restore;
 mod services;
 mod tables;

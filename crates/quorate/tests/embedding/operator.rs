@@ -38,6 +38,14 @@ impl Cluster {
         response
     }
 
+    /// The value of `quorate_program_NAME` for the method that [`Self::call`] calls.
+    pub(crate) async fn unary_metric(&self, number: usize, name: &str) -> f64 {
+        let page = self.http_get(number, "/metrics").await;
+        let series = format!("quorate_program_{name}{{method=\"/test.Echo/Unary\"}} ");
+        let value = page.lines().find_map(|line| line.strip_prefix(&series));
+        value.expect(&series).parse().unwrap()
+    }
+
     pub(crate) async fn etcd_put(&self, key: &str, value: &str) {
         let request = PutRequest {
             key: key.to_owned().into(),

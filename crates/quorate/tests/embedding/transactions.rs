@@ -12,12 +12,12 @@ use quorate::{LeaderGuard, StoreError, Table, Transaction, Txn};
 use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, kv_client::KvClient};
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, NUMBERS, put, soon, until};
+use crate::cluster::{Cluster, NUMBERS, put, soon};
 use crate::echo::{self, call};
 
 const BYTES: Table<Vec<u8>> = Table::raw("/bytes/");
 
-fn increment(tx: &mut Transaction<'_>) -> Result<u64, StoreError> {
+pub(crate) fn increment(tx: &mut Transaction<'_>) -> Result<u64, StoreError> {
     let count = tx.get(NUMBERS, "count")?.unwrap_or(0) + 1;
     tx.put(NUMBERS, "count", &count);
     Ok(count)
@@ -33,7 +33,7 @@ async fn stored(leader: &LeaderGuard, key: &str) -> Option<u64> {
 }
 
 /// Raft shares the test's thread, so closures that are polled together all run before the first one commits.
-async fn single_threaded() -> (Cluster, LeaderGuard) {
+pub(crate) async fn single_threaded() -> (Cluster, LeaderGuard) {
     let cluster = Cluster::start(1, |_, builder| builder.own_threads(false)).await;
     let leader = cluster.guard().await;
     leader.txn(Txn::new()).await.unwrap();
@@ -329,7 +329,11 @@ async fn a_full_store_accepts_a_call_that_deletes() {
     let service = echo::service(async |call, text| {
         call.transact(|tx| {
             match text.as_str() {
-                "delete" => tx.delete(BYTES, "a"),
+                "delete" => tx.delete(BYTES, "event"),
+                "delete with an event" => {
+                    tx.delete(BYTES, "a");
+                    tx.put(BYTES, "event", &vec![0; 100]);
+                }
                 "lease" => {
                     tx.put(NUMBERS, "lease", &1);
                     increment(tx)?;
@@ -359,6 +363,8 @@ async fn a_full_store_accepts_a_call_that_deletes() {
         ("a", full),
         ("release", None),
         ("release", full),
+        ("delete with an event", None),
+        ("delete with an event", full),
         ("delete", None),
     ] {
         let result = call(
@@ -429,22 +435,4 @@ async fn transactions_that_the_cluster_rejects_starve_no_other() {
         _ = rejected => unreachable!(),
         () = soon(valid) => {}
     }
-}
-
-#[tokio::test]
-async fn a_stuck_closure_passes_leadership_on() {
-    let cluster = Cluster::start(3, |_, builder| builder.leader_task(|_| std::future::pending())).await;
-    let (number, leader) = (cluster.leader().await, cluster.guard().await);
-    let (release, released) = std::sync::mpsc::channel::<()>();
-    let (runtime, stuck) = (tokio::runtime::Handle::current(), leader.clone());
-    // On a thread of its own, so that the program's runtime still responds.
-    let stuck = tokio::task::spawn_blocking(move || {
-        runtime.block_on(stuck.transact(move |tx| increment(tx).inspect(|_| _ = released.recv())))
-    });
-    cluster.warning(number, "a transaction is blocked").await;
-    soon(leader.lost()).await;
-    assert_eq!(cluster.guard().await.transact(increment).await, Ok(1));
-    drop(release);
-    assert_eq!(stuck.await.unwrap(), Err(StoreError::NotLeader));
-    until(async || (!cluster.warnings(number).contains("blocked")).then_some(())).await;
 }

@@ -11,9 +11,10 @@ mod status_json;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper::server::conn::http1;
@@ -54,6 +55,7 @@ pub(crate) fn routers(
         true => gateway::router(routes.clone(), environment.etcd_message_bytes_max),
         false => Router::new(),
     };
+    let program_check = from_fn_with_state(Arc::clone(&environment), require_live_program);
     let state = HandlerState {
         replica: replica.clone(),
         routes,
@@ -65,15 +67,15 @@ pub(crate) fn routers(
         .route("/metrics", get(metrics_page))
         .with_state(Arc::new(state));
     let client_port: Router = Router::new()
-        .route("/livez", get(probe))
+        .route("/livez", get(probe).route_layer(program_check.clone()))
         .route("/livez/{check}", get(probe))
         .route("/readyz", get(probe))
         .route("/readyz/{check}", get(probe))
         .with_state(replica.clone());
     let http_port: Router = Router::new()
-        .route("/livez", get(livez))
+        .route("/livez", get(livez).route_layer(program_check.clone()))
         .route("/livez/{check}", get(probe))
-        .route("/healthz", get(healthz))
+        .route("/healthz", get(healthz).route_layer(program_check))
         .route("/readyz", get(readyz))
         .route("/readyz/{check}", get(probe))
         .route("/status.json", get(status_page))
@@ -109,6 +111,17 @@ pub(crate) async fn serve(stream: Stream, router: Router, abort: CancellationTok
 fn respond(code: StatusCode, content_type: &'static str, body: String) -> Response {
     let headers = [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store")];
     (code, headers, body).into_response()
+}
+
+async fn require_live_program(
+    State(environment): State<Arc<Environment>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match (environment.program.liveness_failure)() {
+        Some(why) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n")),
+        None => next.run(request).await,
+    }
 }
 
 async fn livez(replica: State<Replica>, uri: Uri) -> Response {

@@ -1,0 +1,83 @@
+//! Statistics of the transactions of each gRPC method and leader task.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_types::Histogram;
+use tokio::time::Instant;
+
+/// A service that is not generated may accept any path, so its clients choose the names.
+pub(super) const METHODS_MAX: usize = 256;
+const OTHER_METHODS: &str = "other";
+const RECENT_RUNS: usize = 9;
+/// An estimate expires, because a method whose calls are all rejected cannot correct it.
+pub(super) const ESTIMATE_TTL: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct Methods(Mutex<BTreeMap<String, Method>>);
+
+/// A handle to the statistics of one method.
+#[derive(Clone, Default)]
+pub(crate) struct Method(Arc<Mutex<MethodStats>>);
+
+#[derive(Clone, Default)]
+pub(crate) struct MethodStats {
+    /// The transactions that wait or run now.
+    pub(crate) queued: u64,
+    pub(crate) waits: Histogram,
+    pub(crate) runs: Histogram,
+    pub(crate) reruns: u64,
+    pub(crate) rejections: u64,
+    /// The newest first.
+    recent_runs: [Duration; RECENT_RUNS],
+    last_run_at: Option<Instant>,
+}
+
+impl Methods {
+    pub(crate) fn get(&self, name: &str) -> Method {
+        let mut methods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(method) = methods.get(name) {
+            return method.clone();
+        }
+        let name = if methods.len() < METHODS_MAX {
+            name
+        } else {
+            OTHER_METHODS
+        };
+        methods.entry(name.to_owned()).or_default().clone()
+    }
+
+    pub(crate) fn all(&self) -> Vec<(String, MethodStats)> {
+        let methods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        methods
+            .iter()
+            .map(|(name, method)| (name.clone(), method.stats().clone()))
+            .collect()
+    }
+}
+
+impl Method {
+    pub(crate) fn stats(&self) -> MutexGuard<'_, MethodStats> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl MethodStats {
+    pub(super) fn record_run(&mut self, took: Duration) {
+        self.runs.record(took);
+        self.recent_runs.rotate_right(1);
+        self.recent_runs[0] = took;
+        self.last_run_at = Some(Instant::now());
+    }
+
+    /// The median of the recent runs, so that a few slow ones cause no rejection.
+    pub(super) fn expected_run(&mut self) -> Duration {
+        if self.last_run_at.is_some_and(|at| at.elapsed() >= ESTIMATE_TTL) {
+            self.recent_runs.fill(Duration::ZERO);
+        }
+        let mut runs = self.recent_runs;
+        runs.sort_unstable();
+        runs[RECENT_RUNS / 2]
+    }
+}
