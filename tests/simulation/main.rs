@@ -21,6 +21,7 @@
 //! - The tokens of pool items rise, and strict [`owners`] never overlap.
 //! - An embedding program's transactions keep the invariants of its tables, beside plain writes and abandoned
 //!   calls. Each call is applied once, and the program's view equals its tables.
+//! - Slow, endless and unpolled transactions fail no other, and ids commit in order.
 //! - Each term has one leader, which is not deposed while only liveness links are broken.
 //! - An index always has the same digest on every replica, and each state is consistent.
 //! - A cluster whose disks are all slow keeps serving and does not keep electing.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use quorate::StoreError;
 use quorate_client::{Error, LeaderChannel};
 use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
@@ -10,7 +11,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use super::service::METHOD;
+use super::service::{ENDLESS, METHOD};
 use crate::load::{CALL_TIMEOUT, ClientContext, random_ms, recovery_deadline};
 use crate::phases::{self, now};
 
@@ -22,8 +23,19 @@ pub(crate) async fn run(context: &ClientContext) -> Result<(), Error> {
     let (mut positions, mut revealed) = (BTreeSet::new(), 0);
     while now() < phases::load_end() {
         let (before, must_succeed) = (revealed, now() >= recovery_deadline());
-        let abandoned = timeout(random_ms(1, 30), call(channel.clone()));
-        let (abandoned, results) = tokio::join!(abandoned, join_all((0..3).map(|_| call(channel.clone()))));
+        let change = || call(channel.clone(), entropy::random_u64());
+        let abandoned = timeout(random_ms(1, 30), change());
+        let (abandoned, endless, results) = tokio::join!(
+            abandoned,
+            call(channel.clone(), ENDLESS),
+            join_all((0..3).map(|_| change()))
+        );
+        match endless {
+            Err(status) if status.code() == Code::FailedPrecondition && status.message().contains(METHOD) => {
+            }
+            Err(status) if !must_succeed && can_follow_a_fault(&status) => {}
+            other => context.violation(format!("a call with an endless closure returned {other:?}")),
+        }
         for result in results.into_iter().chain(abandoned) {
             let (position, is_right) = match result {
                 Ok(position) => (position, positions.insert(position) && position > before),
@@ -32,12 +44,7 @@ pub(crate) async fn run(context: &ClientContext) -> Result<(), Error> {
                     (position, position >= before)
                 }
                 Err(status) => {
-                    if must_succeed
-                        || !matches!(
-                            status.code(),
-                            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled
-                        )
-                    {
+                    if must_succeed || !can_follow_a_fault(&status) {
                         context.violation(format!("a call of the program failed: {status}"));
                     }
                     continue;
@@ -62,10 +69,18 @@ pub(crate) async fn run(context: &ClientContext) -> Result<(), Error> {
     Ok(())
 }
 
-async fn call(channel: LeaderChannel) -> Result<i64, Status> {
+fn can_follow_a_fault(status: &Status) -> bool {
+    // A call is rejected if the transaction before it waits for a majority.
+    matches!(
+        status.code(),
+        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled
+    ) || status.message() == StoreError::Overloaded.to_string()
+}
+
+async fn call(channel: LeaderChannel, request: u64) -> Result<i64, Status> {
     let mut grpc = tonic::client::Grpc::new(channel);
     assert!(grpc.ready().await.is_ok());
-    let request = Request::new(entropy::random_u64());
+    let request = Request::new(request);
     let response = grpc.unary(request, PathAndQuery::from_static(METHOD), ProstCodec::default());
     Ok(response.await?.into_inner())
 }

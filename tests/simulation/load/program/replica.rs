@@ -4,8 +4,10 @@ use quorate::{Builder, KeyStore, LeaderGuard, TaskError, View};
 use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
+use super::bad_transactions;
 use super::service::ProgramService;
 use super::tables::{self, Rows};
+use crate::clock;
 use crate::load::{random_ms, recovery_deadline};
 use crate::oracle::Oracle;
 use crate::phases::{self, now};
@@ -25,10 +27,12 @@ impl Program {
     }
 
     pub(crate) fn configure(&self, builder: Builder) -> Builder {
-        let program = self.clone();
+        let (program, oracle) = (self.clone(), self.oracle.clone());
         builder
             .view(&self.view)
+            .transaction_budget(bad_transactions::BUDGET)
             .leader_service(ProgramService)
+            .leader_task(move |leader| clock::allow_blocking(bad_transactions::lead(leader, oracle.clone())))
             .leader_task(move |leader| program.clone().lead(leader))
     }
 
@@ -70,6 +74,9 @@ impl Program {
                     let _ = store.txn(txn).await;
                 }
                 sleep(random_ms(1, 1_500)).await;
+                if let Ok(snapshot) = store.read_local() {
+                    self.oracle.check(bad_transactions::check(&snapshot));
+                }
             }
         };
         let check = async {

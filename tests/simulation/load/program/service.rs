@@ -10,11 +10,14 @@ use tonic::server::{Grpc, NamedService, UnaryService};
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use super::tables;
+use super::{bad_transactions, tables};
+use crate::clock;
 
 /// A call that is applied twice finds its own receipt.
 const RECEIPTS: Table<()> = Table::new("receipts");
 pub(super) const METHOD: &str = "/simulation.Program/Change";
+/// The closure of this request reads for ever.
+pub(super) const ENDLESS: u64 = 0;
 
 #[derive(Clone)]
 pub(super) struct ProgramService;
@@ -45,9 +48,15 @@ impl UnaryService<u64> for Change {
     type Future = BoxFuture<Response<i64>, Status>;
 
     fn call(&mut self, request: Request<u64>) -> Self::Future {
-        Box::pin(async move {
+        Box::pin(clock::allow_blocking(async move {
             let (call, random) = (Call::of(&request)?, request.into_inner());
             call.transact(|tx| {
+                if random == ENDLESS {
+                    return Err(bad_transactions::read_for_ever(tx).into());
+                }
+                if random.is_multiple_of(2) {
+                    bad_transactions::be_slow();
+                }
                 tx.insert(RECEIPTS, &random.to_string(), &())?;
                 if random.is_multiple_of(5) {
                     return Err(Status::out_of_range(tables::count(tx)?.to_string()));
@@ -55,6 +64,6 @@ impl UnaryService<u64> for Change {
                 Ok(tables::change(tx, random)?)
             })
             .await
-        })
+        }))
     }
 }
