@@ -125,7 +125,9 @@ impl LeaderGuard {
                     let _ = self.wait_for_views().await;
                     Ok(commit)
                 };
+                let proposed_at = Instant::now();
                 let result = uninterrupted(committed).await;
+                method.stats().recent_commits.record(proposed_at.elapsed());
 
                 let may_retry = !is_starving || Instant::now() < retry_until;
                 match result {

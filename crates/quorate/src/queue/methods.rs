@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// A service that is not generated may accept any path, so its clients choose the names.
 pub(super) const METHODS_MAX: usize = 256;
 const OTHER_METHODS: &str = "other";
-const RECENT_RUNS: usize = 9;
+const SAMPLES: usize = 9;
 /// An estimate expires, because a method whose calls are all rejected cannot correct it.
 pub(super) const ESTIMATE_TTL: Duration = Duration::from_secs(10);
 
@@ -29,9 +29,17 @@ pub(crate) struct MethodStats {
     pub(crate) runs: Histogram,
     pub(crate) reruns: u64,
     pub(crate) rejections: u64,
+    pub(super) recent_runs: Recent,
+    /// From the end of a closure until its caller has the result.
+    pub(crate) recent_commits: Recent,
+}
+
+/// The latest durations of one step, from which the next is estimated.
+#[derive(Clone, Default)]
+pub(crate) struct Recent {
     /// The newest first.
-    recent_runs: [Duration; RECENT_RUNS],
-    last_run_at: Option<Instant>,
+    samples: [Duration; SAMPLES],
+    last_at: Option<Instant>,
 }
 
 impl Methods {
@@ -66,18 +74,24 @@ impl Method {
 impl MethodStats {
     pub(super) fn record_run(&mut self, took: Duration) {
         self.runs.record(took);
-        self.recent_runs.rotate_right(1);
-        self.recent_runs[0] = took;
-        self.last_run_at = Some(Instant::now());
+        self.recent_runs.record(took);
+    }
+}
+
+impl Recent {
+    pub(crate) fn record(&mut self, took: Duration) {
+        self.samples.rotate_right(1);
+        self.samples[0] = took;
+        self.last_at = Some(Instant::now());
     }
 
-    /// The median of the recent runs, so that a few slow ones cause no rejection.
-    pub(super) fn expected_run(&mut self) -> Duration {
-        if self.last_run_at.is_some_and(|at| at.elapsed() >= ESTIMATE_TTL) {
-            self.recent_runs.fill(Duration::ZERO);
+    /// The median, so that a few slow samples cause no rejection.
+    pub(super) fn estimate(&mut self, now: Instant) -> Duration {
+        if self.last_at.is_some_and(|at| now >= at + ESTIMATE_TTL) {
+            self.samples.fill(Duration::ZERO);
         }
-        let mut runs = self.recent_runs;
-        runs.sort_unstable();
-        runs[RECENT_RUNS / 2]
+        let mut samples = self.samples;
+        samples.sort_unstable();
+        samples[SAMPLES / 2]
     }
 }

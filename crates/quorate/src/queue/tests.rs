@@ -22,6 +22,7 @@ fn ms(count: u64) -> Duration {
 struct Leader {
     queue: Arc<Queue>,
     method: Method,
+    commit: Duration,
 }
 
 impl Leader {
@@ -31,15 +32,18 @@ impl Leader {
         leader
     }
 
-    /// Returns the time until the closure's end.
+    /// Returns the time until the commit's end.
     async fn run(&self, closure: Duration, deadline: Option<Duration>) -> Result<Duration, NoTurn> {
         let began = Instant::now();
         let mut ticket = self
             .queue
             .enter(&self.method, deadline.map(|deadline| began + deadline))?;
-        let _turn = ticket.turn(TIMEOUT).await?;
+        let turn = ticket.turn(TIMEOUT).await?;
         sleep(closure).await;
         ticket.record_run(closure);
+        drop((ticket, turn));
+        sleep(self.commit).await;
+        self.method.stats().recent_commits.record(self.commit);
         Ok(began.elapsed())
     }
 
@@ -77,6 +81,21 @@ async fn closures_that_the_median_underestimates_still_meet_their_deadlines() {
     let calls = Leader::start().load(60, &[1, 1, 148]).await;
     assert!(calls.iter().all(|(_, latency)| *latency < DEADLINE));
     assert!(calls.iter().filter(|(has_run, _)| *has_run).count() >= 60 * 16);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_commits_get_their_time_and_cause_no_rejection_below_the_capacity() {
+    let with_commit = |commit| Leader {
+        commit,
+        ..Leader::start()
+    };
+    let calls = with_commit(ms(700)).load(60, &[50]).await;
+    let in_time = calls
+        .iter()
+        .filter(|(has_run, latency)| *has_run && *latency < DEADLINE);
+    assert!(in_time.count() >= 60 * 19);
+    let calls = with_commit(ms(1_500)).load(15, &[1, 99]).await;
+    assert!(calls.iter().all(|(has_run, _)| *has_run));
 }
 
 #[tokio::test(start_paused = true)]
@@ -151,7 +170,7 @@ async fn a_waiter_that_responds_slowly_gets_a_turn_in_a_queue_that_is_never_empt
 
 #[tokio::test(start_paused = true)]
 async fn a_barrier_ends_when_its_transaction_is_no_longer_polled() {
-    let Leader { queue, method } = Leader::start();
+    let Leader { queue, method, .. } = Leader::start();
     let mut ticket = queue.enter(&method, None).unwrap();
     let turn = ticket.turn(TIMEOUT).await.unwrap();
     assert!(queue.begin_direct_write().is_none());

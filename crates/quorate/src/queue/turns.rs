@@ -21,7 +21,7 @@ const OFFER_TTL_FIRST: Duration = Duration::from_millis(1);
 const OFFER_TTL_MAX: Duration = Duration::from_millis(64);
 /// A call is admitted if its closure should end within this share of its remaining time.
 const ADMISSION_SHARE: f64 = 0.8;
-/// An admitted call is rejected once its closure cannot end within this share. The rest is left for the commit.
+/// An admitted call is rejected once its closure cannot end within this share. The rest is left for the response.
 const WAIT_SHARE: f64 = 0.9;
 /// After this much time in closures, a call first lets its runtime's other tasks run. With a single thread, new
 /// calls and finished commits would otherwise pile up in the runtime, where no deadline is checked.
@@ -139,13 +139,17 @@ impl Queue {
         method: &Method,
         deadline: Option<Instant>,
     ) -> Result<Ticket, NoTurn> {
-        let (now, expected_run) = (Instant::now(), method.stats().expected_run());
+        let now = Instant::now();
+        let expected_run = method.stats().recent_runs.estimate(now);
         let mut state = self.state();
         let mut start_by = None;
         if let Some(deadline) = deadline
             && !state.waiters.is_empty()
         {
             let remaining = deadline.saturating_duration_since(now);
+            // Commits vary, so they get twice the usual time. Slow ones alone must not reject every call.
+            let for_commit = (2 * method.stats().recent_commits.estimate(now)).min(remaining / 2);
+            let remaining = remaining - for_commit;
             if state.expected_wait() + expected_run > remaining.mul_f64(ADMISSION_SHARE) {
                 method.stats().rejections += 1;
                 return Err(NoTurn::TooLate);
