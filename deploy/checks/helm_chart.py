@@ -33,6 +33,11 @@ FEATURES = {
         "--set=recover.id=a,recover.from=quorate-1,tls.certManager.issuerRef.name=a",
         "--set=monitoring.serviceMonitor=true,monitoring.alerts=true,monitoring.labels.a=b",
     ],
+    "a program's variables and files": [
+        "--set=extraEnv[0].name=NAME,extraEnv[0].value=b,envFrom[0].secretRef.name=a",
+        "--set=extraVolumes[0].name=a,extraVolumes[0].secret.secretName=a",
+        "--set=extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/var/lib/quorate-files",
+    ],
     "placement and policy": [
         "--set=placement.nodeSelector.a=b,placement.tolerations[0].operator=Exists,placement.priorityClassName=a",
         "--set=image.pullSecrets[0]=a,storage.className=a,podAnnotations.a=b,reconciler.continuous=true",
@@ -45,6 +50,15 @@ REJECTED = {
     "replicas=4": "replicas",
     "replica=5": "replica",
     "command=scheduler": "command",
+    "extraEnv.A=b": "extraEnv",
+    "extraEnv[0].name=A,extraEnv[0].value=1": "string",
+    "extraEnv[0].name=QUORATE_DATA_DIR": "set by the chart",
+    "extraEnv[0].name=QUORATE_PROFILE": "set by the chart",
+    "extraEnv[0].name=NAMESPACE": "set by the chart",
+    "envFrom[0].secret=a": "envFrom",
+    "extraVolumes[0].name=data": "is taken",
+    "extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a": "not in extraVolumes",
+    "extraVolumes[0].name=a,extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/var/lib/quorate/data/": "would hide",
     "storage.size=20": "size",
     "resources.limits.memory=2": "memory",
     "backup.keep=0": "keep",
@@ -174,6 +188,19 @@ def own_command() -> Iterator[str]:
         yield "the value `command` must change the replicas' container, and nothing else"
 
 
+def own_variables_and_files() -> Iterator[str]:
+    for values in ([], FEATURES["restore, TLS and auth"]):
+        expected = render(values)
+        pod = stateful_set(expected)["template"]["spec"]
+        pod.setdefault("volumes", []).append({"name": "a", "secret": {"secretName": "a"}})
+        (container,) = pod["containers"]
+        container["env"].append({"name": "NAME", "value": "b"})
+        container["envFrom"] = [{"secretRef": {"name": "a"}}]
+        container["volumeMounts"].append({"name": "a", "mountPath": "/var/lib/quorate-files"})
+        if render([*values, *FEATURES["a program's variables and files"]]) != expected:
+            yield f"with {values}, extra variables and volumes must reach the replicas' container, and nothing else"
+
+
 CHECKS = {
     "the chart passes helm lint": lint,
     f"the chart rejects {len(REJECTED)} bad values": bad_values,
@@ -185,6 +212,7 @@ CHECKS = {
     "the fixed user can be removed": assigned_user,
     "a rollback starts no restore": rollback_hooks,
     "only the replicas run a user's command": own_command,
+    "only the replicas get a user's variables and files": own_variables_and_files,
 }
 
 

@@ -14,6 +14,12 @@ image:
 # All other containers run the image's entry point, which must stay `quorate`.
 command: []
 
+# Variables and files for that program, in Kubernetes' own forms. Only the replicas' container gets them.
+extraEnv: []
+envFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+
 # Settings of the replicas, by their keys in docs/reference/configuration.md.
 settings:
   # lan if all nodes are in one zone, region if they are in several regions.

@@ -141,6 +141,13 @@ spec:
             - name: {{ $variable }}
               value: {{ $value | quote }}
             {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with .Values.envFrom }}
+          envFrom:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: clients, containerPort: 2379}
             - {name: peers, containerPort: 2380}
@@ -174,7 +181,10 @@ spec:
             {{- if .Values.tls.clientSecretName }}
             - {name: client-tls, mountPath: /etc/quorate/client-tls, readOnly: true}
             {{- end }}
-      {{- if or $tls .Values.restore.id }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      {{- if or $tls .Values.restore.id .Values.extraVolumes }}
       volumes:
         {{- if $tls }}
         - name: tls
@@ -191,6 +201,9 @@ spec:
           persistentVolumeClaim:
             claimName: {{ include "quorate.restoreClaim" . | quote }}
             readOnly: true
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- end }}
   volumeClaimTemplates:

@@ -44,13 +44,35 @@ the value that an earlier request has left behind may stay. The chart of 0.2.0 d
 {{- if and .Values.tls.clientSecretName (not (include "quorate.tlsSecret" .)) }}
 {{- fail "tls.clientSecretName needs tls.secretName or tls.certManager.issuerRef" }}
 {{- end }}
+{{- $ownSettings := "^(name|replicas|peers_dns|group_size|join|data_dir|http|require_login|tls_.*)$" }}
 {{- $settings := include "quorate.settings" . | fromJson }}
 {{- range $variable, $_ := $settings }}
 {{- $key := trimPrefix "QUORATE_" $variable | lower }}
-{{- if regexMatch "^(name|replicas|peers_dns|group_size|join|data_dir|http|require_login|tls_.*)$" $key }}
+{{- if regexMatch $ownSettings $key }}
 {{- fail (printf "settings.%s is set by the chart" $key) }}
 {{- end }}
 {{- end }}
 {{- if and (regexMatch "(?i)^(true|yes|on|1)$" (get $settings "QUORATE_AUTH_CLIENT_CERT_USER")) (not .Values.tls.clientSecretName) }}
 {{- fail "settings.auth.client_cert_user needs tls.clientSecretName" }}
+{{- end }}
+{{- range .Values.extraEnv }}
+{{- $isOwnSetting := and (hasPrefix "QUORATE_" .name) (regexMatch $ownSettings (trimPrefix "QUORATE_" .name | lower)) }}
+{{- if or $isOwnSetting (hasKey $settings .name) (has .name (list "NAMESPACE" "QUORATE_SEEDS")) }}
+{{- fail (printf "extraEnv: %s is set by the chart" .name) }}
+{{- end }}
+{{- end }}
+{{- $volumes := list }}
+{{- range .Values.extraVolumes }}
+{{- if has .name (concat $volumes (list "data" "tls" "client-tls" "backup")) }}
+{{- fail (printf "extraVolumes: the name %s is taken" .name) }}
+{{- end }}
+{{- $volumes = append $volumes .name }}
+{{- end }}
+{{- range .Values.extraVolumeMounts }}
+{{- if not (has .name $volumes) }}
+{{- fail (printf "extraVolumeMounts: %s is not in extraVolumes" .name) }}
+{{- end }}
+{{- if regexMatch "^(/var/lib/quorate|/etc/quorate/(client-)?tls)(/|$)" (clean .mountPath) }}
+{{- fail (printf "extraVolumeMounts: %s would hide the replica's own files" .mountPath) }}
+{{- end }}
 {{- end }}
