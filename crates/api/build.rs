@@ -29,6 +29,7 @@ const SERVICES: &[&str] = &[
     "root",
     "session",
     "snapshot",
+    "table",
     "timestamp",
     "watch",
     "work",

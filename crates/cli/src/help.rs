@@ -10,7 +10,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Run replicas",
         &["serve", "etcd", "proxy", "config", "kubernetes"],
     ),
-    ("Operate a cluster", &["status", "leader", "member", "watch"]),
+    (
+        "Operate a cluster",
+        &["status", "leader", "member", "table", "watch"],
+    ),
     ("Back up and recover", &["snapshot", "recover", "fork"]),
     ("Run a program as active and standby", &["run", "role", "fence"]),
     (

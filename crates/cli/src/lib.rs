@@ -40,6 +40,7 @@ mod sessions;
 mod simulated_workers;
 mod snapshot;
 mod status;
+mod table;
 mod usage;
 mod watch;
 mod workers;
@@ -97,6 +98,8 @@ enum Command {
     Leader(leader::Arguments),
     /// List, promote, remove and replace members
     Member(member::Arguments),
+    /// Show the tables and the data version of a program that embeds Quorate
+    Table(table::Arguments),
     /// Show or transfer the active host of each active/standby service (see `run`)
     Role(role::Arguments),
     /// Run a program or hold a virtual IP address on at most one of several hosts
@@ -246,6 +249,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Status(status) => connect::block_on(status::run(status)),
         Command::Leader(arguments) => connect::block_on(leader::run(arguments)),
         Command::Member(arguments) => connect::block_on(member::run(arguments)),
+        Command::Table(arguments) => connect::block_on(table::run(arguments)),
         Command::Fence(arguments) => connect::block_on(fence::run(arguments)),
         Command::Role(arguments) => connect::block_on(role::run(arguments)),
         Command::Catalog(catalog) => connect::block_on(catalog::run(catalog)),

@@ -128,6 +128,14 @@ impl Cluster {
         Ok(response.members)
     }
 
+    /// Returns the sizes of an embedding program's tables, and its data version. The leader visits every row for it.
+    pub async fn tables(&self) -> Result<v1::ListTablesResponse, Error> {
+        let request = v1::ListTablesRequest::default();
+        self.handle
+            .call_leader("/quorate.v1.Tables/ListTables", request)
+            .await
+    }
+
     /// Waits for a leader newer than `old_leader`, or for any leader if `accept_any` is set.
     async fn next_leader(
         &self,

@@ -14,6 +14,7 @@ mod auth;
 mod context;
 mod convert;
 mod deadline;
+pub mod in_process;
 mod limits;
 mod routes;
 mod service;

@@ -22,6 +22,8 @@ pub(crate) const ROUTED_POOLS_MAX: usize = 1_024;
 /// The maximum size of a probe of a path. It needs no login, and its response is as large.
 pub(crate) const PROBE_BYTES_MAX: usize = 16 << 10;
 
+/// The tables in one response of `Tables`.
+pub(crate) const TABLES_LISTED_MAX: usize = 1_000;
 /// The programs in one response of `FencedPrograms`, the keys of each, and the bytes of each key.
 pub(crate) const FENCED_PROGRAMS_MAX: usize = 1_000;
 pub(crate) const FENCED_KEYS_MAX: usize = 8;

@@ -248,6 +248,7 @@ fn replica_process(config: &ClusterConfig, name: &str, node: NodeId, ports: Port
         ports,
         config.program.clone(),
         arguments,
+        config.variables.clone(),
         directory,
     )
 }

@@ -10,6 +10,7 @@ pub struct ClusterConfig {
     pub(crate) directory: PathBuf,
     pub(crate) replicas: usize,
     pub(crate) arguments: Vec<String>,
+    pub(crate) variables: Vec<(String, String)>,
 }
 
 impl ClusterConfig {
@@ -20,6 +21,7 @@ impl ClusterConfig {
             directory: directory.as_ref().to_owned(),
             replicas: 3,
             arguments: Vec::new(),
+            variables: Vec::new(),
         }
     }
 
@@ -37,6 +39,12 @@ impl ClusterConfig {
     /// The filter of the replicas' logs.
     pub fn log(self, filter: &str) -> Self {
         self.argument("--log").argument(filter)
+    }
+
+    /// Sets an environment variable of every replica.
+    pub fn variable(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.variables.push((name.into(), value.into()));
+        self
     }
 
     /// Adds an argument to every replica's `serve` command.

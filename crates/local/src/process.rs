@@ -13,6 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use quorate_types::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
@@ -38,8 +40,9 @@ pub struct Process {
     pub(crate) name: String,
     pub(crate) node: NodeId,
     pub(crate) ports: Ports,
-    pub(crate) program: PathBuf,
+    program: Mutex<PathBuf>,
     pub(crate) arguments: Vec<String>,
+    variables: Vec<(String, String)>,
     pub(crate) directory: PathBuf,
     instance: Mutex<Option<Instance>>,
     state: Arc<watch::Sender<ProcessState>>,
@@ -71,6 +74,7 @@ impl Process {
         ports: Ports,
         program: PathBuf,
         arguments: Vec<String>,
+        variables: Vec<(String, String)>,
         directory: PathBuf,
     ) -> Self {
         let state = Arc::new(watch::Sender::new(ProcessState::Exited("not started".to_owned())));
@@ -78,8 +82,9 @@ impl Process {
             name,
             node,
             ports,
-            program,
+            program: Mutex::new(program),
             arguments,
+            variables,
             directory,
             instance: Mutex::new(None),
             state,
@@ -163,22 +168,29 @@ impl Process {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn start(&self) -> Result<(), LocalError> {
+        let program = lock(&self.program).clone();
+        self.start_with(&program)
+    }
+
+    /// Like [`Self::start`], with another program. Later starts use it too.
+    pub fn start_with(&self, program: &Path) -> Result<(), LocalError> {
         let mut instance = self.instance();
         if !matches!(*self.state.borrow(), ProcessState::Exited(_)) {
             return Err(LocalError::Running(self.name.clone()));
         }
         let log = self.open_log()?;
         let spawn_error = |cause| LocalError::Spawn {
-            program: self.program.clone(),
+            program: program.to_owned(),
             cause,
         };
-        let child = Command::new(&self.program)
+        let child = Command::new(program)
             .args(&self.arguments)
             // Only the explicit arguments may configure TLS, so do not inherit these variables.
             .env_remove("QUORATE_TLS_CERT")
             .env_remove("QUORATE_TLS_KEY")
             .env_remove("QUORATE_TLS_CA")
             .env_remove("QUORATE_TLS_CLIENT_CA")
+            .envs(self.variables.iter().cloned())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::from(log))
@@ -192,6 +204,7 @@ impl Process {
             .and_then(|id| i32::try_from(id).ok())
             .and_then(Pid::from_raw);
         let pid = id.ok_or_else(|| spawn_error(std::io::Error::other("the started process has no id")))?;
+        *lock(&self.program) = program.to_owned();
         let child = Arc::new(Mutex::new(child));
         *instance = Some(Instance {
             pid,
@@ -241,6 +254,19 @@ impl Process {
         let has_exited = |state: &ProcessState| matches!(state, ProcessState::Exited(_));
         // Cannot fail, because `self` owns the sender.
         let _ = self.state.subscribe().wait_for(has_exited).await;
+    }
+
+    /// Whether `/readyz` responds with 200. For a paused replica, this waits until it resumes.
+    pub async fn is_ready(&self) -> bool {
+        let mut response = String::new();
+        let request = async {
+            let mut stream = TcpStream::connect(self.http_address()).await?;
+            stream
+                .write_all(b"GET /readyz HTTP/1.0\r\nHost: localhost\r\n\r\n")
+                .await?;
+            AsyncReadExt::read_to_string(&mut stream, &mut response).await
+        };
+        request.await.is_ok() && response.split(' ').nth(1) == Some("200")
     }
 
     /// The last lines of the replica's log.
@@ -341,6 +367,7 @@ mod tests {
             ports,
             program.into(),
             arguments,
+            Vec::new(),
             directory.to_owned(),
         )
     }

@@ -81,7 +81,11 @@ impl Builder {
     /// [`Self::start`] panics if another running replica has the same view.
     pub fn view<S: Default + Send + Sync + 'static>(mut self, view: &View<S>) -> Self {
         view.register();
-        let view = view.clone();
+        let view = if self.0.views_have_threads {
+            view.clone()
+        } else {
+            view.clone().without_thread()
+        };
         self.0
             .application
             .views

@@ -1,7 +1,9 @@
-//! Lets the leader change the items of a pool, in process and only in its own term.
+//! Lets the leader change the items and the policy of a pool, in process and only in its own term.
 
 use bytes::Bytes;
+use quorate_client::v1::PoolPolicy;
 use quorate_coordinator::PoolChange;
+use quorate_coordinator_api::in_process;
 use quorate_machine::Command;
 
 use crate::cancellation::uninterrupted;
@@ -26,23 +28,26 @@ impl LeaderGuard {
             .and_then(|pool| pool.item(key));
         let takes_no_space = stored.is_some_and(|item| item.payload.len() >= payload.len());
         let (key, payload) = (key.to_owned(), Bytes::copy_from_slice(payload));
-        self.change_pool(pool, PoolChange::Put { key, payload, weight }, takes_no_space)
+        let change = PoolChange::Put { key, payload, weight };
+        self.change_pool(change.in_pool(pool).into(), takes_no_space)
             .await
     }
 
     /// Deletes an item of a pool, if it exists, and only in this term.
     pub async fn delete_item(&self, pool: &str, key: &str) -> Result<(), StoreError> {
-        self.change_pool(pool, PoolChange::Delete(key.to_owned()), true)
-            .await
+        let change = PoolChange::Delete(key.to_owned());
+        self.change_pool(change.in_pool(pool).into(), true).await
     }
 
-    async fn change_pool(
-        &self,
-        pool: &str,
-        change: PoolChange,
-        takes_no_space: bool,
-    ) -> Result<(), StoreError> {
-        let command = Command::from(change.in_pool(pool));
+    /// Changes the fields of a pool's policy that are set in `change`, as `quorate_client::Pool::set_policy` does, but
+    /// only in this term. 0 selects a field's default. Every new leader may set the policy again.
+    pub async fn set_pool_policy(&self, pool: &str, change: PoolPolicy) -> Result<(), StoreError> {
+        let command = in_process::policy_command(pool, change).map_err(StoreError::Invalid)?;
+        let takes_no_space = self.store().read_local()?.0.pool(pool).is_some();
+        self.change_pool(command, takes_no_space).await
+    }
+
+    async fn change_pool(&self, command: Command, takes_no_space: bool) -> Result<(), StoreError> {
         uninterrupted(self.propose(&command, takes_no_space))
             .await?
             .map(drop)

@@ -5,7 +5,8 @@
 //! - [`Table`] and [`KeyStore`], for its replicated metadata, and [`View`], for what it derives from that;
 //! - [`Builder::leader_task`] and [`Builder::leader_service`], for code that runs on the leader only;
 //! - [`Call::transact`] and [`LeaderGuard::transact`], with which that code reads and writes;
-//! - [`Program`], for the flags, log and signals of `quorate serve`, and [`LocalCluster`], for its tests.
+//! - [`Program`], for the flags, log and signals of `quorate serve`;
+//! - [`TestCoordinator`] and [`LocalCluster`], for its tests.
 //!
 //! Without [`Program`], start a replica as below. Your program then handles signals and the `tracing`
 //! subscriber, and exits after [`Coordinator::fault`]. Several coordinators can run in one process.
@@ -61,6 +62,7 @@ mod service;
 mod startup;
 mod store;
 mod supervision;
+mod testing;
 mod threads;
 mod tls;
 
@@ -73,25 +75,28 @@ pub use error::StartError;
 pub use leader_guard::{LeaderGuard, NotLeading};
 pub use leader_task::TaskError;
 pub use program::Program;
-pub use program::local_cluster::LocalCluster;
+pub use program::local_cluster::{LocalCluster, LocalClusterBuilder};
 pub use program::serve::ServeArgs;
 pub use service::call::Call;
 pub use service::caller::Caller;
 pub use store::error::StoreError;
 pub use store::handle::KeyStore;
 pub use store::pool_workers::{WorkerChange, WorkerInfo, WorkerWatch};
+pub use store::read_tables::ReadTables;
 pub use store::snapshot::Snapshot;
 pub use store::table::{Row, Table};
 pub use store::transaction::Transaction;
 pub use store::txn::Txn;
 pub use store::view::{View, ViewWatch};
 pub use store::watch::{RowChange, TableWatch};
+pub use testing::coordinator::TestCoordinator;
 
-/// For the `quorate` binary only.
+/// For the `quorate` binary and this repository's tests only.
 #[doc(hidden)]
 pub mod unstable {
     pub use crate::program::run::to_failure;
     pub use crate::program::serve::{read_settings, run_replica, serve};
+    pub use crate::testing::pipes::PipeNetwork;
 }
 
 /// Inspects backup files and restores new clusters from them. [`Replica::backup`] takes a backup.
@@ -110,6 +115,7 @@ pub mod recovery {
     pub use quorate_store::{Identity, LogState, SalvageReport};
 }
 
+pub use quorate_client::v1::{PoolItem, PoolPolicy};
 pub use quorate_etcd::limits::{REQUEST_BYTES_CEILING, TXN_OPS_MAX};
 pub use quorate_etcd::{ETCD_RELEASE, LeasePolicy, LeasePolicyError};
 pub use quorate_host::{Clock, Network, SystemClock, Tcp};

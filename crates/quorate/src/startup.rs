@@ -54,6 +54,7 @@ pub(crate) struct StartOptions {
     pub(crate) network: Arc<dyn Network>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) own_threads: Option<bool>,
+    pub(crate) views_have_threads: bool,
     pub(crate) logs_raft: bool,
     pub(crate) application: Application,
 }
@@ -100,6 +101,7 @@ impl Default for StartOptions {
             network: Arc::new(Tcp),
             clock: Arc::new(SystemClock),
             own_threads: None,
+            views_have_threads: true,
             logs_raft: false,
             application: Application::default(),
         }

@@ -49,6 +49,7 @@ const SERVICES: &[&str] = &[
     "quorate.v1.Sessions",
     "quorate.v1.Snapshots",
     "quorate.v1.StaleRoot",
+    "quorate.v1.Tables",
     "quorate.v1.Timestamps",
     "quorate.v1.Watch",
     "quorate.v1.WorkerHealth",

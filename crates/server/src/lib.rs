@@ -29,6 +29,7 @@ mod relay;
 mod server;
 pub mod status_message;
 mod streams;
+pub mod tables;
 
 pub use accept::accept;
 pub use console::report::program_report_of;

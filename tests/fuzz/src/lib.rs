@@ -30,7 +30,6 @@ mod naive;
 mod naive_catalog;
 #[path = "../../../crates/machine/tests/properties/naive_kv.rs"]
 mod naive_kv;
-mod pipes;
 mod replica;
 
 pub use decoders::{config, entry, envelope, snapshot};

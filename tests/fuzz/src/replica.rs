@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use http::uri::PathAndQuery;
 use prost_reflect::DescriptorPool;
+use quorate::unstable::PipeNetwork;
 use quorate::{
     Clock, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network,
     format_error_chain,
@@ -21,7 +22,6 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::input::split_messages;
-use crate::pipes::PipeNetwork;
 
 const CLIENT_ADDRESS: &str = "127.0.0.1:1";
 const PEER_ADDRESS: &str = "127.0.0.1:2";

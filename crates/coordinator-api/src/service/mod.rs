@@ -15,6 +15,7 @@ mod pools;
 mod roles;
 mod sessions;
 mod snapshots;
+mod tables;
 mod timestamps;
 mod unary;
 mod watch;
@@ -79,6 +80,7 @@ pub fn start(
     };
     let snapshots = snapshots::Snapshots::new(context.clone());
     let policies = policies::Policies(context.clone());
+    let tables = tables::Tables::new(context.clone());
     let timestamps = timestamps::Timestamps(context.clone());
     let watch = watch::Watch(context.clone());
     let health = worker_health::WorkerHealth(context.clone());
@@ -100,6 +102,7 @@ pub fn start(
         .add_service(with_limit!(pool_policies_server::PoolPoliciesServer, policies))
         .add_service(with_limit!(sessions_server::SessionsServer, sessions))
         .add_service(with_limit!(snapshots_server::SnapshotsServer, snapshots))
+        .add_service(with_limit!(tables_server::TablesServer, tables))
         .add_service(with_limit!(timestamps_server::TimestampsServer, timestamps))
         .add_service(with_limit!(watch_server::WatchServer, watch))
         .add_service(with_limit!(worker_health_server::WorkerHealthServer, health))

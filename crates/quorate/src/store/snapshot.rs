@@ -14,6 +14,8 @@ use super::table::{Row, Table};
 const PAGE_ROWS: usize = 64;
 
 /// All tables at one revision. Taking it copies nothing, but it keeps replaced rows in memory until it is dropped.
+///
+/// [`ReadTables`](crate::ReadTables) gives it the read methods of a transaction.
 #[derive(Clone)]
 pub struct Snapshot(pub(crate) StateImage);
 
@@ -36,11 +38,31 @@ impl Snapshot {
         keys: R,
     ) -> impl Iterator<Item = Result<Row<T>, StoreError>> + use<'_, T, R> {
         let stored = |key: &&str| table.stored_key(key).into_bytes();
-        let end = keys.end_bound().map(stored);
-        let mut next_start = Some(match keys.start_bound() {
+        let start = match keys.start_bound() {
             Unbounded => Included(stored(&"")),
             start => start.map(stored),
-        });
+        };
+        self.scan(table, start, keys.end_bound().map(stored))
+    }
+
+    pub(super) fn rows_with_prefix<T>(
+        &self,
+        table: Table<T>,
+        prefix: &str,
+    ) -> impl Iterator<Item = Result<Row<T>, StoreError>> + use<'_, T> {
+        let start = table.stored_key(prefix).into_bytes();
+        // UTF-8 never contains this byte.
+        let end = [&start[..], &[0xff]].concat();
+        self.scan(table, Included(start), Excluded(end))
+    }
+
+    fn scan<T>(
+        &self,
+        table: Table<T>,
+        start: Bound<Vec<u8>>,
+        end: Bound<Vec<u8>>,
+    ) -> impl Iterator<Item = Result<Row<T>, StoreError>> + use<'_, T> {
+        let mut next_start = Some(start);
         let pages = std::iter::from_fn(move || {
             let start = next_start.take()?;
             let rows = self.0.kv_rows((as_slice(&start), Unbounded));

@@ -66,7 +66,7 @@ impl<T: Serialize + DeserializeOwned> Table<T> {
             assert!(*first != b'/', "a table's name cannot contain a slash");
             rest = others;
         }
-        Self::json(["/tables/", name, "/"])
+        Self::json([quorate_server::tables::PREFIX, name, "/"])
     }
 
     pub(super) const fn json(prefix: [&'static str; 3]) -> Self {

@@ -79,6 +79,7 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
         "Campaign Proclaim Leader Observe Resign",
     ),
     (Access::Etcd, "v3lockpb.Lock", "Lock Unlock"),
+    (Access::User, "quorate.v1.Tables", "ListTables"),
     (Access::Root, "quorate.v1.Cluster", "TransferLeadership"),
     (Access::Root, "quorate.v1.FencedPrograms", "ListFencedPrograms"),
     (Access::Root, "quorate.v1.Members", "Change"),

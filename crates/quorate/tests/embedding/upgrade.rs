@@ -1,13 +1,11 @@
-//! Two releases of one program, from `tests/upgrade`, as real processes.
+//! Two releases of one program, from `tests/upgrade`, as real processes. This uses only the public API.
 
 use std::cell::{Cell, RefCell};
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use quorate_api::etcdserverpb::{RangeRequest, kv_client::KvClient};
-use quorate_client::Client;
-use quorate_local::{Cluster, ClusterConfig, Process};
+use quorate::LocalCluster;
 use serde_json::{Value, json};
 
 use crate::cluster::{LONG, until};
@@ -15,8 +13,8 @@ use crate::echo::call;
 
 const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// Makes `link` lead to a release. Cargo builds both before it runs the tests.
-fn install(link: &Path, release: &str) {
+/// Cargo builds both releases before it runs the tests.
+pub(crate) fn binary(release: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let path = test
         .ancestors()
@@ -24,8 +22,7 @@ fn install(link: &Path, release: &str) {
         .unwrap()
         .join(format!("examples/upgrade_{release}"));
     assert!(path.exists(), "`cargo test -p quorate` builds {path:?}");
-    let _ = std::fs::remove_file(link);
-    std::os::unix::fs::symlink(path, link).unwrap();
+    path
 }
 
 /// The load writes dozens of rows a second that the old build cannot decode.
@@ -36,14 +33,8 @@ fn assert_row_warnings_are_rare(log: &str, elapsed: Duration) {
 
 #[tokio::test]
 async fn no_row_or_field_is_lost_in_an_upgrade_a_rollback_a_raise_and_a_late_rollback() {
-    let directory = tempfile::tempdir().unwrap();
-    let link = directory.path().join("program");
-    install(&link, "first");
-    let cluster = Cluster::start(ClusterConfig::new(&link, directory.path()))
-        .await
-        .unwrap();
-    cluster.ready(LONG).await.unwrap();
-    let client = Client::builder(cluster.seeds()).deadline(LONG).connect().unwrap();
+    let cluster = LocalCluster::start(binary("first")).await.unwrap();
+    let client = cluster.client().with_deadline(LONG);
     let channel = client.leader_channel().with_request_ids();
 
     let (responses, is_done) = (RefCell::new(Vec::new()), Cell::new(false));
@@ -54,40 +45,37 @@ async fn no_row_or_field_is_lost_in_an_upgrade_a_rollback_a_raise_and_a_late_rol
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }));
-    let lead = async |process: &Process| {
+    let lead = async |name: &str| {
         // An older build may have handed over again before the transfer returns.
-        let _ = client.cluster().transfer_leadership(Some(process.node())).await;
+        let _ = cluster.transfer_leadership(name).await;
         let count = responses.borrow().len() + 3 * TOPICS.len();
         until(async || (responses.borrow().len() >= count).then_some(())).await;
     };
-    let kill_as_leader_and_start = async |process: &Process, release| {
-        lead(process).await;
-        process.kill().unwrap();
-        process.exited().await;
-        install(&link, release);
-        process.start().unwrap();
-        cluster.ready(LONG).await.unwrap();
-        lead(process).await;
+    let kill_as_leader_and_start = async |name: &str, release| {
+        lead(name).await;
+        cluster.kill(name).await.unwrap();
+        cluster.restart_with(name, binary(release)).await.unwrap();
+        lead(name).await;
     };
     let steps = async {
-        let (processes, raise) = (cluster.processes(), || call(channel.clone(), "raise".to_owned()));
+        let (names, raise) = (cluster.names(), || call(channel.clone(), "raise".to_owned()));
         for release in ["second", "first", "second"] {
-            for (number, process) in processes.iter().enumerate() {
+            for (number, name) in names.iter().enumerate() {
                 if number > 0 {
                     let rejected = raise().await.unwrap_err();
                     assert!(rejected.message().contains("cannot raise"), "{rejected}");
                 }
-                kill_as_leader_and_start(process, release).await;
+                kill_as_leader_and_start(name, release).await;
             }
         }
         let began = Instant::now();
         raise().await.unwrap();
-        for (process, release) in processes.iter().zip(["first", "second", "second"]) {
-            kill_as_leader_and_start(process, release).await;
+        for (name, release) in names.iter().zip(["first", "second", "second"]) {
+            kill_as_leader_and_start(name, release).await;
         }
-        kill_as_leader_and_start(&processes[1], "first").await;
+        kill_as_leader_and_start(names[1], "first").await;
         // A transfer goes to another voter if its target is slow, so the old build may have yet to lead.
-        let log = || std::fs::read_to_string(processes[0].log_path()).unwrap();
+        let log = || cluster.log(names[0]).unwrap();
         let has_led = |log: String| {
             log.rsplit("replica started")
                 .next()
@@ -95,7 +83,7 @@ async fn no_row_or_field_is_lost_in_an_upgrade_a_rollback_a_raise_and_a_late_rol
                 .contains("starting the leader's")
         };
         until(async || {
-            lead(&processes[0]).await;
+            lead(names[0]).await;
             has_led(log()).then_some(())
         })
         .await;
@@ -106,9 +94,6 @@ async fn no_row_or_field_is_lost_in_an_upgrade_a_rollback_a_raise_and_a_late_rol
     };
     tokio::join!(load, Box::pin(steps));
 
-    let mut kv = KvClient::connect(format!("http://{}", cluster.seeds()[2]))
-        .await
-        .unwrap();
     let responses = responses.take();
     for topic in TOPICS {
         let releases = Vec::from_iter(
@@ -121,21 +106,13 @@ async fn no_row_or_field_is_lost_in_an_upgrade_a_rollback_a_raise_and_a_late_rol
             releases.split_at(releases.iter().position(|release| *release == "raised").unwrap());
         assert!(before.contains(&"first") && before.contains(&"second"));
         assert!(after.iter().all(|release| *release == "raised"));
-        let mut rows = async |table| {
-            let key = format!("/tables/{table}/{topic}");
-            let request = RangeRequest {
-                range_end: format!("{key}~").into(),
-                key: key.into(),
-                ..Default::default()
-            };
-            kv.range(request).await.unwrap().into_inner().kvs
-        };
         let policy = ["Compact", "Delete"][releases.len() % 2];
+        let row = json!({"writes": releases.len(), "new_writes": after.len(), "policy": policy});
+        let shown = call(channel.clone(), format!("show {topic}")).await.unwrap();
         assert_eq!(
-            serde_json::from_slice::<Value>(&rows("topics").await[0].value).unwrap(),
-            json!({"writes": releases.len(), "new_writes": after.len(), "policy": policy})
+            serde_json::from_str::<Value>(&shown).unwrap(),
+            json!([releases.len(), row])
         );
-        assert_eq!(rows("partitions").await.len(), releases.len());
     }
     println!("{} calls", responses.len());
 }

@@ -7,7 +7,7 @@ mod echo;
 
 use std::collections::BTreeSet;
 
-use quorate::{Builder, LeaderGuard, RowChange, StoreError, Table, TaskError, Transaction, Txn, View};
+use quorate::{Builder, LeaderGuard, ReadTables, RowChange, StoreError, Table, TaskError, Transaction, View};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::Response;
@@ -35,11 +35,22 @@ async fn delete_orphans(leader: LeaderGuard, view: View<Keys>) -> Result<(), Tas
                 .find(|key| !keys.topics.contains(&key[..1]))
                 .cloned()
         });
-        leader.txn(Txn::new().delete(PARTITIONS, &orphan.await)).await?;
+        let orphan = orphan.await;
+        let deletion = leader.transact(|tx| {
+            tx.delete(PARTITIONS, &orphan);
+            Ok(())
+        });
+        deletion.await?;
     }
 }
 
-/// A request is `raise`, or the key of a partition, whose first letter names the topic.
+/// The number of a topic's partitions and its stored row, as a JSON array.
+fn show(tables: &impl ReadTables, topic: &str) -> Result<String, StoreError> {
+    let row = tables.get(Table::<serde_json::Value>::new("topics"), topic)?;
+    Ok(serde_json::json!([tables.prefix(PARTITIONS, topic).count(), row]).to_string())
+}
+
+/// A request is `raise`, `show TOPIC`, or the key of a partition, whose first letter names the topic.
 pub(crate) fn configure<T: Default + Serialize + DeserializeOwned + 'static>(
     builder: Builder,
     update: fn(&Transaction<'_>, &mut T) -> Result<&'static str, StoreError>,
@@ -51,6 +62,9 @@ pub(crate) fn configure<T: Default + Serialize + DeserializeOwned + 'static>(
         if key == "raise" {
             call.leader().store().raise_data_version(1).await?;
             return Ok(Response::new(key));
+        }
+        if let Some(topic) = key.strip_prefix("show ") {
+            return Ok(Response::new(show(&call.leader().store().read().await?, topic)?));
         }
         call.transact(|tx| {
             let mut topic = tx.get(topics, &key[..1])?.unwrap_or_default();

@@ -11,6 +11,7 @@ mod history;
 mod link;
 mod pools;
 pub(crate) mod report;
+mod table_sizes;
 mod warnings;
 mod workers;
 
@@ -28,6 +29,7 @@ use crate::metrics::MeteredRoutes;
 use collect::Collector;
 use history::{Counters, DurationBuckets, SAMPLE_INTERVAL};
 use report::Reporter;
+use table_sizes::TableSizes;
 
 /// The maximum number of queued report requests from peers. Each peer has at most one in flight.
 const REPORT_QUEUE_CAPACITY: usize = 16;
@@ -70,11 +72,13 @@ impl Console {
                 history: Mutex::default(),
                 listener: sources.listener.as_deref(),
             };
+            let table_sizes = TableSizes::default();
             tokio::join!(
                 sample(&sources, &reporter),
                 record_leader_changes(&reporter),
                 respond_to_peers(&reporter, request_receiver),
-                refresh(&sources, &reporter, &refresh_requested, &publish),
+                table_sizes.measure_on_request(&sources.replica),
+                refresh(&sources, &reporter, &table_sizes, &refresh_requested, &publish),
             );
         };
         (console, Box::pin(task))
@@ -139,6 +143,7 @@ async fn respond_to_peers(reporter: &Reporter<'_>, mut requests: mpsc::Receiver<
 async fn refresh(
     sources: &ConsoleSources,
     reporter: &Reporter<'_>,
+    table_sizes: &TableSizes,
     refresh_requested: &Notify,
     publish: &watch::Sender<Bytes>,
 ) {
@@ -146,12 +151,14 @@ async fn refresh(
     loop {
         refresh_requested.notified().await;
         let next = Instant::now() + CONSOLE_REFRESH_INTERVAL;
+        table_sizes.request();
         let collected = collector.collect(reporter).await;
         let image = sources.replica.stale_image().ok();
         let now_ms = sources.environment.clock.unix_ms();
-        // The console has no login, so it must not reveal names of workers, collections or elected roles.
+        // The console has no login, so it must not reveal names of workers, collections, tables or elected roles.
         let hides_names = sources.environment.requires_client_auth;
-        let document = document::build(&collected, image, now_ms, hides_names);
+        let mut document = document::build(&collected, image, now_ms, hides_names);
+        document["tables"] = table_sizes.json(hides_names);
         publish.send_replace(document.to_string().into());
         sleep_until(next).await;
     }

@@ -44,6 +44,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     asset!("overview.js", SCRIPT),
     asset!("members.js", SCRIPT),
     asset!("charts.js", SCRIPT),
+    asset!("tables.js", SCRIPT),
     asset!("timeline.js", SCRIPT),
     asset!("workers.js", SCRIPT),
 ];

@@ -53,7 +53,7 @@ use crate::hostile::assert_still_serving;
 use fixture::Fixture;
 
 /// The requests of these methods are empty, or hold only a field without invalid values.
-const METHODS_WITHOUT_BAD_INPUT: [&str; 10] = [
+const METHODS_WITHOUT_BAD_INPUT: [&str; 11] = [
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
     "/quorate.v1.FencedPrograms/ListFencedPrograms",
@@ -63,6 +63,7 @@ const METHODS_WITHOUT_BAD_INPUT: [&str; 10] = [
     "/quorate.v1.Query/CheckBalanceStatus",
     "/quorate.v1.Query/ListResourceGroups",
     "/quorate.v1.Snapshots/Save",
+    "/quorate.v1.Tables/ListTables",
     "/quorate.v1.WorkerHealth/ListSickWorkers",
 ];
 

@@ -5,6 +5,7 @@ import { html, show, span, state } from "./dom.js";
 import { clock } from "./format.js";
 import { membersTable } from "./members.js";
 import { health, overview, warnings } from "./overview.js";
+import { dataVersion, hasTables, tableSizes } from "./tables.js";
 import { timeline } from "./timeline.js";
 import { poolsTable, rolesTable, workersTable } from "./workers.js";
 
@@ -27,6 +28,11 @@ function showCluster(cluster) {
   show("members", membersTable(cluster));
   showCharts(cluster);
   show("timeline", timeline(cluster));
+  document.getElementById("tables-section").hidden = !hasTables(cluster);
+  if (hasTables(cluster)) {
+    show("data-version", dataVersion(cluster));
+    show("tables", tableSizes(cluster));
+  }
   show("pools", poolsTable(cluster));
   show("roles", rolesTable(cluster));
   show("workers", workersTable(cluster));

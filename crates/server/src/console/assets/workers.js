@@ -6,7 +6,7 @@ import { capitalized, count, elapsed, plural } from "./format.js";
 const NO_STATE = "This replica has no copy of the cluster's state.";
 const HIDDEN = "Names are hidden because clients must authenticate.";
 
-function framed(cluster, columns, { rows, total }, command) {
+export function framed(cluster, columns, { rows, total }, command) {
   const remarks = [
     rows.length < total && `Showing ${count(rows.length)} of ${count(total)}.`,
     cluster.names_hidden && HIDDEN,

@@ -1,4 +1,4 @@
-//! An in-process network of duplex pipes, so that fuzz targets can call a replica without sockets.
+//! An in-process network of duplex pipes, so that tests can call a replica without sockets.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,11 +11,11 @@ use tokio::sync::mpsc;
 
 const BUFFER_BYTES: usize = 64 * 1024;
 /// The maximum number of connections waiting to be accepted. Further ones are refused.
-const BACKLOG: usize = 16;
+const BACKLOG: usize = 1_024;
 
 /// The listeners, by address.
 #[derive(Debug, Default)]
-pub(crate) struct PipeNetwork(Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>);
+pub struct PipeNetwork(Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>);
 
 impl Network for PipeNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {

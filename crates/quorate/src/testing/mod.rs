@@ -1,0 +1,4 @@
+//! A replica in memory, for the unit tests of a program.
+
+pub(crate) mod coordinator;
+pub(crate) mod pipes;

@@ -1,0 +1,71 @@
+//! The sizes of the tables, as the CLI and the console get them.
+
+use quorate::{Table, TestCoordinator};
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, until};
+
+async fn put_all(coordinator: &TestCoordinator, keys: &[String]) {
+    let write = coordinator.leader().transact(|tx| {
+        for key in keys {
+            tx.put(Table::raw(""), key, &b"abc".to_vec());
+        }
+        Ok(())
+    });
+    write.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_current_rows_of_tables_count_and_the_listing_is_bounded() {
+    let coordinator = TestCoordinator::start(|builder| builder).await.unwrap();
+    let list = async || coordinator.client().cluster().tables().await.unwrap();
+    let empty = list().await;
+    assert_eq!((empty.total, empty.data_version), (0, Some(0)));
+
+    let keys = "/tables/a/1 /tables/a/2/3 /tables/ab/ /tables/a /tables//x /tables0/a/1".split(' ');
+    let keys = Vec::from_iter(keys.map(str::to_owned));
+    put_all(&coordinator, &keys).await;
+    put_all(&coordinator, &keys).await;
+    let tables = list().await.tables;
+    let sizes = Vec::from_iter(tables.iter().map(|table| (&*table.name, table.rows, table.bytes)));
+    assert_eq!(sizes, [("a", 2, 30), ("ab", 1, 14)]);
+
+    let mut keys = Vec::from_iter((0..1_100).map(|number| format!("/tables/t{number}/")));
+    keys.push(format!("/tables/{}/", "b".repeat(1_000)));
+    keys.push("/quorate/data-version".to_owned());
+    put_all(&coordinator, &keys).await;
+    let many = list().await;
+    assert_eq!(
+        (many.total, many.tables.len(), many.data_version),
+        (1_103, 1_000, None)
+    );
+    assert_eq!((many.tables[2].name.len(), many.tables[999].rows), (255, 1));
+}
+
+#[tokio::test]
+async fn the_console_shows_no_contents_and_hides_names_if_login_is_required() {
+    for (is_login_required, name) in [(false, json!("secret")), (true, Value::Null)] {
+        let cluster = Cluster::start(1, |_, builder| {
+            builder
+                .http("127.0.0.1:0")
+                .data_version(2)
+                .require_login(is_login_required)
+        })
+        .await;
+        cluster.etcd_put("/tables/secret/private", "private").await;
+        cluster.at(0).store().raise_data_version(2).await.unwrap();
+        let document = until(async || {
+            let response = cluster.http_get(0, "/console.json").await;
+            let document: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).unwrap();
+            document["tables"].is_object().then_some(document)
+        })
+        .await;
+        let rows = json!([{"name": name, "rows": 1, "bytes": 29}]);
+        assert_eq!(
+            document["tables"],
+            json!({"data_version": 2, "total": 1, "rows": rows})
+        );
+        assert!(!document.to_string().contains("private"));
+        assert_eq!(document.to_string().contains("secret"), !is_login_required);
+    }
+}
