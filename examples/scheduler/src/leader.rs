@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate::{Builder, Call, LeaderGuard, StoreError, TaskError, Txn, View};
+use quorate::{Builder, Call, LeaderGuard, StoreError, TaskError, View};
 use tonic::{Request, Response, Status};
 
 use crate::proto::scheduler_server::{Scheduler, SchedulerServer};
@@ -12,37 +12,51 @@ use crate::state::{JOBS, Job, POOL, Queues, REPORTS, Report, SHARDS};
 
 /// Far below a transaction's limit, because a claim stores the payload twice: in the job and in the response.
 const PAYLOAD_BYTES_MAX: usize = 65_536;
-/// No two leaders have the same token, so a counter in memory completes an id. `tx.id()` would add a commit to a takeover.
-static SUBMITTED: AtomicU64 = AtomicU64::new(0);
 
 pub fn configure(builder: Builder) -> Builder {
     let queues = View::of(JOBS, Queues::apply);
+    let service = Service {
+        queues: queues.clone(),
+        submitted: AtomicU64::new(0),
+    };
     builder
         .request_bytes_in_flight_max(64 << 20)
         .view(&queues)
-        .leader_service(SchedulerServer::new(Service(queues.clone())))
+        .leader_service(SchedulerServer::new(service))
         .leader_task(move |leader| lead(leader, queues.clone()))
 }
 
 /// Offers the shards to workers, and then writes a report every second.
 async fn lead(leader: LeaderGuard, queues: View<Queues>) -> Result<(), TaskError> {
-    for shard in 0..SHARDS {
-        leader.put_item(POOL, &shard.to_string(), &[], 1).await?;
-    }
+    let offer = leader.transact(|tx| {
+        for shard in 0..SHARDS {
+            tx.put_item(POOL, &shard.to_string(), &[], 1);
+        }
+        Ok(())
+    });
+    offer.await?;
     loop {
         let report = Report {
             unfinished: queues.read(Queues::unfinished).await,
             leader: leader.token(),
         };
-        match leader.txn(Txn::new().put(REPORTS, "latest", &report)).await {
+        let write = leader.transact(|tx| {
+            tx.put(REPORTS, "latest", &report);
+            Ok(())
+        });
+        match write.await {
             // A full store is no reason to fail, because another leader could do no better.
-            Ok(_) | Err(StoreError::Full(_)) => tokio::time::sleep(Duration::from_secs(1)).await,
+            Ok(()) | Err(StoreError::Full(_)) => tokio::time::sleep(Duration::from_secs(1)).await,
             Err(error) => return Err(error.into()),
         }
     }
 }
 
-struct Service(View<Queues>);
+struct Service {
+    queues: View<Queues>,
+    /// No two leaders have the same token, so a counter in memory completes an id. `tx.id()` would add a commit to a takeover.
+    submitted: AtomicU64,
+}
 
 #[tonic::async_trait]
 impl Scheduler for Service {
@@ -52,7 +66,8 @@ impl Scheduler for Service {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(Status::invalid_argument("the payload is larger than 64 KiB"));
         }
-        let (leader, number) = (call.leader().token(), SUBMITTED.fetch_add(1, Ordering::Relaxed));
+        let leader = call.leader().token();
+        let number = self.submitted.fetch_add(1, Ordering::Relaxed);
         let id = format!("{leader:012x}-{number:012x}");
         let job = Job {
             shard: (number % SHARDS).to_string(),
@@ -71,7 +86,7 @@ impl Scheduler for Service {
         let call = Call::of(&request)?;
         let ClaimRequest { shard, token } = request.into_inner();
         // The view lacks the claims that are in flight, so it only suggests jobs, and `tx` decides.
-        let candidates = self.0.read(|queues| queues.oldest(&shard, token)).await;
+        let candidates = self.queues.read(|queues| queues.oldest(&shard, token)).await;
         call.transact(|tx| {
             for id in &candidates {
                 if let Some(mut job) = tx.get(JOBS, id)?.filter(|job| job.owner < token) {

@@ -3,6 +3,8 @@
 mod leader;
 mod proto;
 mod state;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 use std::time::{Duration, Instant};

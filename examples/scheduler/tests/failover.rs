@@ -1,6 +1,6 @@
 //! Tests the scheduler on three real replicas.
 
-use quorate::LocalCluster;
+use quorate::{LocalCluster, TaskError};
 
 use scheduler_client::SchedulerClient;
 
@@ -50,4 +50,36 @@ async fn each_job_is_accepted_and_claimed_once_while_leaders_die() {
     accepted.sort();
     claimed.sort();
     assert_eq!(claimed, accepted);
+}
+
+/// `PREVIOUS_SCHEDULER` names the binary of the last release. Without it, this is a rolling restart.
+#[tokio::test]
+async fn no_job_is_lost_in_a_rolling_upgrade() -> Result<(), TaskError> {
+    let current = env!("CARGO_BIN_EXE_scheduler");
+    let previous = std::env::var("PREVIOUS_SCHEDULER").unwrap_or(current.to_owned());
+    let cluster = LocalCluster::start(previous).await?;
+    let client = cluster.client().with_deadline(std::time::Duration::from_secs(60));
+    let mut scheduler = SchedulerClient::new(client.leader_channel().with_request_ids());
+
+    let mut accepted = Vec::new();
+    for name in cluster.names() {
+        accepted.push(scheduler.submit(SubmitRequest::default()).await?.into_inner().id);
+        cluster.restart_with(name, current).await?;
+    }
+
+    let mut claimed = Vec::new();
+    for number in 0..4 * accepted.len() {
+        let shard = (number % 4).to_string();
+        claimed.push(
+            scheduler
+                .claim(ClaimRequest { shard, token: 1 })
+                .await?
+                .into_inner()
+                .id,
+        );
+    }
+    claimed.retain(|id| !id.is_empty());
+    claimed.sort();
+    assert_eq!(claimed, accepted);
+    Ok(())
 }
