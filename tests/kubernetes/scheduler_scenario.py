@@ -1,14 +1,33 @@
 """examples/scheduler as a StatefulSet: its leader is killed, and the next leader's pod is deleted, while jobs arrive."""
 
+import json
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import leader
-from namespace import Namespace
+from namespace import ROOT, Namespace
 from release import BACKUPS, Release
 from workers_scenario import roll_out_workers
+
+
+def install(namespace, release):
+    """Installs the chart with the values that the manual shows."""
+    values = namespace.directory / "values.yaml"
+    values.write_text((ROOT / "docs/embedding-deployment.md").read_text().split("```yaml")[1].split("```")[0])
+    namespace.kubectl("create", "secret", "generic", "scheduler", "--from-literal=token=sesame")
+    # The chart's own variable must win, or no replica would start.
+    namespace.kubectl("create", "configmap", "scheduler", "--from-literal=BUCKET=jobs", "--from-literal=QUORATE_NAME=wrong")
+    release.install(*BACKUPS, flags=[f"--values={values}"])
+
+
+def check_pods(namespace):
+    for pod in ("quorate-0", "quorate-1", "quorate-2"):
+        found = namespace.kubectl("exec", pod, "--", "sh", "-c", "echo $API_TOKEN $BUCKET $(cat /etc/scheduler/token)")
+        assert found == b"sesame jobs sesame\n", (pod, found)
+    listing = json.loads(namespace.kubectl("exec", "quorate-0", "--", "quorate", "table", "list", "--output=json"))
+    assert {table["name"]: table["rows"] for table in listing["tables"]}["reports"] == 1, listing
 
 
 def fail_leaders(namespace, accepted):
@@ -33,7 +52,7 @@ def fail_leaders(namespace, accepted):
 
 def scenario(namespace, binary):
     release = Release(namespace)
-    release.install("image.repository=scheduler,image.tag=0.1.0,command={scheduler}", *BACKUPS)
+    install(namespace, release)
     namespace.wait_for_dns()
     # These run `quorate` from the same image.
     release.test()
@@ -63,6 +82,7 @@ def scenario(namespace, binary):
             submitting.result()
     namespace.wait("every job has run", lambda: set(accepted) <= set(ran()))
     assert sorted(ran()) == sorted(accepted), "a job ran twice"
+    check_pods(namespace)
     print(f"passed: {len(accepted)} jobs ran once each, and no call failed")
     worker.terminate()
     roll_out_workers(namespace)

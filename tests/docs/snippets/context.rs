@@ -1,0 +1,133 @@
+//! What the snippets assume of the reader's program. Only the types matter, because these snippets never run.
+
+#![allow(unused)]
+
+#[path = "../../../examples/scheduler/src/proto.rs"]
+mod proto;
+#[path = "../../../examples/scheduler/src/state.rs"]
+mod state;
+
+pub use std::collections::BTreeSet;
+pub use std::future::Pending;
+pub use std::sync::Arc;
+pub use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+pub use std::time::Duration;
+
+pub use quorate::*;
+pub use quorate_client::{Client, HandlerError, Item, ItemCopy, Worker};
+pub use serde::{Deserialize, Serialize};
+pub use tokio::time::sleep;
+pub use tonic::{Request, Response, Status};
+
+pub use proto::scheduler_client::SchedulerClient;
+pub use proto::scheduler_server::{Scheduler, SchedulerServer};
+pub use proto::*;
+pub use state::*;
+
+pub fn any<T>() -> T {
+    unreachable!("these snippets never run")
+}
+
+// The scheduler.
+
+pub struct Service;
+
+#[tonic::async_trait]
+impl Scheduler for Service {
+    async fn submit(&self, _: Request<SubmitRequest>) -> Result<Response<SubmitResponse>, Status> {
+        any()
+    }
+
+    async fn claim(&self, _: Request<ClaimRequest>) -> Result<Response<ClaimResponse>, Status> {
+        any()
+    }
+
+    async fn finish(&self, _: Request<FinishRequest>) -> Result<Response<FinishResponse>, Status> {
+        any()
+    }
+}
+
+pub const QUEUE: Table<Job> = Table::new("queue");
+
+pub fn configure(_: Builder) -> Builder {
+    any()
+}
+
+pub async fn lead(_: LeaderGuard) -> Result<(), TaskError> {
+    any()
+}
+
+// The partition controller.
+
+pub const TOPICS: Table<Topic> = Table::new("topics");
+
+#[derive(Serialize, Deserialize)]
+pub struct Topic {
+    pub policy: Policy,
+    pub retention: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Policy {
+    Delete,
+    Compact,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Partition {
+    pub id: u64,
+}
+
+#[derive(prost::Message)]
+pub struct AddPartitionResponse {
+    #[prost(string)]
+    pub key: String,
+}
+
+#[derive(prost::Message)]
+pub struct CreateTopicResponse {}
+
+#[derive(Default)]
+pub struct State {
+    pub keep: BTreeSet<String>,
+}
+
+impl State {
+    pub fn apply(&mut self, _: RowChange<Topic>) {}
+}
+
+// Workers and their callers.
+
+pub struct Shard;
+
+impl Shard {
+    pub async fn load(key: &str) -> Result<Self, HandlerError> {
+        any()
+    }
+
+    pub async fn catch_up(&mut self, token: u64) -> Result<(), HandlerError> {
+        any()
+    }
+
+    pub async fn read_new_writes(&mut self) -> Result<(), HandlerError> {
+        any()
+    }
+
+    pub async fn serve(self) -> Result<(), HandlerError> {
+        any()
+    }
+}
+
+pub async fn run_shard<ItemOrCopy>(_: ItemOrCopy) -> Result<(), HandlerError> {
+    any()
+}
+
+pub async fn process(key: &str, payload: &[u8], token: u64) -> Result<(), HandlerError> {
+    any()
+}
+
+pub async fn fetch(address: String, token: u64) -> Result<String, Status> {
+    any()
+}
+
+pub fn step() {}
