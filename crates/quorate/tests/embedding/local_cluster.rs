@@ -19,7 +19,9 @@ async fn a_wrong_setting_fails_the_start_with_the_replicas_message() {
         builder().arg("--profile=moon"),
         builder().env("QUORATE_PROFILE", "moon"),
     ] {
-        let error = builder.start().await.unwrap_err().to_string();
+        // Programs may spawn the start, so its future must be `Send`.
+        let started = tokio::spawn(builder.start()).await.unwrap();
+        let error = started.unwrap_err().to_string();
         assert!(error.contains("exited") && error.contains("moon"), "{error}");
     }
 }
