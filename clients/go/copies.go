@@ -54,7 +54,10 @@ func (c ItemCopy) Ownership(ctx context.Context) (Item, error) {
 	if _, deferred := r.table.deferred[r]; deferred || r.isCopy || r.ctx.Err() != nil {
 		return Item{}, cmp.Or(r.ctx.Err(), ctx.Err())
 	}
-	r.hasToken.Store(true)
+	// Rule 11: without this report, the leader would promote another standby.
+	if !r.hasToken.Swap(true) {
+		r.set(wire.RunReport_STATE_LOADING)
+	}
 	return Item{c.Key, c.Payload, c.Weight, r.token, r}, nil
 }
 

@@ -13,6 +13,8 @@ const policiesService = "/quorate.v1.PoolPolicies/"
 type Policy struct {
 	Standbys, MoveBudgetPercent, MaxItemsPerWorker uint64
 	LoadDeadline, RestartGrace                     time.Duration
+	SetAsideAfterCrashes                           uint64
+	PreparedUpdates                                bool
 }
 
 // PolicySetting changes one field of a [Policy]. A value of zero selects the field's default.
@@ -47,6 +49,18 @@ func RestartGrace(grace time.Duration) PolicySetting {
 	return policySetting(func(p *wire.PoolPolicy) { p.RestartGraceMs = policyMillis(grace) })
 }
 
+// SetAsideAfterCrashes sets the count of crashes at which the item with the single highest count is set aside. It needs
+// feature level 14.
+func SetAsideAfterCrashes(count uint64) PolicySetting {
+	return policySetting(func(p *wire.PoolPolicy) { p.SetAsideAfterCrashes = &count })
+}
+
+// PreparedUpdates sets whether an owner serves the old payload until another worker has prepared the new one. It needs
+// feature level 14.
+func PreparedUpdates(on bool) PolicySetting {
+	return policySetting(func(p *wire.PoolPolicy) { p.PreparedUpdates = &on })
+}
+
 // policyMillis rounds up, so that only zero selects the default. The leader rejects a negative duration as too long.
 func policyMillis(duration time.Duration) *uint64 {
 	var millis uint64
@@ -74,5 +88,8 @@ func (p *Pool) Policy(ctx context.Context) (Policy, error) {
 		Standbys: policy.GetStandbys(), MoveBudgetPercent: policy.GetMoveBudgetPercent(), MaxItemsPerWorker: policy.GetMaxItemsPerWorker(),
 		LoadDeadline: time.Duration(policy.GetLoadDeadlineMs()) * time.Millisecond,
 		RestartGrace: time.Duration(policy.GetRestartGraceMs()) * time.Millisecond,
+
+		SetAsideAfterCrashes: policy.GetSetAsideAfterCrashes(),
+		PreparedUpdates:      policy.GetPreparedUpdates(),
 	}, err
 }

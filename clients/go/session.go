@@ -100,7 +100,7 @@ func (s *session) attach(a *attempt) error {
 	}
 	s.leader = a.route.node
 	if s.prepares {
-		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-prepares", "1")
+		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-prepares", "1", "quorate-reports-takeover", "1")
 	}
 	if s.Zone != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-zone-bin", s.Zone)

@@ -22,6 +22,7 @@ const SERVICES: &[&str] = &[
     "member",
     "path",
     "pool",
+    "pool_health",
     "pool_policy",
     "query",
     "pool_routes",

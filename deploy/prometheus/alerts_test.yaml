@@ -370,6 +370,36 @@ tests:
               summary: A replica's wall clock differs from the cluster's log time
               description: The difference on a is 1h 0m 0s. Check NTP on every replica.
 
+  # Two crashes, whose standbys are soon replaced. From minute 15 on, the crashes go on.
+  - interval: 1m
+    input_series:
+      - series: 'quorate_work_crashes_max{instance="a"}'
+        values: 2x4 0x9 7x15
+      - series: 'quorate_pool_standbys_missing{instance="a"}'
+        values: 9x4 0x9 7x15
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: QuorateWorkCrashing
+      - eval_time: 30m
+        alertname: QuorateWorkCrashing
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The workers of one item keep crashing
+              description: >-
+                One item was in 7 crashes. `quorate pool list` shows its pool, and `quorate pool items POOL` lists it
+                first. For other work, the log line `health changed` names it.
+      - eval_time: 4m
+        alertname: QuorateStandbysMissing
+      - eval_time: 30m
+        alertname: QuorateStandbysMissing
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: A pool has fewer standbys than its policy asks for
+              description: >-
+                7 standbys are not ready, so a failover would wait for a load. `quorate pool list` shows the pool.
+
   # A view fails on two replicas. A row is undecodable only briefly.
   - interval: 1m
     input_series:

@@ -1,4 +1,4 @@
-//! The standbys, pool policy, search for poison and data version that the recorded directories and backups
+//! The standbys, pool policy, counts of crashes and data version that the recorded directories and backups
 //! hold, from release 0.5.0 on.
 
 use std::time::Duration;
@@ -24,10 +24,10 @@ const DATA_VERSION_KEY: &str = "/quorate/data-version";
 /// Sessions with the longest TTL outlast the test that opens a recording.
 const LONG_TTL_MS: u64 = 86_400_000;
 const SHORT_TTL_MS: u64 = 2_000;
-/// A crash is evidence only on a worker that has run for much longer than its suspects.
-const WITNESS_TIME: Duration = Duration::from_secs(12);
+/// The first items run for this long before the crashes, so that their next runs do not last at once.
+const FIRST_RUN: Duration = Duration::from_secs(12);
 
-/// No field has its default.
+/// No field of release 0.5.0 has its default.
 fn policy() -> v1::PoolPolicy {
     let mut policy = v1::PoolPolicy::default();
     policy.load_deadline_ms = Some(45_000);
@@ -118,15 +118,14 @@ async fn create_standby(cluster: &TestCluster, client: &Client) {
     wait_until(async || ready_standbys(client).await == ["spare"]).await;
 }
 
-/// The first worker's items become suspects when the second crashes too. No worker is left, so the search
-/// stays at that step.
-async fn start_search_for_poison(cluster: &TestCluster, client: &Client) {
+/// The first worker's items are in both crashes. No worker is left, so the counts stay.
+async fn crash_two_workers(cluster: &TestCluster, client: &Client) {
     let pool = client.pool(POISON_POOL);
     let first = start_worker(cluster, POISON_POOL, "first", SHORT_TTL_MS).await;
     let second = start_worker(cluster, POISON_POOL, "second", SHORT_TTL_MS).await;
     let mut items = POISON_KEYS.into_iter().map(|key| (key, "payload", 1));
     pool.put_all(items.by_ref().take(2)).await.unwrap();
-    sleep(WITNESS_TIME).await;
+    sleep(FIRST_RUN).await;
     pool.put_all(items).await.unwrap();
     wait_for_items(client, POISON_POOL, is_ready).await;
     first.abort();
@@ -143,7 +142,7 @@ async fn start_search_for_poison(cluster: &TestCluster, client: &Client) {
 
 pub(crate) async fn create(cluster: &TestCluster, client: &Client) {
     create_standby(cluster, client).await;
-    start_search_for_poison(cluster, client).await;
+    crash_two_workers(cluster, client).await;
     // The row that `KeyStore::raise_data_version` writes. The `quorate` binary never calls that.
     let put = PutRequest {
         key: DATA_VERSION_KEY.into(),
@@ -176,7 +175,14 @@ pub(crate) async fn assert_kept(recording: &str, cluster: &TestCluster, client: 
     let found = KvClient::new(channel(&cluster.seeds()[0])).range(range).await;
     assert_eq!(found.unwrap().into_inner().kvs[0].value, "2");
 
-    // No API lists the suspects, so read them from a new backup.
+    if !recording.starts_with("0.5.") {
+        let items = client.pool(POISON_POOL).item_health().await.unwrap();
+        let mut counts = Vec::from_iter(items.iter().map(|item| item.crashes));
+        counts.sort_unstable();
+        return assert_eq!(counts, [1, 1, 1, 2, 2, 2]);
+    }
+
+    // Release 0.5.0 searched for poison. No API lists its suspects, so read them from a new backup.
     let directory = test_dir();
     let file = directory.path().join("backup.snap");
     run_for_json(&[
@@ -192,6 +198,7 @@ pub(crate) async fn assert_kept(recording: &str, cluster: &TestCluster, client: 
         .pool(POISON_POOL)
         .unwrap();
     let items = POISON_KEYS.map(|key| pool.work_state(pool.work_of(key).unwrap()).unwrap());
+    #[allow(deprecated)]
     let mut crashes_and_batches = items.map(|item| (item.strikes(), item.batch_max()));
     crashes_and_batches.sort_unstable();
     assert_eq!(crashes_and_batches[..3], [(1, None); 3]);

@@ -157,11 +157,6 @@ func (d *drill) injectFaultsUnderLoad() error {
 	if err := d.awaitRecovery(); err != nil {
 		return fmt.Errorf("the cluster did not start: %w", err)
 	}
-	conn, err := quorate.NewConn(quorate.Config{Seeds: launcher.Endpoints(d.replicas)})
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
 	mix := faultMix
 	if d.Control {
 		mix = controlMix
@@ -183,29 +178,8 @@ func (d *drill) injectFaultsUnderLoad() error {
 		if err := d.awaitRecovery(); err != nil {
 			return fmt.Errorf("no recovery: %w", err)
 		}
-		if err := awaitLastingRuns(ctx, conn.Pool(testbed.Pool)); err != nil {
-			return fmt.Errorf("no lasting run: %w", err)
-		}
 	}
 	return nil
-}
-
-// awaitLastingRuns pauses the faults once they have followed one shard four times. No cluster can tell that from a
-// shard that kills its workers, and a fifth fault could rightly delay it by 80 s.
-func awaitLastingRuns(ctx context.Context, pool *quorate.Pool) error {
-	// Any run has lasted after 90 s.
-	const timeout = 100 * time.Second
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	return launcher.Await(timeout, func() error {
-		shards, err := pool.List(ctx, "")
-		for _, shard := range shards {
-			if shard.Failures >= 4 {
-				return fmt.Errorf("shard %s has %d failures", shard.Key, shard.Failures)
-			}
-		}
-		return err
-	})
 }
 
 // awaitRecovery waits until a job is accepted, every shard is worked on, and all replicas follow one leader.

@@ -19,7 +19,6 @@ use quorate_testkit::invariant::watches::WatchChecker;
 use quorate_types::{Epoch, Revision};
 
 use super::grants::GrantChecker;
-use super::late_starts::{LateStarts, due_ms};
 use super::owners::OwnerChecker;
 use super::sessions::SessionChecker;
 
@@ -36,7 +35,6 @@ pub(crate) struct Invariants {
     pub(crate) rows: BTreeMap<u64, ReportedRows>,
     pub(crate) watched: WatchChecker<ChangeSummary>,
     pub(crate) owners: OwnerChecker,
-    pub(crate) late_starts: LateStarts,
     pub(crate) sessions: SessionChecker,
     pub(crate) grants: GrantChecker,
     /// True while a check counts elections, which a client's leadership transfer would distort.
@@ -101,7 +99,6 @@ impl Invariants {
             return Vec::new();
         }
         self.newest_index = index;
-        self.late_starts.observe(image);
         let mut violations = Vec::new();
         match image.history(Revision(self.watched.known_revision() + 1)) {
             Ok(history) => {
@@ -159,10 +156,10 @@ pub(crate) fn check_all_assigned(image: &StateImage) -> Vec<String> {
     let unassigned = WorkKind::ALL.iter().flat_map(|kind| image.unassigned_work(*kind));
     let overlooked = unassigned.filter_map(|(_, work)| {
         let item = image.work_state(work)?;
-        (due_ms(image, work.kind(), &item) < overdue_before).then(|| {
+        (item.free_at.0 < overdue_before).then(|| {
             format!(
                 "{work} is still unassigned long after the faults: {:?}",
-                item.retry
+                item.crashes
             )
         })
     });

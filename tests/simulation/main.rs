@@ -48,7 +48,6 @@ mod damage;
 mod faults;
 mod grants;
 mod invariants;
-mod late_starts;
 mod load;
 mod network;
 mod oracle;

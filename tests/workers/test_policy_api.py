@@ -21,7 +21,8 @@ def change(pool, program, request):
     def go(**settings):
         options = {"env": {**ENVIRONMENT, "QUORATE_SEEDS": pool.cluster.seeds}, "timeout": WAIT_SECONDS, "text": True}
         command = [*program, pool.name, "policy"]
-        result = subprocess.run(command, input=json.dumps(settings), capture_output=True, check=False, **options)
+        numbers = {name: float(value) for name, value in settings.items()}
+        result = subprocess.run(command, input=json.dumps(numbers), capture_output=True, check=False, **options)
         if result.returncode:
             raise Rejected("", result.stderr)
         return [int(field) for field in result.stdout.split()]
@@ -32,9 +33,11 @@ def change(pool, program, request):
 @pytest.mark.parametrize("program", ["python", "go"], indirect=True)
 def test_a_change_keeps_the_other_fields_and_a_bad_one_keeps_all(change):
     change(load_deadline=7.5, move_budget_percent=20, max_items_per_worker=9, restart_grace=0.0001)
-    assert change(standbys=2) == [7500, 20, 9, 1, 2]
+    assert change(standbys=2) == [7500, 20, 9, 1, 2, 0, 0]
     with pytest.raises(Rejected, match="standbys"):
         change(standbys=3, move_budget_percent=30)
     with pytest.raises((Rejected, ValueError), match=r"grace|negative"):
         change(restart_grace=-0.0001)
-    assert change(standbys=0, load_deadline=0) == [30000, 20, 9, 1, 0]
+    assert change(standbys=0, load_deadline=0) == [30000, 20, 9, 1, 0, 0, 0]
+    assert change(set_aside_after_crashes=5, prepared_updates=True)[5:] == [5, 1]
+    assert change(prepared_updates=False)[5:] == [5, 0]

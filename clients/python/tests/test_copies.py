@@ -61,6 +61,7 @@ async def test_a_promoted_copy_is_ready_only_when_its_handler_says_so(worker, co
     worker.order("PROMOTE", 2)
     worker.runs.obey(RunOrder(action="ACTION_FORGET", key="a", token=1))
     item = await copy.ownership()
+    assert worker.reports() == [(2, "STATE_LOADING")]
     worker.runs.report_all()
     assert (item.token, item.payload, worker.reports()) == (2, b"p", [(2, "STATE_STARTED")])
     item.ready()
@@ -91,4 +92,4 @@ async def test_a_cancelled_copy_is_replaced_only_after_it_has_ended(worker, copy
     await assert_waits(worker.started.get())
     worker.may_end.set()
     assert (await (await worker.started.get()).ownership()).token == 3
-    assert sorted(worker.reports()) == [(1, "STATE_STOPPED"), (2, "STATE_STOPPED")]
+    assert sorted(worker.reports()) == [(1, "STATE_STOPPED"), (2, "STATE_STOPPED"), (3, "STATE_LOADING")]

@@ -1,8 +1,9 @@
 //! `quorate pool`: the items and workers of pools.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
-use quorate_client::{Client, Pool, v1};
+use quorate_client::{Client, Error, Pool, v1};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -10,7 +11,7 @@ use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, or_dash, right};
-use crate::output::{Output, TableRow, enum_name};
+use crate::output::{Format, Output, TableRow, enum_name};
 use crate::pool_policy;
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,7 +43,7 @@ enum Command {
     /// Delete an item, if it exists
     #[command(after_help = "Example: quorate pool delete shards eu-1")]
     Delete(ItemName),
-    /// List a pool's items with their owners and errors
+    /// List a pool's items with their owners and errors; the table has those with the most crashes first
     #[command(after_help = "Example: quorate pool items shards")]
     Items(PoolName),
     /// List a pool's workers
@@ -102,6 +103,10 @@ json_view! {
         set_aside: u64,
         workers: u64,
         sick_workers: u64,
+        /// These three are `None` if the leader's release does not report them.
+        missing_standbys: Option<u64> = None,
+        most_crashes: Option<u32> = None,
+        outdated: Option<u64> = None,
     }
 
     struct ItemRow from item: v1::PoolItem {
@@ -116,6 +121,8 @@ json_view! {
         token: u64,
         failures: u32,
         error: String,
+        crashes: Option<u32> = None,
+        outdated: bool = false,
     }
 
     struct WorkerRow from worker: v1::PoolWorkerInfo {
@@ -158,6 +165,9 @@ impl TableRow for PoolRow {
         (right("SET ASIDE"), |row| row.set_aside.to_string()),
         (right("WORKERS"), |row| row.workers.to_string()),
         (right("SICK"), |row| row.sick_workers.to_string()),
+        (right("MISSING STANDBYS"), |row| or_dash(row.missing_standbys)),
+        (right("MOST CRASHES"), |row| or_dash(row.most_crashes)),
+        (right("OUTDATED"), |row| or_dash(row.outdated)),
     ];
 }
 
@@ -165,13 +175,20 @@ impl TableRow for ItemRow {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("KEY"), |row| row.key.clone()),
         (right("WEIGHT"), |row| row.weight.to_string()),
-        (left("STATE"), |row| row.state.clone()),
+        (left("STATE"), |row| {
+            if row.outdated {
+                format!("{}, outdated", row.state)
+            } else {
+                row.state.clone()
+            }
+        }),
         (left("OWNER"), |row| {
             or_dash((row.token != 0).then_some(&row.owner))
         }),
         (right("TOKEN"), |row| {
             or_dash((row.token != 0).then_some(row.token))
         }),
+        (right("CRASHES"), |row| or_dash(row.crashes)),
         (left("ERROR"), |row| row.error.clone()),
     ];
 }
@@ -204,7 +221,7 @@ impl WorkerRow {
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let deadline = Instant::now() + arguments.connection.deadline();
     let run = async |client: &Client, output: &Output| match &arguments.command {
-        Command::List => output.print_rows(&Vec::from_iter(client.pools().await?.iter().map(PoolRow::of))),
+        Command::List => list_pools(client, output).await,
         Command::Put {
             item: ItemName { pool, item },
             payload,
@@ -224,10 +241,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 format!("{item:?} is not in the pool {pool} now\n")
             })
         }
-        Command::Items(PoolName { pool }) => {
-            let items = client.pool(pool).list().await?;
-            output.print_rows(&Vec::from_iter(items.iter().map(ItemRow::of)))
-        }
+        Command::Items(PoolName { pool }) => list_items(&client.pool(pool), output).await,
         Command::Workers(PoolName { pool }) => {
             let workers = client.pool(pool).workers().await?;
             output.print_rows(&Vec::from_iter(workers.iter().map(WorkerRow::of)))
@@ -270,6 +284,40 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         }
     };
     arguments.connection.run(run).await
+}
+
+async fn list_pools(client: &Client, output: &Output) -> Result<(), Failure> {
+    let mut rows = Vec::from_iter(client.pools().await?.iter().map(PoolRow::of));
+    for health in empty_if_unimplemented(client.pool_health().await)? {
+        if let Some(row) = rows.iter_mut().find(|row| row.name == health.name) {
+            row.missing_standbys = Some(health.missing_standbys);
+            row.most_crashes = Some(health.most_crashes);
+            row.outdated = Some(health.outdated);
+        }
+    }
+    output.print_rows(&rows)
+}
+
+async fn list_items(pool: &Pool, output: &Output) -> Result<(), Failure> {
+    let mut rows = Vec::from_iter(pool.list().await?.iter().map(ItemRow::of));
+    for health in empty_if_unimplemented(pool.item_health().await)? {
+        if let Ok(at) = rows.binary_search_by(|row| row.key.cmp(&health.key)) {
+            (rows[at].crashes, rows[at].outdated) = (Some(health.crashes), health.outdated);
+        }
+    }
+    // Scripts may rely on the order by key.
+    if !matches!(output.format, Format::Json) {
+        rows.sort_by_key(|row| Reverse(row.crashes));
+    }
+    output.print_rows(&rows)
+}
+
+/// A leader of an earlier release lacks the `PoolHealth` service.
+fn empty_if_unimplemented<T>(listed: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
+    match listed {
+        Err(Error::Protocol { message, .. }) if message.contains("Unimplemented") => Ok(Vec::new()),
+        other => other,
+    }
 }
 
 async fn wait_until_drained(pool: &Pool, name: &WorkerName, deadline: Instant) -> Result<(), Failure> {

@@ -28,6 +28,12 @@ pub(crate) struct Arguments {
     /// Prepared copies of each item on other workers: 0 to 2
     #[arg(long, value_name = "N")]
     standbys: Option<u64>,
+    /// Set aside the item with the single highest count of crashes, once that count is N
+    #[arg(long, value_name = "N")]
+    set_aside_after_crashes: Option<u64>,
+    /// Serve an item's old payload until another worker has prepared the new one
+    #[arg(long, value_name = "BOOL")]
+    prepared_updates: Option<bool>,
 }
 
 pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output) -> Result<(), Failure> {
@@ -37,6 +43,8 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
     change.max_items_per_worker = arguments.max_items_per_worker;
     change.restart_grace_ms = arguments.restart_grace_ms;
     change.standbys = arguments.standbys;
+    change.set_aside_after_crashes = arguments.set_aside_after_crashes;
+    change.prepared_updates = arguments.prepared_updates;
     if change != v1::PoolPolicy::default() {
         pool.set_policy(change).await?;
     }
@@ -47,10 +55,13 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
         "max_items_per_worker": policy.max_items_per_worker,
         "restart_grace_ms": policy.restart_grace_ms,
         "standbys": policy.standbys,
+        "set_aside_after_crashes": policy.set_aside_after_crashes,
+        "prepared_updates": policy.prepared_updates(),
     });
     output.print(&fields, || {
         format!(
-            "load deadline: {} ms\nmove budget: {}%\nitems per worker: {}\nrestart grace: {}\nstandbys: {}\n",
+            "load deadline: {} ms\nmove budget: {}%\nitems per worker: {}\nrestart grace: {}\nstandbys: {}\n\
+             set aside after crashes: {}\nprepared updates: {}\n",
             policy.load_deadline_ms(),
             policy.move_budget_percent(),
             policy
@@ -61,7 +72,11 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
                 .map_or("the leader's session_grace_ms".to_owned(), |ms| format!(
                     "{ms} ms"
                 )),
-            policy.standbys()
+            policy.standbys(),
+            policy
+                .set_aside_after_crashes
+                .map_or("never".to_owned(), |count| count.to_string()),
+            policy.prepared_updates()
         )
     })
 }

@@ -179,6 +179,16 @@ impl Client {
         listed.await.map(|listed: v1::ListPoolsResponse| listed.pools)
     }
 
+    /// Lists the missing standbys, crashes and old payloads of all pools, by name.
+    pub async fn pool_health(&self) -> Result<Vec<v1::PoolHealthInfo>, Error> {
+        let request = v1::ListPoolHealthRequest::default();
+        let listed: v1::ListPoolHealthResponse = self
+            .handle
+            .call_leader("/quorate.v1.PoolHealth/ListPoolHealth", request)
+            .await?;
+        Ok(listed.pools)
+    }
+
     /// Returns a handle for inspecting and controlling worker assignments.
     #[must_use]
     pub fn workers(&self) -> Workers {

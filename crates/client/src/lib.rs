@@ -48,6 +48,7 @@ mod login;
 mod methods;
 mod pages;
 mod pool;
+mod pool_health;
 mod pool_policy;
 mod pool_worker;
 mod query;

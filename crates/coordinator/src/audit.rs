@@ -217,6 +217,8 @@ impl Audit {
             | TableTag::WorkInTransit
             | TableTag::WorkReview
             | TableTag::WorkCopy
+            | TableTag::CrashedWork
+            | TableTag::OutdatedWork
             | TableTag::Policy
             | TableTag::DrainedProcess
             | TableTag::Job => self.work_items.visit_row(key, value)?,

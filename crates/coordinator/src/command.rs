@@ -12,7 +12,7 @@ use crate::data::command::DataCommand;
 use crate::elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, TransferRole};
 use crate::index::command::IndexCommand;
 use crate::object_id::LeaseId;
-use crate::pool::command::{PoolChange, PoolCommand};
+use crate::pool::command::PoolCommand;
 use crate::query::command::QueryCommand;
 use crate::session::Worker;
 use crate::work::command::WorkCommand;
@@ -84,28 +84,12 @@ impl CoordinatorCommand {
     /// The feature level (cluster version) that the command needs.
     pub fn feature_level(&self) -> u32 {
         match self {
-            Self::Work(
-                WorkCommand::CancelMoves { .. } | WorkCommand::TimeOut { .. } | WorkCommand::Retry { .. },
-            ) => feature::WORKER_HEALTH,
-            Self::Work(WorkCommand::RetryBuilds { .. }) => feature::BUILD_RETRIES,
-            Self::Work(command)
-            | Self::Pool(PoolCommand {
-                change: PoolChange::Work(command),
-                ..
-            }) if command.is_about_copies() => feature::STANDBYS,
-            Self::Work(WorkCommand::Review) => feature::LASTING_RUNS,
-            Self::Pool(command) if command.needs_lasting_runs() => feature::LASTING_RUNS,
+            Self::Work(command) => command.feature_level(),
+            Self::Pool(command) => command.feature_level(),
             Self::Data(DataCommand::AwaitPurge { .. }) => feature::PURGE_WAIT,
-            Self::Work(_)
-            | Self::Data(_)
-            | Self::Query(_)
-            | Self::Index(_)
-            | Self::ReserveTimestamps { .. } => feature::WORK,
+            Self::Data(_) | Self::Query(_) | Self::Index(_) | Self::ReserveTimestamps { .. } => feature::WORK,
             Self::RoleHeartbeat(_) | Self::TransferRole(_) | Self::ExpireRoleCandidate(_) => feature::ROLES,
-            Self::Pool(command) if matches!(command.change, PoolChange::SetWeight { .. }) => {
-                feature::ITEM_WEIGHTS
-            }
-            Self::FenceSession(_) | Self::Pool(_) => feature::POOLS,
+            Self::FenceSession(_) => feature::POOLS,
             _ => FEATURE_LEVEL_FIRST,
         }
     }

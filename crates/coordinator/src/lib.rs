@@ -93,11 +93,14 @@ pub use rejection::index::{IndexConflict, IndexViolation};
 pub use reply::CoordinatorReply;
 pub use resource::{Resource, ResourceChange, ResourceKind};
 pub use segment_state::SegmentState;
-pub use session::{PREPARES_CAPACITY, STRICT_CAPACITY, Session, Worker, WorkerKind};
+pub use session::{
+    PREPARES_CAPACITY, REPORTS_TAKEOVER_CAPACITY, STRICT_CAPACITY, Session, Worker, WorkerKind,
+};
 pub use state::CoordinatorState;
 pub use txn::ObjectCounts;
 pub use work::command::{BuiltIndex, CopyChange, WorkCommand, WorkMove, WorkReply, WorkReport, WorkStatus};
 pub use work::copy::{CopyAction, CopyFailures, WorkCopy};
+pub use work::crashes::{Crashes, LoadCrashes};
 pub use work::drains::PROCESS_CAPACITY;
 pub use work::failure::{Fault, Retry, WorkFailure, backoff_end};
 pub use work::faults::WorkerFaults;

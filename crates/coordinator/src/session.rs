@@ -23,6 +23,8 @@ pub(crate) const BY_WORKER: Table<ScopedName<WorkerKind>, LeaseId> = Table::new(
 pub const STRICT_CAPACITY: &str = "quorate.strict";
 /// The key in [`Worker::capacity`] with which a pool's worker asks for copies.
 pub const PREPARES_CAPACITY: &str = "quorate.prepares";
+/// The capacity that is 1 for a worker that reports when a promoted copy has taken its token.
+pub const REPORTS_TAKEOVER_CAPACITY: &str = "quorate.reports-takeover";
 
 coded_enum! {
     /// The kind of a worker.

@@ -29,6 +29,11 @@ impl LiveWorker {
             })
     }
 
+    /// Whether the worker is a last resort for a worse reason than restarts.
+    pub(crate) fn cannot_load(&self, kind: WorkKind) -> bool {
+        self.is_last_resort(kind) && !self.only_restarts(kind)
+    }
+
     pub(crate) fn has_free_slot(&self, kind: WorkKind) -> bool {
         self.count(kind)
             < if kind.is_task() {
@@ -51,7 +56,7 @@ impl LiveWorker {
 
     /// Whether the worker may get an item that another worker could run. Until it is proven, it gets one trial.
     pub(crate) fn admits_move(&self, kind: WorkKind, now: LogTime) -> bool {
-        if !self.has_free_slot(kind) {
+        if !self.has_free_slot(kind) || self.is_silent {
             return false;
         }
         if self.is_proven(kind) {
@@ -70,6 +75,7 @@ impl LiveWorker {
 
     pub(crate) fn is_worth_waiting_for(&self, kind: WorkKind, now: LogTime) -> bool {
         self.faults.is_empty()
+            && !self.is_silent
             && self.doubted_until.is_none()
             && self.has_free_slot(kind)
             && (self.is_proven(kind)
@@ -86,6 +92,10 @@ impl LiveWorker {
 
     /// Whether a move of the item to this worker has failed too recently to be tried again.
     pub(crate) fn has_just_failed(&self, state: &WorkState, now: LogTime) -> bool {
+        // Crashes of its holders say nothing about a move of an item that has been ready since.
+        if state.failures == state.run_crashes() && !state.loads_apart() {
+            return false;
+        }
         let max_ms = if state.last_fault() == Some(Fault::Failed) {
             8_000
         } else {

@@ -14,10 +14,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use quorate_coordinator::{Assignment, Fault, WorkItemId, WorkKind, WorkState};
+use quorate_coordinator::{Assignment, WorkItemId, WorkKind, WorkState};
 use quorate_types::LogTime;
 
 use crate::backoff::{BalanceBackoff, UtilizationRanges};
+use crate::containment::{allows_move, has_only_crashed, next_copy_at};
 use crate::context::Context;
 use crate::moves::{can_start_move, movable};
 use crate::profile::Utilization;
@@ -86,6 +87,7 @@ fn hash_targets(context: &Context<'_>) -> u64 {
     let is_loading = |worker: &LiveWorker| worker.accepts(WorkKind::DataChannel) && worker.pending() > 0;
     context.pool.live.iter().any(is_loading).hash(&mut hasher);
     context.image.next_review_at().is_some().hash(&mut hasher);
+    context.pool.worst_crashes.is_some().hash(&mut hasher);
     hasher.finish()
 }
 
@@ -125,6 +127,7 @@ pub(crate) fn better_worker(
         (spreads || evens)
             && live[to].admits_move(kind, now)
             && !live[to].has_queue(kind)
+            && allows_move(context, work, state, from, to)
             && !live[to].has_just_failed(state, now)
             && context.why_ineligible(to, work, &split).is_none()
     })
@@ -204,9 +207,9 @@ fn next_batch(
     batch
 }
 
-/// An item that is failing is left alone, so that it does not spread to further workers.
+/// An item with errors or hangs is left alone, so that it does not spread to further workers.
 pub(crate) fn is_failing(state: &WorkState) -> bool {
-    state.failing_since.is_some() && (state.failures > 1 || state.last_fault() != Some(Fault::Crashed))
+    state.failing_since.is_some() && !has_only_crashed(state)
 }
 
 fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, batch: Vec<Assignment>) {
@@ -224,11 +227,7 @@ fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, 
         if !context.has_budget(work.kind()) || (left == 1 && work.kind().is_exclusive()) {
             return;
         }
-        let copy_at = work_state
-            .copy_failures
-            .as_ref()
-            .map(|failures| failures.retry_at);
-        if work_state.stays_until > context.now || copy_at > Some(context.now) {
+        if work_state.stays_until > context.now || next_copy_at(work, &work_state) > context.now {
             continue;
         }
         let Some(to) = better_worker(context, work, &work_state, from) else {

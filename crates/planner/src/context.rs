@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_coordinator::{
-    CollectionId, CoordinatorState, QueryReplica, QueryReplicaId, WorkItemId, WorkKind, WorkMove, WorkerId,
-    WorkerKind,
+    CollectionId, CoordinatorState, QueryReplica, QueryReplicaId, WorkCommand, WorkItemId, WorkKind,
+    WorkMove, WorkerId, WorkerKind,
 };
 use quorate_types::LogTime;
 
@@ -22,6 +22,8 @@ pub(crate) struct Context<'a> {
     pub(crate) limits: &'a Limits,
     pub(crate) pool: WorkerPool,
     pub(crate) moves: Vec<WorkMove>,
+    /// The commands about single items, other than moves.
+    pub(crate) commands: Vec<WorkCommand>,
     /// Set when a limit has stopped a rule.
     pub(crate) must_run_again: bool,
     /// When to run again even if the state does not change.
@@ -65,6 +67,9 @@ impl<'a> Context<'a> {
         limits: &'a Limits,
     ) -> Self {
         state.update_moves(image, now);
+        state
+            .probes
+            .advance(now, |session| image.session(session).is_some());
         let pool = WorkerPool::new(image, now, state);
         let group = |worker: &LiveWorker| match worker.kind {
             WorkerKind::QueryNode => image.resource_group_of(worker.id).unwrap_or_default(),
@@ -79,6 +84,7 @@ impl<'a> Context<'a> {
             limits,
             pool,
             moves: Vec::new(),
+            commands: Vec::new(),
             must_run_again: false,
             next_run_at: None,
             cancelled_moves: Vec::new(),
@@ -118,6 +124,7 @@ impl<'a> Context<'a> {
     }
 
     /// Like [`Self::assign`], for an assignment that has a holder. The move is tracked until it completes.
+    /// It does not begin while the target has yet to respond to a probe; a later run chooses again.
     pub(crate) fn start_move(
         &mut self,
         state: &mut PlannerState,
@@ -127,12 +134,26 @@ impl<'a> Context<'a> {
         weight: u64,
     ) {
         if self.would_stop(work, from) {
+            let session = self.pool.live[to].profile.session;
+            if self.needs_probe(work, to) && !state.probes.confirm(session, self.now) {
+                return;
+            }
             self.pool.move_budget = self.pool.move_budget.saturating_sub(1);
         }
         self.pool.live[to].arriving += 1;
         self.assign(work, Some(from), to, weight);
         let to = self.pool.live[to].id;
         state.active_moves.insert(work, InFlightMove { from, to, weight });
+    }
+
+    /// Whether the owner could be stopped without a new report of the target. Only workers that prepare get probes.
+    fn needs_probe(&self, work: WorkItemId, to: usize) -> bool {
+        let target = &self.pool.live[to];
+        target.profile.prepares
+            && self
+                .image
+                .work_state(work)
+                .is_some_and(|item| item.copy_on(target.id).is_some() || item.copy_failures.is_some())
     }
 
     /// Whether a move takes the item out of service.

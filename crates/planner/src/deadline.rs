@@ -1,10 +1,10 @@
 //! How long a worker may be silent about an assignment: short if the item has a better place, and long if not.
 
-use quorate_coordinator::{Assignment, Fault};
+use quorate_coordinator::{Assignment, Fault, WorkKind, WorkState, WorkerId};
 use quorate_types::LogTime;
 
-use crate::context::Context;
-use crate::progress::waited_ms;
+use crate::context::{Context, ReplicaSplit};
+use crate::progress::{ReportedProgress, waited_ms};
 use crate::state::PlannerState;
 use crate::workers::LiveWorker;
 
@@ -16,6 +16,13 @@ pub(crate) const TRIAL_DIVISOR: u64 = 3;
 pub(crate) const PATIENT_FACTOR: u64 = 10;
 /// The factor for releasing an exclusive item. The worker may have rows to write first.
 const RELEASE_FACTOR: u64 = 4;
+const MOVE_FACTOR_MAX: u64 = 40;
+/// A worker that reports progress would have done so if it were only slow.
+const REPORTING_MOVE_FACTOR_MAX: u64 = 2;
+const TRIAL_FACTOR_MAX: u64 = 4;
+const DOUBLINGS_MAX: u32 = 12;
+/// Work may take so many times as long as it recently has.
+const SLOWNESS_MARGIN: u64 = 3;
 /// An item that has timed out this often is unlikely to be faster elsewhere.
 const TIMEOUTS_MAX: u32 = 4;
 /// A load gets another millisecond for this much weight, which is about 10 MB/s. A build gets one for each row.
@@ -28,98 +35,190 @@ pub(crate) fn deadline_ms(
     index: usize,
     pending: &[Assignment],
 ) -> u64 {
-    let (mut size_ms, usual_ms) = (0, usual_ms(context, &context.pool.live[index]));
-    let each = pending.iter().take(CONCURRENT_ITEMS).filter_map(|run| {
-        let base_ms = context.image.policy(run.work.kind()).load_deadline_ms;
-        let own_ms = item_ms(context, planner, index, run, base_ms, &mut size_ms)?;
+    let usual_ms = usual_ms(context, &context.pool.live[index]);
+    let (mut size_ms, mut longest_ms) = (0_u64, None);
+    for run in pending.iter().take(CONCURRENT_ITEMS) {
+        let Some(item) = context.image.work_state(run.work) else {
+            continue;
+        };
+        let (kind, split) = (run.work.kind(), context.replica_split_for(run.work));
+        let worker = &context.pool.live[index];
+        let attempt = Attempt {
+            context,
+            worker,
+            reported: planner
+                .reported
+                .get(&worker.id)
+                .filter(|reported| reported.last_at.is_some()),
+            run,
+            item: &item,
+            kind,
+            base_ms: context.image.policy(kind).load_deadline_ms,
+        };
+
+        // The items share the worker's bandwidth, so their sizes add up.
+        let weight_per_ms = if kind.is_task() { 1 } else { LOADED_WEIGHT_PER_MS };
+        size_ms = size_ms.saturating_add(item.weight / weight_per_ms);
+        let own_ms = match attempt.allowance(&split) {
+            Allowance::Short => size_ms.saturating_add(attempt.base_ms / TRIAL_DIVISOR),
+            Allowance::Times(factor) => size_ms.saturating_add(attempt.base_ms).saturating_mul(factor),
+        };
+
         // Recent times may stem from an outage, so their effect is limited.
-        Some(own_ms.max(usual_ms.saturating_mul(3).min(base_ms * PATIENT_FACTOR)))
-    });
-    each.max().unwrap_or(u64::MAX)
+        let recent_ms = usual_ms
+            .saturating_mul(SLOWNESS_MARGIN)
+            .min(attempt.base_ms * PATIENT_FACTOR);
+        longest_ms = longest_ms.max(Some(own_ms.max(recent_ms)));
+    }
+    longest_ms.unwrap_or(u64::MAX)
 }
 
-fn item_ms(
-    context: &mut Context<'_>,
-    planner: &PlannerState,
-    index: usize,
-    run: &Assignment,
+/// How much of the policy's deadline an assignment gets.
+enum Allowance {
+    Short,
+    Times(u64),
+}
+
+/// What a timeout would gain.
+#[derive(Clone, Copy, PartialEq)]
+enum Alternative {
+    /// No other worker is likely to do better.
+    Nothing,
+    BetterPlace,
+    /// The item has a better place, and is here only as the trial of an unproven worker.
+    EndOfTrial,
+}
+
+/// One pending assignment.
+struct Attempt<'a> {
+    context: &'a Context<'a>,
+    worker: &'a LiveWorker,
+    /// `None` unless the worker reports progress.
+    reported: Option<&'a ReportedProgress>,
+    run: &'a Assignment,
+    item: &'a WorkState,
+    kind: WorkKind,
     base_ms: u64,
-    size_ms: &mut u64,
-) -> Option<u64> {
-    let (kind, item, split) = (
-        run.work.kind(),
-        context.image.work_state(run.work)?,
-        context.replica_split_for(run.work),
-    );
-    let (live, worker) = (&context.pool.live, &context.pool.live[index]);
-    let source = item.previous.or(item.holder).filter(|id| *id != worker.id);
-    let timeouts = item.retry.map_or(
-        item.failures * u32::from(item.last_fault() == Some(Fault::Hung)),
-        |retry| retry.timeouts,
-    );
-    let has_succeeded_since =
-        |peer: &LiveWorker, at| peer.progress.and_then(|progress| progress.succeeded_at(kind)) >= Some(at);
-    let may_be_faster = |peer: &LiveWorker| {
-        let hung_there = item
-            .failure_on(&peer.profile.name)
-            .is_some_and(|failure| failure.fault == Fault::Hung);
-        let is_untried = !hung_there && (timeouts < TIMEOUTS_MAX || peer.profile.opened_at > run.ordered_at);
-        is_untried || (peer.is_proven(kind) && worker.keeps_failing())
-    };
-    let has_better_place = live.iter().enumerate().any(|(other, peer)| {
-        (source == Some(peer.id)
-            || (is_working_peer(peer, worker, context.now)
-                && may_be_faster(peer)
-                && (kind.is_task() || peer.has_free_slot(kind))))
-            && context.why_ineligible(other, run.work, &split).is_none()
-    });
-    let reported = planner
-        .reported
-        .get(&worker.id)
-        .filter(|reported| reported.last_at.is_some());
-    let is_trial = has_better_place && !worker.is_proven(kind) && !run.is_served(worker.profile.epoch);
-    *size_ms = size_ms.saturating_add(item.weight / if kind.is_task() { 1 } else { LOADED_WEIGHT_PER_MS });
-    let short_ms = Some(size_ms.saturating_add(base_ms / TRIAL_DIVISOR));
-    let factor = if run.release {
-        match (kind.is_exclusive(), has_better_place) {
-            (false, _) => 1,
-            _ if item.revoked && timeouts > 0 && (is_trial || source.is_some()) => return short_ms,
-            (true, false) if timeouts == 0 => RELEASE_FACTOR * PATIENT_FACTOR,
-            (true, _) => RELEASE_FACTOR,
+}
+
+impl Attempt<'_> {
+    fn allowance(&self, split: &ReplicaSplit) -> Allowance {
+        let alternative = self.alternative(split);
+        if self.run.release {
+            self.for_release(alternative)
+        } else if alternative == Alternative::EndOfTrial && self.stalls_item() {
+            Allowance::Short
+        } else if self.source().is_some() {
+            Allowance::Times(self.move_factor(alternative))
+        } else {
+            Allowance::Times(self.load_factor(alternative))
         }
-    } else if is_trial
-        && (item.previous.is_some()
-            || (kind.is_task() && reported.is_some_and(|reported| !reported.has_continued)))
-    {
-        return short_ms;
-    } else {
-        // A timeout throws away a build that has begun, or disturbs an item that perhaps no other worker can load.
-        let is_costly = run.held_epoch == worker.profile.epoch
-            && !is_trial
-            && (kind.is_task()
-                || !live
-                    .iter()
-                    .any(|peer| peer.kind == worker.kind && has_succeeded_since(peer, run.ordered_at)));
-        match (source, has_better_place) {
-            (Some(_), true) => 1,
-            // A worker that reports progress would have done so if it were only slow.
-            (Some(_), false) => {
-                let hangs = worker
-                    .faults_in(kind)
-                    .filter(|faults| faults.fault == Fault::Hung)
-                    .map_or(0, |faults| faults.rounds);
-                let needed = worker
-                    .progress
-                    .map_or(0, |progress| progress.slowest_ms / base_ms * 3);
-                needed
-                    .max(1 << timeouts.max(hangs).min(12))
-                    .min(if reported.is_some() { 2 } else { 40 })
-            }
-            (None, true) if !is_costly => 1 << (timeouts / 2).min(if is_trial { 2 } else { 12 }),
-            (None, _) => PATIENT_FACTOR.max(1 << timeouts.min(12)),
+    }
+
+    fn for_release(&self, alternative: Alternative) -> Allowance {
+        if !self.kind.is_exclusive() {
+            return Allowance::Times(1);
         }
-    };
-    Some(size_ms.saturating_add(base_ms).saturating_mul(factor))
+        let has_timed_out = self.item.revoked && self.timeouts() > 0;
+        if has_timed_out && (alternative == Alternative::EndOfTrial || self.source().is_some()) {
+            Allowance::Short
+        } else if alternative == Alternative::Nothing && self.timeouts() == 0 {
+            Allowance::Times(RELEASE_FACTOR * PATIENT_FACTOR)
+        } else {
+            Allowance::Times(RELEASE_FACTOR)
+        }
+    }
+
+    /// A move that must happen gets more time with each attempt.
+    fn move_factor(&self, alternative: Alternative) -> u64 {
+        if alternative != Alternative::Nothing {
+            return 1;
+        }
+        let faults = self.worker.faults_in(self.kind);
+        let hangs = faults
+            .filter(|faults| faults.fault == Fault::Hung)
+            .map_or(0, |faults| faults.rounds);
+        let slowest_ms = self.worker.progress.map_or(0, |progress| progress.slowest_ms);
+        let needed = doubled(self.timeouts().max(hangs)).max(slowest_ms / self.base_ms * SLOWNESS_MARGIN);
+        match self.reported {
+            Some(_) => needed.min(REPORTING_MOVE_FACTOR_MAX),
+            None => needed.min(MOVE_FACTOR_MAX),
+        }
+    }
+
+    fn load_factor(&self, alternative: Alternative) -> u64 {
+        match alternative {
+            Alternative::EndOfTrial => doubled(self.timeouts() / 2).min(TRIAL_FACTOR_MAX),
+            Alternative::BetterPlace if !self.is_timeout_costly() => doubled(self.timeouts() / 2),
+            _ => doubled(self.timeouts()).max(PATIENT_FACTOR),
+        }
+    }
+
+    fn alternative(&self, split: &ReplicaSplit) -> Alternative {
+        let mut peers = self.context.pool.live.iter().enumerate();
+        let has_better_place = peers.any(|(index, peer)| {
+            self.is_better_place(peer) && self.context.why_ineligible(index, self.run.work, split).is_none()
+        });
+        if !has_better_place {
+            Alternative::Nothing
+        } else if self.worker.is_proven(self.kind) || self.run.is_served(self.worker.profile.epoch) {
+            Alternative::BetterPlace
+        } else {
+            Alternative::EndOfTrial
+        }
+    }
+
+    fn is_better_place(&self, peer: &LiveWorker) -> bool {
+        if self.source() == Some(peer.id) {
+            return true;
+        }
+        let has_room = self.kind.is_task() || peer.has_free_slot(self.kind);
+        has_room && is_working_peer(peer, self.worker, self.context.now) && self.may_be_faster(peer)
+    }
+
+    fn may_be_faster(&self, peer: &LiveWorker) -> bool {
+        let failure = self.item.failure_on(&peer.profile.name);
+        let hung_there = failure.is_some_and(|failure| failure.fault == Fault::Hung);
+        let is_new = peer.profile.opened_at > self.run.ordered_at;
+        let is_untried = !hung_there && (self.timeouts() < TIMEOUTS_MAX || is_new);
+        is_untried || (peer.is_proven(self.kind) && self.worker.keeps_failing())
+    }
+
+    /// Whether the item was stopped for this attempt, or is a build on a node that only ever begins them.
+    fn stalls_item(&self) -> bool {
+        let only_begins = self.reported.is_some_and(|reported| !reported.has_continued);
+        self.item.previous.is_some() || (self.kind.is_task() && only_begins)
+    }
+
+    /// A timeout throws away a build that has begun, or disturbs an item that perhaps no other worker can load.
+    fn is_timeout_costly(&self) -> bool {
+        let has_begun = self.run.held_epoch == self.worker.profile.epoch;
+        let has_loaded_since = |peer: &LiveWorker| {
+            peer.kind == self.worker.kind && peer.succeeded_at(self.kind) >= Some(self.run.ordered_at)
+        };
+        has_begun && (self.kind.is_task() || !self.context.pool.live.iter().any(has_loaded_since))
+    }
+
+    /// The worker from which the item is moving here.
+    fn source(&self) -> Option<WorkerId> {
+        self.item
+            .previous
+            .or(self.item.holder)
+            .filter(|id| *id != self.worker.id)
+    }
+
+    fn timeouts(&self) -> u32 {
+        match self.item.retry {
+            Some(retry) => retry.timeouts,
+            // Below feature level 13, timeouts have no count of their own.
+            None if self.item.last_fault() == Some(Fault::Hung) => self.item.failures,
+            None => 0,
+        }
+    }
+}
+
+fn doubled(times: u32) -> u64 {
+    1 << times.min(DOUBLINGS_MAX)
 }
 
 pub(crate) fn stalled_ms(worker: &LiveWorker, now: LogTime) -> u64 {

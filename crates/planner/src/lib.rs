@@ -12,12 +12,15 @@
 //! The caller decides when to plan. The planner enforces no memory limit: a worker that is full rejects
 //! the assignment, and the next worker is tried.
 //!
-//! The rules run in this order: `maintenance`, `placement`, `hangs`, `drain`, `misplaced`, `trial`,
-//! `queues`, `balance`, `standbys`. They share a `context`, and pick workers through `suspects`, `selection` and `admission`.
+//! The rules run in this order: `maintenance`, `verdicts`, `placement`, `hangs`, `drain`, `updates`, `misplaced`,
+//! `trial`, `queues`, `balance`, `standbys`. They share a `context`, and pick workers through `selection` and
+//! `admission`. After crashes, `containment` and `apart` pick them.
 
 mod admission;
+mod apart;
 mod backoff;
 mod balance;
+mod containment;
 mod context;
 mod deadline;
 mod drain;
@@ -33,6 +36,7 @@ mod maintenance;
 mod misplaced;
 mod moves;
 mod placement;
+mod probes;
 mod profile;
 mod progress;
 mod queues;
@@ -42,11 +46,13 @@ mod segments_tests;
 mod selection;
 mod standbys;
 mod state;
-mod suspects;
+mod takeover;
 mod trial;
+mod updates;
+mod verdicts;
 mod workers;
 
-use quorate_coordinator::{CoordinatorCommand, CoordinatorState, WorkCommand, WorkKind};
+use quorate_coordinator::{CoordinatorCommand, CoordinatorState, LeaseId, WorkCommand, WorkKind};
 use quorate_types::LogTime;
 
 use context::Context;
@@ -62,6 +68,8 @@ pub struct Plan {
     pub commands: Vec<CoordinatorCommand>,
     /// The number of moves in the commands.
     pub moves: usize,
+    /// The sessions to probe. Pass each response to [`PlannerState::record_response`], and plan again.
+    pub probes: Vec<LeaseId>,
     /// A limit was reached, so plan again once the commands are applied.
     pub must_run_again: bool,
     /// When to plan again even if the state does not change; `None` to wait for a change.
@@ -76,17 +84,21 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     commands.extend(maintenance::advance_jobs(&mut context));
     commands.extend(maintenance::seal_and_purge(&mut context, state));
     commands.extend(maintenance::review(&mut context));
+    context.commands.extend(verdicts::for_highest_count(&context));
+    verdicts::forget_old_copy_crashes(&mut context);
     for kind in WorkKind::ALL {
         placement::place(&mut context, state, *kind);
     }
     standbys::note_progress(&context, state);
     commands.extend(hangs::time_out(&mut context, state));
     drain::drain(&mut context, state);
+    updates::update(&mut context, state);
     misplaced::relocate(&mut context, state);
     trial::start_trials(&mut context, state);
     queues::share(&mut context, state);
     balance::balance(&mut context, state);
     commands.extend(standbys::maintain(&mut context, state));
+    commands.extend(context.commands.drain(..).map(CoordinatorCommand::Work));
     let moves = context.moves.len();
     let assign = |moves: &[_]| {
         CoordinatorCommand::Work(WorkCommand::Assign {
@@ -108,6 +120,7 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     Plan {
         commands,
         moves,
+        probes: state.probes.take_unsent(),
         must_run_again: context.must_run_again,
         next_run_at: context.next_run_at.into_iter().chain(state.backoff.ends_at).min(),
     }

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use quorate_coordinator::{CollectionId, WorkKind, WorkState};
+use quorate_coordinator::{CollectionId, Fault, WorkCommand, WorkItemId, WorkKind, WorkState};
 
 use crate::context::Context;
+use crate::selection::Choice;
 use crate::state::PlannerState;
-use crate::suspects;
+use crate::{apart, containment, verdicts};
 
 /// Bounds the writes that an outage causes.
 const RETRIES_PER_SECOND: u64 = 5_000;
@@ -18,9 +19,6 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
     let (image, now, mut refused) = (context.image, context.now, 0);
     if state.retries.0 != now.0 / 1_000 {
         state.retries = (now.0 / 1_000, 0);
-        state.waits.retain(|(work, _), end| {
-            *end > now || image.work_state(*work).is_some_and(|item| item.needs_worker())
-        });
     }
     let mut last = state.placement_cursors.remove(&kind);
     let mut unplaceable: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
@@ -55,8 +53,17 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             continue;
         };
 
-        match suspects::choose_worker(context, state, item, &work_state) {
-            Some(to) => {
+        if has_new_verdict(context, item.work) {
+            continue;
+        }
+        if let Some(verdict) = verdicts::for_load_crashes(item.work, &work_state) {
+            context.commands.push(verdict);
+            continue;
+        }
+
+        match choose(context, state, item.work, &work_state) {
+            Choice::WaitUntil(time) => context.run_again_at(time),
+            Choice::Worker(to) => {
                 context.assign(item.work, None, to, work_state.weight);
                 state.retries.1 += u64::from(item.lane > 0);
                 if item.lane == 0 && !context.placed_kinds.contains(&kind) {
@@ -64,17 +71,40 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
                 }
             }
             // The item waits for a particular worker, because of its own failures.
-            None if work_state.failures > 0
-                && context.choose_worker(item.work, &WorkState::default()).is_some() =>
+            Choice::NoWorker
+                if work_state.failures > 0
+                    && context.choose_worker(item.work, &WorkState::default()).is_some() =>
             {
                 refused += u32::from(item.lane == 2)
             }
-            None if is_per_replica && can_any_worker_take(context, kind) => {
+            Choice::NoWorker if is_per_replica && can_any_worker_take(context, kind) => {
                 unplaceable.insert((collection, replica));
             }
             // No worker can accept this item, so no worker can accept other items of its kind.
-            None => return,
+            Choice::NoWorker => return,
         }
+    }
+}
+
+fn has_new_verdict(context: &Context<'_>, item: WorkItemId) -> bool {
+    let mut commands = context.commands.iter();
+    commands.any(|command| matches!(command, WorkCommand::SetAside { work, .. } if *work == item))
+}
+
+/// Applies the rule that fits the item's last failure.
+pub(crate) fn choose(
+    context: &mut Context<'_>,
+    state: &mut PlannerState,
+    work: WorkItemId,
+    item: &WorkState,
+) -> Choice {
+    let has_just_crashed = item.last_fault() == Some(Fault::Crashed);
+    let Some(crashes) = item.crashes.as_ref().filter(|_| has_just_crashed) else {
+        return context.choose_worker(work, item).into();
+    };
+    match &crashes.loads {
+        Some(loads) if item.loads_apart() => apart::choose_worker(context, state, work, item, loads),
+        _ => containment::choose_worker(context, work, item, crashes),
     }
 }
 
@@ -84,7 +114,7 @@ fn can_any_worker_take(context: &Context<'_>, kind: WorkKind) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_coordinator::{QueryCommand, TransferNode, WorkCommand, WorkItemId, WorkReport, WorkStatus};
+    use quorate_coordinator::{QueryCommand, TransferNode, WorkReport, WorkStatus};
     use quorate_machine::Command;
     use quorate_types::LogTime;
 

@@ -2,7 +2,7 @@
 //!
 //! Capacity is `memory_mb`, or for index tasks `slots`: the number of tasks that can run at once.
 
-use quorate_coordinator::{LeaseId, Session, WorkKind};
+use quorate_coordinator::{LeaseId, REPORTS_TAKEOVER_CAPACITY, Session, WorkKind};
 use quorate_types::{Epoch, LogTime};
 
 const DEFAULT_MEMORY_MB: u64 = 16_384;
@@ -17,6 +17,7 @@ pub(crate) struct WorkerProfile {
     pub(crate) name: String,
     pub(crate) zone: String,
     pub(crate) prepares: bool,
+    pub(crate) reports_takeover: bool,
     memory_mb: u64,
     pub(crate) slots: u64,
 }
@@ -33,6 +34,7 @@ impl WorkerProfile {
             opened_at: session.opened_at,
             ttl_ms: session.ttl_ms,
             prepares: session.worker.prepares(),
+            reports_takeover: capacity(REPORTS_TAKEOVER_CAPACITY, 0) == 1,
             memory_mb: capacity("memory_mb", DEFAULT_MEMORY_MB),
             slots: capacity("slots", DEFAULT_SLOTS),
             name: session.worker.name,

@@ -9,36 +9,62 @@ use quorate_types::{Epoch, LogTime};
 /// The reports that have arrived since the last run.
 pub(crate) type NewReports = BTreeMap<WorkerId, BTreeSet<WorkItemId>>;
 
+/// An assignment that awaits an outcome. Loading and releasing one item are different tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Task {
+    work: WorkItemId,
+    is_release: bool,
+}
+
+impl Task {
+    fn of(assignment: &Assignment) -> Self {
+        Self {
+            work: assignment.work,
+            is_release: assignment.release,
+        }
+    }
+}
+
+/// What a report shows, the weaker first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Advance {
+    /// It is the first report on its task.
+    Began,
+    Continued,
+}
+
 /// What one worker has reported.
 #[derive(Debug, Default)]
 pub(crate) struct ReportedProgress {
     /// The part of the current wait for an outcome that is no stall. It is a duration, because that wait pauses
     /// while the worker is idle.
     pub(crate) excused_ms: u64,
-    /// The last report that counted.
+    /// When the last report counted.
     pub(crate) last_at: Option<LogTime>,
-    /// The last report on each pending item, and whether it was being released.
-    steps: BTreeMap<(WorkItemId, bool), LogTime>,
-    waited_ms: u64,
-    /// Whether the last report that counted was the first on each of its items.
-    has_only_begun: bool,
-    /// Whether any item has had a second report.
+    /// What that report showed; `None` if an outcome has arrived since.
+    last_advance: Option<Advance>,
+    /// Whether any task has ever had a second report.
     pub(crate) has_continued: bool,
+    /// The last report on each task, whether or not it counted.
+    reported_at: BTreeMap<Task, LogTime>,
+    /// The wait for an outcome at the previous run.
+    waited_ms: u64,
 }
 
 impl ReportedProgress {
     /// Follows the worker's wait for an outcome, which becomes shorter when one arrives.
     pub(crate) fn observe(&mut self, waited_ms: u64) {
-        self.excused_ms = self.excused_ms.min(waited_ms);
         // The wait also shrinks a little without an outcome: if a run comes between the stamp and the commit of
         // the entry that leaves the worker idle.
-        if waited_ms < std::mem::replace(&mut self.waited_ms, waited_ms) / 2 {
-            self.has_only_begun = false;
+        let has_outcome = waited_ms < self.waited_ms / 2;
+        if has_outcome {
+            self.last_advance = None;
         }
+        self.waited_ms = waited_ms;
+        self.excused_ms = self.excused_ms.min(waited_ms);
     }
 
-    /// Returns whether the worker has advanced. A hung worker can still begin one item after another, so that
-    /// counts only once.
+    /// Records reports on these items, and returns whether the worker has advanced.
     pub(crate) fn record(
         &mut self,
         image: &CoordinatorState,
@@ -46,32 +72,51 @@ impl ReportedProgress {
         items: &BTreeSet<WorkItemId>,
         now: LogTime,
     ) -> bool {
-        let step = |work: &WorkItemId| {
+        let current_task = |work: &WorkItemId| {
             let assignment = image.assignment(worker, *work)?;
-            assignment
-                .is_pending(epoch)
-                .then_some((*work, assignment.release))
+            assignment.is_pending(epoch).then(|| Task::of(&assignment))
         };
-        self.steps.retain(|known, _| step(&known.0) == Some(*known));
-        let (mut has_begun, mut has_continued) = (false, false);
-        for step in items.iter().filter_map(step) {
-            match self.steps.insert(step, now) {
-                Some(_) => has_continued = true,
-                None => has_begun = true,
-            }
+
+        // Drop the tasks that have ended.
+        self.reported_at
+            .retain(|task, _| current_task(&task.work) == Some(*task));
+
+        // Find the strongest of the new reports.
+        let mut strongest = None;
+        for task in items.iter().filter_map(current_task) {
+            let advance = match self.reported_at.insert(task, now) {
+                Some(_) => Advance::Continued,
+                None => Advance::Began,
+            };
+            strongest = strongest.max(Some(advance));
         }
-        self.has_continued |= has_continued;
-        let has_advanced = has_continued || (has_begun && !self.has_only_begun);
-        if has_advanced {
-            (self.last_at, self.has_only_begun) = (Some(now), !has_continued);
+
+        strongest.is_some_and(|advance| self.count(advance, now))
+    }
+
+    /// Returns whether the advance counts. A hung worker can still begin one task after another.
+    fn count(&mut self, advance: Advance, now: LogTime) -> bool {
+        match advance {
+            Advance::Began if self.last_advance == Some(Advance::Began) => return false,
+            Advance::Began => {}
+            Advance::Continued => self.has_continued = true,
         }
-        has_advanced
+        self.last_advance = Some(advance);
+        self.last_at = Some(now);
+        true
+    }
+
+    /// Whether the worker has reported on this very order.
+    pub(crate) fn has_begun(&self, assignment: &Assignment) -> bool {
+        self.reported_at.get(&Task::of(assignment)) >= Some(&assignment.ordered_at)
     }
 
     /// An assignment without a report of its own may be queued, so it advances with the others.
     pub(crate) fn advanced_at(&self, assignment: &Assignment) -> Option<LogTime> {
-        let own = self.steps.get(&(assignment.work, assignment.release));
-        own.copied().or(self.last_at)
+        self.reported_at
+            .get(&Task::of(assignment))
+            .copied()
+            .or(self.last_at)
     }
 }
 
@@ -92,12 +137,16 @@ mod tests {
     #[test]
     fn a_release_that_commits_late_is_no_outcome() {
         let mut reported = ReportedProgress {
-            has_only_begun: true,
+            last_advance: Some(Advance::Began),
             ..ReportedProgress::default()
         };
         for (waited_ms, is_outcome) in [(15_000, false), (14_990, false), (10, true)] {
             reported.observe(waited_ms);
-            assert_eq!(reported.has_only_begun, !is_outcome, "{waited_ms}");
+            assert_eq!(
+                reported.count(Advance::Began, LogTime(1)),
+                is_outcome,
+                "{waited_ms}"
+            );
         }
     }
 }

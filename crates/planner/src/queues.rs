@@ -4,15 +4,15 @@
 
 use std::cmp::Reverse;
 
-use quorate_coordinator::{WorkItemId, WorkKind, WorkState};
+use quorate_coordinator::WorkKind;
 use quorate_types::LogTime;
 
 use crate::admission::SHORT_QUEUE;
+use crate::containment::spares_survivors;
 use crate::context::Context;
 use crate::deadline::CONCURRENT_ITEMS;
 use crate::moves::movable;
 use crate::state::PlannerState;
-use crate::workers::LiveWorker;
 
 /// The balancer moves the other kinds without a budget anyway.
 const KIND: WorkKind = WorkKind::DataChannel;
@@ -58,28 +58,15 @@ pub(crate) fn share(context: &mut Context<'_>, state: &mut PlannerState) {
     for (work, item) in tail {
         if !item.in_transit
             && !item.is_throttled()
-            && (!item.keeps_crashing() || has_survived(context, &source, work, &item))
             && item.stays_until <= context.now
             && let Some(to) = target(context, from, left, item.weight)
+            && spares_survivors(&item, &context.pool.live[to])
             && context.can_add_move()
         {
             context.start_move(state, work, source.id, to, item.weight);
             left -= 1;
         }
     }
-}
-
-/// Whether the worker has outlived the item's usual crash. An earlier move would mix what `suspects` has separated.
-fn has_survived(context: &Context<'_>, worker: &LiveWorker, work: WorkItemId, item: &WorkState) -> bool {
-    // A dead worker can keep its session for a TTL.
-    let reported_at = worker.progress.unwrap_or_default().advanced_at;
-    let alive_at = context
-        .now
-        .0
-        .saturating_sub(worker.profile.ttl_ms)
-        .max(reported_at.0);
-    let run = context.image.assignment(worker.id, work);
-    run.is_some_and(|run| run.ordered_at.0 + item.retry.unwrap_or_default().witness_ms() < alive_at)
 }
 
 fn target(context: &mut Context<'_>, from: usize, queued: u64, weight: u64) -> Option<usize> {
@@ -99,4 +86,24 @@ fn target(context: &mut Context<'_>, from: usize, queued: u64, weight: u64) -> O
             && worker.has_free_slot(KIND)
             && (!worker.is_last_resort(KIND) || source.is_last_resort(KIND))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fixture::TestCluster;
+
+    #[test]
+    fn a_new_worker_gets_more_than_a_trial_only_of_items_that_are_not_confirmed() {
+        for is_confirmed in [false, true] {
+            let mut cluster = TestCluster::new();
+            cluster.add_worker("d1", "", &[]);
+            cluster.create_collection("a", 10);
+            cluster.plan_once();
+            if is_confirmed {
+                cluster.confirm_assignments();
+            }
+            cluster.add_worker("d2", "", &[]);
+            assert_eq!(cluster.plan_once(), if is_confirmed { 1 } else { 3 });
+        }
+    }
 }

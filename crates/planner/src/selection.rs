@@ -6,7 +6,8 @@
 
 use std::rc::Rc;
 
-use quorate_coordinator::{Fault, QueryReplicaId, WorkItemId, WorkState};
+use quorate_coordinator::{Fault, QueryReplicaId, WorkItemId, WorkKind, WorkState};
+use quorate_types::LogTime;
 
 use crate::admission::SHORT_QUEUE;
 use crate::context::{Context, ReplicaMembership, ReplicaSplit};
@@ -34,19 +35,60 @@ pub(crate) enum Ineligible {
     NotYetConsidered,
 }
 
+/// What happens to an unassigned item.
+pub(crate) enum Choice {
+    Worker(usize),
+    /// It is held back because of its crashes, at most until then.
+    WaitUntil(LogTime),
+    NoWorker,
+}
+
+impl From<Option<usize>> for Choice {
+    fn from(index: Option<usize>) -> Self {
+        index.map_or(Self::NoWorker, Self::Worker)
+    }
+}
+
 impl Context<'_> {
-    /// The index of the worker that should take an unassigned item, or `None` if the item must wait.
-    pub(crate) fn choose_worker(&mut self, work: WorkItemId, state: &WorkState) -> Option<usize> {
-        self.choose_among(work, state, |_| true)
+    /// The workers that may take the item, whatever their health, least utilized first.
+    pub(crate) fn eligible_workers(&mut self, work: WorkItemId) -> Vec<usize> {
+        let split = self.replica_split_for(work);
+        self.pool.sort_by_load(work.kind());
+        let all = self.pool.by_load(work.kind());
+        all.filter(|index| self.why_ineligible(*index, work, &split).is_none())
+            .collect()
     }
 
-    /// The same, among the workers for which `fits` holds.
-    pub(crate) fn choose_among(
-        &mut self,
-        work: WorkItemId,
-        state: &WorkState,
-        fits: impl Fn(&LiveWorker) -> bool,
-    ) -> Option<usize> {
+    /// The worker whose copy of the item should be promoted, if any.
+    pub(crate) fn choose_copy(&self, kind: WorkKind, state: &WorkState) -> Option<usize> {
+        let usable = state.copies.iter().filter_map(|copy| {
+            let index = self.pool.index_of(copy.worker)?;
+            let worker = &self.pool.live[index];
+            let is_doubtful = worker.cannot_load(kind) && (worker.is_sick(kind) || !copy.ready);
+            let is_survivor = state
+                .crashes
+                .as_ref()
+                .is_some_and(|crashes| crashes.has_spread && crashes.is_survivor(worker.profile.opened_at));
+            let cost = (
+                worker.is_silent,
+                !copy.ready,
+                is_survivor,
+                worker.is_last_resort(kind),
+                worker.utilization(kind),
+            );
+            (worker.accepts(kind) && worker.has_free_slot(kind) && !is_doubtful).then_some((cost, index))
+        });
+        usable
+            .min()
+            .filter(|_| !state.is_throttled())
+            .map(|(_, index)| index)
+    }
+
+    /// The index of the worker that should take an unassigned item, or `None` if the item must wait.
+    pub(crate) fn choose_worker(&mut self, work: WorkItemId, state: &WorkState) -> Option<usize> {
+        if let Some(index) = self.choose_copy(work.kind(), state) {
+            return Some(index);
+        }
         let (kind, now) = (work.kind(), self.now);
         let split = self.replica_split_for(work);
         let channel_workers = self.channel_workers(work).to_vec();
@@ -58,17 +100,6 @@ impl Context<'_> {
                 .filter(|index| self.why_ineligible(*index, work, &split).is_none())
         };
         let has_slot = |index: &usize| live[*index].has_free_slot(kind);
-        let prepared = state.copies.iter().filter_map(|copy| {
-            let index = self.pool.index_of(copy.worker).filter(has_slot)?;
-            let worker = &live[index];
-            let is_sick = worker.faults_in(kind).is_some_and(|faults| faults.sick);
-            let cost = (!copy.ready, worker.is_last_resort(kind), worker.utilization(kind));
-            (worker.accepts(kind) && fits(worker) && !is_sick && (copy.ready || !cost.1))
-                .then_some((cost, index))
-        });
-        if let Some((_, index)) = prepared.min().filter(|_| !state.is_throttled()) {
-            return Some(index);
-        }
         if state.failures > 0 && state.failed_on.is_empty() {
             return eligible()
                 .filter(has_slot)
@@ -95,17 +126,20 @@ impl Context<'_> {
         {
             return Some(index);
         }
-        let tries_all =
-            state.failures - state.interruptions.min(state.failures) >= FAILURES_BEFORE_LAST_RESORT;
+        let errors = state
+            .failures
+            .saturating_sub(state.interruptions)
+            .saturating_sub(state.run_crashes());
+        let tries_all = errors >= FAILURES_BEFORE_LAST_RESORT;
         let is_busy = |index: usize| state.is_throttled() && !live[index].admits_throttled(state);
         let mut best = None;
         // A task frees its slot, so a better worker is worth the wait.
-        for index in eligible().filter(|index| (kind.is_task() || has_slot(index)) && fits(&live[*index])) {
+        for index in eligible().filter(|index| kind.is_task() || has_slot(index)) {
             let worker = &live[index];
             let is_last_resort = worker.is_last_resort(kind);
             let cost = (
                 is_last_resort && !tries_all,
-                !tries_all && worker.faults_in(kind).is_some_and(|faults| faults.sick),
+                !tries_all && worker.is_sick(kind),
                 is_busy(index) && !kind.is_task(),
                 worker
                     .last_failed(state)

@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 
 use quorate_coordinator::{
-    CoordinatorCommand, CopyAction, CopyChange, WorkCommand, WorkItemId, WorkKind, WorkState, WorkerId,
+    CoordinatorCommand, CopyAction, CopyChange, Fault, WorkCommand, WorkItemId, WorkKind, WorkState, WorkerId,
 };
 use quorate_types::LogTime;
 
+use crate::containment::{is_tied, next_copy_at, survivors_take_copies_at};
 use crate::context::Context;
 use crate::deadline::{PATIENT_FACTOR, usual_ms};
 use crate::hash::hash;
 use crate::state::PlannerState;
+use crate::takeover;
 
 const KIND: WorkKind = WorkKind::DataChannel;
 /// One run reads at most so many items, and ranks about so many pairs of an item and a worker.
@@ -24,10 +26,12 @@ const PASS_INTERVAL_MS: u64 = 100;
 const IDLE_INTERVAL_MS: u64 = 60_000;
 /// A worker gets no standby while it loads this many items, or an eighth of its own, because runs queue behind them.
 const LOADS_MAX: u64 = 32;
-/// An item with more failures gets no new standby until a run has lasted.
+/// An item with more errors and hangs gets no new standby until a run has lasted.
 const ITEM_FAILURES_MAX: u32 = 2;
 /// For this long an item avoids the workers on which its copies have failed.
 const AVOIDED_MS: u64 = 600_000;
+/// A worker that keeps crashing gets its full share of standbys once it has been up for this long.
+const STEADY_MS: u64 = 15_000;
 
 /// A worker that can keep copies.
 #[derive(Hash)]
@@ -35,7 +39,10 @@ struct Host {
     name: u64,
     zone: u64,
     capacity: u64,
-    is_avoided: bool,
+    opened_at: LogTime,
+    cannot_load: bool,
+    /// It keeps crashing, and has only just started again.
+    is_unsteady: bool,
     /// The room under the policy's limit on items; negative if runs have taken that of copies.
     room: i64,
     free_loads: u64,
@@ -103,16 +110,28 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
         due_at: scan.due_at,
         changes: Vec::new(),
     };
+    let mut replacements = Vec::new();
     for (read, (work, mut item)) in (1..=batch).zip(image.work_items_after(KIND, scan.after.take())) {
         pass.remove_unusable(work, &mut item);
+        if takeover::deadline(context, state, work, &item).is_some_and(|at| pass.has_reached(at)) {
+            replacements.extend(takeover::give_way(context, state, work, &item));
+            pass.due_at = now;
+        }
         if !item.is_moving() && !state.active_moves.contains_key(&work) {
             pass.place(work, &item);
         }
-        scan.after = (read == batch).then_some(work);
+        state.copies.after = (read == batch).then_some(work);
     }
     let Pass { due_at, changes, .. } = pass;
+    if !replacements.is_empty() {
+        context
+            .commands
+            .push(WorkCommand::GiveWay { moves: replacements });
+    }
+    let scan = &mut state.copies;
     // The next pass confirms the changes, because their command may be lost.
     scan.due_at = if changes.is_empty() { due_at } else { now };
+    context.run_again_at(scan.due_at.max(after(now, PASS_INTERVAL_MS)));
     context.must_run_again |= scan.after.is_some();
     (!changes.is_empty()).then_some(CoordinatorCommand::Work(WorkCommand::ChangeCopies { changes }))
 }
@@ -133,11 +152,17 @@ fn hosts(context: &Context<'_>, state: &PlannerState) -> BTreeMap<WorkerId, Host
             0
         };
         let rounds = worker.faults_in(KIND).map_or(0, |faults| faults.rounds);
+        let has_only_crashed = worker
+            .faults_in(KIND)
+            .is_none_or(|faults| faults.fault == Fault::Crashed);
         let host = Host {
             name: hash(&worker.profile.name),
             zone: hash(&worker.profile.zone),
             capacity: worker.profile.capacity(KIND),
-            is_avoided: worker.is_last_resort(KIND),
+            opened_at: worker.profile.opened_at,
+            cannot_load: worker.cannot_load(KIND) && !(has_only_crashed && stored.copies > stored.preparing),
+            is_unsteady: worker.is_last_resort(KIND)
+                && context.now < after(worker.profile.opened_at, STEADY_MS),
             room: i64::try_from(worker.items_max).unwrap_or(i64::MAX) - (runs + stored.copies).cast_signed(),
             free_loads: LOADS_MAX
                 .max(runs / 8)
@@ -208,11 +233,14 @@ impl Pass<'_> {
             .copies
             .iter()
             .all(|copy| self.hosts.contains_key(&copy.worker));
+        let run = image.assignment(owner.id, work)?;
         // Only an item that runs is known not to harm the workers that load it.
-        if !is_settled || image.assignment(owner.id, work)?.is_pending(owner.profile.epoch) {
+        if !is_settled || run.is_pending(owner.profile.epoch) {
             return None;
         }
-        let wanted = self.choose(work, item, hash(&owner.profile.zone));
+        let spares_survivors =
+            item.crashes.is_some() && !self.has_reached(survivors_take_copies_at(run.ready_at));
+        let wanted = self.choose(work, item, hash(&owner.profile.zone), spares_survivors);
         let mut ready = item.copies.iter().filter(|copy| copy.ready).count();
         for copy in item.copies.iter().filter(|copy| !wanted.contains(&copy.worker)) {
             if ready >= self.standbys + usize::from(copy.ready) {
@@ -220,9 +248,9 @@ impl Pass<'_> {
                 self.change(work, copy.worker, CopyAction::Remove);
             }
         }
-        let retry_at = item.copy_failures.as_ref().map(|failures| failures.retry_at);
-        let failures = item.failures.saturating_sub(item.interruptions - item.strikes());
-        if failures > ITEM_FAILURES_MAX || !self.has_reached(retry_at.unwrap_or_default()) {
+        let keeps_failing = item.last_fault() != Some(Fault::Crashed)
+            && item.failures.saturating_sub(item.run_crashes()) > ITEM_FAILURES_MAX;
+        if keeps_failing || !self.has_reached(next_copy_at(work, item)) {
             return None;
         }
         let missing = wanted.into_iter().filter(|id| item.copy_on(*id).is_none());
@@ -234,25 +262,40 @@ impl Pass<'_> {
         Some(())
     }
 
-    /// The best workers for an item's standbys: those that work, then those in a zone that does not have it yet.
-    fn choose(&self, work: WorkItemId, item: &WorkState, owner_zone: u64) -> Vec<WorkerId> {
+    /// The best workers for an item's standbys: those that work, then those in a zone that does not have it yet,
+    /// then those that have started since its crashes began.
+    fn choose(
+        &self,
+        work: WorkItemId,
+        item: &WorkState,
+        owner_zone: u64,
+        spares_survivors: bool,
+    ) -> Vec<WorkerId> {
         let failures = item.copy_failures.as_ref();
         let failures = failures.filter(|failures| self.context.now < after(failures.retry_at, AVOIDED_MS));
+        let is_tied = is_tied(self.context, item);
+        let crashes = item.crashes.as_ref().filter(|_| !is_tied);
+        let is_survivor = |host: &Host| crashes.is_some_and(|crashes| crashes.is_survivor(host.opened_at));
+        // Tied items draw again after each crash, or those with the same ranking would stay together.
+        let round = if is_tied { u64::from(item.run_crashes()) } else { 0 };
         let mut chosen: Vec<WorkerId> = Vec::new();
         for _ in 0..self.standbys {
             let candidates = self.hosts.iter().filter(|(id, host)| {
+                let takes_new = host.room > 0 && !(spares_survivors && is_survivor(host));
                 item.holder != Some(**id)
                     && !chosen.contains(id)
-                    && (host.room > 0 || item.copy_on(**id).is_some())
+                    && (takes_new || item.copy_on(**id).is_some())
             });
             let best = candidates.min_by_key(|(id, host)| {
                 // The least of these exponential draws falls to each worker in proportion to its capacity.
-                let draw = hash((work.collection().0, host.name)) as f64 / u64::MAX as f64;
+                let draw = hash((work.collection().0, host.name ^ round)) as f64 / u64::MAX as f64;
                 (
                     failures.and_then(|failures| failures.workers.iter().position(|failed| failed == *id)),
-                    host.is_avoided,
+                    host.cannot_load,
                     host.zone == owner_zone,
                     chosen.iter().any(|other| self.hosts[other].zone == host.zone),
+                    is_survivor(host),
+                    host.is_unsteady && !is_tied && item.copy_on(**id).is_none(),
                     (draw.ln().abs() / host.capacity as f64).to_bits(),
                 )
             });

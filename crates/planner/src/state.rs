@@ -1,17 +1,19 @@
 //! The state that the planner keeps from one run to the next.
 //!
 //! Losing it costs some work, but does not change the final placement. Its size is bounded by the number of
-//! workers, of assignments in progress, of moves in flight, and of items that wait after a crash.
+//! workers, of assignments in progress, and of moves in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_coordinator::{
-    Assignment, CollectionId, CoordinatorState, UnassignedWork, WorkItemId, WorkKind, WorkerId, backoff_end,
+    Assignment, CollectionId, CoordinatorState, LeaseId, UnassignedWork, WorkItemId, WorkKind, WorkerId,
+    backoff_end,
 };
 use quorate_types::LogTime;
 
 use crate::backoff::BalanceBackoff;
+use crate::probes::Probes;
 use crate::profile::WorkerProfile;
 use crate::progress::{NewReports, ReportedProgress};
 
@@ -37,10 +39,10 @@ pub struct PlannerState {
     pub(crate) hang_check_at: BTreeMap<WorkerId, LogTime>,
     /// Since when each busy worker has had so few pending assignments that none is likely to be queued.
     pub(crate) short_since: BTreeMap<WorkerId, LogTime>,
-    /// The items that may wait after a crash: when each became unassigned, and when its wait ends.
-    pub(crate) waits: BTreeMap<(WorkItemId, LogTime), LogTime>,
-    /// The workers with items that keep crashing: how many more fit if these are suspects, and the last of them.
-    pub(crate) batches: BTreeMap<WorkerId, (Option<u64>, WorkItemId)>,
+    pub(crate) load_groups: BTreeMap<WorkerId, LoadGroup>,
+    pub(crate) probes: Probes,
+    /// The last outdated item that was read, if more may follow.
+    pub(crate) update_cursor: Option<WorkItemId>,
     /// The current second, and the number of retries in it.
     pub(crate) retries: (u64, u64),
     pub(crate) queues_at: LogTime,
@@ -62,6 +64,13 @@ pub(crate) struct InFlightMove {
     pub(crate) from: WorkerId,
     pub(crate) to: WorkerId,
     pub(crate) weight: u64,
+}
+
+/// The items that one worker is loading, of those that are retried apart.
+#[derive(Debug)]
+pub(crate) struct LoadGroup {
+    pub(crate) items: Vec<WorkItemId>,
+    pub(crate) size_max: u64,
 }
 
 /// One pass of the balancer over all workers, which can take many runs.
@@ -104,6 +113,11 @@ impl PlannerState {
         self.new_reports.entry(worker).or_default().insert(work);
     }
 
+    /// Notes that a session has responded to one of [`Plan::probes`](crate::Plan::probes). Others are ignored.
+    pub fn record_response(&mut self, session: LeaseId) {
+        self.probes.record_response(session);
+    }
+
     /// The time since `start`, or since the assignment's last progress if that is shorter.
     pub(crate) fn silent_ms(
         &self,
@@ -120,7 +134,7 @@ impl PlannerState {
             .saturating_sub(advanced_at.map_or(start, |at| at.max(start)).0)
     }
 
-    /// Drops the moves that have ended since the last run.
+    /// Drops the moves and loads that have ended since the last run.
     pub(crate) fn update_moves(&mut self, image: &CoordinatorState, now: LogTime) {
         // A move that an earlier leader began can take as long as a load.
         let inherited = self.started_at.is_none().then(|| image.work_in_transit());
@@ -130,9 +144,13 @@ impl PlannerState {
                 self.active_moves.insert(work, InFlightMove { from, to, weight });
             }
         }
-        self.batches.retain(|id, (_, last)| {
-            let last = image.work_state(*last).unwrap_or_default();
-            last.holder == Some(*id) && last.keeps_crashing()
+        self.load_groups.retain(|id, group| {
+            group.items.retain(|work| {
+                image
+                    .work_state(*work)
+                    .is_some_and(|item| item.holder == Some(*id) && item.loads_apart())
+            });
+            !group.items.is_empty()
         });
         self.cooldowns.retain(|_, ends_at| *ends_at > now);
         self.active_moves.retain(|work, moving| {

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_coordinator::{
-    CoordinatorState, Fault, WorkKind, WorkerFaults, WorkerId, WorkerKind, WorkerProgress, WorkerState,
-    backoff_end,
+    CoordinatorState, Crashes, Fault, Policy, WorkKind, WorkerFaults, WorkerId, WorkerKind, WorkerProgress,
+    WorkerState, backoff_end,
 };
 use quorate_types::LogTime;
 
@@ -16,6 +16,8 @@ use crate::state::{InFlightMove, PlannerState};
 
 /// After so many failures in a row, a worker is not counted on.
 const ROUNDS_MAX: u32 = 3;
+/// A worker with so few items is not overloaded, however idle the others are.
+const FEW_ITEMS: u64 = 2;
 
 /// A worker with a live session, and its load.
 #[derive(Debug, Clone)]
@@ -35,6 +37,10 @@ pub(crate) struct LiveWorker {
     pub(crate) trials: Vec<(WorkKind, LogTime)>,
     /// Set if this may be a crashing worker under a new name: the time from which it may get a trial.
     pub(crate) doubted_until: Option<LogTime>,
+    /// Whether the worker that this one may have replaced could load items.
+    pub(crate) predecessor_had_worked: bool,
+    /// Whether a probe is overdue.
+    pub(crate) is_silent: bool,
     pub(crate) items_max: u64,
     loads: BTreeMap<WorkKind, Load>,
 }
@@ -67,6 +73,8 @@ impl LiveWorker {
             arriving: 0,
             trials: Vec::new(),
             doubted_until: None,
+            predecessor_had_worked: false,
+            is_silent: false,
             items_max,
             loads: worker.loads.iter().map(load).collect(),
         }
@@ -74,6 +82,23 @@ impl LiveWorker {
 
     pub(crate) fn faults_in(&self, kind: WorkKind) -> Option<&WorkerFaults> {
         self.faults.iter().find(|faults| faults.kind == kind)
+    }
+
+    pub(crate) fn is_sick(&self, kind: WorkKind) -> bool {
+        self.faults_in(kind).is_some_and(|faults| faults.sick)
+    }
+
+    pub(crate) fn succeeded_at(&self, kind: WorkKind) -> Option<LogTime> {
+        self.progress?.succeeded_at(kind)
+    }
+
+    /// Whether crashes are all that speaks against the worker, and it has loaded items between them.
+    pub(crate) fn only_restarts(&self, kind: WorkKind) -> bool {
+        let works = self.succeeded_at(kind).is_some();
+        match self.faults_in(kind) {
+            Some(faults) => faults.fault == Fault::Crashed && (works || faults.had_worked),
+            None => self.doubted_until.is_some() && (works || self.predecessor_had_worked),
+        }
     }
 
     /// Whether a query replica should not count on this worker, whatever the cause.
@@ -154,6 +179,23 @@ pub(crate) struct WorkerPool {
     pub(crate) move_budget: u64,
     /// Whether any copies exist or are wanted.
     pub(crate) has_copies: bool,
+    /// The policy of data channels, which is that of a pool.
+    pub(crate) policy: Policy,
+    /// Whether one worker has more than twice its share of them.
+    pub(crate) is_lopsided: bool,
+    /// The kind and the crashes of the item with the highest count, if they have spread.
+    pub(crate) worst_crashes: Option<(WorkKind, Crashes)>,
+}
+
+fn worst_crashes(image: &CoordinatorState) -> Option<(WorkKind, Crashes)> {
+    let (_, work) = image.most_crashed_work()?;
+    let item = image
+        .work_state(work)
+        .filter(|item| item.last_fault() == Some(Fault::Crashed))?;
+    let crashes = item
+        .crashes
+        .filter(|crashes| crashes.has_spread && crashes.loads.is_none())?;
+    Some((work.kind(), crashes))
 }
 
 impl WorkerPool {
@@ -197,7 +239,13 @@ impl WorkerPool {
             now,
             move_budget: 0,
             has_copies,
+            policy,
+            is_lopsided: false,
+            worst_crashes: worst_crashes(image),
         };
+        for worker in &mut pool.live {
+            worker.is_silent = state.probes.is_silent(worker.profile.session, now);
+        }
         for (worker, faults) in image.worker_faults(now) {
             if let Some(index) = pool.index_of(worker) {
                 let worker = &mut pool.live[index];
@@ -215,6 +263,8 @@ impl WorkerPool {
         }
         let departed: Vec<_> = image.departed_workers(now).collect();
         pool.doubt_newcomers(&departed);
+        pool.is_lopsided = pool.has_overloaded_worker(WorkKind::DataChannel);
+        pool.overlook_restarts();
         pool.count_transit(image, policy.move_budget_percent);
         pool
     }
@@ -235,9 +285,56 @@ impl WorkerPool {
                     worker.profile.opened_at.0.saturating_add(worker.profile.ttl_ms) >= first.failed_at.0;
                 if is_newcomer && worker.working_ms(self.now) < last.proof_ms {
                     worker.doubted_until = Some(trial_at);
+                    worker.predecessor_had_worked = last.had_worked;
                 }
             }
         }
+    }
+
+    fn has_overloaded_worker(&self, kind: WorkKind) -> bool {
+        // One process that keeps crashing under new names can have several sessions within a TTL.
+        let may_be_duplicate = |worker: &LiveWorker| {
+            worker.doubted_until.is_some() && self.now.0 < worker.profile.opened_at.0 + worker.profile.ttl_ms
+        };
+        let workers = || {
+            self.live
+                .iter()
+                .filter(|worker| worker.accepts(kind) && !may_be_duplicate(worker))
+        };
+        let weights = workers().filter_map(|worker| Some(worker.loads.get(&kind)?.weight));
+        let capacities = workers().map(|worker| worker.profile.capacity(kind));
+        let twice_the_mean = Utilization::new(
+            weights.fold(0, u64::saturating_add).saturating_mul(2),
+            capacities.fold(0, u64::saturating_add).max(1),
+        );
+        workers().any(|worker| worker.count(kind) > FEW_ITEMS && worker.utilization(kind) > twice_the_mean)
+    }
+
+    /// Trusts the workers that only restart, where distrust would pile the items on one worker or hold up a drain.
+    fn overlook_restarts(&mut self) {
+        for &kind in WorkKind::ALL.iter().filter(|kind| !kind.is_task()) {
+            let is_piling = self.is_lopsided && kind == WorkKind::DataChannel;
+            if !is_piling && !self.drain_lacks_target(kind) {
+                continue;
+            }
+            for worker in &mut self.live {
+                if worker.accepts(kind) && worker.only_restarts(kind) {
+                    worker.faults.retain(|faults| faults.kind != kind);
+                    worker.doubted_until = None;
+                }
+            }
+        }
+    }
+
+    fn drain_lacks_target(&self, kind: WorkKind) -> bool {
+        let is_target = |worker: &LiveWorker| {
+            let is_trusted = worker.faults_in(kind).is_none() && worker.doubted_until.is_none();
+            is_trusted && worker.accepts(kind) && !worker.is_silent && worker.count(kind) < worker.items_max
+        };
+        self.live
+            .iter()
+            .any(|worker| worker.draining && worker.count(kind) > 0)
+            && !self.live.iter().any(is_target)
     }
 
     fn count_transit(&mut self, image: &CoordinatorState, budget_percent: u64) {

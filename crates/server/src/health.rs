@@ -38,6 +38,7 @@ const SERVICES: &[&str] = &[
     "quorate.v1.Members",
     "quorate.v1.Paths",
     "quorate.v1.PendingMembers",
+    "quorate.v1.PoolHealth",
     "quorate.v1.PoolItems",
     "quorate.v1.PoolPolicies",
     "quorate.v1.Pools",

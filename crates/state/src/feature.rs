@@ -74,5 +74,11 @@ pub const ITEM_WEIGHTS: u32 = 13;
 /// Raises ids after a restore, a recovery or a fork.
 pub const RESTORED_IDS: u32 = 13;
 
+/// A crash only adds to the counts of its items, and the leader logs its verdicts as commands.
+pub const CRASH_COUNTS: u32 = 14;
+
+/// A new payload can be a prepared move, and a promoted copy that hangs gives way to another.
+pub const PREPARED_UPDATES: u32 = 14;
+
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL_MAX: u32 = 13;
+pub const FEATURE_LEVEL_MAX: u32 = 14;

@@ -53,10 +53,12 @@ pub enum TableTag {
     Policy = 62,
     DrainedProcess = 63,
     WorkCopy = 64,
+    CrashedWork = 65,
+    OutdatedWork = 66,
 }
 
 impl TableTag {
-    pub(crate) const ALL: [Self; 49] = [
+    pub(crate) const ALL: [Self; 51] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -106,6 +108,8 @@ impl TableTag {
         Self::Policy,
         Self::DrainedProcess,
         Self::WorkCopy,
+        Self::CrashedWork,
+        Self::OutdatedWork,
     ];
 
     /// The table of a key.

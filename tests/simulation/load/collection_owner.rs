@@ -68,16 +68,9 @@ pub(super) async fn run(context: &ClientContext) -> Result<(), Error> {
         }
         sleep(POLL_INTERVAL).await;
     }
-    if owner
-        .oracle
-        .invariants(|checks| checks.late_starts.collections.contains(&owner.collection))
-    {
-        owner.trace(&format!("an item starts late: {unfinished}"));
-    } else {
-        owner.oracle.violation(format!(
-            "long after the faults the collection is not ready: {unfinished}"
-        ));
-    }
+    owner.oracle.violation(format!(
+        "long after the faults the collection is not ready: {unfinished}"
+    ));
     owner.client.close().await;
     Ok(())
 }

@@ -29,11 +29,7 @@ pub(super) async fn run(number: usize, context: &ClientContext) {
     let workers = join_all(POOLS.map(|pool| run_worker(pool, number, &client, context)));
     let load = async { tokio::join!(workers, change_items(name, &pool, context, &mut was_served)) };
     _ = timeout(phases::load_end().saturating_sub(now()), Box::pin(load)).await;
-    if !was_served
-        && !context
-            .oracle
-            .invariants(|checks| checks.late_starts.pools.contains(name))
-    {
+    if !was_served {
         context.violation(format!("the pool {name} was not fully served after the faults"));
     }
     let starts = context.oracle.invariants(|checks| checks.owners.starts);

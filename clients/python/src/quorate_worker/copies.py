@@ -62,6 +62,9 @@ class CopyRun(Run):
         await self._owned_or_ended.wait()
         if not self.is_working:
             raise asyncio.CancelledError
+        if not self._has_token:
+            # Rule 11: without this report, the leader would promote another standby.
+            self.advance(RunReport.STATE_LOADING)
         self._has_token = True
         return replace(self._item, token=self.token)
 

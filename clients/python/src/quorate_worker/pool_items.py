@@ -97,14 +97,21 @@ class Pool:
         move_budget_percent: int | None = None,
         max_items_per_worker: int | None = None,
         restart_grace: float | None = None,
+        set_aside_after_crashes: int | None = None,
+        prepared_updates: bool | None = None,
     ) -> None:
-        """Changes the given fields of the policy; 0 selects the default. Times are seconds. Needs feature level 13."""
+        """Changes the given fields of the policy; 0 selects the default. Times are seconds.
+
+        Needs feature level 13, or 14 for the last two.
+        """
         policy = PoolPolicy(
             standbys=standbys,
             load_deadline_ms=_millis(load_deadline),
             move_budget_percent=move_budget_percent,
             max_items_per_worker=max_items_per_worker,
             restart_grace_ms=_millis(restart_grace),
+            set_aside_after_crashes=set_aside_after_crashes,
+            prepared_updates=prepared_updates,
         )
         request = SetPoolPolicyRequest(pool=self._name, policy=policy)
         await self._channel._on_leader(

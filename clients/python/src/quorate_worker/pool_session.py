@@ -93,7 +93,7 @@ class PoolSession:
         self, opening: OpenPoolSession, handler: ItemHandler, stop_timeout: float | None, zone: str, prepares: bool
     ) -> None:
         self.runs = (CopyTable if prepares else RunTable)(handler, self._wake_outbox, opening.strict, stop_timeout)
-        self._headers: Headers = (("quorate-prepares", "1"),) if prepares else ()
+        self._headers: Headers = (("quorate-prepares", "1"), ("quorate-reports-takeover", "1")) if prepares else ()
         if zone:
             self._headers += (("quorate-zone-bin", zone.encode()),)
         self.drained: asyncio.Future[None] = asyncio.Future()

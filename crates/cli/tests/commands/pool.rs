@@ -3,10 +3,11 @@
 use std::future::pending;
 use std::time::Duration;
 
-use quorate_client::{Client, HandlerError, Item, Worker, v1};
+use quorate_client::{Client, HandlerError, Item, ItemCopy, Worker, v1};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::sick_workers::assert_page_has;
 use crate::test_cluster::{TIMEOUT, TestCluster, wait_until, words};
 
 /// Longer than any test, so that only something other than the TTL can move an item.
@@ -290,4 +291,101 @@ async fn a_new_weight_keeps_the_run_and_does_not_revive_a_stopping_item() {
     drop(guard);
     worker.close().await.unwrap();
     assert_eq!((monitor.state().connected, monitor.state().running), (false, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crashes_and_missing_standbys_are_shown_and_the_policy_sets_the_worst_item_aside() {
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    let json = |line: &str| cluster.json(&words(line));
+    let error = cluster.fails(&words("pool policy p --set-aside-after-crashes 1"));
+    assert!(error.contains("must be from 2 to 1000"), "{error}");
+    json("pool policy p --standbys 1 --restart-grace-ms 1");
+    json("pool put p worst");
+    for crashes in 1..=2 {
+        let worker = Worker::pool(&client, "p", "a").ttl(HOUR).start(|item| {
+            item.loading();
+            pending()
+        });
+        let worker = worker.await.unwrap();
+        wait_until("the item loads", async || {
+            json("pool items p")["state"] == "loading"
+        })
+        .await;
+        drop(worker);
+        wait_until("the crash is counted", async || {
+            json("pool items p")["crashes"] == crashes
+        })
+        .await;
+    }
+    json("pool put p good");
+    let table = cluster.succeeds(&words("pool items p"));
+    assert!(table.lines().nth(1).unwrap().starts_with("worst "), "{table}");
+    assert_eq!(cluster.json_rows(&words("pool items p"))[0]["key"], "good");
+    assert_eq!(json("pool list")["missing_standbys"], 2);
+    assert_eq!(json("pool list")["most_crashes"], 2);
+    assert_page_has(
+        &cluster,
+        "/metrics",
+        &["quorate_work_crashes_max 2", "quorate_pool_standbys_missing 2"],
+    );
+
+    assert_eq!(
+        json("pool policy p --set-aside-after-crashes 2")["set_aside_after_crashes"],
+        2
+    );
+    wait_until("the item is set aside", async || {
+        json("pool list")["set_aside"] == 1
+    })
+    .await;
+    assert_page_has(
+        &cluster,
+        "/metrics",
+        &["quorate_work_crashes_max 0", "quorate_work_set_aside 1"],
+    );
+    assert_eq!(json("pool retry p")["retried"], 1);
+    assert_eq!(json("pool list")["most_crashes"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_prepared_updates_the_old_payload_runs_until_a_new_one_has_loaded() {
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    let json = |line: &str| cluster.json(&words(line));
+    assert_eq!(
+        json("pool policy p --prepared-updates true")["prepared_updates"],
+        true
+    );
+    json("pool put p k old");
+    let (sender, mut owned) = unbounded_channel();
+    let mut workers = Vec::new();
+    for name in ["a", "b"] {
+        let sender = sender.clone();
+        let worker = Worker::pool(&client, "p", name)
+            .ttl(HOUR)
+            .start_prepared(move |copy: ItemCopy| {
+                let sender = sender.clone();
+                async move {
+                    assert!(copy.payload != b"bad", "a bad payload");
+                    let item = copy.ownership().await?;
+                    sender.send(item.payload.clone())?;
+                    serve(item).await
+                }
+            });
+        workers.push(worker.await.unwrap());
+        wait_for_owners(&client, "p", &["a"]).await;
+    }
+    assert_eq!(next(&mut owned).await, b"old");
+
+    json("pool put p k bad");
+    let table = || cluster.succeeds(&words("pool items p"));
+    wait_until("the error is listed", async || {
+        table().contains("a copy failed: the handler panicked")
+    })
+    .await;
+    assert!(table().contains("ready, outdated"));
+    assert_eq!(json("pool list")["outdated"], 1);
+    json("pool put p k new");
+    assert_eq!(next(&mut owned).await, b"new");
+    assert_eq!(json("pool list")["outdated"], 0);
 }

@@ -34,7 +34,7 @@ async fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-fn assert_page_has(cluster: &TestCluster, path: &str, texts: &[&str]) {
+pub(crate) fn assert_page_has(cluster: &TestCluster, path: &str, texts: &[&str]) {
     let mut stream = TcpStream::connect(cluster.local.processes()[0].http_address()).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
     let mut page = String::new();
@@ -124,12 +124,24 @@ async fn work_that_fails_everywhere_is_listed_and_retried() {
 async fn a_take_outlasts_its_deadline_only_while_it_reports_progress() {
     let cluster = TestCluster::start(1).await;
     let client = cluster.local.client().unwrap();
-    let good = data_node(&client, "good", 0, &Arc::default()).await;
+    let _good = data_node(&client, "good", 0, &Arc::default()).await;
     // The move budget allows two trials among 20 channels.
     for name in ["books", "films"] {
         cluster.create_collection(name, &["--shards", "10"]);
     }
-    wait_for("all shards", || good.held().len() == 20).await;
+    // Until the leader has committed their reports, the channels count as a queue, which a new node may share freely.
+    let is_held = |row: &serde_json::Value| row["standing"] == "held";
+    for name in ["books", "films"] {
+        wait_for("all shards", || {
+            cluster
+                .json_rows(&["explain", name])
+                .into_iter()
+                .filter(is_held)
+                .count()
+                == 10
+        })
+        .await;
+    }
     let (events, mut received) = tokio::sync::mpsc::unbounded_channel();
     let mut workers = Vec::new();
     // The slow node begins first, so it would also time out first.

@@ -22,6 +22,7 @@ use crate::status_text::describe_status;
 use crate::topology::{KeepaliveTimer, Route, Topology};
 
 pub(super) const PREPARES_HEADER: &str = "quorate-prepares";
+pub(super) const REPORTS_TAKEOVER_HEADER: &str = "quorate-reports-takeover";
 
 pub(super) enum Event {
     /// A new stream is open, and takes these requests.

@@ -69,7 +69,10 @@ impl ItemCopy {
             weight: self.weight,
             ..Default::default()
         };
-        signals.is_token_taken.store(true, Ordering::Relaxed);
+        if !signals.is_token_taken.swap(true, Ordering::Relaxed) {
+            // Rule 11: without this report, the leader would promote another standby.
+            self.loading();
+        }
         Ok(Item::new(
             order,
             signals.is_ready.clone(),

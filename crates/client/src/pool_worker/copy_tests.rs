@@ -77,6 +77,7 @@ async fn a_promoted_copy_is_ready_only_when_its_handler_says_so() {
     test.order(Action::Forget, 1, Vec::new());
     let item = copy.ownership().await.unwrap();
     assert_eq!((item.token, &item.payload[..]), (2, &b"p"[..]));
+    assert_eq!(test.report().await, Some((2, State::Loading)));
     assert_eq!(test.report().await, None);
     let table: Vec<_> = test.runs.reports().map(|run| (run.token, run.state())).collect();
     assert_eq!(table, [(2, State::Started)]);
@@ -96,6 +97,7 @@ async fn the_deadline_spares_a_copy_but_withholds_its_token() {
     assert!(copy.ownership().now_or_never().is_none());
     test.runs.set_deadline(Instant::now() + MINUTE / 2);
     assert_eq!(copy.ownership().await.unwrap().token, 2);
+    assert_eq!(test.report().await, Some((2, State::Loading)));
     assert_eq!(test.report().await, Some((2, State::Stopped)));
     assert!(copy.ownership().await.is_err());
 }
@@ -114,5 +116,6 @@ async fn a_cancelled_copy_is_replaced_only_after_it_has_ended() {
     assert_eq!(test.report().await, Some((1, State::Stopped)));
     let new = test.started.recv().await.unwrap();
     assert_eq!(new.ownership().await.unwrap().token, 3);
+    assert_eq!(test.report().await, Some((3, State::Loading)));
     assert_eq!(test.report().await, None);
 }

@@ -28,7 +28,7 @@ use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::session::millis;
 use crate::worker::{HandlerError, TTL_DEFAULT, Worker};
-use connection::PREPARES_HEADER;
+use connection::{PREPARES_HEADER, REPORTS_TAKEOVER_HEADER};
 pub use copy::ItemCopy;
 use driver::{Driver, Goal};
 pub use handler_test::HandlerTest;
@@ -236,8 +236,9 @@ impl PoolWorkerBuilder {
 
     fn spawn(mut self, handler: Handler) -> PoolWorker {
         if matches!(handler, Handler::Copies(_)) {
-            self.metadata
-                .insert(PREPARES_HEADER, MetadataValue::from_static("1"));
+            for header in [PREPARES_HEADER, REPORTS_TAKEOVER_HEADER] {
+                self.metadata.insert(header, MetadataValue::from_static("1"));
+            }
         }
         let goal = watch::Sender::new(Goal::Work);
         let (joined_sender, joined) = watch::channel(Err("no leader has responded".to_owned()));

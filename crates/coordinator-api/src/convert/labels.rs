@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use quorate_coordinator::{PREPARES_CAPACITY, PROCESS_CAPACITY, Worker};
+use quorate_coordinator::{PREPARES_CAPACITY, PROCESS_CAPACITY, REPORTS_TAKEOVER_CAPACITY, Worker};
 use tonic::metadata::MetadataMap;
 
 const HEADER: &str = "quorate-label-bin";
 const PROCESS_HEADER: &str = "quorate-process";
 const PREPARES_HEADER: &str = "quorate-prepares";
+const REPORTS_TAKEOVER_HEADER: &str = "quorate-reports-takeover";
 const ZONE_HEADER: &str = "quorate-zone-bin";
 const ZONE_BYTES_MAX: usize = 63;
 const PREFIX: &str = "label:";
@@ -43,10 +44,15 @@ pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, S
             process.ok_or_else(|| format!("must have a 64-bit number in `{PROCESS_HEADER}`"))?,
         ));
     }
-    match metadata.get(PREPARES_HEADER) {
-        Some(value) if value == "1" => all.push((PREPARES_CAPACITY.to_owned(), 1)),
-        Some(_) => return Err(format!("must have 1 in `{PREPARES_HEADER}`")),
-        None => {}
+    for (header, capacity) in [
+        (PREPARES_HEADER, PREPARES_CAPACITY),
+        (REPORTS_TAKEOVER_HEADER, REPORTS_TAKEOVER_CAPACITY),
+    ] {
+        match metadata.get(header) {
+            Some(value) if value == "1" => all.push((capacity.to_owned(), 1)),
+            Some(_) => return Err(format!("must have 1 in `{header}`")),
+            None => {}
+        }
     }
     Ok(all)
 }

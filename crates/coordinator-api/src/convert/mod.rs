@@ -17,6 +17,7 @@ pub(crate) mod member;
 pub(crate) mod page;
 pub(crate) mod policy;
 pub(crate) mod pool;
+mod pool_health;
 mod proto;
 mod query;
 pub(crate) mod read;

@@ -2,6 +2,7 @@
 
 use quorate_api::v1;
 use quorate_coordinator::{Policy, PolicySettings, PoolChange, PoolView, WorkKind};
+use quorate_state::feature;
 
 use super::read::{impl_reads, name_lengths};
 use super::write::Proposal;
@@ -46,7 +47,19 @@ fn to_proto(policy: Policy) -> v1::PoolPolicy {
     proto.max_items_per_worker = policy.max_items_per_worker;
     proto.restart_grace_ms = policy.restart_grace_ms;
     proto.standbys = Some(policy.standbys);
+    proto.set_aside_after_crashes = policy.set_aside_after_crashes;
+    // A policy that is read and written back must not need a higher feature level.
+    proto.prepared_updates = policy.prepared_updates.then_some(true);
     proto
+}
+
+/// The feature level that a change needs.
+pub(crate) fn feature_level(request: &v1::SetPoolPolicyRequest) -> u32 {
+    match &request.policy {
+        Some(policy) if policy.prepared_updates.is_some() => feature::PREPARED_UPDATES,
+        Some(policy) if policy.set_aside_after_crashes.is_some() => feature::CRASH_COUNTS,
+        _ => feature::LASTING_RUNS,
+    }
 }
 
 pub(crate) fn proposal(request: v1::SetPoolPolicyRequest) -> Result<Proposal, Malformed> {
@@ -57,5 +70,7 @@ pub(crate) fn proposal(request: v1::SetPoolPolicyRequest) -> Result<Proposal, Ma
     settings.max_items_per_worker = policy.max_items_per_worker;
     settings.restart_grace_ms = policy.restart_grace_ms;
     settings.standbys = policy.standbys;
+    settings.set_aside_after_crashes = policy.set_aside_after_crashes;
+    settings.prepared_updates = policy.prepared_updates;
     pool::proposal(request.pool, PoolChange::SetPolicy(settings))
 }

@@ -155,6 +155,12 @@ fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
         ))
     });
     let (token, owner, address) = owner.unwrap_or_default();
+    let error = match stored.copy_failures {
+        Some(copies) if stored.failures == 0 && !copies.why.is_empty() => {
+            format!("a copy failed: {}", copies.why)
+        }
+        _ => stored.failure,
+    };
     v1::PoolItem {
         key: item.key,
         payload: item.payload.into(),
@@ -164,7 +170,7 @@ fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
         address,
         token,
         failures: stored.failures,
-        error: stored.failure,
+        error,
     }
 }
 

@@ -9,6 +9,7 @@ mod login;
 mod members;
 mod paths;
 mod policies;
+mod pool_health;
 mod pool_items;
 mod pool_routes;
 mod pools;
@@ -62,12 +63,16 @@ pub fn start(
     let registry = Arc::new(StreamRegistry::new(lifecycle.tasks.clone()));
     lifecycle
         .tasks
+        .spawn(Arc::clone(&registry).serve_probes(replica.clone(), lifecycle.abort.clone()));
+    lifecycle
+        .tasks
         .spawn(Arc::clone(&registry).watch_state(replica, lifecycle.abort.clone()));
 
     let fenced = fenced_programs::FencedPrograms(context.clone());
     let ids = ids::Ids(context.clone());
     let members = members::Members(context.clone());
     let paths = v1::paths_server::PathsServer::new(paths::Paths(Arc::clone(&registry.path_changes)));
+    let pool_health = pool_health::PoolHealth(context.clone());
     let pool_items = pool_items::PoolItems(context.clone());
     let pools = pools::Pools {
         context: context.clone(),
@@ -96,6 +101,7 @@ pub fn start(
         .add_service(with_limit!(members_server::MembersServer, members.clone()))
         .add_service(paths.max_decoding_message_size(PROBE_BYTES_MAX))
         .add_service(with_limit!(pending_members_server::PendingMembersServer, members))
+        .add_service(with_limit!(pool_health_server::PoolHealthServer, pool_health))
         .add_service(with_limit!(pool_items_server::PoolItemsServer, pool_items))
         .add_service(with_limit!(pools_server::PoolsServer, pools))
         .add_service(with_limit!(roles_server::RolesServer, roles))

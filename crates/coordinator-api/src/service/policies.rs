@@ -1,7 +1,6 @@
 //! The `PoolPolicies` service.
 
 use quorate_api::v1;
-use quorate_state::feature;
 use tonic::{Request, Response};
 
 use super::handler::RpcResult;
@@ -35,10 +34,9 @@ impl v1::pool_policies_server::PoolPolicies for Policies {
     ) -> RpcResult<v1::SetPoolPolicyResponse> {
         self.0.require_user(request.metadata()).await?;
         let deadline = deadline::for_call(request.metadata());
+        let level = policy::feature_level(request.get_ref());
         let proposal = policy::proposal(request.into_inner()).map_err(status::malformed)?;
-        self.0
-            .require_feature_level(feature::LASTING_RUNS, deadline)
-            .await?;
+        self.0.require_feature_level(level, deadline).await?;
         self.0.propose(&proposal, deadline).await?;
         Ok(Response::new(v1::SetPoolPolicyResponse {}))
     }

@@ -1,12 +1,20 @@
 //! Finds out whether a pool's worker responds now. A probe is a `STOP` for a run that does not exist.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use quorate_api::v1;
+use quorate_coordinator::LeaseId;
+use quorate_replica::Replica;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
 /// A stream with more probes waiting than this does not respond anyway.
 const QUEUED_MAX: usize = 64;
+/// The planner repeats its probes, but a slow worker must still be able to respond to one.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends probes on one stream. A probe's sender is dropped if that stream ends first.
 pub(super) type Prober = mpsc::Sender<oneshot::Sender<()>>;
@@ -42,6 +50,34 @@ impl Probes {
         {
             // The waiter may have given up.
             let _ = waiter.send(());
+        }
+    }
+}
+
+pub(super) async fn probe(session: LeaseId, stream: &Prober) -> Option<LeaseId> {
+    let (waiter, response) = oneshot::channel();
+    stream.try_send(waiter).ok()?;
+    response.await.ok().map(|()| session)
+}
+
+/// Sends the planner's probes until the replica stops. `prober` finds the current stream of a session.
+pub(super) async fn serve_planner(replica: &Replica, prober: impl Fn(LeaseId) -> Option<Prober>) {
+    let mut in_flight = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(responded) = in_flight.next() => {
+                if let Ok(Some(session)) = responded && replica.record_worker_response(session).is_err() {
+                    return;
+                }
+            }
+            sessions = replica.next_worker_probes() => {
+                let Ok(sessions) = sessions else { return };
+                for session in sessions {
+                    let stream = prober(session);
+                    in_flight.push(timeout(RESPONSE_TIMEOUT, async move { probe(session, &stream?).await }));
+                }
+            }
         }
     }
 }

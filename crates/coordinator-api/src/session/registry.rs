@@ -29,7 +29,7 @@ use tokio_util::task::TaskTracker;
 
 use super::path_changes::PathChanges;
 use super::pending_updates::{PendingUpdates, RecentHistory};
-use super::probes::{Prober, Probes};
+use super::probes::{Prober, Probes, serve_planner};
 use super::short_grace::promote_standbys;
 
 /// The delay before retrying when the replica is at its limit of watchers.
@@ -127,6 +127,20 @@ impl StreamRegistry {
 
     pub(crate) fn has_stream(&self, session: LeaseId) -> bool {
         self.lock().streams.contains_key(&session)
+    }
+
+    fn prober(&self, session: LeaseId) -> Option<Prober> {
+        self.lock().streams.get(&session)?.prober.clone()
+    }
+
+    /// Probes workers for the planner, until `stop` is cancelled.
+    pub(crate) async fn serve_probes(self: Arc<Self>, replica: Replica, stop: CancellationToken) {
+        let serving = async {
+            if replica.waiting().wait_for(String::is_empty).await.is_ok() {
+                serve_planner(&replica, |session| self.prober(session)).await;
+            }
+        };
+        stop.run_until_cancelled(serving).await;
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -325,8 +339,7 @@ impl Registration {
             } else if !registry.has_stream(session) {
                 tracing::info!(session = session.0, "a worker's stream broke");
                 sessions.suspect(session);
-                let prober = |id| registry.lock().streams.get(&id)?.prober.clone();
-                promote_standbys(&replica, session, prober).await;
+                promote_standbys(&replica, session, |id| registry.prober(id)).await;
             }
         };
         // Without a runtime, the process is shutting down.

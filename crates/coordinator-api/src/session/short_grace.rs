@@ -11,10 +11,9 @@ use futures_util::stream::FuturesUnordered;
 use quorate_coordinator::{LeaseId, PoolChange, WorkCommand};
 use quorate_replica::Replica;
 use quorate_types::limits::RECLAIMED_PER_COMMAND_MAX;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::probes::Prober;
+use super::probes::{Prober, probe};
 
 /// A live owner resumes within this time, and a load balancer that stops has closed its other connections.
 const SHORT_GRACE: Duration = Duration::from_millis(50);
@@ -77,10 +76,4 @@ pub(super) async fn promote_standbys(
                 .ok()?;
         }
     }
-}
-
-async fn probe(session: LeaseId, stream: &Prober) -> Option<LeaseId> {
-    let (waiter, response) = oneshot::channel();
-    stream.try_send(waiter).ok()?;
-    response.await.ok().map(|()| session)
 }

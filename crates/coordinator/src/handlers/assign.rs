@@ -8,7 +8,7 @@ use quorate_types::LogTime;
 use quorate_types::limits::{MANUAL_MOVE_PIN_MS, RECLAIMED_PER_COMMAND_MAX};
 
 use super::legacy::blame;
-use super::{copies, health, report};
+use super::{copies, crash, health, report};
 use crate::index::progress::has_failed;
 use crate::object_id::{CollectionId, WorkerId};
 use crate::txn::Txn;
@@ -16,6 +16,7 @@ use crate::work;
 use crate::work::command::{WorkMove, WorkReply};
 use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
+use crate::work::runs::is_served_by_other;
 use crate::work::served::replica_served_by;
 
 const NOT_PINNED: LogTime = LogTime(0);
@@ -55,7 +56,7 @@ fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, pinned_until: LogTime) -> O
     {
         after.previous = from;
     }
-    after.in_transit |= health::is_enabled(txn) && health::is_served_by_other(txn, work, &before, to);
+    after.in_transit |= health::is_enabled(txn) && is_served_by_other(txn, work, &before, to);
     copies::prepare_move(txn, work, &mut after);
     work::update::put(txn, work, Some(&before), after);
     Some(())
@@ -138,7 +139,7 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
         }
         let mut after = before.clone();
         if let Some(crash) = &crash {
-            crash.mark(txn, id, run, &mut after);
+            crash::mark(txn, crash, id, run, &mut after);
         }
         after.unassign(id, txn.log_time);
         work::update::put(txn, work, Some(&before), after);

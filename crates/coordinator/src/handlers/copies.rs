@@ -3,17 +3,20 @@
 use quorate_state::{Scope, feature};
 use quorate_types::limits::FAILURE_REASON_BYTES_MAX;
 
-use super::health;
+use super::crash;
+use super::edit::{count, edit};
 use crate::object_id::{LeaseId, WorkerId};
 use crate::session::{self, Session};
 use crate::txn::Txn;
 use crate::work::command::{CopyChange, WorkMove, WorkReply, WorkReport, WorkStatus};
 use crate::work::copy::{CopyAction, WorkCopy};
-use crate::work::failure::{Crash, Failure, Fault};
+use crate::work::failure::{Failure, Fault};
 use crate::work::item::{WorkItemId, WorkKind};
+use crate::work::lost_session::Crash;
+use crate::work::runs::is_served_by_other;
 use crate::work::state::WorkState;
 use crate::work::worker_health::{Event, transition};
-use crate::work::{policy, update, work_state, worker};
+use crate::work::{policy, worker};
 
 const KIND: WorkKind = WorkKind::DataChannel;
 /// After so many failed copies, an item leaves a draining worker unprepared. Perhaps it cannot be loaded twice.
@@ -51,29 +54,10 @@ pub(super) fn prepare_move(txn: &mut Txn<'_>, work: WorkItemId, state: &mut Work
     let (from, to) = (state.holder?, state.next?);
     let failures = state.copy_failures.as_ref().map_or(0, |failures| failures.count);
     let is_plain = failures >= FAILURES_BEFORE_PLAIN_MOVE && worker::get(txn, from)?.draining;
-    if is_plain || state.revoked || !health::is_served_by_other(txn, work, state, to) {
+    if is_plain || state.revoked || !is_served_by_other(txn, work, state, to) {
         return None;
     }
     add(txn, state, to)
-}
-
-/// Stores the item unless `change` returns `None`, which stands for a change that is out of date.
-fn edit(
-    txn: &mut Txn<'_>,
-    work: WorkItemId,
-    change: impl FnOnce(&mut Txn<'_>, &mut WorkState) -> Option<()>,
-) -> Option<()> {
-    let before = work_state(txn, work)?;
-    let mut after = before.clone();
-    change(txn, &mut after)?;
-    update::put(txn, work, Some(&before), after);
-    Some(())
-}
-
-fn count<T>(all: &[T], apply: impl FnMut(&T) -> Option<()>) -> WorkReply {
-    let done = all.iter().filter_map(apply).count() as u32;
-    let rejected = all.len() as u32 - done;
-    WorkReply::Assigned { done, rejected }
 }
 
 pub(super) fn change(txn: &mut Txn<'_>, changes: &[CopyChange]) -> WorkReply {
@@ -96,9 +80,13 @@ fn change_copy(txn: &mut Txn<'_>, state: &mut WorkState, change: &CopyChange) ->
             Fault::Hung,
             "the worker prepared nothing before the deadline",
         ),
-        CopyAction::Remove if !state.copy_on(id)?.ready && worker::get(txn, id)?.crash.is_some() => {
-            fail(txn, state, id, Fault::Crashed, "")
-        }
+        CopyAction::Remove if !state.copy_on(id)?.ready && worker::get(txn, id)?.crash.is_some() => fail(
+            txn,
+            state,
+            id,
+            Fault::Crashed,
+            "its worker was gone while preparing it",
+        ),
         CopyAction::Remove => state.remove_copy(id).map(drop),
     }
 }
@@ -107,9 +95,16 @@ fn fail(txn: &mut Txn<'_>, state: &mut WorkState, id: WorkerId, fault: Fault, wh
     let (is_move, at) = (state.next == Some(id), txn.log_time);
     let copy = state.remove_copy(id)?;
     let failures = state.copy_failures.get_or_insert_default();
-    failures.add(&copy, fault, at);
-    // Only a run can clear a worker, so a standby does not count against it.
-    if is_move && let Some(session) = worker::session(txn, id) {
+    if crash::is_counted(txn) {
+        failures.add(id, fault, why, at);
+    } else {
+        failures.add_at_level_13(&copy, fault, at);
+    }
+    // Only a run can clear a worker, so a standby does not count against it. Nor does a payload that has never run.
+    if is_move
+        && !state.outdated
+        && let Some(session) = worker::session(txn, id)
+    {
         let (worker, alone) = (&session.worker.name, true);
         let failure = Failure {
             worker,
@@ -148,7 +143,8 @@ pub(super) fn report(txn: &mut Txn<'_>, session: &Session, copy_id: u64, report:
             .copy_failures
             .take_if(|failures| failures.workers.contains(&id));
         if let Some(failures) = &mut state.copy_failures {
-            failures.count = 0;
+            (failures.count, failures.crashes) = (0, 0);
+            failures.why.clear();
         }
         Some(())
     })
@@ -170,19 +166,46 @@ fn promote_copy(txn: &mut Txn<'_>, state: &mut WorkState, planned: &WorkMove) ->
     // The item counts this as a crash, or it could kill one standby's worker after another unnoticed.
     if !owner.draining {
         let run = worker::assignment(txn, from, planned.work)?;
-        let crash = Crash {
-            name: session.worker.name,
-            epoch: session.epoch,
-            opened_at: session.opened_at,
-            at: txn.log_time,
-            ..Crash::default()
-        };
-        crash.mark(txn, from, &run, state);
+        let lost = Crash::new(&session, txn.log_time);
+        crash::mark(txn, &lost, from, &run, state);
     }
     owner.disconnected = true;
     worker::put(txn, &owner);
     state.cancel_move();
     (state.holder, state.revoked) = (Some(planned.to), false);
+    Some(())
+}
+
+pub(super) fn give_way(txn: &mut Txn<'_>, moves: &[WorkMove]) -> WorkReply {
+    count(moves, |planned| {
+        edit(txn, planned.work, |txn, state| {
+            replace_promoted(txn, state, planned)
+        })
+    })
+}
+
+fn replace_promoted(txn: &Txn<'_>, state: &mut WorkState, planned: &WorkMove) -> Option<()> {
+    let from = planned.from.filter(|from| state.holder == Some(*from))?;
+    let run = worker::assignment(txn, from, planned.work)?;
+    if state.promoted.is_none() || state.is_moving() || run.was_confirmed() || run.release {
+        return None;
+    }
+    worker::get(txn, planned.to).filter(|to| to.accepts(KIND))?;
+    state.copy_on(planned.to).filter(|copy| copy.ready)?;
+
+    let failures = state.copy_failures.get_or_insert_default();
+    failures.add(
+        from,
+        Fault::Hung,
+        "its handler did not take the token",
+        txn.log_time,
+    );
+    if worker::session(txn, from)?.worker.is_strict() {
+        // The handler may have taken the token since, so it must stop first.
+        state.next = Some(planned.to);
+    } else {
+        state.holder = Some(planned.to);
+    }
     Some(())
 }
 

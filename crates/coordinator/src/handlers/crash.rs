@@ -1,36 +1,46 @@
 //! Counts the end of a session against its worker, and against each item whose run had not lasted.
 //!
-//! Workers also die by chance or of a bad release. So a crash is evidence against an item only if the worker is a
-//! witness: it has run other items for much longer than this one ever survives.
+//! A crash neither delays an item nor sets it aside. The leader decides that, and `verdict` applies it.
 
-use quorate_state::Scope;
+use quorate_state::feature;
+use quorate_types::LogTime;
 
 use super::{health, legacy};
 use crate::object_id::{LeaseId, WorkerId};
 use crate::session;
 use crate::txn::Txn;
-use crate::work::failure::{Crash, Failure, Fault, LASTED_MS, elapsed_ms};
+use crate::work::crashes::Crashes;
+use crate::work::failure::{Fault, elapsed_ms, proof_ms};
 use crate::work::item::WorkKind;
-use crate::work::item_health::{self, Evidence, INTERRUPTIONS_MAX};
+use crate::work::lost_session::Crash;
 use crate::work::row::Assignment;
+use crate::work::runs::is_served_by_other;
 use crate::work::state::WorkState;
+use crate::work::worker::WorkerState;
 use crate::work::worker_health::{Event, transition};
 use crate::work::{drains, faults, update, work_state, worker};
 
 /// A restart that keeps its items marks them at once, and so only if they are this few.
 const MARKED_AT_ONCE_MAX: usize = 512;
-/// Higher counts say no more about an item, because they mostly come from several causes.
-const MANY_CRASHES: u32 = 12;
+
+pub(super) fn is_counted(txn: &Txn<'_>) -> bool {
+    txn.counters.feature_level >= feature::CRASH_COUNTS
+}
 
 /// Records that a session is about to expire or be replaced. Returns whether a successor keeps its items.
 pub(super) fn record(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> bool {
-    if !health::is_enabled(txn) {
+    let keeps_items = if is_counted(txn) {
+        examine(txn, session, has_successor)
+    } else if health::is_enabled(txn) {
+        legacy::search::examine(txn, session, has_successor)
+    } else {
         legacy::crash::record(txn, session);
-        return has_successor;
-    }
-    examine(txn, session, has_successor).unwrap_or(has_successor)
+        None
+    };
+    keeps_items.unwrap_or(has_successor)
 }
 
+/// Returns `None` if the end is no crash, because the worker was draining or idle.
 fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<bool> {
     let session = session::get(txn, session)?;
     let mut worker = worker::get(txn, session.work_as?)?;
@@ -38,42 +48,31 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
         drains::remember(txn, &session);
         return None;
     }
-    let mut crash = Crash {
-        name: session.worker.name,
-        epoch: session.epoch,
-        opened_at: session.opened_at,
-        at: txn.log_time,
-        ..Crash::default()
-    };
     let mut runs = Vec::from_iter(worker::assignments(txn, worker.id).filter(|run| !run.release));
-    let oldest_ms = runs.iter().map(|run| crash.age_ms(run)).max();
-    let oldest_ms = oldest_ms.or((worker.copies > 0 || worker.disconnected).then_some(0))?;
-    // The balancer may have moved the oldest runs away.
-    let working_since = worker.progress?.first_success_at.filter(|_| runs.len() > 1);
-    let mut worked_ms = working_since.map_or(oldest_ms, |since| elapsed_ms(since, crash.at));
+    if runs.is_empty() && worker.copies == 0 && !worker.disconnected {
+        return None;
+    }
+
+    // Describe what the worker was doing.
+    let mut crash = Crash::new(&session, txn.log_time);
     runs.retain(|run| crash.involves(run));
-    crash.involved = runs.len() as u64;
-    let mut doubtful = Vec::from_iter(
-        runs.iter()
-            .filter_map(|run| Some((run, work_state(txn, run.work)?))),
-    );
-    doubtful.retain(|(run, state)| state.interruptions > 0 || run.is_pending(crash.epoch));
-    if worker.kind == WorkKind::IndexTask.worker_kind() {
-        // Builds end, so their witness is a build that has succeeded meanwhile.
-        let failing_since = doubtful.iter().filter_map(|(_, state)| state.failing_since).max();
-        let has_built = worker.progress?.succeeded_at(WorkKind::IndexTask) > failing_since;
-        worked_ms = if has_built { u64::MAX } else { 0 };
+    (crash.involved, crash.progress) = (runs.len() as u64, worker.progress);
+    let (mut is_repeat, mut is_expected) = (false, false);
+    for run in &runs {
+        let item = work_state(txn, run.work)?;
+        is_repeat |= item.crashes.is_some() || item.interruptions > 0;
+        if run.is_pending(crash.epoch) {
+            crash.loading += 1;
+            crash.loading_apart += u64::from(item.loads_apart());
+            is_expected |= item.loads_apart() && item.is_set_aside();
+        }
     }
-    crash.find_suspects(&doubtful, worked_ms);
-    let mut keeps_items = has_successor && doubtful.iter().all(|(_, state)| state.interruptions == 0);
-    let failure = crash.failure(elapsed_ms(session.opened_at, crash.at));
-    // Only a pool's worker gets here without any load.
-    let kinds = worker.loads.iter().map(|load| load.kind);
-    let kinds = kinds.chain(worker.loads.is_empty().then_some(WorkKind::DataChannel));
-    for kind in kinds.filter(|_| !crash.has_culprit) {
-        keeps_items &= faults::get(txn, kind, &crash.name).is_none_or(|record| record.crashes == 0);
-        transition(txn, kind, &crash.name, Event::Failed(&failure));
+    if !is_expected {
+        is_repeat |= count_against_worker(txn, &worker, &crash);
     }
+
+    // One restart is ordinary. After more, the items are reclaimed, so that the planner can place them.
+    let keeps_items = has_successor && !is_repeat;
     if !keeps_items {
         worker.crash = Some(crash);
         worker::put(txn, &worker);
@@ -81,7 +80,7 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
         for run in &runs {
             let before = work_state(txn, run.work)?;
             let mut state = before.clone();
-            crash.mark(txn, worker.id, run, &mut state);
+            mark(txn, &crash, worker.id, run, &mut state);
             if state.previous.is_some() || state.next == Some(worker.id) {
                 state.unassign(worker.id, crash.at);
             }
@@ -91,84 +90,96 @@ fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) -> Option<b
     Some(keeps_items)
 }
 
-impl Crash {
-    fn age_ms(&self, run: &Assignment) -> u64 {
-        elapsed_ms(run.ready_at, self.at) * u64::from(run.is_served(self.epoch))
+/// Returns whether the worker had already crashed since its last lasting run.
+fn count_against_worker(txn: &mut Txn<'_>, worker: &WorkerState, crash: &Crash) -> bool {
+    let failure = crash.failure(elapsed_ms(crash.opened_at, crash.at));
+    let mut kinds = Vec::from_iter(worker.loads.iter().map(|load| load.kind));
+    if kinds.is_empty() {
+        // Only a pool's worker gets here without any load.
+        kinds.push(WorkKind::DataChannel);
     }
-
-    fn stay_ms(&self, run: &Assignment) -> u64 {
-        elapsed_ms(run.ordered_at.max(self.opened_at), self.at)
-    }
-
-    fn involves(&self, run: &Assignment) -> bool {
-        !run.release && (run.is_pending(self.epoch) || self.age_ms(run) < LASTED_MS)
-    }
-
-    /// The suspects are the items with the most crashes, if the worker has worked long enough to be their witness.
-    fn find_suspects(&mut self, doubtful: &[(&Assignment, WorkState)], worked_ms: u64) {
-        let witnessed = doubtful.iter().filter_map(|(run, state)| {
-            let mut retry = state.retry.filter(|_| state.interruptions > 0)?;
-            // An item that has now loaded has overcome whatever ended its earlier loads.
-            let has_recovered = retry.was_loading() && !run.is_pending(self.epoch);
-            retry.add_run(self.age_ms(run), self.stay_ms(run));
-            (!has_recovered && worked_ms >= retry.witness_ms())
-                .then_some((state.interruptions, retry.witness_ms()))
-        });
-        (self.most, self.witness_ms) = witnessed.max().unwrap_or_default();
-        let suspects = Vec::from_iter(doubtful.iter().filter(|(run, state)| self.suspects(run, state)));
-        self.suspects = suspects.len() as u64;
-        if let [(only, _)] = suspects[..] {
-            // A run that is as young may be the cause, unless it is far behind in crashes. Loads give less evidence.
-            let lead = if self.age_ms(only) > 0 {
-                3
-            } else {
-                MANY_CRASHES - 3
-            };
-            let rivals = doubtful.iter().filter(|(run, state)| {
-                let is_close = state.interruptions.saturating_add(lead) >= self.most.min(MANY_CRASHES);
-                state.interruptions > self.most || (is_close && self.age_ms(run) < self.age_ms(only) + 1_000)
-            });
-            self.has_culprit = self.most >= INTERRUPTIONS_MAX - 1 && rivals.count() == 1;
+    let mut has_crashed_before = false;
+    for kind in kinds {
+        let before = faults::get(txn, kind, &crash.name);
+        has_crashed_before |= before.as_ref().is_some_and(|record| record.crashes > 0);
+        transition(txn, kind, &crash.name, Event::Failed(&failure));
+        if let Some(mut record) = faults::get(txn, kind, &crash.name) {
+            let has_loaded = succeeded_at(crash, kind).is_some() || worker.prepared_at > LogTime(0);
+            record.had_worked = has_loaded && before.is_none_or(|record| record.fault == Fault::Crashed);
+            faults::put(txn, &record);
         }
     }
+    has_crashed_before
+}
 
-    fn suspects(&self, run: &Assignment, state: &WorkState) -> bool {
-        state.interruptions.min(MANY_CRASHES) == self.most.min(MANY_CRASHES)
-            && self.age_ms(run) < self.witness_ms
+fn succeeded_at(crash: &Crash, kind: WorkKind) -> Option<LogTime> {
+    crash.progress?.succeeded_at(kind)
+}
+
+/// Counts the crash of worker `id` against an item, if it is involved.
+pub(super) fn mark(txn: &mut Txn<'_>, crash: &Crash, id: WorkerId, run: &Assignment, state: &mut WorkState) {
+    if !is_counted(txn) {
+        return crash.mark_in_search(txn, id, run, state);
     }
-
-    fn failure(&self, age_ms: u64) -> Failure<'_> {
-        Failure {
-            worker: &self.name,
-            fault: Fault::Crashed,
-            why: "its worker was gone before it was done",
-            at: self.at,
-            age_ms,
-            alone: self.involved == 1,
-        }
+    if !crash.involves(run) {
+        return;
     }
+    let failure = crash.failure(crash.age_ms(run));
+    if is_served_by_other(txn, run.work, state, id) {
+        // Only a move has failed, and the holder's run goes on.
+        let retry = state.retry.get_or_insert_default();
+        retry.proof_ms = retry.proof_ms.max(proof_ms(0));
+        if failure.alone {
+            transition(
+                txn,
+                run.work.kind(),
+                &crash.name,
+                Event::RunsElsewhere(crash.at, true),
+            );
+        }
+    } else {
+        restart_proof(state, failure.age_ms);
+        count_against_item(crash, run, state);
+    }
+    state.add_failure(
+        failure.worker,
+        failure.fault,
+        failure.why,
+        failure.at,
+        failure.alone,
+    );
+}
 
-    /// Counts the crash against an item, if it is involved.
-    pub(super) fn mark(&self, txn: &mut Txn<'_>, id: WorkerId, run: &Assignment, state: &mut WorkState) {
-        if !self.involves(run) {
-            return;
-        }
-        let (kind, failure) = (run.work.kind(), self.failure(self.age_ms(run)));
-        let is_suspect = self.suspects(run, state);
-        if let Some(retry) = state.retry.as_mut().filter(|_| state.interruptions > 0) {
-            // A pool's handler works before it is reported as ready, so each of its runs counts.
-            let shortest_ms = u64::from(txn.scope() != Scope::ROOT);
-            retry.add_run(failure.age_ms.max(shortest_ms), self.stay_ms(run));
-        }
-        let evidence = match is_suspect {
-            _ if health::is_served_by_other(txn, run.work, state, id) => Evidence::Served,
-            true if self.has_culprit && state.strikes() >= INTERRUPTIONS_MAX - 1 => Evidence::Against,
-            true => Evidence::Among(self.suspects),
-            false => Evidence::Unclear,
-        };
-        item_health::transition(state, &failure, evidence);
-        if evidence == Evidence::Served && failure.alone {
-            transition(txn, kind, &self.name, Event::RunsElsewhere(self.at, true));
-        }
+/// The next run must clearly outlast this one, and every earlier one between two crashes.
+fn restart_proof(state: &mut WorkState, age_ms: u64) {
+    let retry = state.retry.get_or_insert_default();
+    if state.crashes.is_some() {
+        retry.longest_ms = retry.longest_ms.max(age_ms);
+    }
+    retry.proof_ms = proof_ms(age_ms.max(retry.longest_ms));
+    retry.review_at = None;
+    retry.leave_search();
+}
+
+fn count_against_item(crash: &Crash, run: &Assignment, state: &mut WorkState) {
+    let together = if state.loads_apart() {
+        crash.loading_apart
+    } else {
+        crash.loading
+    };
+    let failing_since = *state.failing_since.get_or_insert(crash.at);
+    let crashes = state.crashes.get_or_insert_with(|| Crashes {
+        since: crash.alive_at(run),
+        ..Crashes::default()
+    });
+    crashes.has_spread |= crashes.count > 0 && crashes.is_survivor(crash.opened_at);
+    crashes.count = crashes.count.saturating_add(1);
+    (crashes.last_at, crashes.has_verdict) = (crash.at, false);
+    if run.is_pending(crash.epoch) {
+        let others_loaded = succeeded_at(crash, run.work.kind()) > Some(failing_since);
+        crashes
+            .loads
+            .get_or_insert_default()
+            .add(&crash.name, together, others_loaded);
     }
 }

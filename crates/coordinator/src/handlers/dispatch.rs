@@ -138,6 +138,14 @@ fn execute_work(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkReply, R
         WorkCommand::ChangeCopies { changes } => Ok(super::copies::change(txn, changes)),
         WorkCommand::Promote { moves } => Ok(super::copies::promote(txn, moves)),
         WorkCommand::Reconnect(worker) => Ok(super::copies::reconnect(txn, *worker)),
+        WorkCommand::GiveWay { moves } => Ok(super::copies::give_way(txn, moves)),
+        WorkCommand::RestartOutdated { items } => Ok(super::payload::restart_outdated(txn, items)),
+        WorkCommand::SetAside {
+            work,
+            crashes,
+            retry_at,
+        } => Ok(super::verdict::set_aside(txn, *work, *crashes, *retry_at)),
+        WorkCommand::ForgetCopyCrashes(work) => Ok(super::verdict::forget_copy_crashes(txn, *work)),
         WorkCommand::Review => Ok(super::health::review(txn)),
         WorkCommand::Step(job) => Ok(WorkReply::Stepped {
             done: job::step(txn, *job),

@@ -4,7 +4,6 @@ use quorate_state::{Scope, feature};
 use quorate_types::limits::RECLAIMED_PER_COMMAND_MAX;
 
 use super::legacy::blame;
-use crate::object_id::WorkerId;
 use crate::session::{self, Session, Worker};
 use crate::txn::Txn;
 use crate::work::command::WorkReply;
@@ -13,12 +12,13 @@ use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::item_health::{self, Evidence};
 use crate::work::progress::WorkerProgress;
 use crate::work::row::{self, REVIEWS};
+use crate::work::runs::{is_served_by, is_served_by_other};
 use crate::work::state::WorkState;
 use crate::work::worker_health::{Event, transition};
 use crate::work::{faults, update, work_state, worker};
 
 /// The most assignments of a worker that are searched for one that keeps running.
-const WITNESSES_MAX: usize = 32;
+const RUNS_READ_MAX: usize = 32;
 
 pub(super) fn is_enabled(txn: &Txn<'_>) -> bool {
     txn.counters.feature_level >= feature::LASTING_RUNS
@@ -95,20 +95,8 @@ pub(super) fn record_failure(
 /// Whether a session has a run that has clearly outlasted one that failed after `age_ms`.
 fn keeps_running(txn: &Txn<'_>, session: &Session, age_ms: u64) -> bool {
     worker::assignments(txn, session.worker_or_session_id())
-        .take(WITNESSES_MAX)
+        .take(RUNS_READ_MAX)
         .any(|run| run.is_served(session.epoch) && elapsed_ms(run.ready_at, txn.log_time) >= proof_ms(age_ms))
-}
-
-pub(super) fn is_served_by_other(txn: &Txn<'_>, work: WorkItemId, state: &WorkState, id: WorkerId) -> bool {
-    state
-        .assigned_workers(work.kind().is_exclusive())
-        .any(|(other, _)| other != id && is_served_by(txn, work, other))
-}
-
-fn is_served_by(txn: &Txn<'_>, work: WorkItemId, id: WorkerId) -> bool {
-    worker::session(txn, id)
-        .zip(worker::assignment(txn, id, work))
-        .is_some_and(|(session, run)| run.is_served(session.epoch))
 }
 
 /// Records that an item is ready or built, which changes the worker's pending assignments by `pending`.
@@ -140,9 +128,12 @@ pub(super) fn record_success(
 
 /// Starts the time for which a ready item must run to clear its failures.
 pub(super) fn await_proof(txn: &Txn<'_>, state: &mut WorkState) {
+    if txn.counters.feature_level >= feature::CRASH_COUNTS {
+        state.clear_load_crashes();
+    }
     match &mut state.retry {
         Some(retry) => {
-            retry.wait_ms = 0;
+            retry.end_wait();
             retry.review_at.get_or_insert(after(txn.log_time, retry.proof_ms));
         }
         None => state.clear_failures(),

@@ -15,7 +15,7 @@ use crate::reply::CoordinatorReply as Reply;
 use crate::session::{self, Worker};
 use crate::txn::Txn;
 use crate::work::command::WorkReply;
-use crate::work::{self, name, update};
+use crate::work::{self, name};
 
 const DONE: Reply = Reply::Work(WorkReply::Stepped { done: true });
 
@@ -90,9 +90,7 @@ pub(super) fn put(
     let work = name::find(txn, key).unwrap_or_else(|| name::add(txn, key));
     if before.as_ref() != Some(&item) {
         ITEMS.put(txn, key, &item);
-        update::restart(txn, work);
-        // The new payload may be the repair.
-        update::retry(txn, work);
+        super::payload::replace(txn, work);
     }
     work::create_or_update(txn, work, weight.max(1), 0);
     Ok(DONE)

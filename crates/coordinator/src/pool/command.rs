@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_format::v1;
 use quorate_format::v1::pool_command::Change as StoredChange;
-use quorate_state::{stored_enum, stored_struct};
+use quorate_state::{feature, stored_enum, stored_struct};
 use quorate_types::Epoch;
 
 use crate::object_id::LeaseId;
@@ -21,11 +21,19 @@ pub struct PoolCommand {
 }
 
 impl PoolCommand {
-    pub(crate) fn needs_lasting_runs(&self) -> bool {
-        matches!(
-            self.change,
-            PoolChange::SetPolicy(_) | PoolChange::Work(WorkCommand::Review)
-        )
+    pub(crate) fn feature_level(&self) -> u32 {
+        match &self.change {
+            PoolChange::SetPolicy(settings) if settings.prepared_updates.is_some() => {
+                feature::PREPARED_UPDATES
+            }
+            PoolChange::SetPolicy(settings) if settings.set_aside_after_crashes.is_some() => {
+                feature::CRASH_COUNTS
+            }
+            PoolChange::SetPolicy(_) => feature::LASTING_RUNS,
+            PoolChange::SetWeight { .. } => feature::ITEM_WEIGHTS,
+            PoolChange::Work(command) => command.feature_level().max(feature::POOLS),
+            _ => feature::POOLS,
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Reads of the copies of a pool's items.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_state::feature;
 
 use crate::object_id::{LeaseId, WorkerId};
 use crate::session::Session;
@@ -8,7 +10,6 @@ use crate::state::CoordinatorState;
 use crate::work::command::WorkMove;
 use crate::work::failure::Fault;
 use crate::work::item::{WorkItemId, WorkKind};
-use crate::work::item_health::INTERRUPTIONS_MAX;
 use crate::work::row::{COPIES, WORK_ITEMS, keys, scan};
 use crate::work::state::WorkState;
 
@@ -18,6 +19,11 @@ impl CoordinatorState {
     /// The items of which a worker has a copy.
     pub fn copies(&self, worker: WorkerId) -> impl Iterator<Item = WorkItemId> + use<'_> {
         keys(&self.metadata.rows, COPIES.prefix(worker)).map(|(_, work): (WorkerId, _)| work)
+    }
+
+    /// Whether the feature level allows [`WorkCommand::GiveWay`](crate::WorkCommand::GiveWay).
+    pub fn can_give_way(&self) -> bool {
+        self.feature_level() >= feature::PREPARED_UPDATES
     }
 
     /// How many items a draining worker has yet to hand over; `None` unless it drains. After its last run, these are
@@ -58,32 +64,32 @@ impl CoordinatorState {
     pub fn promotions(&self, owner: LeaseId, responded: &BTreeSet<LeaseId>) -> Vec<WorkMove> {
         let peers = self.standby_peers(owner);
         let present = peers.iter().filter(|peer| responded.contains(&peer.id));
-        let mut targets: BTreeSet<_> = present.map(Session::worker_or_session_id).collect();
+        let mut targets: BTreeMap<_, _> = present
+            .map(|peer| (peer.worker_or_session_id(), peer.opened_at))
+            .collect();
         let from = self.session(owner).and_then(|session| session.work_as);
         // When many connections close together, the workers are probably alive.
         let Some(worker) = from.filter(|_| 2 * targets.len() > peers.len()) else {
             return Vec::new();
         };
-        for sick in self.sick_workers() {
+        // A ready copy shows that a worker which has crashed is up again.
+        for sick in self.sick_workers().filter(|sick| sick.fault != Fault::Crashed) {
             targets.remove(&sick.worker);
         }
         let mut moves = Vec::new();
         for work in self.assignments(worker).map(|run| run.work) {
             let item = self.work_state(work).unwrap_or_default();
-            // The search for an item that kills workers must see all runs when the session ends.
-            if item.strikes() >= INTERRUPTIONS_MAX - 1 && item.last_fault() == Some(Fault::Crashed) {
-                return Vec::new();
-            }
-            let mut ready = item
+            let is_survivor = |id: &WorkerId| {
+                item.crashes
+                    .as_ref()
+                    .is_some_and(|crashes| crashes.is_survivor(targets[id]))
+            };
+            let ready = item
                 .copies
                 .iter()
-                .filter(|copy| copy.ready)
-                .map(|copy| copy.worker);
-            moves.extend(
-                ready
-                    .find(|to| targets.contains(to))
-                    .map(|to| WorkMove { work, from, to }),
-            );
+                .filter(|copy| copy.ready && targets.contains_key(&copy.worker));
+            let to = ready.map(|copy| copy.worker).min_by_key(is_survivor);
+            moves.extend(to.map(|to| WorkMove { work, from, to }));
         }
         moves
     }

@@ -10,7 +10,7 @@ use crate::work::failure::Fault;
 use crate::work::faults::{self, WorkerFaults};
 use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::policy::{self, Policy};
-use crate::work::row::{IN_TRANSIT, REVIEWS, keys};
+use crate::work::row::{CRASHED, IN_TRANSIT, OUTDATED, REVIEWS, keys};
 use crate::{session, work};
 
 /// A live worker that fails work of a kind that others can do.
@@ -50,6 +50,27 @@ impl CoordinatorState {
     pub fn work_in_transit(&self) -> Option<impl Iterator<Item = (WorkerId, WorkItemId)> + use<'_>> {
         (self.feature_level() >= feature::LASTING_RUNS)
             .then(|| keys(&self.metadata.rows, IN_TRANSIT.table_prefix()))
+    }
+
+    /// The items that were in crashes, each after its [count](crate::WorkState::crash_count), the highest first.
+    pub fn crashed_work(&self) -> impl Iterator<Item = (u32, WorkItemId)> + use<'_> {
+        keys(&self.metadata.rows, CRASHED.table_prefix())
+            .map(|(rank, work): (u32, _)| (u32::MAX - rank, work))
+    }
+
+    /// The first of those that is not set aside.
+    pub fn most_crashed_work(&self) -> Option<(u32, WorkItemId)> {
+        self.crashed_work()
+            .find(|(_, work)| !work::row::SET_ASIDE.has(&self.metadata.rows, *work))
+    }
+
+    /// The items whose holders run an earlier payload, resuming after `after`.
+    pub fn outdated_work(&self, after: Option<WorkItemId>) -> impl Iterator<Item = WorkItemId> + use<'_> {
+        work::row::keys_after(
+            &self.metadata.rows,
+            OUTDATED.table_prefix(),
+            after.map(|work| OUTDATED.key(work)),
+        )
     }
 
     /// When the next run of an item that has failed will have lasted.

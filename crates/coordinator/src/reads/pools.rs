@@ -31,6 +31,12 @@ pub struct PoolSummary {
     pub sick_workers: u64,
     /// The copies that are ready on live workers.
     pub standbys: u64,
+    /// The standbys that the policy asks for, less those copies. An item that is set aside needs none.
+    pub missing_standbys: u64,
+    /// The highest count of crashes among the items that are not set aside.
+    pub most_crashes: u32,
+    /// The items whose owners run an earlier payload.
+    pub outdated: u64,
 }
 
 impl CoordinatorState {
@@ -85,17 +91,20 @@ impl PoolView {
 
     /// Counts the items and workers, without reading the items that are in order.
     pub fn summary(&self) -> PoolSummary {
+        let set_aside = work::row::set_aside(&self.metadata.rows).count() as u64;
+        let live = self.workers().filter(|worker| worker.session.is_some());
+        let standbys = live.map(|worker| worker.copies - worker.preparing).sum();
+        let wanted = (self.pool.items - set_aside) * self.policy(WorkKind::DataChannel).standbys;
         PoolSummary {
             items: self.pool.items,
             waiting: self.unassigned_work(WorkKind::DataChannel).count() as u64,
-            set_aside: work::row::set_aside(&self.metadata.rows).count() as u64,
+            set_aside,
             workers: self.workers().filter(|worker| worker.session.is_some()).count() as u64,
             sick_workers: self.sick_workers().count() as u64,
-            standbys: self
-                .workers()
-                .filter(|worker| worker.session.is_some())
-                .map(|worker| worker.copies - worker.preparing)
-                .sum(),
+            standbys,
+            missing_standbys: wanted.saturating_sub(standbys),
+            most_crashes: self.most_crashed_work().map_or(0, |(count, _)| count),
+            outdated: self.outdated_work(None).count() as u64,
         }
     }
 

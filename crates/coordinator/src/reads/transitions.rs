@@ -19,6 +19,9 @@ const NAMED_MAX: usize = 8;
 /// A state and its reason.
 type Verdict = (&'static str, &'static str);
 
+const CRASHES_LOGGED: u32 = 3;
+const CRASHING: Verdict = ("crashing", "the workers that run or prepare it keep crashing");
+
 /// Workers or items that have entered the same state for the same reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
@@ -94,10 +97,11 @@ fn of_worker(record: Option<&WorkerFaults>) -> Verdict {
 
 fn of_item(item: &WorkState) -> Verdict {
     match item.last_fault() {
+        None if item.crash_count() >= CRASHES_LOGGED => CRASHING,
         None => ("good", "a run has lasted, or the item was changed or retried"),
         _ if item.is_set_aside() => ("set aside", "it keeps failing on workers that run other items"),
-        _ if item.is_throttled() => ("suspect", "it keeps hanging or crashing, so it loads alone"),
-        _ if item.batch_max().is_some() => ("suspect", "it may have crashed a worker that ran other items"),
+        _ if item.is_throttled() => ("suspect", "it keeps hanging or crashing, so it loads apart"),
+        _ if item.crash_count() >= CRASHES_LOGGED => CRASHING,
         Some(fault) => failing(fault),
     }
 }

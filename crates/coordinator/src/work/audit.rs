@@ -11,8 +11,8 @@ use super::item::{WorkItemId, WorkKind};
 use super::job;
 use super::policy::POLICY;
 use super::row::{
-    ASSIGNMENTS, Assignment, COPIES, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED, WORK_ITEMS, queue_key,
-    review_key, transit_key,
+    ASSIGNMENTS, Assignment, COPIES, CRASHED, IN_TRANSIT, OUTDATED, REVIEWS, SET_ASIDE, UNASSIGNED,
+    WORK_ITEMS, crashed_key, outdated_key, queue_key, review_key, transit_key,
 };
 use super::state::WorkState;
 use super::worker::{self, WorkLoad, WorkerState};
@@ -55,6 +55,10 @@ impl WorkAudit {
             }
             TableTag::WorkInTransit | TableTag::WorkReview => {
                 IN_TRANSIT.decode(key, value).or(REVIEWS.decode(key, value))?;
+                self.listed.push(key.to_vec());
+            }
+            TableTag::CrashedWork | TableTag::OutdatedWork => {
+                CRASHED.decode(key, value).or(OUTDATED.decode(key, value))?;
                 self.listed.push(key.to_vec());
             }
             TableTag::WorkCopy => {
@@ -112,6 +116,8 @@ impl WorkAudit {
         for (work, state) in &self.work_items {
             listed.extend(transit_key(*work, state).map(|key| IN_TRANSIT.key(key)));
             listed.extend(review_key(*work, state).map(|key| REVIEWS.key(key)));
+            listed.extend(crashed_key(*work, state).map(|key| CRASHED.key(key)));
+            listed.extend(outdated_key(*work, state).map(|key| OUTDATED.key(key)));
             for copy in &state.copies {
                 if state.holder == Some(copy.worker) || !self.workers.contains_key(&copy.worker) {
                     return inconsistent("a copy of worker", copy.worker.0);
@@ -123,7 +129,10 @@ impl WorkAudit {
         }
         listed.sort_unstable();
         if listed != self.listed {
-            return inconsistent("the lists of moves, reviews and copies", listed.len() as u64);
+            return inconsistent(
+                "the lists of moves, reviews, crashes, updates and copies",
+                listed.len() as u64,
+            );
         }
         unassigned.sort_unstable();
         if unassigned != self.unassigned {

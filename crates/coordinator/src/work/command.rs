@@ -5,7 +5,7 @@ use quorate_format::v1;
 use quorate_format::v1::work_command::Command as StoredCommand;
 use quorate_format::v1::work_reply::Reply as StoredReply;
 use quorate_format::v1::work_report::Said as StoredStatus;
-use quorate_state::{stored_enum, stored_required, stored_struct, stored_with};
+use quorate_state::{feature, stored_enum, stored_required, stored_struct, stored_with};
 use quorate_types::{Epoch, LogTime};
 
 use super::copy::CopyAction;
@@ -62,14 +62,37 @@ pub enum WorkCommand {
     Promote { moves: Vec<WorkMove> },
     /// Lets that owner get items again. The reply is [`WorkReply::Stepped`].
     Reconnect(WorkerId),
+    /// Stops an item that keeps crashing workers until `retry_at`. The reply is [`WorkReply::Stepped`].
+    SetAside {
+        work: WorkItemId,
+        /// The crashes of its holders. The command does nothing if that count has changed.
+        crashes: u32,
+        retry_at: LogTime,
+    },
+    /// Forgets the failures of an item's copies. The reply is [`WorkReply::Stepped`].
+    ForgetCopyCrashes(WorkItemId),
+    /// Replaces promoted copies that have not taken their tokens. The reply is [`WorkReply::Assigned`].
+    GiveWay { moves: Vec<WorkMove> },
+    /// Stops owners that run an earlier payload. The reply is [`WorkReply::Assigned`].
+    RestartOutdated { items: Vec<WorkItemId> },
 }
 
 impl WorkCommand {
-    pub(crate) fn is_about_copies(&self) -> bool {
-        matches!(
-            self,
-            Self::ChangeCopies { .. } | Self::Promote { .. } | Self::Reconnect(_)
-        )
+    pub(crate) fn feature_level(&self) -> u32 {
+        match self {
+            Self::Assign { .. }
+            | Self::Move(_)
+            | Self::Report { .. }
+            | Self::Reclaim { .. }
+            | Self::Drain { .. }
+            | Self::Step(_) => feature::WORK,
+            Self::CancelMoves { .. } | Self::TimeOut { .. } | Self::Retry { .. } => feature::WORKER_HEALTH,
+            Self::RetryBuilds { .. } => feature::BUILD_RETRIES,
+            Self::Review => feature::LASTING_RUNS,
+            Self::ChangeCopies { .. } | Self::Promote { .. } | Self::Reconnect(_) => feature::STANDBYS,
+            Self::SetAside { .. } | Self::ForgetCopyCrashes(_) => feature::CRASH_COUNTS,
+            Self::GiveWay { .. } | Self::RestartOutdated { .. } => feature::PREPARED_UPDATES,
+        }
     }
 }
 
@@ -157,6 +180,10 @@ stored_enum! {
         ChangeCopies { changes } <=> ChangeCopies(v1::ChangeCopies { changes });
         Promote { moves } <=> Promote(v1::AssignWork { moves });
         Reconnect(worker) <=> Reconnect(worker);
+        SetAside { work, crashes, retry_at } <=> SetAside(v1::SetAsideItem { work, crashes, retry_at_ms: retry_at });
+        ForgetCopyCrashes(work) <=> ForgetCopyCrashes(work);
+        GiveWay { moves } <=> GiveWay(v1::AssignWork { moves });
+        RestartOutdated { items } <=> RestartOutdated(v1::RestartOutdated { items });
         Step(job) <=> Step(job);
         CancelMoves { moves } <=> CancelMoves(v1::AssignWork { moves });
         RetryBuilds { items } <=> RetryBuilds(v1::RetryBuilds { items });

@@ -31,28 +31,34 @@ pub struct WorkCopy {
 pub struct CopyFailures {
     /// The number since a copy last became ready.
     pub count: u32,
-    /// The earliest time of the next copy.
+    /// The earliest time of the next copy. The planner adds a delay for crashes.
     pub retry_at: LogTime,
     /// Where copies have failed, the latest last.
     pub workers: Vec<WorkerId>,
+    /// How many of `count` were crashes; 0 below feature level 14.
+    pub crashes: u32,
+    /// The last error among them; empty below feature level 14.
+    pub why: String,
 }
 
 impl CopyFailures {
-    pub(crate) fn add(&mut self, copy: &WorkCopy, fault: Fault, now: LogTime) {
+    pub(crate) fn add(&mut self, worker: WorkerId, fault: Fault, why: &str, now: LogTime) {
+        self.count_on(worker, now);
+        why.clone_into(&mut self.why);
+        if fault == Fault::Crashed {
+            self.crashes = self.crashes.saturating_add(1);
+            self.retry_at = now;
+        }
+    }
+
+    pub(super) fn count_on(&mut self, worker: WorkerId, now: LogTime) {
         self.count = self.count.saturating_add(1);
-        self.retry_at = match fault {
-            // The copy may be the cause. Different delays separate it from those that were loading beside it.
-            Fault::Crashed => {
-                let unit_ms = 250 + copy.id % 32 * 4;
-                backoff_end(now, self.count.saturating_mul(3), unit_ms, 1_000 * unit_ms)
-            }
-            Fault::Failed | Fault::Hung => backoff_end(now, self.count, 500, 30_000),
-        };
-        self.workers.retain(|worker| *worker != copy.worker);
+        self.retry_at = backoff_end(now, self.count, 500, 30_000);
+        self.workers.retain(|failed| *failed != worker);
         if self.workers.len() == FAILED_WORKERS_MAX {
             self.workers.remove(0);
         }
-        self.workers.push(copy.worker);
+        self.workers.push(worker);
     }
 }
 
@@ -67,5 +73,5 @@ coded_enum! {
 
 stored_struct! {
     WorkCopy <=> v1::WorkCopy { worker, id, ready; ordered_at_ms: ordered_at }
-    CopyFailures <=> v1::CopyFailures { count, workers; retry_at_ms: retry_at }
+    CopyFailures <=> v1::CopyFailures { count, workers, crashes, why; retry_at_ms: retry_at }
 }

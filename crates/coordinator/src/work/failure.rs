@@ -1,8 +1,10 @@
 //! The ways in which an assignment fails.
 
+#![allow(deprecated)] // `Retry` still stores the fields of feature level 13.
+
 use quorate_format::v1;
 use quorate_state::{coded_enum, stored_struct};
-use quorate_types::{Epoch, LogTime};
+use quorate_types::LogTime;
 
 coded_enum! {
     /// How an assignment failed: with an error, without a report in time, or with the worker's process.
@@ -43,57 +45,44 @@ pub struct WorkFailure {
 pub struct Retry {
     pub(crate) at: LogTime,
     /// How long it may wait for a worker on which the next crash would tell it from other items.
+    #[deprecated(
+        since = "0.6.0",
+        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
+    )]
     pub wait_ms: u64,
     /// How long a run must last to clear the failures, and when the current one will have.
     pub(crate) proof_ms: u64,
     pub(crate) review_at: Option<LogTime>,
     /// The number of missed deadlines.
     pub timeouts: u32,
-    /// The longest and shortest times for which it was ready between two crashes. In a pool, they are 1 ms or more.
+    /// The longest and shortest times for which it was ready between two crashes. Only level 13 sets the second.
     pub(crate) longest_ms: u64,
     pub(crate) shortest_ms: u64,
-    /// How long it had been on its worker at the last crash, including its load.
+    /// How long it had been on its worker at the last crash, including its load. Only level 13 sets it.
     pub(crate) stay_ms: u64,
     /// How many suspects may run together with it, itself included; 0 unless it is suspected of a crash.
+    #[deprecated(
+        since = "0.6.0",
+        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
+    )]
     pub batch_max: u64,
 }
 
 impl Retry {
-    pub(crate) fn add_run(&mut self, age_ms: u64, stay_ms: u64) {
-        if self.longest_ms == 0 || age_ms < self.shortest_ms {
-            self.shortest_ms = age_ms;
-        }
-        (self.longest_ms, self.stay_ms) = (self.longest_ms.max(age_ms), stay_ms);
+    /// Clears what the search of feature level 13 has left.
+    pub(crate) fn leave_search(&mut self) {
+        (self.batch_max, self.wait_ms) = (0, 0);
     }
 
-    /// How long a worker must have run other items for its crash to be evidence against this one. The more the
-    /// item's runs vary, the longer a worker can survive by chance.
-    pub fn witness_ms(&self) -> u64 {
-        let spread_ms = self.longest_ms.saturating_sub(self.shortest_ms).min(LASTED_MS);
-        proof_ms(self.longest_ms.max(self.stay_ms)) + 2 * spread_ms
+    /// Clears only the wait of that search.
+    pub(crate) fn end_wait(&mut self) {
+        self.wait_ms = 0;
     }
 
     /// Whether the item was not ready when it last failed.
     pub fn was_loading(&self) -> bool {
         self.proof_ms == proof_ms(0)
     }
-}
-
-/// How a session ended. Its items are marked in batches, as they are reclaimed.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Crash {
-    pub(crate) name: String,
-    pub(crate) epoch: Epoch,
-    pub(crate) opened_at: LogTime,
-    pub(crate) at: LogTime,
-    /// The number of items that may have caused it.
-    pub(crate) involved: u64,
-    /// The suspects have so many earlier interruptions, and runs younger than `witness_ms`.
-    pub(crate) most: u32,
-    pub(crate) witness_ms: u64,
-    pub(crate) suspects: u64,
-    /// Whether there is one suspect, and no other run is as likely a cause.
-    pub(crate) has_culprit: bool,
 }
 
 /// A run that has been ready for this long has lasted, whatever came before.
@@ -114,7 +103,6 @@ pub(crate) fn elapsed_ms(since: LogTime, now: LogTime) -> u64 {
 
 stored_struct! {
     Retry <=> v1::WorkRetry { wait_ms, proof_ms, timeouts, longest_ms, shortest_ms, stay_ms, batch_max; at_ms: at, review_at_ms: review_at }
-    Crash <=> v1::WorkerCrash { name, epoch, involved, most, suspects, has_culprit, witness_ms; opened_at_ms: opened_at, at_ms: at }
     WorkFailure <=> v1::WorkFailure { worker, fault, alone; first_at_ms: first_at, last_at_ms: last_at }
 }
 

@@ -35,6 +35,8 @@ pub struct WorkerFaults {
     /// Whether it has failed again since then, which the end of an outage does not explain.
     pub sick: bool,
     pub crashes: u32,
+    /// Whether the session of the last crash had loaded something, and had no other fault.
+    pub had_worked: bool,
     /// The rounds in which it failed work that was not known to fail elsewhere.
     pub(crate) failed_trials: u32,
     pub(crate) next_trial_at: Option<LogTime>,
@@ -58,6 +60,7 @@ impl WorkerFaults {
             suspected_at: None,
             sick: false,
             crashes: 0,
+            had_worked: false,
             failed_trials: 0,
             next_trial_at: None,
             trial: None,
@@ -94,7 +97,7 @@ impl WorkerFaults {
 
 stored_row! {
     WorkerFaults <=> v1::WorkerFaultsRow {
-        items, fault, why, rounds, sick, crashes, failed_trials, trial, proof_ms;
+        items, fault, why, rounds, sick, crashes, had_worked, failed_trials, trial, proof_ms;
         next_trial_at_ms: next_trial_at, trial_ready_at_ms: trial_ready_at,
         since_ms: since, failed_at_ms: failed_at, suspected_at_ms: suspected_at
     }

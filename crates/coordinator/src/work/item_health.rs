@@ -1,11 +1,11 @@
-//! What a failure does to an item. A good item becomes failing, and a failing one may be set aside. Only a run that
+//! What an error or a hang does to an item. A good item becomes failing, and a failing one may be set aside. Only a run that
 //! lasts, a new payload or an operator's retry makes it good again.
 
 use super::failure::{Failure, Fault, after, backoff_end, elapsed_ms, proof_ms};
 use super::state::{ATTEMPTS_MAX, WorkState};
 
-/// Fewer hangs or crashes can be chance.
-pub(crate) const INTERRUPTIONS_MAX: u32 = 3;
+/// Fewer hangs can be chance.
+const INTERRUPTIONS_MAX: u32 = 3;
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 86_400_000;
 
@@ -17,8 +17,6 @@ pub(crate) enum Evidence {
     /// Nothing else runs either.
     Outage,
     Unclear,
-    /// The worker runs other items, and has crashed with so many suspects.
-    Among(u64),
     /// The worker runs other items, and none of them is as likely a cause.
     Against,
 }
@@ -28,18 +26,13 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
     state.add_failure(failure.worker, fault, failure.why, at, failure.alone);
     if evidence != Evidence::Served {
         state.failing_since.get_or_insert(at);
-        state.interruptions = state
-            .interruptions
-            .saturating_add((fault != Fault::Failed).into());
+        state.interruptions = state.interruptions.saturating_add((fault == Fault::Hung).into());
         quorate_types::planted_bug!(WorkBlamedForWorker => state.attempts += 1;);
     }
-    let is_costly = fault != Fault::Failed && state.interruptions >= INTERRUPTIONS_MAX;
+    let is_costly = fault == Fault::Hung && state.interruptions >= INTERRUPTIONS_MAX;
     state.attempts = match evidence {
         Evidence::Against if is_costly => state.attempts.saturating_add(1).max(ATTEMPTS_MAX),
         Evidence::Against if fault == Fault::Failed && !state.is_set_aside() => state.attempts + 1,
-        Evidence::Among(_) | Evidence::Unclear if fault == Fault::Crashed && state.is_set_aside() => {
-            state.attempts.saturating_add(1)
-        }
         Evidence::Outage => 0,
         _ => state.attempts,
     };
@@ -53,27 +46,9 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
         }
         (true, true) => after(at, share_ms.clamp(MINUTE_MS, DAY_MS)),
         (true, false) => soon.max(after(at, share_ms.min(MINUTE_MS))),
-        // Workers that restart at once would crash many times before one of them has become a witness.
-        (false, true) if fault == Fault::Crashed && retry.longest_ms <= 1 => soon,
-        (false, _) if fault == Fault::Crashed => at,
         (false, _) => soon.max(after(at, share_ms.min(4_000))),
     };
-    retry.batch_max = match evidence {
-        _ if fault != Fault::Crashed => 0,
-        _ if state.is_set_aside() => 1,
-        Evidence::Among(suspects) => suspects.div_ceil(2),
-        _ => retry.batch_max / 2,
-    };
-    let may_wait = fault == Fault::Crashed && state.strikes() >= INTERRUPTIONS_MAX;
-    retry.wait_ms = u64::from(may_wait && state.attempts != ATTEMPTS_MAX)
-        * (u64::from(state.strikes()) * retry.witness_ms()).min(5 * MINUTE_MS);
-    if fault == Fault::Crashed && retry.longest_ms > 0 {
-        // The suspicion may still be wrong, so its cost starts low.
-        let since_verdict = state.attempts.checked_sub(ATTEMPTS_MAX);
-        let repeats = state.strikes().saturating_sub(INTERRUPTIONS_MAX);
-        let limit_ms = 5_000 << (2 * repeats.min(since_verdict.unwrap_or(8)).min(8));
-        (retry.at, retry.wait_ms) = (retry.at.min(after(at, limit_ms)), retry.wait_ms.min(limit_ms));
-    }
+    retry.leave_search();
     retry.timeouts = retry.timeouts.saturating_add((fault == Fault::Hung).into());
     retry.proof_ms = proof_ms(failure.age_ms.max(retry.longest_ms)).max(if state.attempts > 0 {
         retry.proof_ms

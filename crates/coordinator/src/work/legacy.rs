@@ -1,8 +1,11 @@
-//! The delays and thresholds of feature levels below 13. Old log entries depend on them, so they never change.
+//! The delays and thresholds of feature levels below 14. Old log entries depend on them, so they never change.
+
+#![allow(deprecated)]
 
 use quorate_types::LogTime;
 
-use super::failure::{Fault, backoff_end};
+use super::copy::{CopyFailures, WorkCopy};
+use super::failure::{Fault, LASTED_MS, Retry, backoff_end, proof_ms};
 use super::faults::WorkerFaults;
 use super::item::{WorkItemId, WorkKind};
 use super::state::{ATTEMPTS_MAX, WorkState};
@@ -15,7 +18,57 @@ const BACKOFF_MS_MAX: u64 = 60_000;
 const OUTAGE_BACKOFF_MS_MAX: u64 = 2_000;
 const ITEMS_MAX: usize = 4;
 
+impl Retry {
+    pub(crate) fn add_run(&mut self, age_ms: u64, stay_ms: u64) {
+        if self.longest_ms == 0 || age_ms < self.shortest_ms {
+            self.shortest_ms = age_ms;
+        }
+        (self.longest_ms, self.stay_ms) = (self.longest_ms.max(age_ms), stay_ms);
+    }
+
+    /// How long a worker must have run other items for its crash to be evidence against this one. The more the
+    /// item's runs vary, the longer a worker can survive by chance.
+    #[deprecated(
+        since = "0.6.0",
+        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
+    )]
+    pub fn witness_ms(&self) -> u64 {
+        let spread_ms = self.longest_ms.saturating_sub(self.shortest_ms).min(LASTED_MS);
+        proof_ms(self.longest_ms.max(self.stay_ms)) + 2 * spread_ms
+    }
+}
+
 impl WorkState {
+    /// The hangs and crashes that chance does not explain. Workers also die for other reasons, and the longer an item
+    /// runs between two crashes, the likelier that is.
+    #[deprecated(
+        since = "0.6.0",
+        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
+    )]
+    pub fn strikes(&self) -> u32 {
+        let excused = self.retry.map_or(0, |retry| retry.longest_ms / 4_000).min(8);
+        self.interruptions.saturating_sub(excused as u32)
+    }
+
+    /// If the item is suspected of crashing workers: how many suspects may run on one worker, itself included.
+    #[deprecated(
+        since = "0.6.0",
+        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
+    )]
+    pub fn batch_max(&self) -> Option<u64> {
+        Some(self.retry?.batch_max).filter(|count| *count > 0)
+    }
+
+    /// Whether the planner should find out if the item crashes its workers. A standby is given up only for strikes.
+    #[deprecated(
+        since = "0.6.0",
+        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
+    )]
+    pub fn keeps_crashing(&self) -> bool {
+        let is_doubted = self.copies.is_empty() && (self.interruptions >= 3 || self.batch_max().is_some());
+        self.last_fault() == Some(Fault::Crashed) && (self.strikes() >= 2 || is_doubted)
+    }
+
     /// Whether the item is set aside, and has not failed again since.
     pub fn is_newly_set_aside(&self) -> bool {
         self.is_set_aside() && self.attempts == ATTEMPTS_MAX
@@ -49,6 +102,16 @@ impl WorkState {
             worker,
             backoff_end(now, self.failures, BACKOFF_MS, BACKOFF_MS_MAX),
         );
+    }
+}
+
+impl CopyFailures {
+    pub(crate) fn add_at_level_13(&mut self, copy: &WorkCopy, fault: Fault, now: LogTime) {
+        self.count_on(copy.worker, now);
+        if fault == Fault::Crashed {
+            let unit_ms = 250 + copy.id % 32 * 4;
+            self.retry_at = backoff_end(now, self.count.saturating_mul(3), unit_ms, 1_000 * unit_ms);
+        }
     }
 }
 

@@ -15,6 +15,7 @@
 pub(crate) mod audit;
 pub(crate) mod command;
 pub(crate) mod copy;
+pub(crate) mod crashes;
 pub(crate) mod drains;
 pub(crate) mod failure;
 pub(crate) mod faults;
@@ -23,10 +24,12 @@ pub(crate) mod item_health;
 pub(crate) mod job;
 pub(crate) mod leadership;
 mod legacy;
+pub(crate) mod lost_session;
 pub(crate) mod name;
 pub(crate) mod policy;
 pub(crate) mod progress;
 pub(crate) mod row;
+pub(crate) mod runs;
 pub(crate) mod served;
 pub(crate) mod state;
 #[cfg(test)]

@@ -27,6 +27,10 @@ pub struct Policy {
     pub restart_grace_ms: Option<u64>,
     /// How many prepared copies each item has besides its run.
     pub standbys: u64,
+    /// The count of crashes at which the item with the single highest count is set aside.
+    pub set_aside_after_crashes: Option<u64>,
+    /// Whether an owner serves the old payload until another worker has prepared the new one.
+    pub prepared_updates: bool,
 }
 
 /// Changes to a [`Policy`]. `None` changes nothing, and 0 selects the default.
@@ -39,14 +43,22 @@ pub struct PolicySettings {
     pub max_items_per_worker: Option<u64>,
     pub restart_grace_ms: Option<u64>,
     pub standbys: Option<u64>,
+    pub set_aside_after_crashes: Option<u64>,
+    pub prepared_updates: Option<bool>,
 }
 
 stored_struct! {
-    PolicySettings <=> v1::PolicySettings { load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms, standbys }
+    PolicySettings <=> v1::PolicySettings {
+        load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms, standbys,
+        set_aside_after_crashes, prepared_updates
+    }
 }
 
 stored_row! {
-    PolicySettings <=> v1::PolicySettings { load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms, standbys }
+    PolicySettings <=> v1::PolicySettings {
+        load_deadline_ms, move_budget_percent, max_items_per_worker, restart_grace_ms, standbys,
+        set_aside_after_crashes, prepared_updates
+    }
     key WorkKind = _ => [];
 }
 
@@ -60,6 +72,8 @@ pub(crate) fn get(rows: &impl Rows, kind: WorkKind) -> Policy {
         max_items_per_worker: set.max_items_per_worker,
         restart_grace_ms: set.restart_grace_ms,
         standbys: set.standbys.unwrap_or(0),
+        set_aside_after_crashes: set.set_aside_after_crashes,
+        prepared_updates: set.prepared_updates.unwrap_or(false),
     }
 }
 
@@ -82,6 +96,16 @@ pub(crate) fn set(txn: &mut Txn<'_>, change: &PolicySettings) -> Result<(), Reje
         max_items_per_worker: merge("max_items_per_worker", |set| set.max_items_per_worker, 1, 100_000)?,
         restart_grace_ms: merge("restart_grace_ms", |set| set.restart_grace_ms, 1, ms_max)?,
         standbys: merge("standbys", |set| set.standbys, 0, STANDBYS_MAX)?,
+        set_aside_after_crashes: merge(
+            "set_aside_after_crashes",
+            |set| set.set_aside_after_crashes,
+            2,
+            1_000,
+        )?,
+        prepared_updates: change
+            .prepared_updates
+            .or(old.prepared_updates)
+            .filter(|is_on| *is_on),
     };
     if set != PolicySettings::default() {
         POLICY.put(txn, POOL_KIND, &set);

@@ -25,6 +25,10 @@ pub(crate) const IN_TRANSIT: Table<(WorkerId, WorkItemId), ()> = Table::new(Tabl
 pub(crate) const REVIEWS: Table<(u64, WorkItemId), ()> = Table::new(TableTag::WorkReview);
 /// The copies of each worker, with their ids.
 pub(crate) const COPIES: Table<((WorkerId, WorkItemId), u64), ()> = Table::new(TableTag::WorkCopy);
+/// The items that were in crashes, by `u32::MAX` less their count.
+pub(crate) const CRASHED: Table<(u32, WorkItemId), ()> = Table::new(TableTag::CrashedWork);
+/// The items whose holders run an earlier payload.
+pub(crate) const OUTDATED: Table<WorkItemId, ()> = Table::new(TableTag::OutdatedWork);
 /// In a [`QueueOrder`], the time's bits from here on hold [`UnassignedWork::lane`].
 const LANE_SHIFT: u32 = 62;
 
@@ -99,12 +103,29 @@ pub(crate) fn review_key(work: WorkItemId, state: &WorkState) -> Option<(u64, Wo
     Some((state.retry?.review_at.filter(|_| !state.retired)?.0, work))
 }
 
+pub(crate) fn crashed_key(work: WorkItemId, state: &WorkState) -> Option<(u32, WorkItemId)> {
+    let count = state.crash_count();
+    (count > 0 && !state.retired).then_some((u32::MAX - count, work))
+}
+
+pub(crate) fn outdated_key(work: WorkItemId, state: &WorkState) -> Option<WorkItemId> {
+    (state.outdated && !state.retired).then_some(work)
+}
+
 /// The keys of a table without values.
 pub(crate) fn keys<K: FixedKey, R: Rows>(
     rows: &R,
     prefix: Vec<u8>,
 ) -> impl Iterator<Item = K> + use<'_, K, R> {
-    rows.scan(prefix, None)
+    keys_after(rows, prefix, None)
+}
+
+pub(crate) fn keys_after<K: FixedKey, R: Rows>(
+    rows: &R,
+    prefix: Vec<u8>,
+    after: Option<Vec<u8>>,
+) -> impl Iterator<Item = K> + use<'_, K, R> {
+    rows.scan(prefix, after.as_deref())
         .map(|(key, _)| K::read(&key[1..]).expect("a stored row decodes").0)
 }
 
@@ -112,7 +133,7 @@ stored_row! {
     WorkState <=> v1::WorkRow {
         holder, next, former, retired, generation, weight, priority, failures, failure,
         failed_on, interruptions, attempts, previous, revoked, in_transit, retry,
-        copies, copy_failures, promoted;
+        copies, copy_failures, promoted, crashes, outdated;
         free_at_ms: free_at, stays_until_ms: stays_until, failing_since_ms: failing_since
     }
     key WorkItemId = _ => [];

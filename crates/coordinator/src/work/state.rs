@@ -7,6 +7,7 @@
 use quorate_types::LogTime;
 
 use super::copy::{CopyFailures, WorkCopy};
+use super::crashes::Crashes;
 use super::failure::{Fault, Retry, WorkFailure};
 use crate::object_id::WorkerId;
 
@@ -43,7 +44,7 @@ pub struct WorkState {
     pub failed_on: Vec<WorkFailure>,
     /// The time of the first failure while no worker served the item.
     pub failing_since: Option<LogTime>,
-    /// How many failures since then were hangs or crashes.
+    /// How many failures since then were hangs. Below feature level 14, crashes count too.
     pub interruptions: u32,
     /// The attempts used up: only failures for which the item is to blame count.
     pub attempts: u32,
@@ -61,6 +62,10 @@ pub struct WorkState {
     pub copy_failures: Option<CopyFailures>,
     /// The id of the copy from which the holder's run began.
     pub promoted: Option<u64>,
+    /// `None` unless a holder has crashed since the last lasting run, and below feature level 14.
+    pub crashes: Option<Crashes>,
+    /// Whether the holder runs an earlier payload.
+    pub outdated: bool,
 }
 
 /// Why a move is rejected.
@@ -89,25 +94,34 @@ impl WorkState {
     /// Whether the item is likely to fail again, so that a worker gets only a few of its like at once.
     pub fn is_throttled(&self) -> bool {
         let is_suspect = self.attempts > 0 || self.retry.is_none_or(|retry| retry.timeouts >= 2);
-        self.is_set_aside() || (self.interruptions >= 2 && is_suspect)
+        self.is_set_aside() || self.loads_apart() || (self.interruptions >= 2 && is_suspect)
     }
 
-    /// The hangs and crashes that chance does not explain. Workers also die for other reasons, and the longer an item
-    /// runs between two crashes, the likelier that is.
-    pub fn strikes(&self) -> u32 {
-        let excused = self.retry.map_or(0, |retry| retry.longest_ms / 4_000).min(8);
-        self.interruptions.saturating_sub(excused as u32)
+    /// Whether its workers keep crashing before it is ready, so that it is retried apart from other such items.
+    pub fn loads_apart(&self) -> bool {
+        let loads = self.crashes.as_ref().and_then(|crashes| crashes.loads.as_ref());
+        loads.is_some_and(|loads| loads.count > 1) && self.last_fault() == Some(Fault::Crashed)
     }
 
-    /// If the item is suspected of crashing workers: how many suspects may run on one worker, itself included.
-    pub fn batch_max(&self) -> Option<u64> {
-        Some(self.retry?.batch_max).filter(|count| *count > 0)
+    /// The crashes of its holders since a run has lasted.
+    pub fn run_crashes(&self) -> u32 {
+        self.crashes.as_ref().map_or(0, |crashes| crashes.count)
     }
 
-    /// Whether the planner should find out if the item crashes its workers. A standby is given up only for strikes.
-    pub fn keeps_crashing(&self) -> bool {
-        let is_doubted = self.copies.is_empty() && (self.interruptions >= 3 || self.batch_max().is_some());
-        self.last_fault() == Some(Fault::Crashed) && (self.strikes() >= 2 || is_doubted)
+    /// The crashes of its holders, and of the workers that were preparing it.
+    pub fn crash_count(&self) -> u32 {
+        let of_copies = self.copy_failures.as_ref().map_or(0, |failures| failures.crashes);
+        self.run_crashes().saturating_add(of_copies)
+    }
+
+    /// An item that is ready has disproved that it cannot be loaded.
+    pub(crate) fn clear_load_crashes(&mut self) {
+        if let Some(crashes) = &mut self.crashes {
+            crashes.loads = None;
+        }
+        if self.is_set_aside() && self.last_fault() == Some(Fault::Crashed) {
+            self.attempts = 0;
+        }
     }
 
     /// A worker's copy of the item.
@@ -164,7 +178,7 @@ impl WorkState {
 
     pub(crate) fn clear_failures(&mut self) {
         (self.failures, self.interruptions, self.attempts) = (0, 0, 0);
-        self.retry = None;
+        (self.retry, self.crashes) = (None, None);
         (self.failure, self.failed_on, self.failing_since) = (String::new(), Vec::new(), None);
     }
 

@@ -8,8 +8,9 @@ use quorate_types::{Epoch, LogTime};
 use super::copy::WorkCopy;
 use super::item::WorkItemId;
 use super::row::{
-    ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, COPIES, IN_TRANSIT, REVIEWS, SET_ASIDE, UNASSIGNED,
-    WORK_ITEMS, WithToken, queue_key, review_key, transit_key,
+    ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, COPIES, CRASHED, IN_TRANSIT, OUTDATED, REVIEWS,
+    SET_ASIDE, UNASSIGNED, WORK_ITEMS, WithToken, crashed_key, outdated_key, queue_key, review_key,
+    transit_key,
 };
 use super::state::WorkState;
 use super::{name, worker};
@@ -97,6 +98,7 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         after.unassign(gone, txn.log_time);
     }
     if after.holder != before.and_then(|before| before.holder) {
+        after.outdated = false;
         after.promoted = after
             .holder
             .and_then(|holder| Some(after.remove_copy(holder)?.id));
@@ -193,6 +195,18 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         REVIEWS,
         before.and_then(|before| review_key(work, before)),
         review_key(work, &after),
+    );
+    move_key(
+        txn,
+        CRASHED,
+        before.and_then(|before| crashed_key(work, before)),
+        crashed_key(work, &after),
+    );
+    move_key(
+        txn,
+        OUTDATED,
+        before.and_then(|before| outdated_key(work, before)),
+        outdated_key(work, &after),
     );
     if after.can_be_deleted() {
         if before.is_some() {

@@ -8,8 +8,8 @@ use quorate_state::{Page, PageRequest, Rows, Table, TableTag, feature, stored_ro
 use quorate_types::LogTime;
 
 use super::copy::WorkCopy;
-use super::failure::Crash;
 use super::item::{WorkItemId, WorkKind};
+use super::lost_session::Crash;
 use super::progress::WorkerProgress;
 use super::row::{ASSIGNMENTS, Assignment};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};

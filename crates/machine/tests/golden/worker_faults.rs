@@ -8,12 +8,13 @@ use quorate_coordinator::{
     CopyAction, CopyChange, CreateIndex, DataCommand, DataReply, DataType, IndexCommand, IndexType,
     LoadCollection, OpenSession, PREPARES_CAPACITY, PolicySettings, PoolChange, QueryCommand, RowRequest,
     RunReport, STRICT_CAPACITY, SaveBinlogPaths, SegmentId, SegmentReport, SegmentState, Session,
-    WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport, WorkStatus, Worker, WorkerKind,
+    WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport, WorkState, WorkStatus, Worker, WorkerId,
+    WorkerKind,
 };
 use quorate_machine::{Command, Machine, Reply};
 use quorate_state::PageRequest;
-use quorate_types::Index;
 use quorate_types::limits::{DROPPED_SEGMENT_TTL_MS, INDEX_FAILURES_MAX};
+use quorate_types::{Index, LogTime};
 
 use crate::properties::generate::{LogStep, encode_log};
 
@@ -47,6 +48,8 @@ pub(super) fn append_to(steps: Vec<LogStep>) -> Vec<LogStep> {
     script.interrupt_moves();
     script.use_pool();
     script.use_copies();
+    script.count_crashes();
+    script.update_payload();
     script.steps
 }
 
@@ -308,6 +311,125 @@ impl Script {
         }
         let item = pool(self).work_state(work).unwrap();
         assert!(item.promoted.is_some() && item.awaits_copy());
+    }
+
+    /// Leaves an item that has crashed a copy and three owners, and is set aside.
+    fn count_crashes(&mut self) {
+        const POOL: &str = "crashes";
+        let work = self.put_item(POOL, "payload");
+        let [first, second, third, spare] = ["a", "b", "c", "d"].map(|name| self.join(POOL, name));
+        self.change_copy(POOL, work, spare, CopyAction::Add);
+        self.join(POOL, "d");
+        self.change_copy(POOL, work, spare, CopyAction::Remove);
+        for to in [first, second, third] {
+            let moves = vec![WorkMove { work, from: None, to }];
+            self.plan(POOL, WorkCommand::Assign { moves });
+            if to == first {
+                self.report_ready(POOL, work, to);
+            }
+            self.apply(CoordinatorCommand::ExpireLeases {
+                ids: vec![to.0.into()],
+            });
+            self.plan(POOL, WorkCommand::Reclaim { worker: to });
+        }
+        assert_eq!(self.item(POOL, work).crash_count(), 4);
+        self.plan(POOL, WorkCommand::ForgetCopyCrashes(work));
+        for crashes in [2, 3, 3] {
+            let retry_at = LogTime(self.now_ms + 60_000);
+            self.plan(
+                POOL,
+                WorkCommand::SetAside {
+                    work,
+                    crashes,
+                    retry_at,
+                },
+            );
+        }
+        assert!(self.item(POOL, work).is_set_aside() && self.item(POOL, work).loads_apart());
+    }
+
+    /// Leaves an item whose promoted copy has given way, and whose owner must stop for a new payload.
+    fn update_payload(&mut self) {
+        const POOL: &str = "updates";
+        let mut settings = PolicySettings::default();
+        (settings.prepared_updates, settings.set_aside_after_crashes) = (Some(true), Some(5));
+        self.apply(PoolChange::SetPolicy(settings).in_pool(POOL));
+        let work = self.put_item(POOL, "old");
+        let [hung, to] = ["a", "b"].map(|name| self.join(POOL, name));
+        for worker in [hung, to] {
+            self.change_copy(POOL, work, worker, CopyAction::Add);
+            self.report_ready(POOL, work, worker);
+        }
+        let moves = |from, to| vec![WorkMove { work, from, to }];
+        self.plan(
+            POOL,
+            WorkCommand::Assign {
+                moves: moves(None, hung),
+            },
+        );
+        self.plan(
+            POOL,
+            WorkCommand::GiveWay {
+                moves: moves(Some(hung), to),
+            },
+        );
+        self.report_ready(POOL, work, to);
+        self.put_item(POOL, "new");
+        self.plan(POOL, WorkCommand::RestartOutdated { items: vec![work] });
+        let item = self.item(POOL, work);
+        assert!(item.holder == Some(to) && item.outdated && item.revoked);
+    }
+
+    fn put_item(&mut self, pool: &str, payload: &'static str) -> WorkItemId {
+        let (key, payload, weight) = ("k".into(), payload.into(), 1);
+        self.apply(PoolChange::Put { key, payload, weight }.in_pool(pool));
+        self.machine.image().pool(pool).unwrap().work_of("k").unwrap()
+    }
+
+    fn item(&self, pool: &str, work: WorkItemId) -> WorkState {
+        self.machine.image().pool(pool).unwrap().work_state(work).unwrap()
+    }
+
+    fn join(&mut self, pool: &str, name: &str) -> WorkerId {
+        let (mut worker, ttl_ms) = (self.open(WorkerKind::DataNode, name).worker, 5_000);
+        worker.capacity.insert(PREPARES_CAPACITY.into(), 1);
+        self.apply(PoolChange::Join { worker, ttl_ms }.in_pool(pool));
+        self.machine
+            .image()
+            .pool(pool)
+            .unwrap()
+            .workers()
+            .last()
+            .unwrap()
+            .id
+    }
+
+    fn plan(&mut self, pool: &str, command: WorkCommand) {
+        self.apply(PoolChange::Work(command).in_pool(pool));
+    }
+
+    fn change_copy(&mut self, pool: &str, work: WorkItemId, worker: WorkerId, action: CopyAction) {
+        let changes = vec![CopyChange { work, worker, action }];
+        self.plan(pool, WorkCommand::ChangeCopies { changes });
+    }
+
+    fn report_ready(&mut self, pool: &str, work: WorkItemId, worker: WorkerId) {
+        let view = self.machine.image().pool(pool).unwrap();
+        let own = view.session(worker.0.into()).unwrap();
+        let copy = self.item(pool, work).copy_on(worker).map(|copy| copy.id);
+        let reports = vec![RunReport {
+            token: view.token(&own, work).or(copy).unwrap(),
+            report: WorkReport { work, status: HELD },
+        }];
+        let (session, epoch) = (own.id, own.epoch);
+        self.apply(
+            PoolChange::Report {
+                session,
+                epoch,
+                reports,
+            }
+            .in_pool(pool),
+        );
     }
 
     fn open(&mut self, kind: WorkerKind, name: &str) -> Session {

@@ -17,7 +17,8 @@ use crate::balance::{better_worker, is_failing, is_unbalanced};
 use crate::context::Context;
 use crate::limits::Limits;
 use crate::misplaced::{Misplacement, misplacement};
-use crate::selection::Ineligible;
+use crate::placement;
+use crate::selection::{Choice, Ineligible};
 use crate::state::PlannerState;
 use phrases::{no_eligible_worker, seconds, worker_name};
 
@@ -141,6 +142,11 @@ fn explain_one(context: &mut Context<'_>, work: WorkItemId) -> Explanation {
     if work_state.failures > 0 {
         sentences.push(phrases::failure_sentence(&work_state));
     }
+    if let count @ 2.. = work_state.crash_count() {
+        sentences.push(format!(
+            "It has been in {count} crashes of workers since its last lasting run."
+        ));
+    }
     if work_state.is_set_aside() {
         sentences.push("It is set aside, because it fails on workers that can do other work; run `quorate workers retry` to retry it now.".to_owned());
     }
@@ -188,17 +194,16 @@ fn explain_unassigned(
         let sentence = format!("{no_holder}; it will be retried in {}.", seconds(left_ms));
         return (AssignmentState::AwaitingRetry, vec![sentence]);
     }
-    let wait_ms = work_state.retry.map_or(0, |retry| retry.wait_ms);
-    let next = match context.choose_worker(work, work_state) {
-        Some(_) if wait_ms > 0 => format!(
-            "Its workers keep crashing, so it waits up to {} for one that can show whether it is the cause.",
-            seconds(wait_ms)
+    let next = match placement::choose(context, &mut PlannerState::default(), work, work_state) {
+        Choice::WaitUntil(time) => format!(
+            "Its workers keep crashing, so it waits for up to {}.",
+            seconds(time.0.saturating_sub(context.now.0))
         ),
-        Some(index) => format!(
+        Choice::Worker(index) => format!(
             "It is queued for placement; {} would get it now.",
             worker_name(context, context.pool.live[index].id)
         ),
-        None => no_eligible_worker(
+        Choice::NoWorker => no_eligible_worker(
             &ineligible_workers(context, work, work_state),
             work.kind().worker_kind(),
         ),

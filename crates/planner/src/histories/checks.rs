@@ -65,7 +65,7 @@ pub(super) fn assert_no_false_verdict(world: &World) {
     let image = world.cluster.image();
     for item in image.set_aside_work() {
         assert!(
-            world.defect(item.work).is_some() || world.interrupted_alone.contains(&item.work),
+            world.defect(item.work).is_some(),
             "sound work is set aside: {item:?}\n{}",
             world.describe()
         );

@@ -40,9 +40,6 @@ pub(super) struct World {
     pub(super) nodes: BTreeMap<String, Node>,
     pub(super) collections: Vec<CollectionId>,
     pub(super) bad_segments: BTreeMap<SegmentId, Fault>,
-    /// The items that loaded alone on a node, or were its only suspect, when it was removed. No planner can tell that
-    /// from a crash that they caused.
-    pub(super) interrupted_alone: Vec<WorkItemId>,
     pub(super) outage: Option<Fault>,
     pub(super) elapsed_ms: u64,
     pub(super) wall_ms: u64,
@@ -60,7 +57,6 @@ impl World {
             nodes: BTreeMap::new(),
             collections: Vec::new(),
             bad_segments: BTreeMap::new(),
-            interrupted_alone: Vec::new(),
             outage: None,
             elapsed_ms: 0,
             wall_ms,
@@ -104,15 +100,6 @@ impl World {
     }
 
     pub(super) fn remove(&mut self, name: &str) {
-        let started = &self.nodes[name].started;
-        if started.len() == 1 {
-            self.interrupted_alone.extend(started.keys());
-        }
-        let (id, mut suspects) = (self.cluster.worker_ids[name], self.items());
-        suspects.retain(|(_, state)| state.holder == Some(id) && state.batch_max().is_some());
-        if let [(work, _)] = suspects[..] {
-            self.interrupted_alone.push(work);
-        }
         self.kill(name, 0);
         self.nodes.remove(name);
     }

@@ -50,6 +50,8 @@ pub(crate) trait Control {
     fn report(&mut self, session: SessionId, reports: &[(usize, u64, Report)]);
     /// The short grace of a closed connection has passed, and these sessions have responded to a probe.
     fn disconnect(&mut self, _session: SessionId, _responded: &[SessionId]) {}
+    /// The session stops or resumes responding to probes.
+    fn set_frozen(&mut self, _session: SessionId, _is_frozen: bool) {}
     fn change_leader(&mut self);
     fn plan(&mut self, now: u64, truth: &Truth<'_>) -> Vec<Order>;
 }

@@ -6,8 +6,9 @@
 
 mod baseline;
 mod control;
-mod irregular_poison;
-mod many_crashes;
+mod drills;
+mod handovers;
+mod poison;
 mod promises;
 mod real;
 mod schedule;
@@ -41,6 +42,8 @@ struct Outcome {
     schedule: Schedule,
     /// Ours, the baseline's and the oracle's.
     scores: [f64; 3],
+    /// The longest wait of a good item: ours and the baseline's.
+    waits_ms: [u64; 2],
     is_balanced: bool,
 }
 
@@ -55,6 +58,7 @@ fn score<C: Control>(control: C, schedule: &Schedule) -> (f64, World<C>) {
             world.apply(*event);
         }
         world.step();
+        world.measure_waits();
         (sum, steps) = (sum + world.running(), steps + 1.0);
     }
     (100.0 * sum / steps, world)
@@ -78,11 +82,13 @@ fn run(seed: u64, items_max: usize, prepares: bool) -> Outcome {
         world.is_balanced()
             && (!prepares || world.standbys().iter().sum::<usize>() >= each * schedule.setup.items)
     });
-    let [baseline, oracle] = [false, true].map(|is_oracle| score(Baseline::new(is_oracle), &schedule).0);
+    let (baseline, plain_world) = score(Baseline::new(false), &schedule);
+    let (oracle, _) = score(Baseline::new(true), &schedule);
     Outcome {
         seed,
         schedule,
         scores: [ours, baseline, oracle],
+        waits_ms: [world.longest_wait_ms, plain_world.longest_wait_ms],
         is_balanced,
     }
 }
@@ -101,9 +107,11 @@ fn passes(
     assert!(!chosen.is_empty(), "no seed has drawn {name}; run more seeds");
     let [ours, baseline, oracle] = [0, 1, 2]
         .map(|at| chosen.iter().map(|outcome| outcome.scores[at]).sum::<f64>() / chosen.len() as f64);
+    let [our_wait, baseline_wait] =
+        [0, 1].map(|at| chosen.iter().map(|outcome| outcome.waits_ms[at]).max().unwrap() / 1_000);
     let passes = ours >= floor(baseline);
     println!(
-        "{name:24} {:5} {ours:6.1} {baseline:8.1} {oracle:6.1} {}",
+        "{name:24} {:5} {ours:6.1} {baseline:8.1} {oracle:6.1} {our_wait:10} s {baseline_wait:8} s {}",
         chosen.len(),
         if passes { "" } else { "FAILS" }
     );
@@ -152,7 +160,7 @@ fn compare(prepares: bool, seeds_per_kind: usize) {
         .into_iter()
         .map(|seed| run(seed, items_max, prepares))
         .collect();
-    println!("{:24} seeds   ours baseline oracle", "");
+    println!("{:24} seeds   ours baseline oracle longest wait baseline's", "");
     let mut is_good = true;
     for kind in KINDS {
         let least = if kind == Kind::FailingItems { 95.0 } else { 0.0 };

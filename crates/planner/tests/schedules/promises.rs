@@ -3,9 +3,8 @@
 use quorate_coordinator::{PolicySettings, PoolChange, WorkKind};
 use quorate_state::feature::{FEATURE_LEVEL_MAX, POOLS};
 
-use crate::control::TTL_MS;
 use crate::real::Real;
-use crate::schedule::{Defect, Event, Random, Setup};
+use crate::schedule::{Defect, Event, Setup};
 use crate::world::World;
 
 pub(crate) fn setup(workers: usize, items: usize) -> Setup {
@@ -123,151 +122,11 @@ fn a_full_worker_gets_no_more_items() {
 }
 
 #[test]
-#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
-fn poison_costs_a_logarithmic_number_of_crashes() {
-    for (workers, items) in [(1, 16), (2, 16), (2, 256), (5, 64), (20, 8)] {
-        for (delay_ms, renames, is_strict, restart_ms) in [
-            (0, false, false, 200),
-            (3_000, true, false, 20_000),
-            (3_000, false, true, 2_000),
-            (45_000, true, true, 200),
-        ] {
-            let setup = Setup {
-                renames,
-                is_strict,
-                restart_ms,
-                ..setup(workers, items)
-            };
-            let mut world = start(setup);
-            world.apply(Event::Spoil(7, Defect::CrashesAfter(delay_ms)));
-            let is_found = world.within(2_000_000, |world| {
-                world.control.pool().set_aside_work().next().is_some()
-            });
-            let excused = (delay_ms / 4_000).min(8) as usize;
-            // A single worker is the canary only by chance.
-            let chance = usize::from(workers == 1);
-            assert!(
-                is_found && world.crashes <= items.ilog2() as usize + 6 + excused + chance,
-                "{} crashes: {setup:?}",
-                world.crashes
-            );
-            assert!(
-                world
-                    .control
-                    .pool()
-                    .set_aside_work()
-                    .map(|item| item.work)
-                    .eq([world.control.items[7]]),
-                "{setup:?}"
-            );
-        }
-    }
-}
-
-#[test]
-#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
-fn bystanders_of_earlier_crashes_do_not_hide_poison() {
-    for delay_ms in [200, 1_000, 2_000, 3_000, 4_000] {
-        for age_ms in [1_000, 5_000, 30_000] {
-            let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup(3, 30));
-            world.run(age_ms);
-            world.apply(Event::Put(1, Defect::CrashesAfter(delay_ms)));
-            let is_found = world.within(75_000, |world| world.control.pool().summary().set_aside == 1);
-            assert!(
-                is_found && world.crashes <= 7,
-                "{delay_ms} {age_ms}: {} crashes",
-                world.crashes
-            );
-            let set_aside = Vec::from_iter(world.control.pool().set_aside_work().map(|item| item.work));
-            assert_eq!(set_aside, [world.control.items[30]]);
-            // The retries come after 5, 20 and 80 s, and rarely from then on.
-            let crashes = world.crashes;
-            world.run(300_000);
-            assert!(world.crashes <= crashes + 4, "{crashes} {}", world.crashes);
-        }
-    }
-}
-
-#[test]
-fn a_new_leader_does_not_restart_the_wait_of_a_suspect() {
-    let mut world = start(setup(2, 8));
-    let is_late = |world: &World<Real>| {
-        let pool = world.control.pool();
-        let mut items = world
-            .control
-            .items
-            .iter()
-            .filter_map(|work| pool.work_state(*work));
-        items.any(|item| item.needs_worker() && item.retry.is_some_and(|retry| retry.wait_ms > 0))
-    };
-    world.apply(Event::Spoil(7, Defect::CrashesAfter(2_000)));
-    assert!(world.within(60_000, is_late));
-    world.repair_items();
-    world.run(2_000);
-    assert!(is_late(&world));
-    for _ in 0..4 {
-        world.apply(Event::NewLeader);
-        world.run(1_000);
-    }
-    assert!(all_run(&world));
-}
-
-#[test]
-fn a_drill_that_keeps_killing_one_items_owner_delays_no_failover() {
-    for (items, standbys, limit_ms) in [(1, 0, 1_500), (4, 0, 1_500), (1, 1, 300), (4, 1, 300)] {
-        let mut world = World::new(
-            Real::new(FEATURE_LEVEL_MAX).with_standbys(standbys),
-            setup(3, items),
-        );
-        for kill in 0..7 {
-            world.run(21_000);
-            world.apply(Event::Kill(world.owner(0).unwrap()));
-            assert!(world.within(limit_ms, all_run), "{items} {standbys} {kill}");
-        }
-    }
-}
-
-#[test]
-#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
-fn frequent_random_kills_are_not_taken_for_poison() {
-    for (standbys, is_strict, items) in [
-        (0, false, 4),
-        (0, true, 4),
-        (1, false, 4),
-        (2, true, 4),
-        (1, false, 1),
-    ] {
-        let setup = Setup {
-            is_strict,
-            ..setup(3, items)
-        };
-        let mut world = World::new(Real::new(FEATURE_LEVEL_MAX).with_standbys(standbys), setup);
-        let (mut random, limit_ms) = (Random(standbys), 1_500 + if is_strict { TTL_MS } else { 0 });
-        for kill in 0..100 {
-            world.run(2_000 + random.below(25_000) as u64);
-            world.apply(Event::Kill(random.below(3)));
-            assert!(world.within(limit_ms, all_run), "{kill} {standbys} {setup:?}");
-        }
-    }
-}
-
-#[test]
-fn a_wrong_verdict_costs_five_seconds() {
-    let mut world = start(setup(5, 5));
-    for _ in 0..3 {
-        world.run(3_000);
-        world.apply(Event::Kill(world.owner(0).unwrap()));
-    }
-    assert!(world.within(1_500, |world| world.control.pool().summary().set_aside == 1));
-    assert!(world.within(5_500, all_run));
-}
-
-#[test]
 fn a_wrong_verdict_costs_five_seconds_if_the_kills_come_before_the_item_is_ready() {
     for age_ms in [0, 100_000] {
         let mut world = start(Setup {
             load_ms: 1_000,
-            ..setup(5, 5)
+            ..setup(3, 15)
         });
         world.run(age_ms);
         let holder = |world: &World<Real>| {
@@ -278,35 +137,12 @@ fn a_wrong_verdict_costs_five_seconds_if_the_kills_come_before_the_item_is_ready
         let is_set_aside = |world: &World<Real>| world.control.pool().summary().set_aside == 1;
         while !is_set_aside(&world) {
             assert!(world.now < age_ms + 60_000);
-            let victim = holder(&world).unwrap();
+            let (victim, token) = (holder(&world).unwrap(), world.token(0));
             world.apply(Event::Kill(victim));
-            assert!(world.within(10_000, |world| {
-                is_set_aside(world) || holder(world).is_some_and(|next| next != victim)
-            }));
+            assert!(world.within(10_000, |world| { is_set_aside(world) || world.token(0) > token }));
         }
         assert!(world.within(6_500, all_run), "{age_ms}");
     }
-}
-
-#[test]
-#[ignore = "the search for poison; `tests/full pool-schedules` runs it"]
-fn a_first_verdict_costs_five_seconds_however_many_crashes_came_before() {
-    let is_set_aside = |world: &World<Real>| world.control.pool().summary().set_aside > 0;
-    let mut verdicts = 0;
-    for seed in 0..20 {
-        let (mut world, mut random) = (start(setup(3, 4)), Random(seed));
-        for kill in 0..30 {
-            world.run(1_000 + random.below(5_000) as u64);
-            world.apply(Event::Kill(world.owner(random.below(4)).unwrap_or(0)));
-            assert!(world.within(100_000, |world| all_run(world) || is_set_aside(world)));
-            if is_set_aside(&world) {
-                verdicts += 1;
-                assert!(world.within(5_500, all_run), "seed {seed}, kill {kill}");
-                break;
-            }
-        }
-    }
-    assert!(verdicts > 0);
 }
 
 #[test]

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_coordinator::{
     CloseSession, CoordinatorCommand as Command, CoordinatorState, HealthTransition, LeaseId,
-    PREPARES_CAPACITY, PolicySettings, PoolChange, PoolView, RunReport, STRICT_CAPACITY, Session,
-    WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind, WorkerUpdate,
+    PREPARES_CAPACITY, PolicySettings, PoolChange, PoolView, REPORTS_TAKEOVER_CAPACITY, RunReport,
+    STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
+    WorkerUpdate,
 };
 use quorate_planner::{Limits, PlannerState, plan};
 use quorate_types::LogTime;
@@ -22,6 +23,8 @@ pub(crate) struct Real {
     planner: PlannerState,
     plan_at: LogTime,
     pub(crate) prepares: bool,
+    /// Whether the workers are from before rule 11 of the protocol.
+    pub(crate) hides_takeover: bool,
     /// Workers get these zones in turn.
     pub(crate) zones: Vec<&'static str>,
     /// What a replica would log; `None` to save the time.
@@ -29,6 +32,7 @@ pub(crate) struct Real {
     pub(crate) items: Vec<WorkItemId>,
     sessions: BTreeMap<SessionId, Session>,
     ended: Vec<SessionId>,
+    frozen: BTreeSet<SessionId>,
     changed: BTreeSet<(WorkerId, WorkItemId)>,
 }
 
@@ -48,6 +52,16 @@ impl Real {
         (settings.standbys, self.prepares) = (Some(standbys), true);
         self.change(PoolChange::SetPolicy(settings));
         self
+    }
+
+    /// A worker is named `wINDEX` or `wINDEX-TIME`.
+    fn zone_of(&self, name: &str) -> String {
+        let index = name[1..].split('-').next().unwrap().parse().unwrap();
+        self.zones
+            .iter()
+            .cycle()
+            .nth(index)
+            .map_or_else(String::new, |zone| (*zone).to_owned())
     }
 
     pub(crate) fn pool(&self) -> PoolView {
@@ -99,16 +113,15 @@ impl Control for Real {
             kind: WorkerKind::DataNode,
             name: name.to_owned(),
             address: String::new(),
-            zone: self
-                .zones
-                .iter()
-                .cycle()
-                .nth(self.sessions.len())
-                .map_or_else(String::new, |zone| (*zone).to_owned()),
+            zone: self.zone_of(name),
             resource_group: String::new(),
             capacity: [
                 (STRICT_CAPACITY.to_owned(), is_strict.into()),
                 (PREPARES_CAPACITY.to_owned(), self.prepares.into()),
+                (
+                    REPORTS_TAKEOVER_CAPACITY.to_owned(),
+                    (!self.hides_takeover).into(),
+                ),
             ]
             .into(),
         };
@@ -195,6 +208,14 @@ impl Control for Real {
         }
     }
 
+    fn set_frozen(&mut self, session: SessionId, is_frozen: bool) {
+        if is_frozen {
+            self.frozen.insert(session);
+        } else {
+            self.frozen.remove(&session);
+        }
+    }
+
     fn change_leader(&mut self) {
         self.planner = PlannerState::default();
     }
@@ -208,6 +229,14 @@ impl Control for Real {
             }
             let plan = plan(&self.pool(), now, &mut self.planner, &Limits::default());
             self.plan_at = plan.next_run_at.filter(|_| !plan.must_run_again).unwrap_or(now);
+            for session in plan
+                .probes
+                .iter()
+                .filter(|session| !self.frozen.contains(&session.0))
+            {
+                self.planner.record_response(*session);
+                self.plan_at = now;
+            }
             for command in plan.commands {
                 match command {
                     Command::Work(work) => self.change(PoolChange::Work(work)),

@@ -9,24 +9,24 @@ use crate::real::Real;
 use crate::schedule::{Defect, Event, Setup};
 use crate::world::World;
 
-fn slow(workers: usize, items: usize) -> Setup {
+pub(crate) fn slow(workers: usize, items: usize) -> Setup {
     Setup {
         load_ms: 5_000,
         ..setup(workers, items)
     }
 }
 
-fn has_standbys(count: usize) -> impl Fn(&World<Real>) -> bool {
+pub(crate) fn has_standbys(count: usize) -> impl Fn(&World<Real>) -> bool {
     move |world| all_run(world) && world.standbys().iter().sum::<usize>() == count
 }
 
-fn start(setup: Setup, standbys: usize) -> World<Real> {
+pub(crate) fn start(setup: Setup, standbys: usize) -> World<Real> {
     let mut world = World::new(Real::new(FEATURE_LEVEL_MAX).with_standbys(standbys as u64), setup);
     assert!(world.within(30_000, has_standbys(standbys * setup.items)));
     world
 }
 
-fn items(world: &World<Real>) -> Vec<WorkState> {
+pub(crate) fn items(world: &World<Real>) -> Vec<WorkState> {
     let pool = world.control.pool();
     world
         .control
@@ -38,7 +38,7 @@ fn items(world: &World<Real>) -> Vec<WorkState> {
 
 /// Runs for a time in which no item may wait for a load.
 #[track_caller]
-fn run_without_reload(world: &mut World<Real>, ms: u64) {
+pub(crate) fn run_without_reload(world: &mut World<Real>, ms: u64) {
     let mut served_at = vec![world.now; world.control.items.len()];
     world.within(ms, |world| {
         for (item, at) in served_at.iter_mut().enumerate() {
@@ -182,21 +182,6 @@ fn a_worker_that_cannot_prepare_stops_no_item_and_costs_no_standby() {
         );
         world.apply(Event::Set(2, None));
         assert!(world.within(400_000, World::is_balanced), "{defect:?}");
-    }
-}
-
-#[test]
-fn poison_is_found_although_it_has_standbys() {
-    for delay_ms in [0, 3_000, 30_000] {
-        let mut world = start(setup(5, 64), 2);
-        world.apply(Event::Spoil(7, Defect::CrashesAfter(delay_ms)));
-        world.within(900_000, |world| world.control.pool().summary().set_aside > 0);
-        let found = Vec::from_iter(world.control.pool().set_aside_work().map(|item| item.work));
-        assert!(
-            found == [world.control.items[7]] && world.crashes <= 12,
-            "{delay_ms}: {}",
-            world.crashes
-        );
     }
 }
 

@@ -6,7 +6,7 @@ use crate::control::{Action, Control, Order, Report, SessionId, TTL_MS, Truth};
 use crate::schedule::{Defect, Event, Setup};
 
 const STEP_MS: u64 = 100;
-const GRACE_MS: u64 = 1_000;
+pub(crate) const GRACE_MS: u64 = 1_000;
 const DRAIN_MS: u64 = 30_000;
 
 #[derive(Default)]
@@ -21,6 +21,8 @@ struct Runs {
     /// When a ready run meets its defect, with its item and token.
     timers: BTreeSet<(u64, usize, u64)>,
     reports: Vec<(usize, u64, Report)>,
+    /// The promoted copies whose handlers have not taken their tokens.
+    untaken: BTreeSet<usize>,
 }
 
 impl Runs {
@@ -29,6 +31,7 @@ impl Runs {
         self.loading.remove(&item);
         self.ready.remove(&item);
         self.copies.remove(&item);
+        self.untaken.remove(&item);
     }
 
     fn end(&mut self, item: usize, token: u64, report: Report) {
@@ -37,7 +40,7 @@ impl Runs {
     }
 
     fn owns(&self, item: usize) -> bool {
-        self.tokens.contains_key(&item) && !self.copies.contains_key(&item)
+        self.tokens.contains_key(&item) && !self.copies.contains_key(&item) && !self.untaken.contains(&item)
     }
 
     fn arm(&mut self, item: usize, defect: Option<Defect>, now: u64) {
@@ -50,6 +53,16 @@ impl Runs {
     }
 }
 
+/// What the handler of a ready copy does when it is promoted.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum Takeover {
+    #[default]
+    AtOnce,
+    /// It takes its token, and then needs the time of a load.
+    CatchesUp,
+    Hangs,
+}
+
 #[derive(Default)]
 struct Process {
     name: String,
@@ -60,12 +73,17 @@ struct Process {
     /// When its drain ends at the latest, and the defect of its successor.
     deploy: Option<(u64, Option<Defect>)>,
     runs: Runs,
+    is_frozen: bool,
+    takeover: Takeover,
 }
 
 pub(crate) struct World<C> {
     pub(crate) control: C,
     pub(crate) now: u64,
     pub(crate) crashes: usize,
+    pub(crate) longest_wait_ms: u64,
+    /// Since when each good item has been out of service.
+    waiting_since: BTreeMap<usize, u64>,
     setup: Setup,
     processes: Vec<Process>,
     items: usize,
@@ -86,6 +104,8 @@ impl<C: Control> World<C> {
             control,
             now: 0,
             crashes: 0,
+            longest_wait_ms: 0,
+            waiting_since: BTreeMap::new(),
             setup,
             processes: Vec::new(),
             items: setup.items,
@@ -110,6 +130,46 @@ impl<C: Control> World<C> {
                 - spoiled.clone().filter(|item| ready.contains(item)).count()
         };
         self.processes.iter().map(good).sum::<usize>() as f64 / (self.setup.items - spoiled.count()) as f64
+    }
+
+    /// Updates `longest_wait_ms`. Call it after each step.
+    pub(crate) fn measure_waits(&mut self) {
+        if self.running() == 1.0 {
+            return self.waiting_since.clear();
+        }
+        let mut waits = vec![true; self.setup.items];
+        let ready = self.processes.iter().flat_map(|process| &process.runs.ready);
+        for item in ready
+            .chain(self.bad_items.keys())
+            .filter(|item| **item < self.setup.items)
+        {
+            waits[*item] = false;
+        }
+        self.waiting_since.retain(|item, _| waits[*item]);
+        for item in (0..waits.len()).filter(|item| waits[*item]) {
+            let since = *self.waiting_since.entry(item).or_insert(self.now - STEP_MS);
+            self.longest_wait_ms = self.longest_wait_ms.max(self.now - since);
+        }
+    }
+
+    /// A frozen worker keeps its session, but neither advances nor responds.
+    pub(crate) fn set_frozen(&mut self, index: usize, is_frozen: bool) {
+        self.processes[index].is_frozen = is_frozen;
+        self.control
+            .set_frozen(self.processes[index].session.unwrap(), is_frozen);
+    }
+
+    pub(crate) fn set_takeover(&mut self, index: usize, takeover: Takeover) {
+        self.processes[index].takeover = takeover;
+    }
+
+    /// Gives a defect to the later loads of an item, and leaves its run alone.
+    pub(crate) fn spoil_loads(&mut self, item: usize, defect: Defect) {
+        self.bad_items.insert(item, defect);
+    }
+
+    pub(crate) fn token(&self, item: usize) -> u64 {
+        self.last_tokens[&item]
     }
 
     /// The number of items that each worker with a name of its own runs.
@@ -212,7 +272,10 @@ impl<C: Control> World<C> {
     fn end(&mut self, index: usize, down_ms: u64) {
         let process = &mut self.processes[index];
         let expires_at = self.now + if self.setup.is_strict { TTL_MS } else { GRACE_MS };
-        self.broken.extend(process.session);
+        if let Some(session) = process.session {
+            self.broken.push(session);
+            self.control.set_frozen(session, true);
+        }
         if self.setup.is_strict {
             let owned = process
                 .runs
@@ -273,6 +336,9 @@ impl<C: Control> World<C> {
             let Some(session) = self.processes[index].session else {
                 continue;
             };
+            if self.processes[index].is_frozen {
+                continue;
+            }
             if !self.work(index) {
                 self.crashes += 1;
                 self.end(index, self.setup.restart_ms);
@@ -330,8 +396,15 @@ impl<C: Control> World<C> {
             Action::Run(Some(copy)) if runs.tokens.get(&item) == Some(&copy) => {
                 runs.tokens.insert(item, token);
                 if runs.copies.remove(&item) == Some(true) {
-                    // Its load is long over.
-                    runs.loading.insert(item, 0);
+                    match process.takeover {
+                        // Its load is long over.
+                        Takeover::AtOnce => _ = runs.loading.insert(item, 0),
+                        Takeover::CatchesUp => {
+                            runs.loading.insert(item, self.now);
+                            runs.reports.push((item, token, Report::Loading));
+                        }
+                        Takeover::Hangs => _ = runs.untaken.insert(item),
+                    }
                 } else if let Some(queued) = runs.queue.iter_mut().find(|queued| **queued == (item, copy)) {
                     queued.1 = token;
                 }

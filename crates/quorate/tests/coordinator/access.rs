@@ -119,6 +119,11 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
         "GetPoolPolicy SetPoolPolicy ListPoolStandbys",
     ),
     (
+        Access::User,
+        "quorate.v1.PoolHealth",
+        "ListPoolHealth ListPoolItemHealth",
+    ),
+    (
         Access::Coordinator,
         "quorate.v1.Index",
         "CreateIndex AlterIndex DropIndex DescribeIndex ListIndexes GetIndexBuildProgress \

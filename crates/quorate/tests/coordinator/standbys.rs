@@ -198,8 +198,12 @@ async fn nothing_is_promoted_after_a_broken_probe_or_once_the_owner_has_resumed(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_that_a_worker_has_missed_precedes_the_end_of_its_copy() {
     let cluster = Cluster::start(1).await;
-    let ((mut a, old), (b, copy)) = start(&cluster).await;
+    let ((mut a, old), (mut b, copy)) = start(&cluster).await;
     cluster.client().pool("p").drain("a").await.unwrap();
+    // The owner keeps serving until its successor has responded.
+    let probe = b.expect(Order::Probe).await;
+    a.expect_only(None).await;
+    b.report("", probe, State::Stopped).await;
     assert_eq!(a.expect(Order::Stop).await, old);
     let session = b.disconnect();
     a.report("k", old, State::Stopped).await;

@@ -32,6 +32,7 @@ use crate::services::members::publisher::MemberPublisher;
 use crate::services::progress::ProgressReports;
 use crate::services::roles::RoleElections;
 use crate::services::timestamps::{TimestampOracle, TimestampService};
+use crate::services::worker_probes::WorkerProbes;
 use crate::services::{LeaderServices, compaction};
 use crate::state::applied::AppliedState;
 use crate::state::watch::WatchRegistry;
@@ -184,6 +185,7 @@ pub(super) fn assemble(
     tasks.spawn(roles.clone().run(leadership.clone(), stop()));
     let watches = WatchRegistry::new(applied_state.clone());
     let progress = ProgressReports::default();
+    let worker_probes = WorkerProbes::default();
     let context = JobContext {
         me,
         proposer: proposer.clone(),
@@ -198,6 +200,7 @@ pub(super) fn assemble(
         last_term_change: consensus.last_term_change.clone(),
         planning_metrics: shared.metrics.planning(),
         progress: progress.clone(),
+        worker_probes: worker_probes.clone(),
     };
     let services = LeaderServices {
         context,
@@ -221,6 +224,7 @@ pub(super) fn assemble(
         applied_state,
         watches,
         progress,
+        worker_probes,
         consensus,
         proposer,
         read_barrier: read_index,

@@ -21,6 +21,7 @@ use crate::services::members::manager::MemberManager;
 use crate::services::progress::ProgressReports;
 use crate::services::roles::RoleElections;
 use crate::services::timestamps::TimestampService;
+use crate::services::worker_probes::WorkerProbes;
 use crate::state::applied::AppliedState;
 use crate::state::watch::WatchRegistry;
 
@@ -34,6 +35,7 @@ pub(crate) struct Components {
     pub(crate) applied_state: AppliedState,
     pub(crate) watches: WatchRegistry,
     pub(crate) progress: ProgressReports,
+    pub(crate) worker_probes: WorkerProbes,
     pub(crate) consensus: Consensus,
     pub(crate) proposer: Proposer,
     pub(crate) read_barrier: ReadBarrier,

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_coordinator::{WorkItemId, WorkerId};
+use quorate_coordinator::{LeaseId, WorkItemId, WorkerId};
 use quorate_host::BoxFuture;
 use quorate_kv::KvReply;
 use quorate_machine::{Command, Outcome, Rejection, RequestId, StateImage};
@@ -240,6 +240,21 @@ impl Replica {
         items: impl IntoIterator<Item = WorkItemId>,
     ) -> Result<(), Unavailable> {
         self.components()?.progress.add(worker, items);
+        Ok(())
+    }
+
+    /// Waits for sessions of pool workers that the planner wants to be probed. Only one task may call it.
+    #[doc(hidden)]
+    pub async fn next_worker_probes(&self) -> Result<Vec<LeaseId>, Unavailable> {
+        let requests = self.components()?.worker_probes.requests.clone();
+        requests.wait().await;
+        Ok(Vec::from_iter(requests.take()))
+    }
+
+    /// Reports to the planner that a session has responded to its probe.
+    #[doc(hidden)]
+    pub fn record_worker_response(&self, session: LeaseId) -> Result<(), Unavailable> {
+        self.components()?.worker_probes.responses.add(session);
         Ok(())
     }
 

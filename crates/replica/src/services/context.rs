@@ -7,6 +7,7 @@ use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 
 use super::progress::ProgressReports;
+use super::worker_probes::WorkerProbes;
 use crate::base::leadership::LeaderChange;
 use crate::base::metrics::PlanningMetrics;
 use crate::consensus::liveness::peer_table::PeerTable;
@@ -33,4 +34,5 @@ pub(crate) struct JobContext {
     pub(crate) last_term_change: watch::Receiver<Option<LeaderTermChange>>,
     pub(crate) planning_metrics: PlanningMetrics,
     pub(crate) progress: ProgressReports,
+    pub(crate) worker_probes: WorkerProbes,
 }

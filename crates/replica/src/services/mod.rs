@@ -16,6 +16,7 @@ mod pool_planning;
 pub(crate) mod progress;
 pub(crate) mod roles;
 pub(crate) mod timestamps;
+pub(crate) mod worker_probes;
 
 use std::sync::Arc;
 

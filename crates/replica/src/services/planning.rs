@@ -43,16 +43,21 @@ async fn plan_forever(context: &JobContext) {
     let mut revisions = context.applied_state.subscribe();
     loop {
         revisions.mark_unchanged();
+        // The image is read afterwards, so that it has every assignment that these reports are about.
+        let advanced = context.progress.take();
         let image = context.applied_state.image();
         // The time in the image does not advance while nothing is written.
         let now = LogTime(context.proposer.now_ms().max(image.log_time().0));
         limits.may_purge = context.proposer.clock.has_measured(DROPPED_SEGMENT_TTL_MS);
-        for (worker, work) in context.progress.take() {
+        for (worker, work) in advanced {
             if image.worker(worker).is_some() {
                 state.record_progress(worker, work);
             } else {
                 pools.record_progress(worker, work);
             }
+        }
+        for session in context.worker_probes.responses.take() {
+            pools.record_response(session);
         }
         let started = Instant::now();
         let (plan, took) = run_blocking(|| {
@@ -63,6 +68,9 @@ async fn plan_forever(context: &JobContext) {
             (plan, began.elapsed())
         });
         context.planning_metrics.record_run(took, plan.moves);
+        for session in plan.probes {
+            context.worker_probes.requests.add(session);
+        }
         if !plan.commands.is_empty() {
             tracing::debug!(
                 commands = plan.commands.len(),
@@ -83,6 +91,7 @@ async fn plan_forever(context: &JobContext) {
             .map(|due| Duration::from_millis(due.0.saturating_sub(now.0)));
         tokio::select! {
             changed = revisions.changed() => if changed.is_err() { return },
+            () = context.worker_probes.responses.wait() => {}
             () = sleep_until(started + due.unwrap_or_default()), if due.is_some() => {}
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_coordinator::{CoordinatorCommand, CoordinatorState, PoolChange, WorkItemId, WorkerId};
+use quorate_coordinator::{CoordinatorCommand, CoordinatorState, LeaseId, PoolChange, WorkItemId, WorkerId};
 use quorate_planner::{Limits, Plan, PlannerState, plan};
 use quorate_types::LogTime;
 
@@ -19,6 +19,12 @@ pub(super) struct PoolPlanner {
 impl PoolPlanner {
     pub(super) fn record_progress(&mut self, worker: WorkerId, work: WorkItemId) {
         self.advanced.entry(worker).or_default().push(work);
+    }
+
+    pub(super) fn record_response(&mut self, session: LeaseId) {
+        for state in self.states.values_mut() {
+            state.record_response(session);
+        }
     }
 
     fn state(&mut self, pool: &str) -> &mut PlannerState {
@@ -59,6 +65,7 @@ impl PoolPlanner {
                     // A command that ends a session finds its pool by itself.
                     other => other,
                 }));
+            all.probes.extend(own.probes);
             all.moves += own.moves;
             all.must_run_again |= own.must_run_again;
             all.next_run_at = all.next_run_at.into_iter().chain(own.next_run_at).min();

@@ -322,6 +322,27 @@ groups:
             Worker {{ $labels.worker }} {{ $labels.fault }} at {{ $labels.kind }} assignments. `quorate workers list`
             shows its error.
 
+      - alert: QuorateWorkCrashing
+        expr: max by (job, namespace) (quorate_work_crashes_max) >= 3
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The workers of one item keep crashing
+          description: >-
+            One item was in {{ $value }} crashes. `quorate pool list` shows its pool, and `quorate pool items POOL` lists it
+            first. For other work, the log line `health changed` names it.
+
+      - alert: QuorateStandbysMissing
+        expr: max by (job, namespace) (quorate_pool_standbys_missing) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A pool has fewer standbys than its policy asks for
+          description: >-
+            {{ $value }} standbys are not ready, so a failover would wait for a load. `quorate pool list` shows the pool.
+
       - alert: QuorateWorkSetAside
         expr: max by (job, namespace) (quorate_work_set_aside) > 0
         for: 5m

@@ -1,4 +1,6 @@
-//! The health rules of feature levels 11 and 12. Old log entries depend on them, so they never change.
+//! The health rules of feature levels 11 to 13. Old log entries depend on them, so they never change.
 
 pub(super) mod blame;
 pub(super) mod crash;
+pub(super) mod search;
+mod search_delays;

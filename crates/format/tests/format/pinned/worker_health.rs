@@ -133,6 +133,7 @@ fn lasting_runs_and_policies() {
         suspects: 7,
         has_culprit: true,
         witness_ms: 10,
+        ..Default::default()
     });
     assert_bytes(
         &WorkerRow {
@@ -156,6 +157,7 @@ fn lasting_runs_and_policies() {
         max_items_per_worker: Some(3),
         restart_grace_ms: Some(4),
         standbys: Some(5),
+        ..Default::default()
     }));
     assert_bytes(
         &v1::PoolCommand {
@@ -179,6 +181,7 @@ fn copies() {
             count: 1,
             retry_at_ms: 2,
             workers: vec![3],
+            ..Default::default()
         }),
         promoted: 4,
         ..Default::default()
@@ -204,6 +207,75 @@ fn copies() {
         ),
         (Some(Command::Promote(AssignWork::default())), "6a00"),
         (Some(Command::Reconnect(1)), "7001"),
+    ] {
+        assert_bytes(&WorkCommand { command }, want);
+    }
+}
+
+#[test]
+fn crash_counts_and_prepared_updates() {
+    let loads = Some(LoadCrashes {
+        count: 1,
+        together: 2,
+        others_loaded: true,
+        alone: 4,
+        alone_on: "w".into(),
+    });
+    let work = WorkRow {
+        crashes: Some(WorkCrashes {
+            count: 1,
+            since_ms: 2,
+            last_at_ms: 3,
+            has_spread: true,
+            loads,
+            has_verdict: true,
+        }),
+        outdated: true,
+        ..Default::default()
+    };
+    assert_bytes(
+        &work,
+        "c2011708011002180320012a0b08011002180120042a01773001c80101",
+    );
+    let crash = WorkerCrash {
+        ttl_ms: 1,
+        loading: 2,
+        loading_apart: 3,
+        progress: Some(WorkerProgress::default()),
+        ..Default::default()
+    };
+    assert_bytes(&crash, "5801600268037200");
+    let copies = CopyFailures {
+        crashes: 1,
+        why: "w".into(),
+        ..Default::default()
+    };
+    assert_bytes(&copies, "20012a0177");
+    let faults = WorkerFaultsRow {
+        had_worked: true,
+        ..Default::default()
+    };
+    assert_bytes(&faults, "7801");
+    let policy = PolicySettings {
+        set_aside_after_crashes: Some(2),
+        prepared_updates: Some(false),
+        ..Default::default()
+    };
+    assert_bytes(&policy, "30023800");
+    let verdict = SetAsideItem {
+        work: Some(Work::default()),
+        crashes: 2,
+        retry_at_ms: 3,
+    };
+    let items = vec![Work::default()];
+    for (command, want) in [
+        (Some(Command::SetAside(verdict)), "7a060a0010021803"),
+        (Some(Command::ForgetCopyCrashes(Work::default())), "820100"),
+        (Some(Command::GiveWay(AssignWork::default())), "8a0100"),
+        (
+            Some(Command::RestartOutdated(RestartOutdated { items })),
+            "9201020a00",
+        ),
     ] {
         assert_bytes(&WorkCommand { command }, want);
     }

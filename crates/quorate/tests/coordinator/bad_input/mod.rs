@@ -6,8 +6,8 @@
 //! `StaleRoot` gets the cases of `Root`. A method that has no case fails the test. Bytes that are not a valid
 //! message are tested in `hostile`.
 #![allow(
-    clippy::needless_update,
-    reason = "`cases!` adds the defaults even if a case sets every field"
+    clippy::field_reassign_with_default,
+    reason = "`cases!` also builds messages that are not exhaustive"
 )]
 
 /// Builds [`Case`]s from lines of `"label" Request { fields } => code, field or reason, message part;`.
@@ -19,7 +19,12 @@ macro_rules! cases {
         vec![$($crate::bad_input::Case::new::<_, ()>(
             stringify!($request),
             $case,
-            vec![quorate_api::v1::$request { $($field: $value,)* ..Default::default() }],
+            vec![{
+                #[allow(unused_mut)]
+                let mut request = quorate_api::v1::$request::default();
+                $(request.$field = $value;)*
+                request
+            }],
             (tonic::Code::$code, $field_or_reason, $message_part),
         )),*]
     };
@@ -59,6 +64,7 @@ const METHODS_WITHOUT_BAD_INPUT: [&str; 11] = [
     "/quorate.v1.FencedPrograms/ListFencedPrograms",
     "/quorate.v1.Paths/Probe",
     "/quorate.v1.PendingMembers/List",
+    "/quorate.v1.PoolHealth/ListPoolHealth",
     "/quorate.v1.Pools/ListPools",
     "/quorate.v1.Query/CheckBalanceStatus",
     "/quorate.v1.Query/ListResourceGroups",

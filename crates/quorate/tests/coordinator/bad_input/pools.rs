@@ -57,6 +57,7 @@ pub(super) fn cases() -> Vec<Case> {
 
         "a long pool" GetPoolPolicyRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
         "a long pool" ListPoolStandbysRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
+        "a long pool" ListPoolItemHealthRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
         "no policy" SetPoolPolicyRequest { pool: string("p") } => InvalidArgument, "policy", "is missing";
 
         "an unknown session" GetTokensRequest { session_id: UNKNOWN } => Aborted, "SESSION_FENCED", "has ended";

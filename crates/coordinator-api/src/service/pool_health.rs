@@ -1,0 +1,28 @@
+//! The `PoolHealth` service.
+
+use quorate_api::v1;
+use tonic::Request;
+
+use super::handler::RpcResult;
+use crate::context::ServiceContext;
+
+pub(super) struct PoolHealth(pub(super) ServiceContext);
+
+#[tonic::async_trait]
+impl v1::pool_health_server::PoolHealth for PoolHealth {
+    async fn list_pool_health(
+        &self,
+        request: Request<v1::ListPoolHealthRequest>,
+    ) -> RpcResult<v1::ListPoolHealthResponse> {
+        self.0.require_user(request.metadata()).await?;
+        self.0.read(request).await
+    }
+
+    async fn list_pool_item_health(
+        &self,
+        request: Request<v1::ListPoolItemHealthRequest>,
+    ) -> RpcResult<v1::ListPoolItemHealthResponse> {
+        self.0.require_user(request.metadata()).await?;
+        self.0.read(request).await
+    }
+}

@@ -1,0 +1,105 @@
+//! Retries the items that keep crashing workers before they are ready, in groups that halve with each crash.
+//!
+//! The good ones become ready and leave the group. One that is left alone may then be set aside by `verdicts`.
+
+use quorate_coordinator::{Fault, LoadCrashes, WorkItemId, WorkKind, WorkState};
+use quorate_types::LogTime;
+
+use crate::context::Context;
+use crate::selection::Choice;
+use crate::state::{LoadGroup, PlannerState};
+use crate::workers::LiveWorker;
+
+/// From its third crash on, an item lets the other items of the lost worker go first.
+const CRASHES_BEFORE_PAUSE: u32 = 3;
+const PAUSE_MS: u64 = 1_000;
+/// After an outage, each item that recovers makes room for so many more.
+const RECOVERY_FACTOR: u64 = 4;
+
+/// Chooses a worker for an unassigned item. The caller must assign it there.
+pub(crate) fn choose_worker(
+    context: &mut Context<'_>,
+    state: &mut PlannerState,
+    work: WorkItemId,
+    item: &WorkState,
+    loads: &LoadCrashes,
+) -> Choice {
+    let pause_ends_at = LogTime(item.free_at.0.saturating_add(PAUSE_MS));
+    if loads.count >= CRASHES_BEFORE_PAUSE && !item.is_set_aside() && context.now < pause_ends_at {
+        return Choice::WaitUntil(pause_ends_at);
+    }
+
+    let mut candidates = context.eligible_workers(work);
+    let (kind, live) = (work.kind(), &context.pool.live);
+    if candidates
+        .iter()
+        .any(|index| is_worth_waiting_for(&live[*index], kind))
+    {
+        candidates.retain(|index| is_worth_waiting_for(&live[*index], kind));
+    }
+
+    let loads_others = |worker: &LiveWorker| worker.succeeded_at(kind) > item.failing_since;
+    let group_size = |worker: &LiveWorker| {
+        state
+            .load_groups
+            .get(&worker.id)
+            .map_or(0, |group| group.items.len() as u64)
+    };
+    let has_room = |worker: &LiveWorker| {
+        let others_max = state
+            .load_groups
+            .get(&worker.id)
+            .map_or(u64::MAX, |group| group.size_max);
+        // A worker that has just restarted first shows that it can load its other items.
+        let is_starting = !loads_others(worker) && worker.pending() > group_size(worker);
+        worker.has_free_slot(kind)
+            && !is_starting
+            && group_size(worker) < size_max(worker, loads).min(others_max)
+    };
+    let best = candidates
+        .into_iter()
+        .filter(|index| has_room(&live[*index]))
+        .min_by_key(|index| {
+            let worker = &live[*index];
+            (
+                !loads_others(worker),
+                worker.cannot_load(kind),
+                group_size(worker),
+                worker.last_failed(item),
+            )
+        });
+    let Some(index) = best else {
+        return Choice::NoWorker;
+    };
+
+    let group = state.load_groups.entry(live[index].id).or_insert(LoadGroup {
+        items: Vec::new(),
+        size_max: u64::MAX,
+    });
+    group.items.push(work);
+    if loads.others_loaded {
+        group.size_max = group.size_max.min(size_max(&live[index], loads));
+    }
+    Choice::Worker(index)
+}
+
+/// A worker that has only crashed may be a victim of these items. A build can afford to wait for a better one.
+fn is_worth_waiting_for(worker: &LiveWorker, kind: WorkKind) -> bool {
+    if kind.is_task() {
+        return !worker.cannot_load(kind);
+    }
+    let has_only_crashed = worker
+        .faults_in(kind)
+        .is_none_or(|faults| faults.fault == Fault::Crashed);
+    worker.has_free_slot(kind) && (has_only_crashed || !worker.is_last_resort(kind))
+}
+
+/// How many such items may load on the worker together with this one, itself included.
+fn size_max(worker: &LiveWorker, loads: &LoadCrashes) -> u64 {
+    let half = (loads.together / 2).max(1);
+    if loads.others_loaded {
+        return half;
+    }
+    // Nothing loaded on the crashed worker, so all items may be good.
+    half + RECOVERY_FACTOR * worker.progress.map_or(0, |progress| progress.recovered)
+}
