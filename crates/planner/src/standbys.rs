@@ -248,8 +248,10 @@ impl Pass<'_> {
                 self.change(work, copy.worker, CopyAction::Remove);
             }
         }
-        let keeps_failing = item.last_fault() != Some(Fault::Crashed)
-            && item.failures.saturating_sub(item.run_crashes()) > ITEM_FAILURES_MAX;
+        // Below the feature level that counts crashes, nothing keeps the copies of poison off the survivors.
+        let is_contained = item.crashes.is_some() && item.last_fault() == Some(Fault::Crashed);
+        let keeps_failing =
+            !is_contained && item.failures.saturating_sub(item.run_crashes()) > ITEM_FAILURES_MAX;
         if keeps_failing || !self.has_reached(next_copy_at(work, item)) {
             return None;
         }

@@ -79,7 +79,9 @@ pub(crate) fn for_highest_count(context: &Context<'_>) -> Option<WorkCommand> {
 pub(crate) fn forget_old_copy_crashes(context: &mut Context<'_>) {
     let image = context.image;
     for (_, work) in image.crashed_work().take(ITEMS_READ_MAX) {
-        if let Some(failures) = image.work_state(work).and_then(|item| item.copy_failures)
+        // The crashes of a new payload keep it from the last worker.
+        let item = image.work_state(work).filter(|item| !item.outdated);
+        if let Some(failures) = item.and_then(|item| item.copy_failures)
             && failures.crashes > 0
             && context.now.0 >= failures.retry_at.0 + COPY_CRASHES_KEPT_MS
         {

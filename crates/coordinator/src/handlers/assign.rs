@@ -44,6 +44,11 @@ pub(crate) fn move_manually(txn: &mut Txn<'_>, planned: &WorkMove) -> WorkReply 
 fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, pinned_until: LogTime) -> Option<()> {
     let &WorkMove { work, from, to } = planned;
     let before = WORK_ITEMS.get(txn, work)?;
+    // A move that was planned together with a verdict must not start the item again.
+    let has_verdict = before.crashes.as_ref().is_some_and(|crashes| crashes.has_verdict);
+    if has_verdict && from.is_some() && before.revoked && before.is_set_aside() {
+        return None;
+    }
     work::worker::get(txn, to).filter(|worker| worker.accepts(work.kind()))?;
     if serves_another_replica(txn, to, work) {
         return None;

@@ -1,6 +1,6 @@
 //! Items that crash their workers: while they load, after they are ready, or only as copies.
 
-use quorate_coordinator::{PoolChange, WorkCommand, audit_rows};
+use quorate_coordinator::{PoolChange, WorkCommand, WorkMove, audit_rows};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::LogTime;
 
@@ -138,6 +138,33 @@ fn a_verdict_is_ignored_once_the_count_has_changed() {
         }));
         assert_eq!(set_aside(&world), want);
     }
+}
+
+#[test]
+fn a_move_does_not_undo_a_verdict() {
+    let mut world = start(setup(2, 1), 0);
+    world.apply(Event::Kill(0));
+    assert!(world.within(1_100, all_run));
+    let (work, from) = (world.control.items[0], items(&world)[0].holder);
+    let pool = world.control.pool();
+    let other = pool
+        .workers()
+        .find(|worker| worker.session.is_some() && Some(worker.id) != from);
+    let moves = vec![WorkMove {
+        work,
+        from,
+        to: other.unwrap().id,
+    }];
+    let verdict = WorkCommand::SetAside {
+        work,
+        crashes: 1,
+        retry_at: LogTime(u64::MAX / 2),
+    };
+    for command in [verdict, WorkCommand::Assign { moves }] {
+        world.control.change(PoolChange::Work(command));
+    }
+    world.run(10_000);
+    assert_eq!((set_aside(&world), world.is_served(0)), (vec![0], false));
 }
 
 #[test]
