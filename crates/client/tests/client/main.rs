@@ -9,6 +9,7 @@ mod calls;
 mod catalog_cache;
 mod catalog_services;
 mod chaos;
+#[allow(dead_code)] // Only the simulation blocks its clock.
 #[path = "../../../../tests/simulation/clock.rs"]
 mod clock;
 mod cluster;

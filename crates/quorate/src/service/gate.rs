@@ -36,7 +36,7 @@ pub(crate) struct Gate {
 }
 
 enum Admission {
-    Run(LeaderGuard, Caller, Option<Slot>),
+    Run(Box<LeaderGuard>, Caller, Option<Slot>),
     Replay(Vec<u8>),
 }
 
@@ -88,6 +88,7 @@ impl Gate {
         match admitted.map_err(|_| unavailable(Unavailable::TimedOut))?? {
             Admission::Replay(message) => Ok(handler::replay(&message)),
             Admission::Run(leader, caller, slot) => {
+                let leader = *leader;
                 let health = Arc::clone(&self.context.store.health);
                 let (body, _reservation) = request_bytes::limit(body, health, self.request_bytes_max);
                 head.extensions.insert(caller);
@@ -139,7 +140,9 @@ impl Gate {
             drop(snapshot);
             let has_views = leader.wait_for_views().await.is_ok();
             match leader.store().permission(Some(leader.term())).await {
-                Ok(()) if has_views && leader.is_valid() => return Ok(Admission::Run(leader, caller, slot)),
+                Ok(()) if has_views && leader.is_valid() => {
+                    return Ok(Admission::Run(Box::new(leader), caller, slot));
+                }
                 Ok(()) | Err(StoreError::NotLeader) => {}
                 // No replica can run the call, so the client does not resend it.
                 Err(cause) => return Err(Status::unavailable(cause.to_string())),

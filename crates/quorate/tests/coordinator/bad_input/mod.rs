@@ -58,7 +58,7 @@ use crate::hostile::assert_still_serving;
 use fixture::Fixture;
 
 /// The requests of these methods are empty, or hold only a field without invalid values.
-const METHODS_WITHOUT_BAD_INPUT: [&str; 11] = [
+const METHODS_WITHOUT_BAD_INPUT: [&str; 12] = [
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
     "/quorate.v1.FencedPrograms/ListFencedPrograms",
