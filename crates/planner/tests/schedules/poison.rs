@@ -142,7 +142,7 @@ fn a_verdict_is_ignored_once_the_count_has_changed() {
 
 #[test]
 fn a_move_does_not_undo_a_verdict() {
-    let mut world = start(setup(2, 1), 0);
+    let mut world = start(setup(3, 1), 0);
     world.apply(Event::Kill(0));
     assert!(world.within(1_100, all_run));
     let (work, from) = (world.control.items[0], items(&world)[0].holder);
