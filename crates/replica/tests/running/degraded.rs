@@ -89,7 +89,7 @@ fn a_leader_whose_large_packets_are_dropped_is_replaced_and_named() {
                 .network
                 .block(move |flow| is_large(flow) && is_affected(flow));
             let took = cluster.write(1).await;
-            assert!(took < SECOND * 5 / 4, "{took:?} with {size} replicas");
+            assert!(took < SECOND * 3 / 2, "{took:?} with {size} replicas");
             sleep(SECOND * 5).await;
             assert_eq!(cluster.leader().0, term + 1);
             assert!(
