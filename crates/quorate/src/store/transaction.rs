@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::{Range, RangeBounds};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,7 +33,8 @@ pub struct Transaction<'a> {
     pub(super) changes: Changes,
     ids: Range<u64>,
     ids_requested: Cell<u64>,
-    run: Option<&'a ClosureRun>,
+    /// A transaction is `UnwindSafe`, and reads only fields of the run that never change.
+    run: Option<AssertUnwindSafe<&'a ClosureRun>>,
 }
 
 #[derive(Default)]
@@ -59,12 +61,12 @@ impl<'a> Transaction<'a> {
 
     /// Applies the budget of `run`.
     pub(crate) fn within(mut self, run: &'a ClosureRun) -> Self {
-        self.run = Some(run);
+        self.run = Some(AssertUnwindSafe(run));
         self
     }
 
     pub(crate) fn check_budget(&self) -> Result<(), StoreError> {
-        if let Some(run) = self.run
+        if let Some(run) = &self.run
             && let Some(budget) = run.exceeded_budget()
         {
             let method = run.origin.method.clone();
