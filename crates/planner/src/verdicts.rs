@@ -53,7 +53,8 @@ pub(crate) fn for_highest_count(context: &Context<'_>) -> Option<WorkCommand> {
     // Items that are set aside keep their counts, so their bystanders do not become the highest.
     let mut ranking = image.crashed_work();
     let (highest, work) = ranking.next()?;
-    if ranking.next().is_some_and(|(second, _)| second == highest) {
+    let second = ranking.next().map_or(0, |(count, _)| count);
+    if second == highest {
         return None;
     }
 
@@ -64,11 +65,12 @@ pub(crate) fn for_highest_count(context: &Context<'_>) -> Option<WorkCommand> {
         return None;
     }
 
-    // The items of one crash are counted in several entries.
+    // The items of one crash are counted in several entries, and those without a standby only after the grace.
     let is_counting = image
         .workers()
         .any(|worker| (worker.session.is_none() || worker.disconnected) && !worker.loads.is_empty());
-    (!is_counting).then_some(WorkCommand::SetAside {
+    let may_still_tie = is_counting && second + 1 == highest;
+    (!may_still_tie).then_some(WorkCommand::SetAside {
         work,
         crashes: crashes.count,
         retry_at: LogTime(now.0 + CENTURY_MS),

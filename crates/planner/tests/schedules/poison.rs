@@ -107,6 +107,27 @@ fn the_policy_sets_aside_only_the_poison_until_it_is_retried() {
 }
 
 #[test]
+fn the_policy_does_not_wait_for_the_grace_of_items_that_cannot_tie() {
+    let mut world = start(
+        Setup {
+            renames: true,
+            ..setup(10, 10)
+        },
+        2,
+    );
+    set_policy(&mut world, |policy| policy.set_aside_after_crashes = Some(3));
+    world.grace_ms = 60_000;
+    world.run(100_000);
+    // These have no ready standby, so they stay on a crashed worker for its whole grace.
+    world.apply(Event::Put(10, Defect::Hangs));
+    world.run(1_000);
+    world.apply(Event::Spoil(0, LATE));
+    world.run(25_000);
+    assert_eq!(set_aside(&world), [0], "{} crashes", world.crashes);
+    assert!(world.crashes <= 5, "{}", world.crashes);
+}
+
+#[test]
 fn the_policy_spares_items_with_equal_counts_also_while_their_runs_last_one_by_one() {
     let mut world = start(
         Setup {
@@ -208,12 +229,12 @@ fn items_that_crash_workers_while_loading_are_set_aside_and_no_others() {
 
 #[test]
 fn a_copy_that_crashes_workers_is_counted_and_backs_off_while_its_owner_serves() {
-    for is_repaired in [false, true] {
-        let mut world = start(setup(3, 12), 0);
+    for (standbys, is_repaired) in [(0, false), (0, true), (1, false), (1, true)] {
+        let mut world = start(setup(3 + standbys, 12), standbys);
         set_policy(&mut world, |policy| policy.set_aside_after_crashes = Some(2));
         world.run(100_000);
         world.spoil_loads(0, IN_LOAD);
-        set_policy(&mut world, |policy| policy.standbys = Some(1));
+        set_policy(&mut world, |policy| policy.standbys = Some(standbys as u64 + 1));
         world.run(300_000);
         assert!((3..=5).contains(&world.crashes), "{}", world.crashes);
         assert!(world.is_served(0) && set_aside(&world).is_empty());
@@ -221,9 +242,9 @@ fn a_copy_that_crashes_workers_is_counted_and_backs_off_while_its_owner_serves()
 
         world.repair_items();
         if is_repaired {
-            assert!(world.within(400_000, has_standbys(12)));
+            assert!(world.within(400_000, has_standbys(12 * (standbys + 1))));
         } else {
-            set_policy(&mut world, |policy| policy.standbys = Some(0));
+            set_policy(&mut world, |policy| policy.standbys = Some(standbys as u64));
             world.run(1_800_000);
         }
         assert_eq!(world.control.pool().summary().most_crashes, 0);

@@ -82,6 +82,7 @@ pub(crate) struct World<C> {
     pub(crate) now: u64,
     pub(crate) crashes: usize,
     pub(crate) longest_wait_ms: u64,
+    pub(crate) grace_ms: u64,
     /// Since when each good item has been out of service.
     waiting_since: BTreeMap<usize, u64>,
     setup: Setup,
@@ -105,6 +106,7 @@ impl<C: Control> World<C> {
             now: 0,
             crashes: 0,
             longest_wait_ms: 0,
+            grace_ms: GRACE_MS,
             waiting_since: BTreeMap::new(),
             setup,
             processes: Vec::new(),
@@ -271,7 +273,12 @@ impl<C: Control> World<C> {
 
     fn end(&mut self, index: usize, down_ms: u64) {
         let process = &mut self.processes[index];
-        let expires_at = self.now + if self.setup.is_strict { TTL_MS } else { GRACE_MS };
+        let expires_at = self.now
+            + if self.setup.is_strict {
+                TTL_MS
+            } else {
+                self.grace_ms
+            };
         if let Some(session) = process.session {
             self.broken.push(session);
             self.control.set_frozen(session, true);
