@@ -159,7 +159,7 @@ func (t *topology) describe() string {
 		if err := t.replicas[address].err; err != nil {
 			states = append(states, fmt.Sprintf("%s: %v", address, err))
 		} else {
-			states = append(states, address+" responds")
+			states = append(states, address+" has an open connection")
 		}
 	}
 	return strings.Join(states, "; ")
