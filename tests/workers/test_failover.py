@@ -4,7 +4,9 @@ import signal
 import time
 
 import pytest
-from replicas import Cluster, wait_for
+from quorate.v1.pool_policy_pb2 import PoolPolicy, SetPoolPolicyRequest
+from quorate.v1.pool_policy_pb2_grpc import PoolPoliciesStub
+from replicas import WAIT_SECONDS, Cluster, block_on, wait_for
 
 
 @pytest.fixture
@@ -38,6 +40,36 @@ def test_sessions_are_renewed_across_repeated_failovers(pool, cluster):
         cluster.start(leader)
         time.sleep(4)
         assert pool.settle(one=1, two=1) == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("paused", "mode", "restart_grace_ms"),
+    [(["one", "two"], "lax", None), (["one"], "strict", None), (["one"], "lax", 60_000)],
+    ids=["all", "strict", "restart-grace"],
+)
+def test_paused_workers_keep_their_items_across_a_handover(pool, cluster, paused, mode, restart_grace_ms):
+    pool.put("ab")
+    request = SetPoolPolicyRequest(pool=pool.name, policy=PoolPolicy(restart_grace_ms=restart_grace_ms))
+    block_on(lambda: PoolPoliciesStub(cluster.channel).SetPoolPolicy(request))
+    for name in ("one", "two"):
+        pool.start(name, ttl=600, mode=mode)
+    before = pool.settle(one=1, two=1)
+    cluster.wait_until_whole()
+
+    for name in paused:
+        pool.workers[name].send_signal(signal.SIGSTOP)
+    leader = cluster.leader()
+    cluster.processes[leader].send_signal(signal.SIGTERM)
+    cluster.processes[leader].wait(WAIT_SECONDS)
+    # This outlasts the grace of a worker that is taken for dead.
+    time.sleep(5)
+    assert set(pool.members()) == {"one", "two"}
+
+    for name in paused:
+        pool.workers[name].send_signal(signal.SIGCONT)
+    pool.put("cd")
+    assert before < pool.settle(one=2, two=2)
 
 
 @pytest.mark.slow
