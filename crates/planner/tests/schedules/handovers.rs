@@ -44,6 +44,15 @@ fn promote(world: &mut World<Real>, takeover: Takeover) -> u64 {
 }
 
 #[test]
+fn a_promoted_copy_that_hangs_after_taking_its_token_keeps_its_deadline() {
+    let mut world = start(slow(3, 1), 2);
+    world.spoil_loads(0, Defect::Hangs);
+    let token = promote(&mut world, Takeover::AtOnce);
+    world.run(10_000);
+    assert_eq!((world.token(0), world.is_served(0)), (token, false));
+}
+
+#[test]
 fn a_promoted_copy_that_hangs_gives_way_to_the_other_standby() {
     for is_strict in [false, true] {
         let mut world = start(

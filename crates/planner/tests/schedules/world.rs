@@ -39,6 +39,12 @@ impl Runs {
         self.reports.push((item, token, report));
     }
 
+    /// Rule 11 of the protocol: the worker reports at once, even if the handler then hangs.
+    fn take_token(&mut self, item: usize, loading_since: u64) {
+        self.loading.insert(item, loading_since);
+        self.reports.push((item, self.tokens[&item], Report::Loading));
+    }
+
     fn owns(&self, item: usize) -> bool {
         self.tokens.contains_key(&item) && !self.copies.contains_key(&item) && !self.untaken.contains(&item)
     }
@@ -405,14 +411,17 @@ impl<C: Control> World<C> {
                 if runs.copies.remove(&item) == Some(true) {
                     match process.takeover {
                         // Its load is long over.
-                        Takeover::AtOnce => _ = runs.loading.insert(item, 0),
-                        Takeover::CatchesUp => {
-                            runs.loading.insert(item, self.now);
-                            runs.reports.push((item, token, Report::Loading));
-                        }
+                        Takeover::AtOnce => runs.take_token(item, 0),
+                        Takeover::CatchesUp => runs.take_token(item, self.now),
                         Takeover::Hangs => _ = runs.untaken.insert(item),
                     }
-                } else if let Some(queued) = runs.queue.iter_mut().find(|queued| **queued == (item, copy)) {
+                    return;
+                }
+                // The handler takes its token after the load. Until then only a strict one must stop for a successor.
+                if !self.setup.is_strict {
+                    runs.untaken.insert(item);
+                }
+                if let Some(queued) = runs.queue.iter_mut().find(|queued| **queued == (item, copy)) {
                     queued.1 = token;
                 }
                 return;
@@ -456,6 +465,7 @@ impl<C: Control> World<C> {
                     |defect: &Defect| matches!(defect, Defect::FailsAfter(0) | Defect::CrashesAfter(0));
                 runs.arm(item, defect(item).filter(in_load), now);
             } else {
+                runs.untaken.remove(&item);
                 runs.ready.insert(item);
                 runs.arm(item, defect(item), now);
             }
