@@ -64,8 +64,21 @@ func TestACallThatStallsAtTheLeaderIsResentThroughAnotherReplica(t *testing.T) {
 	result := make(chan error, 1)
 	request := wrapperspb.String(strings.Repeat("x", 4000))
 	go func() { result <- f.conn.Invoke(f.ctx, "/test.Service/Method", request, &wire.Empty{}) }()
-	f.at(1).respond(&wire.Empty{})
-	equal(t, <-result, nil)
+	// The first attempt's headers can arrive in a small packet of their own, so only a whole request gets a response.
+	for done := false; !done; {
+		select {
+		case attempt := <-f.arrivals:
+			equal(t, attempt.node, 1)
+			go func() {
+				if attempt.RecvMsg(&wrapperspb.StringValue{}) == nil {
+					attempt.respond(&wire.Empty{})
+				}
+			}()
+		case err := <-result:
+			equal(t, err, nil)
+			done = true
+		}
+	}
 	equal(t, tunnels.Load() > 0, true)
 	equal(t, f.relayedProbes.Load() > 0, true)
 
