@@ -12,7 +12,7 @@
 //! - [`etcd_client`] records the responses that the `etcd-client` crate gets.
 //! - [`stable_leader`] repeats a test whose leader changed because the machine stalled.
 //!
-//! Each test decides which faults to inject and when. To start a cluster on loopback, use `quorate-local`.
+//! Each test decides which faults to inject and when. To start a cluster on loopback, use `quorate::LocalCluster`.
 
 pub mod certificates;
 pub mod checker;
