@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::directory::{replace_file, sync_directory};
-use super::permissions;
 use super::record::{Record, UnknownKind};
+use super::{descriptors, permissions};
 use crate::error::OpenError;
 
 /// The most memory that the write buffer keeps after a large batch.
@@ -158,6 +158,12 @@ impl ChunkFiles {
             .map_or(0, |start| self.end_offset() - start)
     }
 
+    /// Whether the last chunk must grow beyond its size. More chunks would take the reserved descriptors from the
+    /// snapshot, without which none of them can be closed.
+    pub(super) fn must_save_descriptors(&self) -> bool {
+        self.files.len() >= descriptors::RESERVED_FOR_CHUNKS && descriptors::only_reserve_is_left()
+    }
+
     /// Adds a record to the last chunk. It stays in memory until the next sync.
     pub(super) fn push(&mut self, record: &Record) {
         record.encode(&mut self.buffer);
@@ -228,6 +234,7 @@ impl ChunkFiles {
                 _ => sync_directory(&self.directory)?,
             }
             self.files.remove(&start);
+            descriptors::refill();
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::permissions;
+use super::{descriptors, permissions};
 use crate::error::OpenError;
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile, IdentityFileError};
 
@@ -103,7 +103,9 @@ pub(super) fn make_directory(path: &Path) -> Result<(), OpenError> {
 
 /// Makes the creation, renaming and removal of files in a directory durable.
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
+    descriptors::open(|| File::open(path))?.sync_all()?;
+    descriptors::refill();
+    Ok(())
 }
 
 /// Replaces a small file atomically. The new content is durable on return.

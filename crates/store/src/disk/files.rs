@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{mpsc, oneshot};
 
+use super::descriptors;
 use super::lock::DirectoryLock;
 use super::metadata_db::DurableSled;
 use super::snapshot_dir::SnapshotFiles;
@@ -136,9 +137,10 @@ impl FilesThread {
 pub(super) fn run(
     mut files_state: FilesState,
     mut jobs: mpsc::Receiver<Option<Job>>,
-    log_queue: &LogQueue,
+    log_queue: &Arc<LogQueue>,
     lock: &DirectoryLock,
 ) {
+    descriptors::protect_this_thread(log_queue);
     if let Err(error) = quorate_host::lower_thread_priority() {
         tracing::debug!(%error, "could not lower the priority of the files thread");
     }
@@ -155,5 +157,6 @@ pub(super) fn run(
             ));
             return;
         }
+        descriptors::refill();
     }
 }

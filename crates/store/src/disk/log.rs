@@ -13,6 +13,7 @@ use quorate_types::Position;
 use tokio::time::Instant;
 
 use super::chunks::{ChunkFiles, SharedChunks, list_chunks};
+use super::descriptors;
 use super::lock::DirectoryLock;
 use super::log_index::LogIndex;
 use super::record::Record;
@@ -56,6 +57,7 @@ impl DiskLog {
 
     /// Executes batches from `log_queue` until the store is closed or fails.
     pub(super) fn run(mut self, log_queue: &Arc<LogQueue>, lock: Arc<DirectoryLock>) {
+        descriptors::protect_this_thread(log_queue);
         let queue = Arc::clone(log_queue);
         self.files.wait_for_directory =
             Box::new(move || lock.wait_until_in_place(&|| queue.check_open().is_err()));
@@ -130,7 +132,7 @@ impl DiskLog {
     fn add(&mut self, record: Record) -> Result<(), StoreFault> {
         self.push(record)
             .map_err(|violation| StoreFault::invariant(&violation))?;
-        if self.files.last_chunk_bytes() >= self.chunk_bytes {
+        if self.files.last_chunk_bytes() >= self.chunk_bytes && !self.files.must_save_descriptors() {
             self.begin_chunk().map_err(|error| self.write_fault(error))?;
         }
         Ok(())

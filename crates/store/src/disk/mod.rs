@@ -2,6 +2,7 @@
 
 mod bad_blocks;
 mod chunks;
+mod descriptors;
 mod directory;
 mod etcd_data;
 mod files;

@@ -7,21 +7,23 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
+use super::descriptors;
+
 /// Creates a directory and its missing parents. An existing one keeps its mode.
 pub(super) fn create_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 pub(super) fn open_or_create(path: &Path) -> io::Result<File> {
-    options().read(true).open(path)
+    descriptors::open(|| options().read(true).open(path))
 }
 
 pub(super) fn create_file(path: &Path) -> io::Result<File> {
-    options().truncate(true).open(path)
+    descriptors::open(|| options().truncate(true).open(path))
 }
 
 pub(super) fn create_new(path: &Path) -> io::Result<File> {
-    options().read(true).create_new(true).open(path)
+    descriptors::open(|| options().read(true).create_new(true).open(path))
 }
 
 pub(super) fn any_user_can_enter(path: &Path) -> bool {

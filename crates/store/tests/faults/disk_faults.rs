@@ -30,7 +30,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_truncated_device_is_rejected", || run(truncated_device())),
 ];
 
-fn run(test: impl Future<Output = ()>) {
+pub(crate) fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_time()

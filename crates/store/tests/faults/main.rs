@@ -1,6 +1,7 @@
-//! Tests the disk store under `kill -9` and, with root, ext4 and loop devices, power cuts and failing disks.
+//! Tests the disk store under `kill -9`, without file descriptors and, with root, ext4 and loop devices, power cuts and failing disks.
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod descriptors;
 mod disk_faults;
 mod kill;
 mod power_cut;
@@ -20,9 +21,9 @@ fn main() -> ExitCode {
         return outcome;
     }
     let mut arguments = Arguments::from_args();
-    // The tests measure time and use loop devices, so they run one at a time.
+    // The tests measure time, change limits and use loop devices, so they run one at a time.
     arguments.test_threads = Some(1);
-    let mut tests = trials::trials(kill::TESTS, None);
+    let mut tests = trials::trials(&[kill::TESTS, descriptors::TESTS].concat(), None);
     let loop_device_tests = [power_cut::TESTS, disk_faults::TESTS].concat();
     tests.extend(trials::trials(&loop_device_tests, device::skip_reason()));
     libtest_mimic::run(&arguments, tests).exit_code()

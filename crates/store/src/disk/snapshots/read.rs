@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_host::BoxFuture;
 
+use crate::disk::descriptors::{self, RefillOnDrop};
 use crate::disk::files::FilesThread;
 use crate::disk::snapshot_dir::READ_BUFFER_BYTES;
 use crate::error::{SnapshotError, StoreError};
@@ -23,6 +24,7 @@ pub(in crate::disk) struct Reader {
     /// An error is reported on the first read, because a failure to open would stop Raft.
     file: Result<Arc<File>, SnapshotError>,
     cursor: Cursor,
+    _refill: RefillOnDrop,
 }
 
 enum Cursor {
@@ -44,7 +46,8 @@ impl Reader {
                 ) else {
                     return Ok(None);
                 };
-                let file = File::open(&path).map_err(|error| SnapshotError::io(&path, error));
+                let file =
+                    descriptors::open(|| File::open(&path)).map_err(|error| SnapshotError::io(&path, error));
                 Ok(Some((snapshot, path, file.map(Arc::new))))
             })
             .await?;
@@ -54,6 +57,7 @@ impl Reader {
             path,
             file,
             cursor: Cursor::Start,
+            _refill: RefillOnDrop,
         }))
     }
 

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use quorate_host::BoxFuture;
 
 use super::install::install;
+use crate::disk::descriptors::{self, RefillOnDrop};
 use crate::disk::files::FilesThread;
 use crate::disk::permissions;
 use crate::disk::snapshot_dir::{NO_TRANSFER, READ_BUFFER_BYTES, SYNC_EVERY_BYTES};
@@ -25,6 +26,7 @@ struct PartialFile {
     file: File,
     received: u64,
     unflushed: u64,
+    _refill: RefillOnDrop,
 }
 
 pub(in crate::disk) struct Receiver {
@@ -63,7 +65,7 @@ impl Receiver {
 /// Removes other partial files, and truncates this one after its last complete frame: a crash may have
 /// damaged the rest.
 fn resume(directory: &Path, path: &Path) -> io::Result<PartialFile> {
-    for file in fs::read_dir(directory)? {
+    for file in descriptors::open(|| fs::read_dir(directory))? {
         let other = file?.path();
         if other != path && other.extension().is_some_and(|extension| extension == "part") {
             fs::remove_file(other)?;
@@ -82,6 +84,7 @@ fn resume(directory: &Path, path: &Path) -> io::Result<PartialFile> {
         file,
         received,
         unflushed: 0,
+        _refill: RefillOnDrop,
     })
 }
 
@@ -140,7 +143,10 @@ impl SnapshotReceiver for Receiver {
                     if files_state.snapshots.current_transfer != transfer_id {
                         return Err(SnapshotError::Superseded.into());
                     }
-                    let checked = partial.file.sync_all().and_then(|()| File::open(&path));
+                    let checked = partial
+                        .file
+                        .sync_all()
+                        .and_then(|()| descriptors::open(|| File::open(&path)));
                     let file = checked.map_err(|error| fault(&thread, &path, error))?;
                     match check_received(id, BufReader::with_capacity(READ_BUFFER_BYTES, file)) {
                         Ok(snapshot) => {
