@@ -10,7 +10,7 @@ use openraft::type_config::alias::SerdeInstantOf;
 use openraft::{ReadPolicy, ServerState};
 use quorate_store::Store;
 use quorate_types::{Index, Member, NodeId, Position, Term};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 
 use super::failover::crash::LeaderDownReport;
 use super::failover::observations::LeaderObservations;
@@ -55,6 +55,8 @@ pub(crate) struct Consensus {
     /// The newest leader term (a term and its leader) whose first entry is applied here.
     pub(super) applied_term: watch::Receiver<Option<LeaderTerm>>,
     pub(super) crash_reports: mpsc::Sender<LeaderDownReport>,
+    /// Locked while a received snapshot waits for Raft, which keeps its file open.
+    pub(super) installing_snapshot: Arc<Mutex<()>>,
     pub(super) copy_check: DataDirCopyCheck,
     pub(super) faults: Faults,
 }

@@ -143,13 +143,19 @@ impl Consensus {
         Ok(())
     }
 
+    /// Waits for the previous snapshot, so that a replica whose log hangs does not collect one after another.
+    pub(crate) async fn snapshot_offset(&self, id: Option<wire::SnapshotId>) -> Result<u64, Status> {
+        drop(self.installing_snapshot.lock().await);
+        snapshot::offset(&*self.store, id).await
+    }
+
     pub(crate) async fn receive_snapshot(
         &self,
         caller: Caller,
         chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<wire::InstallSnapshotResponse, Status> {
         let _connection = self.peer_table.track_connection(caller.boot);
-        let vote = snapshot::receive(&self.raft, &self.store, chunks).await?;
+        let vote = snapshot::receive(&self.raft, &self.store, &self.installing_snapshot, chunks).await?;
         Ok(wire::InstallSnapshotResponse {
             vote: Some(convert::to_vote(&vote)),
         })

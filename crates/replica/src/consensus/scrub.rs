@@ -2,7 +2,6 @@
 //! The replica keeps voting, and neither a finding nor a snapshot that cannot be written stops it.
 
 use std::io;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::RaftSnapshotBuilder;
@@ -107,7 +106,9 @@ impl Consensus {
             .map_err(io::Error::other)?;
         if !wait_until(|| self.log_progress().purged >= Some(index)).await {
             // A purge waits for the streams that still need its entries, and one may be stuck at the damage.
-            self.peers.stream_generation.fetch_add(1, Ordering::Relaxed);
+            for (member, _) in self.latest_members().members {
+                self.peers.catch_ups.abort(member.node);
+            }
         }
         Ok(())
     }

@@ -31,7 +31,7 @@ use super::raft::instance::{Raft, wait_for_failure};
 use super::raft::log::RaftLog;
 use super::raft::state_machine::StateMachine;
 use super::raft::workarounds::disk_waits::DiskWaitTracker;
-use super::raft::workarounds::log_size;
+use super::raft::workarounds::log_size::LogPurger;
 use super::raft::workarounds::quiet_periods::QuietPeriods;
 use super::transport::caller::Caller;
 use super::transport::client::PeerNetwork;
@@ -123,11 +123,16 @@ impl ConsensusSetup<'_> {
         let raft = Raft::new(me, config, network, log, state).await;
         let raft = raft.map_err(|fatal| raft_fault(fatal.to_string()))?;
         let tasks = self.tasks;
-        tasks.spawn(log_size::purge_by_bytes(
-            raft.clone(),
-            chunk_ends,
-            tasks.stop_token(),
-        ));
+        let peer_table = Arc::clone(self.peer_table);
+        let purger = LogPurger {
+            me,
+            raft: raft.clone(),
+            store: Arc::clone(self.store),
+            catch_ups: Arc::clone(&peers.catch_ups),
+            is_connected: Box::new(move |node| peer_table.peer(node).connected_boot.is_some()),
+            keep: self.snapshot.keep,
+        };
+        tasks.spawn(purger.run(chunk_ends, tasks.stop_token()));
         tasks.spawn(watch_raft(
             raft.clone(),
             self.faults.clone(),
@@ -164,6 +169,7 @@ impl ConsensusSetup<'_> {
             disk_waits,
             applied_term,
             crash_reports,
+            installing_snapshot: Arc::default(),
             copy_check: self.copy_check.clone(),
             faults: self.faults.clone(),
         };

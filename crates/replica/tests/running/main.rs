@@ -34,6 +34,7 @@ mod relocation;
 mod repairs;
 mod restored_epochs;
 mod reverted_disks;
+mod sick_followers;
 mod slow_connections;
 mod slow_disks;
 mod stale_dns;

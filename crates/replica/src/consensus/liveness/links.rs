@@ -59,6 +59,7 @@ impl LivenessLinks {
             let stays = members.iter().any(|member| member.node == *node);
             if !stays {
                 stop_link.cancel();
+                self.peers.remove(*node);
             }
             stays
         });

@@ -10,8 +10,6 @@ use crate::base::profile::Timing;
 /// A snapshot and a purge are requested after this many bytes of log. It equals the limit on bytes in flight,
 /// so that a follower that lacks one burst of writes needs no snapshot.
 pub(super) const LOG_CHUNK_BYTES: usize = PROPOSAL_BYTES_IN_FLIGHT_MAX;
-/// A purge by entries removes at least this many.
-const PURGE_ENTRIES_MIN: u64 = 256;
 
 pub(crate) fn config(
     cluster: ClusterId,
@@ -34,8 +32,8 @@ pub(crate) fn config(
         max_payload_entries: 1_024,
         replication_lag_threshold: snapshot.entries.saturating_mul(2).max(5_000),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot.entries),
-        max_in_snapshot_log_to_keep: snapshot.keep,
-        purge_batch_size: PURGE_ENTRIES_MIN,
+        // `workarounds::log_size` purges the log instead.
+        max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()
     }
     .validate()

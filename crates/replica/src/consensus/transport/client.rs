@@ -7,7 +7,6 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -26,14 +25,15 @@ use quorate_store::SnapshotReader;
 use quorate_types::{Member, NodeId, Term};
 use tokio::sync::watch;
 use tokio::time::error::Elapsed;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::call_stream::CallStream;
 use super::commit_delay::CommitDelay;
 use super::peers::{Peer, Peers};
-use super::{convert, snapshot, wire};
+use super::snapshot::OutgoingSnapshot;
+use super::{convert, wire};
 use crate::consensus::raft::types::{RpcError, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::disk_waits::DiskWaitTracker;
 use crate::consensus::raft::workarounds::quiet_periods::QuietPeriods;
@@ -42,6 +42,7 @@ use crate::consensus::raft::workarounds::{log_reads, uncast_votes};
 /// Pauses between attempts to reach a peer that does not respond; the last one repeats. The pause ends early
 /// when the crash-detection connection to the peer comes up.
 const BACKOFF_MS: [u64; 5] = [20, 40, 80, 160, 200];
+const RESUME_PAUSE: Duration = Duration::from_millis(100);
 /// Heartbeats, pre-votes and transfers get this many times the timeout that openraft suggests. A heartbeat's
 /// response then counts for about as long as the lease lasts, so a congested link does not depose the leader.
 const TIMEOUT_FACTOR: u32 = 10;
@@ -123,6 +124,20 @@ impl RaftClient {
         convert::from_append_result(response.map_err(timed_out)??)
     }
 
+    /// Resumes a broken transfer here, because openraft would start again with a newer snapshot.
+    async fn send_snapshot(&mut self, vote: Vote, reader: Box<dyn SnapshotReader>) -> Result<Vote, Status> {
+        let mut snapshot = OutgoingSnapshot::new(reader);
+        loop {
+            let peer = self
+                .peer()
+                .map_err(|error| Status::unavailable(error.to_string()))?;
+            match snapshot.send(&peer, vote).await {
+                Err(status) if snapshot.can_resume_after(&status) => sleep(RESUME_PAUSE).await,
+                sent => return sent,
+            }
+        }
+    }
+
     /// A quiet leader drops its heartbeats, and opens no stream of entries. Open streams run dry, because
     /// openraft accepts no write without a lease.
     async fn wait_until_sending_is_allowed(&mut self, term: Term) -> Result<(), RpcError> {
@@ -154,6 +169,27 @@ fn timed_out(_: Elapsed) -> Status {
     Status::deadline_exceeded("the peer did not respond in time")
 }
 
+fn aborted() -> Status {
+    Status::cancelled("the entries that the peer needs are being purged")
+}
+
+async fn unless_aborted<T>(
+    abort: &CancellationToken,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    abort.run_until_cancelled(call).await.ok_or_else(aborted)?
+}
+
+/// Ends `responses` with an error, even if the peer sends no further one.
+fn until_aborted<T>(
+    abort: CancellationToken,
+    responses: impl Stream<Item = Result<T, Status>>,
+) -> impl Stream<Item = Result<T, Status>> {
+    let responses = responses.take_until(abort.clone().cancelled_owned());
+    let error = std::iter::from_fn(move || abort.is_cancelled().then(|| Err(aborted())));
+    responses.chain(stream::iter(error.take(1)))
+}
+
 impl NetStreamAppend<TypeConfig> for RaftClient {
     fn stream_append<'s, S>(
         &'s mut self,
@@ -170,6 +206,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             let sender = first.vote.leader_id;
             self.wait_until_sending_is_allowed(Term(sender.term)).await?;
             let (peer, node) = (self.peer()?, self.member.node);
+            let abort = self.network.peers.catch_ups.abort_token(node);
             // A heartbeat is a stream with a single request without entries. A stream must not be polled
             // after its end, so look ahead only if the first request is empty.
             let next = match first.entries.is_empty() {
@@ -177,7 +214,10 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 false => None,
             };
             if matches!(next, Some(None)) {
-                let response = self.append_empty(&peer, first, option.hard_ttl()).await;
+                let response = match self.sends_heartbeats {
+                    true => self.append_empty(&peer, first, option.hard_ttl()).await,
+                    false => unless_aborted(&abort, self.append_empty(&peer, first, option.hard_ttl())).await,
+                };
                 let response = uncast_votes::in_append_result(sender, response.map_err(unreachable)?);
                 self.network.quiet_periods.record_response(node);
                 return Ok(stream::iter([Ok(response)]).boxed() as BoxStream<'s, _>);
@@ -195,19 +235,11 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             let abandon = abandoned.drop_guard();
             let requests = delay.apply(stream::iter([first]).chain(next).chain(input));
             let requests = log_reads::read_ahead(requests).map(convert::to_append);
-            let response = peer
-                .bulk_client()
-                .append(peer.request(requests))
-                .await
-                .map_err(unreachable)?;
-            let generation = &self.network.peers.stream_generation;
+            let response = unless_aborted(&abort, peer.bulk_client().append(peer.request(requests))).await;
+            let responses = response.map_err(unreachable)?.into_inner();
             let quiet_periods = &self.network.quiet_periods;
-            let opened_in = generation.load(Ordering::Relaxed);
-            let results = response.into_inner().map(move |response| {
+            let results = until_aborted(abort, responses).map(move |response| {
                 let _dropped_with_the_responses = &abandon;
-                if generation.load(Ordering::Relaxed) != opened_in {
-                    return Err(unreachable(Status::aborted("the log is being repaired")));
-                }
                 let response = response.map_err(unreachable)?;
                 quiet_periods.record_response(node);
                 peer.set_commit_can_wait(response.commit_can_wait);
@@ -304,8 +336,10 @@ impl NetSnapshot<TypeConfig> for RaftClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let peer = self.peer()?;
-        let sending = snapshot::send(&peer, vote, snapshot.snapshot);
+        let (catch_ups, node) = (&self.network.peers.catch_ups, self.member.node);
+        catch_ups.record_snapshot(node, snapshot.meta.last_log_id.map(|last| last.index));
+        let abort = catch_ups.abort_token(node);
+        let sending = unless_aborted(&abort, Box::pin(self.send_snapshot(vote, snapshot.snapshot)));
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = sending => match sent {

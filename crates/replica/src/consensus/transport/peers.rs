@@ -7,7 +7,6 @@
 //! peer gone.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ use super::moves::Moves;
 use super::stored_indexes::StoredIndexes;
 use super::wire;
 use super::wire::peer_client::PeerClient as WireClient;
+use crate::consensus::raft::catch_ups::CatchUps;
 use crate::consensus::raft::types::TypeConfig;
 use crate::consensus::raft::workarounds::voter_log::VoterLog;
 
@@ -41,8 +41,7 @@ pub(crate) struct Peers {
     connected: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
     /// Notified when an entry cannot be read for a peer, or a peer rejects a snapshot.
     pub(crate) damage_suspected: Arc<Notify>,
-    /// Raising it ends each replication stream at its next response.
-    pub(crate) stream_generation: AtomicU64,
+    pub(crate) catch_ups: Arc<CatchUps>,
 }
 
 #[derive(Debug)]
@@ -81,7 +80,7 @@ impl Peers {
             start_mark,
             connected: Mutex::default(),
             damage_suspected: Arc::default(),
-            stream_generation: AtomicU64::new(0),
+            catch_ups: Arc::default(),
         })
     }
 
@@ -98,6 +97,12 @@ impl Peers {
         let peer = Arc::new(Peer::new(self, member)?);
         connected.insert(member.node, Arc::clone(&peer));
         Ok(peer)
+    }
+
+    /// Closes the connections to a former member, once the calls on them have ended.
+    pub(crate) fn remove(&self, node: NodeId) {
+        let mut connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
+        connected.remove(&node);
     }
 
     /// Sends the current commit index to `follower` without [delay](super::commit_delay). The follower needs it

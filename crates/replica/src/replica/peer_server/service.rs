@@ -20,7 +20,7 @@ use crate::consensus::Consensus;
 use crate::consensus::membership::{JoinError, JoiningReplica, MemberError, member_messages};
 use crate::consensus::transport::caller::{Caller, read_start_mark, read_stored_index};
 use crate::consensus::transport::wire::peer_server::Peer;
-use crate::consensus::transport::{convert, snapshot, wire};
+use crate::consensus::transport::{convert, wire};
 use crate::replica::bootstrap::Bootstrap;
 use crate::replica::components::Components;
 use crate::requests::messages;
@@ -296,9 +296,8 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::SnapshotOffsetRequest>,
     ) -> Result<Response<wire::SnapshotOffsetResponse>, Status> {
-        self.admit(&request)?;
-        let components = self.components()?;
-        let offset = snapshot::offset(&*components.store, request.into_inner().id).await?;
+        let (consensus, _) = self.admit(&request)?;
+        let offset = consensus.snapshot_offset(request.into_inner().id).await?;
         Ok(Response::new(wire::SnapshotOffsetResponse { offset }))
     }
 
