@@ -16,6 +16,7 @@ use tonic::{Status, Streaming};
 use super::failover::crash::LeaderDownReport;
 use super::failover::observations::LeaderObservations;
 use super::failover::vote_gate::{self, VoteDecision};
+use super::failover::waits;
 use super::handle::Consensus;
 use super::liveness::peer_table::OpenConnection;
 use super::raft::instance::{current_vote, member_name};
@@ -23,10 +24,6 @@ use super::raft::types::{TypeConfig, Vote, leader_term_of};
 use super::raft::workarounds::heartbeats;
 use super::transport::caller::Caller;
 use super::transport::{convert, snapshot, wire};
-
-/// How long a voter waits for its own evidence when a candidate asks to bypass the lease. The crash or the
-/// leader's transfer may become known here just after the candidate's request arrives.
-const EVIDENCE_TIMEOUT: Duration = Duration::from_millis(25);
 
 impl Consensus {
     pub(crate) fn receive_appends(
@@ -130,7 +127,8 @@ impl Consensus {
             boot,
             last: report.last.map(convert::from_position),
             is_suspicion: report.suspicion,
-            is_degraded: report.degraded,
+            stands_back: report.stands_back,
+            valid_for: (report.valid_ms > 0).then(|| Duration::from_millis(report.valid_ms.into())),
         };
         if self.crash_reports.try_send(report).is_err() {
             tracing::warn!(
@@ -168,17 +166,20 @@ impl Consensus {
         candidate: NodeId,
         asks_bypass: bool,
     ) -> Result<(VoteDecision, Vote), Status> {
-        let deadline = Instant::now() + EVIDENCE_TIMEOUT;
+        let asked_at = Instant::now();
         let mut changes = self.observations.subscribe();
         loop {
             let own_vote = current_vote(&self.raft).await.map_err(stopped)?;
             let followed_leader = leader_term_of(&own_vote);
             let voter = self.observations.voter_state(followed_leader);
-            let can_decide =
-                !asks_bypass || followed_leader.is_none() || vote_gate::may_bypass_lease(&voter, candidate);
-            if can_decide || timeout_at(deadline, changes.changed()).await.is_err() {
-                return Ok((vote_gate::decide(&voter, candidate, asks_bypass), own_vote));
+            let lacks_evidence = asks_bypass && !vote_gate::may_bypass_lease(&voter, candidate);
+            if let Some(followed) = followed_leader.filter(|_| lacks_evidence) {
+                let deadline = asked_at + waits::for_evidence(&self.peer_table, followed.leader);
+                if timeout_at(deadline, changes.changed()).await.is_ok() {
+                    continue;
+                }
             }
+            return Ok((vote_gate::decide(&voter, candidate, asks_bypass), own_vote));
         }
     }
 

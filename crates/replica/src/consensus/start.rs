@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate_host::{Clock, Network};
 use quorate_store::Store;
 use quorate_types::{Incarnation, Member};
@@ -14,6 +15,7 @@ use super::failover::crash::{CrashElection, LeaderDownReport};
 use super::failover::detector::FailureDetector;
 use super::failover::observations::LeaderObservations;
 use super::failover::quorum_check::QuorumCheck;
+use super::failover::split_election::campaign_again_if_deposed;
 use super::failover::timeline::FailoverTimeline;
 use super::failover::transfer::TransferTask;
 use super::handle::Consensus;
@@ -235,12 +237,25 @@ impl ConsensusSetup<'_> {
             raft: raft.clone(),
             store: Arc::clone(self.store),
             peers: Arc::clone(&consensus.peers),
+            peer_table: Arc::clone(self.peer_table),
             observations: Arc::clone(observations),
             health: Arc::clone(&consensus.health),
             timeline,
             timing: self.timing,
         };
         self.tasks.spawn(crash.run(reported, self.tasks.stop_token()));
+        let splits = campaign_again_if_deposed(
+            *me,
+            raft.clone(),
+            Arc::clone(self.peer_table),
+            Arc::clone(observations),
+        );
+        self.tasks.spawn(
+            self.tasks
+                .stop_token()
+                .run_until_cancelled_owned(splits)
+                .map(drop),
+        );
     }
 
     fn start_peer_checks(&self, consensus: &Consensus) {

@@ -22,17 +22,17 @@ use tokio_util::sync::CancellationToken;
 use super::failure_reports::{ElectionDecision, FailureReports, Report};
 use super::observations::LeaderObservations;
 use super::timeline::FailoverTimeline;
+use super::waits;
 use crate::base::leadership::FailoverStep;
 use crate::base::profile::Timing;
 use crate::consensus::health::table::HealthTable;
+use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::raft::instance::{Raft, current_vote, effective_membership, member_name};
 use crate::consensus::raft::types::{self, leader_term_of};
 use crate::consensus::term::LeaderTerm;
 use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::{convert, wire};
 
-/// The chosen candidate has this long to take over. Then the next reporter in the ranking tries, and so on.
-const NEXT_CANDIDATE_DELAY: Duration = Duration::from_millis(60);
 const RESEND_PAUSE: Duration = Duration::from_millis(5);
 
 /// Another replica's report that the leader has failed.
@@ -46,8 +46,10 @@ pub(crate) struct LeaderDownReport {
     pub(crate) last: Option<Position>,
     /// The reporter only suspects the leader, because it is silent.
     pub(crate) is_suspicion: bool,
-    /// The reporter itself is degraded.
-    pub(crate) is_degraded: bool,
+    /// The reporter is degraded or late, so another one should campaign.
+    pub(crate) stands_back: bool,
+    /// Replicas at different sites can have different timeouts. Releases up to 0.6.0 do not send theirs.
+    pub(crate) valid_for: Option<Duration>,
 }
 
 /// The task that starts an election when a majority reports that the leader has failed.
@@ -56,6 +58,7 @@ pub(crate) struct CrashElection {
     pub(crate) raft: Raft,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) peer_table: Arc<PeerTable>,
     pub(crate) observations: Arc<LeaderObservations>,
     pub(crate) health: Arc<HealthTable>,
     pub(crate) timeline: Arc<FailoverTimeline>,
@@ -73,20 +76,7 @@ impl CrashElection {
             tokio::select! {
                 () = changes.changed() => {}
                 () = sleep_until_or_forever(next_decision_at) => {}
-                Some(received) = reports.recv() => {
-                    tracing::debug!(
-                        peer = %member_name(&self.raft, received.from),
-                        leader = %member_name(&self.raft, received.leader_term.leader),
-                        term = received.leader_term.term.0,
-                        "a peer reports that the leader has failed"
-                    );
-                    let LeaderDownReport { from, leader_term, last, boot, is_suspicion, is_degraded } = received;
-                    // Ignore a report about another process run of the leader.
-                    if self.observations.leader_boot_id(leader_term).is_none_or(|known| known == boot) {
-                        let valid_for = self.valid_for(is_suspicion);
-                        tally.record(started.elapsed(), Report { from, leader_term, last, is_degraded, valid_for });
-                    }
-                }
+                Some(received) = reports.recv() => self.record_peer_report(received, started.elapsed(), &mut tally),
                 Some(_) = tasks.join_next() => continue,
                 () = stop.cancelled() => break,
             }
@@ -101,11 +91,40 @@ impl CrashElection {
             };
             self.report_own_evidence(leader_term, started.elapsed(), &mut tally, &mut tasks);
             let (voter_sets, _) = self.voters();
-            if let Some(decision) = tally.decide(started.elapsed(), leader_term, &voter_sets) {
+            let wait_for = |voter| waits::for_report(&self.peer_table, voter);
+            if let Some(decision) = tally.decide(started.elapsed(), leader_term, &voter_sets, wait_for) {
                 self.apply_decision(decision, &mut tasks).await;
             }
         }
         tasks.shutdown().await;
+    }
+
+    fn record_peer_report(&self, received: LeaderDownReport, now: Duration, tally: &mut FailureReports) {
+        let leader_term = received.leader_term;
+        tracing::debug!(
+            peer = %member_name(&self.raft, received.from),
+            leader = %member_name(&self.raft, leader_term.leader),
+            term = leader_term.term.0,
+            "a peer reports that the leader has failed"
+        );
+        // Ignore a report about another process run of the leader.
+        if self
+            .observations
+            .leader_boot_id(leader_term)
+            .is_some_and(|known| known != received.boot)
+        {
+            return;
+        }
+        let report = Report {
+            from: received.from,
+            leader_term,
+            last: received.last,
+            stands_back: received.stands_back,
+            valid_for: received
+                .valid_for
+                .unwrap_or(self.valid_for(received.is_suspicion)),
+        };
+        tally.record(now, report);
     }
 
     /// How long a report counts. A suspicion is renewed while the silence lasts. The suspecting replica
@@ -136,7 +155,7 @@ impl CrashElection {
             return;
         };
         let is_new_crash = has_crashed && self.observations.last_crashed() != Some(leader_term);
-        if tally.has_own_report(now, leader_term) && !is_new_crash {
+        if tally.has_fresh_own_report(now, leader_term) && !is_new_crash {
             return;
         }
         if is_new_crash || !(has_crashed || reported_silent) {
@@ -163,14 +182,16 @@ impl CrashElection {
         }
         let valid_for = self.valid_for(!has_crashed);
         let last = self.store.log_state().last;
-        let is_degraded = self.health.is_degraded(self.me);
+        let (voter_sets, members) = self.voters();
+        let stands_back =
+            self.health.is_degraded(self.me) || tally.is_own_report_late(now, leader_term, &voter_sets);
         tally.record(
             now,
             Report {
                 from: self.me,
                 leader_term,
                 last,
-                is_degraded,
+                stands_back,
                 valid_for,
             },
         );
@@ -184,9 +205,9 @@ impl CrashElection {
             boot: boot.to_bytes().to_vec().into(),
             last: last.map(convert::to_position),
             suspicion: !has_crashed,
-            degraded: is_degraded,
+            stands_back,
+            valid_ms: u32::try_from(valid_for.as_millis()).unwrap_or(u32::MAX),
         };
-        let (_, members) = self.voters();
         for member in members
             .into_iter()
             .filter(|member| member.node != self.me && member.node != leader_term.leader)
@@ -221,8 +242,9 @@ impl CrashElection {
         if rank > 0 {
             let (raft, me, timeline) = (self.raft.clone(), self.me, Arc::clone(&self.timeline));
             let observations = Arc::clone(&self.observations);
+            let takeover = waits::for_takeover(&self.peer_table, &self.raft);
             tasks.spawn(async move {
-                sleep(NEXT_CANDIDATE_DELAY * u32::try_from(rank).unwrap_or(u32::MAX)).await;
+                sleep(takeover * u32::try_from(rank).unwrap_or(u32::MAX)).await;
                 let vote = current_vote(&raft).await;
                 let still_fails =
                     observations.leader_is_dead(leader_term) || observations.is_silent(leader_term);

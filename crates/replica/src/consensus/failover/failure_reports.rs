@@ -4,8 +4,12 @@
 //! including this replica's own. The decision waits briefly for the remaining voters, and is not repeated
 //! until this replica's report expires.
 //!
-//! The reporter with the highest last position becomes the candidate, so that it can win. Among equals, one that is
-//! not degraded comes first, and then the highest node id, as in openraft's order of candidates. Degraded reporters
+//! Voters that decide on different reports can choose different candidates, and the loser's vote then deposes the
+//! winner. So a voter *stands back* if a majority has reported before it, as it does if it is degraded. Any other report
+//! reaches each voter within a round trip of its majority, which is the wait. All voters thus choose among the same reports.
+//!
+//! The reporter with the highest last position becomes the candidate, so that it can win. Among equals, one that does
+//! not stand back comes first, and then the highest node id, as in openraft's order of candidates. Those that stand back
 //! come last whatever their logs, if the others are a majority. Each other reporter delays its own campaign according
 //! to its rank.
 
@@ -18,12 +22,6 @@ use quorate_types::{NodeId, Position};
 use crate::consensus::raft::membership::is_majority;
 use crate::consensus::term::LeaderTerm;
 
-/// How long a majority waits for the other voters' reports. Voters that decide on different reports can
-/// choose different candidates. Both then campaign in the same term, and the loser's vote deposes the winner.
-/// Without this wait, 3 of 30 five-replica failovers took 267 to 389 ms. Waiting costs 0.5 ms when
-/// all voters are up (medians of 30 crashes).
-const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
-
 /// One replica's report that it has itself seen the leader of `leader_term` fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Report {
@@ -31,8 +29,8 @@ pub(crate) struct Report {
     pub(crate) leader_term: LeaderTerm,
     /// The reporter's last log entry.
     pub(crate) last: Option<Position>,
-    /// The reporter itself is degraded.
-    pub(crate) is_degraded: bool,
+    /// The reporter is degraded or late.
+    pub(crate) stands_back: bool,
     /// How long the report counts after it arrived.
     pub(crate) valid_for: Duration,
 }
@@ -46,12 +44,19 @@ pub(crate) struct ElectionDecision {
     pub(crate) rank: usize,
 }
 
+/// The wait for the other voters, once a majority has reported that `leader_term` has failed.
+#[derive(Debug)]
+struct Wait {
+    leader_term: LeaderTerm,
+    since: Duration,
+    until: Duration,
+}
+
 #[derive(Debug)]
 pub(crate) struct FailureReports {
     me: NodeId,
     reports: BTreeMap<NodeId, (Report, Duration)>,
-    /// The leader term that a majority has reported as failed, and when the wait for the other voters began.
-    waiting_since: Option<(LeaderTerm, Duration)>,
+    waiting: Option<Wait>,
     /// The last leader that was decided on, and until when that decision stands.
     decided: Option<(LeaderTerm, Duration)>,
 }
@@ -61,7 +66,7 @@ impl FailureReports {
         Self {
             me,
             reports: BTreeMap::new(),
-            waiting_since: None,
+            waiting: None,
             decided: None,
         }
     }
@@ -75,20 +80,41 @@ impl FailureReports {
         self.reports.remove(&self.me);
     }
 
-    pub(crate) fn has_own_report(&self, now: Duration, leader_term: LeaderTerm) -> bool {
+    /// A report is renewed early, because a voter must not decide in a gap between two of them.
+    pub(crate) fn has_fresh_own_report(&self, now: Duration, leader_term: LeaderTerm) -> bool {
+        self.reports.get(&self.me).is_some_and(|(report, at)| {
+            report.leader_term == leader_term && now <= *at + report.valid_for / 3
+        })
+    }
+
+    /// Whether the others may choose a candidate before a report that is sent now reaches them.
+    pub(crate) fn is_own_report_late(
+        &self,
+        now: Duration,
+        leader_term: LeaderTerm,
+        voter_sets: &[BTreeSet<NodeId>],
+    ) -> bool {
+        let reports = self.valid_reports(now, leader_term);
+        let renews_timely_report = reports.get(&self.me).is_some_and(|own| !own.stands_back);
+        !renews_timely_report && has_willing_majority(&reports, voter_sets)
+    }
+
+    fn valid_reports(&self, now: Duration, leader_term: LeaderTerm) -> BTreeMap<NodeId, Report> {
         self.reports
-            .get(&self.me)
-            .is_some_and(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
+            .values()
+            .filter(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
+            .map(|(report, _)| (report.from, *report))
+            .collect()
     }
 
     /// When to call [`Self::decide`] again, even without a new report.
     pub(crate) fn next_decision_at(&self) -> Option<Duration> {
-        self.waiting_since.map(|(_, since)| since + STRAGGLER_TIMEOUT)
+        self.waiting.as_ref().map(|wait| wait.until)
     }
 
     /// Stops waiting for reports. Call it when there is no leader to replace.
     pub(crate) fn stop_waiting(&mut self) {
-        self.waiting_since = None;
+        self.waiting = None;
     }
 
     /// Decides whether to replace the leader of `leader_term`. This replica's vote must be for that leader.
@@ -97,20 +123,16 @@ impl FailureReports {
         now: Duration,
         leader_term: LeaderTerm,
         voter_sets: &[BTreeSet<NodeId>],
+        wait_for: impl Fn(NodeId) -> Duration,
     ) -> Option<ElectionDecision> {
-        let waited = self.waiting_since.take();
+        let waited = self.waiting.take();
         if self
             .decided
             .is_some_and(|(decided, until)| decided == leader_term && now <= until)
         {
             return None;
         }
-        let reports: BTreeMap<NodeId, Report> = self
-            .reports
-            .values()
-            .filter(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
-            .map(|(report, _)| (report.from, *report))
-            .collect();
+        let reports = self.valid_reports(now, leader_term);
         let has_majority = || {
             quorate_types::planted_bug!(NoCrashQuorum => return true;); // A bug that only tests can inject.
             is_majority(voter_sets, |voter| reports.contains_key(voter))
@@ -120,29 +142,20 @@ impl FailureReports {
             return None;
         }
         let since = waited
-            .filter(|(term, _)| *term == leader_term)
-            .map_or(now, |(_, since)| since);
-        let mut voters = voter_sets.iter().flatten();
-        let all_reported = voters.all(|voter| *voter == leader_term.leader || reports.contains_key(voter));
-        if !all_reported && now < since + STRAGGLER_TIMEOUT {
-            self.waiting_since = Some((leader_term, since));
+            .filter(|wait| wait.leader_term == leader_term)
+            .map_or(now, |wait| wait.since);
+        let voters = voter_sets.iter().flatten().copied();
+        let missing = voters.filter(|voter| *voter != leader_term.leader && !reports.contains_key(voter));
+        let until = since + missing.map(wait_for).max().unwrap_or_default();
+        if now < until {
+            self.waiting = Some(Wait {
+                leader_term,
+                since,
+                until,
+            });
             return None;
         }
-        let is_healthy = |voter: &NodeId| reports.get(voter).is_some_and(|report| !report.is_degraded);
-        let has_healthy_majority = is_majority(voter_sets, is_healthy);
-        let mut ranking: Vec<&Report> = reports
-            .values()
-            .filter(|report| voter_sets.iter().any(|set| set.contains(&report.from)))
-            .collect();
-        ranking.sort_unstable_by_key(|report| {
-            let is_needless = has_healthy_majority && report.is_degraded;
-            (
-                is_needless,
-                Reverse(report.last),
-                report.is_degraded,
-                Reverse(report.from),
-            )
-        });
+        let ranking = rank(&reports, voter_sets);
         let candidate = ranking.first()?.from;
         let rank = ranking.iter().position(|report| report.from == self.me)?;
         self.decided = Some((leader_term, now + self.reports.get(&self.me)?.0.valid_for));
@@ -154,6 +167,31 @@ impl FailureReports {
     }
 }
 
+fn has_willing_majority(reports: &BTreeMap<NodeId, Report>, voter_sets: &[BTreeSet<NodeId>]) -> bool {
+    is_majority(voter_sets, |voter| {
+        reports.get(voter).is_some_and(|report| !report.stands_back)
+    })
+}
+
+/// The voters' reports, starting with the candidate's.
+fn rank<'a>(reports: &'a BTreeMap<NodeId, Report>, voter_sets: &[BTreeSet<NodeId>]) -> Vec<&'a Report> {
+    let has_willing_majority = has_willing_majority(reports, voter_sets);
+    let mut ranking: Vec<&Report> = reports
+        .values()
+        .filter(|report| voter_sets.iter().any(|set| set.contains(&report.from)))
+        .collect();
+    ranking.sort_unstable_by_key(|report| {
+        let is_needless = has_willing_majority && report.stands_back;
+        (
+            is_needless,
+            Reverse(report.last),
+            report.stands_back,
+            Reverse(report.from),
+        )
+    });
+    ranking
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_types::{Index, Term};
@@ -161,6 +199,7 @@ mod tests {
     use super::*;
 
     const ME: NodeId = NodeId(1);
+    const WAIT: Duration = Duration::from_millis(10);
     const VALID_FOR: Duration = Duration::from_millis(100);
     const TERM: LeaderTerm = LeaderTerm {
         term: Term(4),
@@ -188,7 +227,7 @@ mod tests {
             from: NodeId(from),
             leader_term: TERM,
             last: at(index),
-            is_degraded: false,
+            stands_back: false,
             valid_for: VALID_FOR,
         }
     }
@@ -210,17 +249,17 @@ mod tests {
             let mut reports = FailureReports::new(ME);
             let nodes: Vec<u64> = (1..).take(indexes.len()).collect();
             for (node, index) in nodes.iter().zip(indexes) {
-                let is_degraded = Some(node) == nodes.last();
+                let stands_back = Some(node) == nodes.last();
                 reports.record(
                     Duration::ZERO,
                     Report {
-                        is_degraded,
+                        stands_back,
                         ..report(*node, *index)
                     },
                 );
             }
             let voters = [set(&[&nodes[..], &[9]].concat())];
-            let decision = reports.decide(Duration::ZERO, TERM, &voters);
+            let decision = reports.decide(Duration::ZERO, TERM, &voters, |_| WAIT);
             assert_eq!(
                 decision.map(|decision| decision.candidate),
                 Some(NodeId(want)),
@@ -329,14 +368,14 @@ mod tests {
                     from: NodeId(*from),
                     leader_term: *leader_term,
                     last: at(*last),
-                    is_degraded: false,
+                    stands_back: false,
                     valid_for: VALID_FOR,
                 };
                 reports.record(Duration::from_millis(*ms), report);
             }
             let now = Duration::from_millis(seen.iter().map(|seen| seen.3).max().unwrap_or(0));
-            let decided = reports.decide(now, TERM, voters);
-            let decided = decided.or_else(|| reports.decide(now + STRAGGLER_TIMEOUT, TERM, voters));
+            let decided = reports.decide(now, TERM, voters, |_| WAIT);
+            let decided = decided.or_else(|| reports.decide(now + WAIT, TERM, voters, |_| WAIT));
             assert_eq!(&decided, want, "{name}");
         }
     }
@@ -350,19 +389,23 @@ mod tests {
             for (from, index) in [(1, 5), (2, 5), (3, 7)] {
                 reports.record(ms(20), report(from, index));
             }
-            assert_eq!(reports.decide(ms(20), TERM, &voters), None);
+            assert_eq!(reports.decide(ms(20), TERM, &voters, |_| WAIT), None);
             reports
         };
         let mut reports = three();
         reports.record(ms(22), report(4, 8));
-        let decision = reports.decide(ms(22), TERM, &voters).expect("all reported");
+        let decision = reports
+            .decide(ms(22), TERM, &voters, |_| WAIT)
+            .expect("all reported");
         assert_eq!((decision.candidate, decision.rank), (NodeId(4), 3));
 
         let mut reports = three();
-        assert_eq!(reports.decide(ms(25), TERM, &voters), None);
+        assert_eq!(reports.decide(ms(25), TERM, &voters, |_| WAIT), None);
         let until = reports.next_decision_at().expect("the decision waits");
-        assert_eq!(until, ms(20) + STRAGGLER_TIMEOUT, "timed from the third report");
-        let decision = reports.decide(until, TERM, &voters).expect("the wait ended");
+        assert_eq!(until, ms(20) + WAIT, "timed from the third report");
+        let decision = reports
+            .decide(until, TERM, &voters, |_| WAIT)
+            .expect("the wait ended");
         assert_eq!((decision.candidate, decision.rank), (NodeId(3), 2));
         assert_eq!(reports.next_decision_at(), None);
     }
@@ -376,11 +419,27 @@ mod tests {
             for from in [1, 2] {
                 reports.record(now, report(from, 5));
             }
-            reports.decide(now, TERM, &voters).is_some()
+            reports.decide(now, TERM, &voters, |_| WAIT).is_some()
         };
         assert!(both(0));
         assert!(!both(50));
         assert!(both(151));
+    }
+
+    #[test]
+    fn a_report_is_late_after_a_majority_unless_it_renews_a_timely_one() {
+        let (voters, now) = ([set(&[1, 2, 3, 4, 9])], Duration::ZERO);
+        for (reporters, want) in [(&[2, 3][..], false), (&[2, 3, 4], true), (&[1, 2, 3, 4], false)] {
+            let mut reports = FailureReports::new(ME);
+            reporters
+                .iter()
+                .for_each(|from| reports.record(now, report(*from, 5)));
+            assert_eq!(
+                reports.is_own_report_late(now, TERM, &voters),
+                want,
+                "{reporters:?}"
+            );
+        }
     }
 
     #[test]
@@ -391,9 +450,9 @@ mod tests {
         for from in [1, 2] {
             reports.record(now, report(from, 5));
         }
-        assert!(reports.has_own_report(now, TERM));
+        assert!(reports.has_fresh_own_report(now, TERM));
         reports.withdraw_own_report();
-        assert!(!reports.has_own_report(now, TERM));
-        assert_eq!(reports.decide(now, TERM, &voters), None);
+        assert!(!reports.has_fresh_own_report(now, TERM));
+        assert_eq!(reports.decide(now, TERM, &voters, |_| WAIT), None);
     }
 }

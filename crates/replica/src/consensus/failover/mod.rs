@@ -18,6 +18,8 @@ pub(crate) mod detector;
 pub(crate) mod failure_reports;
 pub(crate) mod observations;
 pub(crate) mod quorum_check;
+pub(crate) mod split_election;
 pub(crate) mod timeline;
 pub(crate) mod transfer;
 pub(crate) mod vote_gate;
+pub(crate) mod waits;

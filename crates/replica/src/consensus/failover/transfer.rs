@@ -1,8 +1,8 @@
 //! Transfers leadership, and keeps trying until the transfer completes.
 //!
 //! openraft cannot abort a transfer: the leader rejects writes and sends no heartbeats until the next election.
-//! So only a follower that is nearly caught up is chosen, and the transfer is repeated every
-//! [`RETRY_INTERVAL`], eventually with the other followers in turn. If the only target has not taken over
+//! So only a follower that is nearly caught up is chosen, and the transfer is repeated after
+//! [`waits::for_takeover`], eventually with the other followers in turn. If the only target has not taken over
 //! within an election timeout, the leader campaigns itself, and its victory ends the transfer. Only one
 //! transfer runs at a time; further requests wait for its result.
 
@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::observations::LeaderObservations;
+use super::waits;
 use crate::base::leadership::Leadership;
 use crate::consensus::health::table::HealthTable;
 use crate::consensus::liveness::peer_table::PeerTable;
@@ -23,8 +24,6 @@ use crate::consensus::raft::instance::{Raft, current_vote, effective_membership,
 use crate::consensus::raft::types::leader_term_of;
 use crate::consensus::term::LeaderTerm;
 
-/// A target has this long to take over before the transfer is repeated.
-const RETRY_INTERVAL: Duration = Duration::from_millis(60);
 /// A requested target gets this many attempts before others are tried, because it may have just started.
 const NAMED_TARGET_ATTEMPTS: usize = 3;
 /// The leader serves for up to this long while a requested target catches up.
@@ -232,7 +231,8 @@ impl TransferTask {
             .map_err(|_| TransferError::Stopped)?;
         let done =
             |leadership: &Leadership| leadership.term > leader_term.term && leadership.leader.is_some();
-        match timeout(RETRY_INTERVAL, self.leadership.wait_for(done)).await {
+        let limit = waits::for_takeover(&self.peer_table, &self.raft);
+        match timeout(limit, self.leadership.wait_for(done)).await {
             // Another attempt would stop writes again, and interrupt the target's catch-up with each election.
             Ok(Ok(leadership)) if leadership.is_me => Err(TransferError::TimedOut),
             Ok(Ok(leadership)) => Ok(Some(leadership.clone())),

@@ -127,6 +127,16 @@ impl PeerTable {
         peer.totals.round_trips.record(took);
     }
 
+    /// The fastest recent round trip to `peer`, which a busy host or a full link does not lengthen.
+    pub(crate) fn distance(&self, peer: NodeId) -> Duration {
+        let state = self.state();
+        let fastest = state
+            .peers
+            .get(&peer)
+            .and_then(|peer| peer.round_trips.iter().min());
+        fastest.copied().unwrap_or_default()
+    }
+
     pub(crate) fn record_failed_dial(&self, peer: NodeId) {
         self.state().peers.entry(peer).or_default().totals.failed_dials += 1;
     }
