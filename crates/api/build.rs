@@ -19,6 +19,7 @@ const SERVICES: &[&str] = &[
     "garbage",
     "id",
     "index",
+    "leader_priority",
     "member",
     "path",
     "pool",

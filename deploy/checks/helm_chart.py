@@ -63,6 +63,8 @@ REJECTED = {
     "resources.limits.memory=2": "memory",
     "backup.keep=0": "keep",
     "backup.schedule=hourly": "schedule",
+    "leaderPriorities={high}": "leaderPriorities",
+    "leaderPriorities={1},settings.leader_priority=1": "either",
     "settings.profile=wan": "profile",
     "settings.data_dir=/var/lib/quorate": "set by the chart",
     "tls.secretName=a,tls.certManager.issuerRef.name=b": "only one",
@@ -163,6 +165,14 @@ def nested_settings() -> Iterator[str]:
     values = [each["value"] for each in variables if each["name"] == "QUORATE_LEASE_ORPHAN_GRACE"]
     if values != ["3s"]:
         yield f"--set settings.lease.orphan_grace=3s gives {values}"
+
+
+def leader_priorities() -> Iterator[str]:
+    spec = stateful_set(render(["--set=leaderPriorities={2,0,-1}"]))
+    variables = spec["template"]["spec"]["containers"][0]["env"]
+    values = [each["value"] for each in variables if each["name"] == "QUORATE_LEADER_PRIORITY"]
+    if values != ["quorate-0=2,quorate-1=0,quorate-2=-1"]:
+        yield f"--set leaderPriorities={{2,0,-1}} gives {values}"
 
 
 def assigned_user() -> Iterator[str]:

@@ -10,6 +10,8 @@ use serde::Serialize;
 
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
+use crate::leader_priorities::{self, LeaderPriorities};
+use crate::output::print_note;
 use crate::output::text::escape_control_chars;
 
 #[derive(Debug, clap::Args)]
@@ -30,7 +32,7 @@ enum Command {
   quorate leader transfer
   quorate leader transfer --to quorate-1")]
     Transfer {
-        /// New leader, by name or node id [default: the most up-to-date voter]
+        /// New leader, by name or node id [default: an up-to-date voter, by leader priority]
         #[arg(long, value_name = "NAME|ID", value_parser = NonEmptyStringValueParser::new())]
         to: Option<String>,
     },
@@ -83,7 +85,26 @@ async fn confirmed_leader(client: &Client) -> Result<Leader, Failure> {
 async fn transfer(client: &Client, to: Option<&str>) -> Result<Leader, Failure> {
     client.ready().await?;
     let to = to.map(|to| find_node(to, &client.members())).transpose()?;
-    Ok(client.cluster().transfer_leadership(to).await?)
+    let leader = client.cluster().transfer_leadership(to).await?;
+    let priorities = leader_priorities::known_to(client, leader.node).await;
+    if let Some(preferred) = preferred_voter(leader.node, &priorities, &client.members()) {
+        print_note(&format!(
+            "this transfer will be undone once {} has been healthy for a while, because it has a higher leader_priority",
+            escape_control_chars(&preferred.name)
+        ));
+    }
+    Ok(leader)
+}
+
+/// The voter with the highest priority, if that is above the leader's.
+fn preferred_voter<'a>(
+    leader: NodeId,
+    priorities: &LeaderPriorities,
+    members: &'a [v1::MemberInfo],
+) -> Option<&'a v1::MemberInfo> {
+    let voters = members.iter().filter(|member| member.voter);
+    let best = voters.max_by_key(|voter| priorities.get(&voter.node_id))?;
+    (priorities.get(&best.node_id)? > priorities.get(&leader.0)?).then_some(best)
 }
 
 /// The member with this name, or else with this node id.

@@ -19,6 +19,7 @@ mod help;
 mod index;
 mod kubernetes;
 mod leader;
+mod leader_priorities;
 mod load;
 mod loaded;
 mod member;

@@ -17,6 +17,7 @@ use quorate_types::NodeId;
 
 use crate::connect::{ConnectionFlags, wait_for_any_replica};
 use crate::exit::Failure;
+use crate::leader_priorities::{self, LeaderPriorities};
 
 /// How long to wait for each replica's status, once the cluster has been reached.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,10 +38,10 @@ pub(crate) async fn run(status: Status) -> Result<(), Failure> {
     let client = status.connection.client()?;
     let collected = collect_statuses(&client, status.connection.deadline()).await;
     client.close().await;
-    let cluster = collected?;
+    let (cluster, priorities) = collected?;
     let output = status.connection.output();
-    output.print(&json::ClusterView::of(&cluster), || {
-        table::show(&cluster, unix_ms())
+    output.print(&json::ClusterView::of(&cluster, &priorities), || {
+        table::show(&cluster, &priorities, unix_ms())
     })?;
     match cluster.leader_with_majority() {
         Some(_) => Ok(()),
@@ -48,7 +49,10 @@ pub(crate) async fn run(status: Status) -> Result<(), Failure> {
     }
 }
 
-async fn collect_statuses(client: &Client, deadline: Duration) -> Result<ClusterStatus, Failure> {
+async fn collect_statuses(
+    client: &Client,
+    deadline: Duration,
+) -> Result<(ClusterStatus, LeaderPriorities), Failure> {
     wait_for_any_replica(client).await?;
     let status_client = client.with_deadline(deadline.min(STATUS_TIMEOUT));
     let requests = client.members().into_iter().map(|member| async {
@@ -65,7 +69,10 @@ async fn collect_statuses(client: &Client, deadline: Duration) -> Result<Cluster
         ));
     }
     replicas.sort_by_key(|replica| replica.member.node_id);
-    Ok(ClusterStatus { replicas })
+    let responding = replicas.iter().filter(|replica| replica.answer.is_ok());
+    let lists = responding.map(|replica| leader_priorities::known_to(client, NodeId(replica.member.node_id)));
+    let priorities = join_all(lists).await.into_iter().flatten().collect();
+    Ok((ClusterStatus { replicas }, priorities))
 }
 
 /// Extracts one replica's error from the client's message, which lists `address: error` for all replicas,

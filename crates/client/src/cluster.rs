@@ -49,6 +49,20 @@ impl Cluster {
         Ok(response.into_inner())
     }
 
+    /// Returns the members' leader priorities, as far as the replica `node` knows them. It must run 0.7.0 or later.
+    pub async fn leader_priorities(&self, node: NodeId) -> Result<Vec<v1::LeaderPriority>, Error> {
+        let options = CallOptions::new(
+            "/quorate.v1.LeaderPriorities/ListLeaderPriorities",
+            Target::Node(node),
+            SideEffect::None,
+            self.handle.call_timeout(),
+        );
+        let request = v1::ListLeaderPrioritiesRequest::default();
+        let response: Response<v1::ListLeaderPrioritiesResponse> =
+            self.handle.core().caller.call(options, &request).await?;
+        Ok(response.into_inner().priorities)
+    }
+
     /// Transfers leadership to the voter `to`, or to the most up-to-date voter, and returns the new leader.
     /// If `to` does not take over, another voter does.
     ///

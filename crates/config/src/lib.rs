@@ -7,6 +7,7 @@ pub mod address;
 mod compaction;
 pub mod environment;
 pub mod etcd;
+mod leader_priority;
 pub mod log_filter;
 mod raw;
 mod replicas;

@@ -13,7 +13,7 @@ use crate::environment::Environment;
 use crate::raw::RawSettings;
 use crate::tls_options::TlsOptions;
 use crate::value::{self, boolean, duration, is_off, keyword, number};
-use crate::{compaction, log_filter, replicas, toml_file};
+use crate::{compaction, leader_priority, log_filter, replicas, toml_file};
 
 /// The name of a standalone replica. It is not the host name, which changes on laptops and in containers.
 const STANDALONE_NAME: &str = "local";
@@ -64,6 +64,8 @@ pub struct Settings {
     pub profile: Profile,
     /// The shortest silence after which a follower suspects the leader. With `None`, the profile decides.
     pub leader_silence_min: Option<Duration>,
+    /// The leadership returns to a healthy voter with a higher priority.
+    pub leader_priority: i32,
     /// Whether a second process shares the memory. With `None`, the program decides.
     pub memory_holder: Option<bool>,
     /// How long a worker has to resume its session.
@@ -205,6 +207,7 @@ impl Settings {
         let mode = values.parse("auto-compaction-mode", |text| {
             keyword(text, ["periodic", "revision"])
         })?;
+        let leader_priority = values.parse("leader-priority", |text| leader_priority::parse(text, &name))?;
         Ok(Self {
             name,
             replicas,
@@ -227,6 +230,7 @@ impl Settings {
             leader_silence_min: values.optional("leader-silence-min-ms", |text| {
                 value::millis(text, 10..=2_000).map(Duration::from_millis)
             })?,
+            leader_priority,
             memory_holder: values.optional("memory-holder", boolean)?,
             session_grace: millis("session-grace-ms")?,
             compaction: values.parse("auto-compaction-retention", |text| {

@@ -116,6 +116,9 @@ pub const SETTINGS: &[Setting] = &[
     setting("leader-silence-min-ms", "MS", None,
         "The shortest silence after which a follower suspects the leader, from 10 up to the profile's \
          election timeout. By default the profile decides"),
+    setting("leader-priority", "PRIORITY", Some("0"),
+        "The leadership returns to a healthy voter with a higher priority. A whole number, which may be \
+         negative, or a list for all replicas, such as `a=2,b=1`"),
     setting("memory-holder", "BOOL", None,
         "On Linux, share the memory with a second process, so that peers notice a crash sooner. \
          Off by default, because `pidof` and `ps` then count both processes"),

@@ -129,7 +129,7 @@ impl Reader<'_> {
 fn as_text(setting: &Setting, value: &DeValue<'_>) -> Option<String> {
     match (value, setting.value_name) {
         (DeValue::String(text), _) => Some(text.to_string()),
-        (DeValue::Array(entries), "LIST") => {
+        (DeValue::Array(entries), "LIST" | "PRIORITY") => {
             let entries = entries
                 .iter()
                 .map(|entry| Some(entry.get_ref().as_str()?.trim().trim_end_matches(',')));

@@ -28,6 +28,7 @@ fn flag(setting: &Setting) -> Arg {
     match setting.value_name {
         "BOOL" => flag.num_args(0..=1).default_missing_value("true"),
         "FILE" | "DIR" => flag.value_hint(ValueHint::AnyPath),
+        "PRIORITY" => flag.allow_negative_numbers(true),
         _ => flag,
     }
 }

@@ -22,7 +22,7 @@ use crate::service::gate::Gate;
 use crate::service::handler::UserService;
 use crate::service::responses;
 use crate::store::handle::KeyStore;
-use crate::supervision::{build, handover, stuck_closure};
+use crate::supervision::{build, candidacy, handover, stuck_closure};
 
 type Task = Arc<dyn Fn(LeaderGuard) -> BoxFuture<'static, Result<(), TaskError>> + Send + Sync>;
 
@@ -70,6 +70,7 @@ impl Application {
             problems.iter().map(ToString::to_string).collect()
         }));
         tokio::spawn(stopped().run_until_cancelled_owned(handover::supervise(store.clone())));
+        tokio::spawn(stopped().run_until_cancelled_owned(candidacy::publish(store.clone())));
         tokio::spawn(stopped().run_until_cancelled_owned(stuck_closure::detect(Arc::clone(&store.health))));
         tokio::spawn(stopped().run_until_cancelled_owned(Arc::clone(&store.health.queue).expire_offers()));
         if !self.views.is_empty() {

@@ -48,6 +48,7 @@ impl Builder {
             .auth_token_ttl(settings.token_ttl)
             .profile(settings.profile)
             .leader_silence_min(settings.leader_silence_min)
+            .leader_priority(settings.leader_priority)
             .snapshot(settings.snapshot)
             .session_grace(settings.session_grace)
             .auto_compaction(settings.compaction)

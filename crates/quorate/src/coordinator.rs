@@ -214,6 +214,13 @@ impl Builder {
         self
     }
 
+    /// Sets this replica's leader priority. The default is 0. A leader hands over to a voter with a higher priority
+    /// once that voter has been healthy and current for ten seconds. A priority never delays an election.
+    pub fn leader_priority(mut self, priority: i32) -> Self {
+        self.0.leader_priority = priority;
+        self
+    }
+
     /// Sets how often snapshots are taken.
     pub fn snapshot(mut self, every: SnapshotEvery) -> Self {
         self.0.snapshot = every;

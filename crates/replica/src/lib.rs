@@ -57,6 +57,7 @@ pub use recover::fork::{ForkError, Forked};
 pub use recover::{RecoverError, Recovered, Recovery};
 pub use replica::bootstrap::repair::may_repair;
 pub use replica::handle::{Replica, StaleRead};
+pub use replica::leader_priority::{decline_leadership, leader_priorities};
 pub use replica::reports::ReportError;
 pub use replica::status::{PeerStatus, Readiness, Status};
 pub use requests::forward::request_ids::{IssuedRequestId, RequestIds};

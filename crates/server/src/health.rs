@@ -35,6 +35,7 @@ const SERVICES: &[&str] = &[
     "quorate.v1.Garbage",
     "quorate.v1.Ids",
     "quorate.v1.Index",
+    "quorate.v1.LeaderPriorities",
     "quorate.v1.Members",
     "quorate.v1.Paths",
     "quorate.v1.PendingMembers",

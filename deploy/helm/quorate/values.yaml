@@ -26,6 +26,9 @@ settings:
   profile: zone
   log_format: json
 
+# The leader priority of each pod, by its ordinal; later pods get 0. With [1, 1, 0], the third leads only if it must.
+leaderPriorities: []
+
 # Set no CPU limit: a throttled leader looks like a dead one. The default quota is a third of the memory limit beyond 256 MiB.
 resources:
   requests:

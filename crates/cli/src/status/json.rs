@@ -4,6 +4,7 @@ use quorate_client::v1;
 use quorate_server::cluster_status::{ClusterStatus, Digests, MemberStatus};
 use serde::Serialize;
 
+use crate::leader_priorities::LeaderPriorities;
 use crate::output::enum_name;
 use crate::output::json_view::json_view;
 
@@ -15,7 +16,15 @@ pub(super) struct ClusterView {
     /// Whether the state digests are `equal` or `different`; `unknown` if no two replicas are at one index.
     digests: &'static str,
     last_leader_change: Option<ChangeView>,
-    replicas: Vec<ReplicaView>,
+    replicas: Vec<ReplicaWithPriority>,
+}
+
+#[derive(Debug, Serialize)]
+struct ReplicaWithPriority {
+    #[serde(flatten)]
+    replica: ReplicaView,
+    /// `null` if no responding replica knows it.
+    leader_priority: Option<i32>,
 }
 
 #[derive(Debug, Serialize)]
@@ -97,13 +106,17 @@ json_view! {
 }
 
 impl ClusterView {
-    pub(super) fn of(cluster: &ClusterStatus) -> Self {
+    pub(super) fn of(cluster: &ClusterStatus, priorities: &LeaderPriorities) -> Self {
         let leader = cluster.claimed_leader().map(|leading| LeaderView {
             node_id: leading.member.node_id,
             name: leading.member.name.clone(),
             client_address: leading.member.client_address.clone(),
             term: leading.term(),
             has_majority: cluster.leader_with_majority().is_some(),
+        });
+        let replicas = cluster.replicas.iter().map(|replica| ReplicaWithPriority {
+            replica: ReplicaView::of(replica),
+            leader_priority: priorities.get(&replica.member.node_id).copied(),
         });
         Self {
             cluster_id: cluster.cluster_id(),
@@ -114,7 +127,7 @@ impl ClusterView {
                 Digests::Unknown => "unknown",
             },
             last_leader_change: cluster.last_change().map(ChangeView::of),
-            replicas: cluster.replicas.iter().map(ReplicaView::of).collect(),
+            replicas: replicas.collect(),
         }
     }
 }
@@ -145,7 +158,8 @@ mod tests {
                 r#""leader":{{"node_id":2,"name":"b","client_address":"10.0.0.2:2379","term":7,"has_majority":true}},"#,
                 r#""digests":"unknown","last_leader_change":{change},"replicas":["#,
                 r#"{{"node_id":1,"name":"a","client_address":"10.0.0.1:2379","peer_address":"10.0.0.1:2380","#,
-                r#""liveness_address":"10.0.0.1:2382","voter":true,"status":null,"unreachable":"refused\u009b"}},"#,
+                r#""liveness_address":"10.0.0.1:2382","voter":true,"status":null,"unreachable":"refused\u009b","#,
+                r#""leader_priority":null}},"#,
                 r#"{{"node_id":2,"name":"b","client_address":"10.0.0.2:2379","peer_address":"10.0.0.2:2380","#,
                 r#""liveness_address":"10.0.0.2:2382","voter":true,"status":{{"role":"leader","term":7,"#,
                 r#""version":"0.1.0","boot_count":2,"uptime_ms":125000,"last_log_index":58,"committed_index":57,"#,
@@ -154,11 +168,14 @@ mod tests {
                 r#""content_digest":"0c0c0c0c0c0c0c0c0c0c0c0c0c0c0c0c","collections":3,"partitions":4,"sessions":5,"#,
                 r#""watchers":6,"profile":"zone","heartbeat_ms":50,"election_timeout_ms":500,"flush_p50_us":120,"#,
                 r#""flush_p99_us":1130,"peers":[{{"node_id":1,"linked":true,"round_trip_us":90,"matched_index":57}}],"#,
-                r#""last_leader_change":{change},"fault":"","warnings":[]}},"unreachable":null}}]}}"#,
+                r#""last_leader_change":{change},"fault":"","warnings":[]}},"unreachable":null,"leader_priority":-1}}]}}"#,
                 "\n"
             ),
             change = change
         );
-        assert_eq!(json_line(&ClusterView::of(&cluster)).unwrap(), want);
+        assert_eq!(
+            json_line(&ClusterView::of(&cluster, &[(2, -1)].into())).unwrap(),
+            want
+        );
     }
 }

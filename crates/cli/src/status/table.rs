@@ -6,6 +6,7 @@
 use quorate_client::v1::StatusResponse;
 use quorate_server::cluster_status::{ClusterStatus, Digests, MemberStatus};
 
+use crate::leader_priorities::LeaderPriorities;
 use crate::output::enum_name;
 use crate::output::table::{Table, left, right};
 use crate::output::text::{escape_control_chars, wrap_words};
@@ -16,7 +17,7 @@ const WIDTH: usize = 80;
 const INDENT: usize = 9;
 
 /// Renders the whole status. `now_ms` is the current Unix time, for the age of the last leader change.
-pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
+pub(super) fn show(cluster: &ClusterStatus, priorities: &LeaderPriorities, now_ms: u64) -> String {
     let mut page = String::new();
     let total = cluster.replicas.len();
     let plural = if total == 1 { "" } else { "s" };
@@ -39,6 +40,12 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
                 change.term
             ),
         );
+    }
+    if priorities.values().any(|priority| *priority != 0) {
+        let entries = priorities
+            .iter()
+            .map(|(node, priority)| format!("{}={priority}", cluster.name_of(*node)));
+        page += &labelled_line("priority", &Vec::from_iter(entries).join(", "));
     }
     page += &labelled_line("digests", &describe_digests(&cluster.digests()));
     page.push('\n');
@@ -214,6 +221,10 @@ mod tests {
 
     use super::super::example::{replica, unreachable_replica};
     use super::*;
+
+    fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
+        super::show(cluster, &[(1, 0), (2, 0)].into(), now_ms)
+    }
 
     const NOW_MS: u64 = 1_795_244_634_623;
 

@@ -13,9 +13,10 @@ use crate::{deadline, status};
 
 /// Methods that need no login: clients use them to find a replica to log in at, and operators need them when
 /// there is no leader.
-const METHODS_WITHOUT_LOGIN: [&str; 3] = [
+const METHODS_WITHOUT_LOGIN: [&str; 4] = [
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
+    "/quorate.v1.LeaderPriorities/ListLeaderPriorities",
     "/quorate.v1.Paths/Probe",
 ];
 

@@ -5,6 +5,7 @@ mod cluster;
 mod fenced_programs;
 mod handler;
 mod ids;
+mod leader_priorities;
 mod login;
 mod members;
 mod paths;
@@ -70,6 +71,7 @@ pub fn start(
 
     let fenced = fenced_programs::FencedPrograms(context.clone());
     let ids = ids::Ids(context.clone());
+    let priorities = leader_priorities::LeaderPriorities(context.clone());
     let members = members::Members(context.clone());
     let paths = v1::paths_server::PathsServer::new(paths::Paths(Arc::clone(&registry.path_changes)));
     let pool_health = pool_health::PoolHealth(context.clone());
@@ -98,6 +100,10 @@ pub fn start(
         .add_service(with_limit!(cluster_server::ClusterServer, cluster))
         .add_service(with_limit!(fenced_programs_server::FencedProgramsServer, fenced))
         .add_service(with_limit!(ids_server::IdsServer, ids))
+        .add_service(with_limit!(
+            leader_priorities_server::LeaderPrioritiesServer,
+            priorities
+        ))
         .add_service(with_limit!(members_server::MembersServer, members.clone()))
         .add_service(paths.max_decoding_message_size(PROBE_BYTES_MAX))
         .add_service(with_limit!(pending_members_server::PendingMembersServer, members))

@@ -20,7 +20,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(25);
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A task that has failed on every replica moves on after this long, because its cause may be gone elsewhere.
-const TASK_RETRY_AFTER: Duration = Duration::from_secs(300);
+pub(super) const TASK_RETRY_AFTER: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy)]
 struct Search {

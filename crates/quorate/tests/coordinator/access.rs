@@ -44,6 +44,11 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
     ),
     (Access::Anyone, "etcdserverpb.Auth", "Authenticate AuthStatus"),
     (Access::Anyone, "quorate.v1.Cluster", "Status WatchTopology"),
+    (
+        Access::Anyone,
+        "quorate.v1.LeaderPriorities",
+        "ListLeaderPriorities",
+    ),
     (Access::Anyone, "quorate.v1.Paths", "Probe"),
     (
         Access::Etcd,

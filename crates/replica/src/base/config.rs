@@ -30,6 +30,8 @@ pub struct ReplicaConfig {
     pub profile: Profile,
     /// The shortest silence after which a follower suspects the leader. With `None`, the profile decides.
     pub leader_silence_min: Option<Duration>,
+    /// The leadership returns to a healthy voter with a higher priority.
+    pub leader_priority: i32,
     /// How often snapshots are taken.
     pub snapshot: SnapshotEvery,
     /// A session whose stream broke expires after this time, unless its worker resumes it.
@@ -161,6 +163,7 @@ impl ReplicaConfig {
             peers_dns: None,
             profile: Profile::default(),
             leader_silence_min: None,
+            leader_priority: 0,
             snapshot: SnapshotEvery::default(),
             session_grace: Duration::ZERO,
             compaction: None,

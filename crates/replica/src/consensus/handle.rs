@@ -190,6 +190,14 @@ impl Consensus {
         server.membership_config.membership().get_node(&node).cloned()
     }
 
+    /// `None` if `node` has reported none.
+    pub(crate) fn leader_priority(&self, node: NodeId) -> Option<i32> {
+        match node == self.me {
+            true => Some(self.health.own_candidacy().priority),
+            false => Some(self.health.candidacy(node)?.priority),
+        }
+    }
+
     pub(crate) fn latest_members(&self) -> LatestMembers {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();

@@ -128,6 +128,7 @@ impl Consensus {
             last: report.last.map(convert::from_position),
             is_suspicion: report.suspicion,
             stands_back: report.stands_back,
+            priority: report.priority,
             valid_for: (report.valid_ms > 0).then(|| Duration::from_millis(report.valid_ms.into())),
         };
         if self.crash_reports.try_send(report).is_err() {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use openraft::async_runtime::WatchReceiver;
 use quorate_host::{Clock, Network};
 use quorate_store::Store;
-use quorate_types::{Incarnation, Member};
+use quorate_types::{Incarnation, Index, Member};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +20,7 @@ use super::failover::split_election::campaign_again_if_deposed;
 use super::failover::timeline::FailoverTimeline;
 use super::failover::transfer::TransferTask;
 use super::handle::Consensus;
+use super::health::candidacy::Candidacy;
 use super::health::monitor::HealthMonitor;
 use super::health::table::HealthTable;
 use super::leader_tracker::LeadershipTask;
@@ -58,6 +60,8 @@ pub(crate) struct ConsensusSetup<'a> {
     pub(crate) copy_check: DataDirCopyCheck,
     pub(crate) timing: Timing,
     pub(crate) snapshot: SnapshotEvery,
+    pub(crate) leader_priority: i32,
+    pub(crate) program_declines: watch::Receiver<bool>,
     pub(crate) peers_dns: Option<String>,
     pub(crate) store: &'a Arc<dyn Store>,
     pub(crate) network: &'a Arc<dyn Network>,
@@ -142,7 +146,7 @@ impl ConsensusSetup<'_> {
             tasks.stop_token(),
         ));
 
-        let health = Arc::new(HealthTable::default());
+        let health = Arc::new(self.health_table(raft.clone()));
         let (transfers, transfer_task) = TransferTask::new(
             me,
             raft.clone(),
@@ -178,6 +182,19 @@ impl ConsensusSetup<'_> {
         self.start_failover(&consensus, isolated, quiet_periods, reported);
         self.start_peer_checks(&consensus);
         Ok(consensus)
+    }
+
+    fn health_table(&self, raft: Raft) -> HealthTable {
+        let (stopping, program_declines) = (self.stopping.clone(), self.program_declines.clone());
+        let priority = self.leader_priority;
+        HealthTable::new(move || {
+            let applied = raft.data_metrics().borrow_watched().last_applied;
+            Candidacy {
+                priority,
+                declines: *stopping.borrow() || *program_declines.borrow(),
+                applied: Index(applied.map_or(0, |last| last.index)),
+            }
+        })
     }
 
     fn start_failover(

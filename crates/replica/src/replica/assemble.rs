@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use quorate_host::Clock;
 use quorate_store::Identity as StoredIdentity;
 use quorate_types::BootId;
@@ -22,6 +23,7 @@ use crate::requests::read_index::two_node::TwoNodeReadIndex;
 use crate::services::context::JobContext;
 use crate::services::feature_level::RestoredCounters;
 use crate::services::ids::IdAllocator;
+use crate::services::leader_priority::PriorityTask;
 use crate::services::leases::forward::LeaseForwarder;
 use crate::services::leases::kv::KvLeaseService;
 use crate::services::leases::lessor::Lessor;
@@ -106,6 +108,8 @@ pub(super) fn assemble(
         leader_lost: shared.contact.lost(),
     };
     tasks.spawn(addresses.run(stop()));
+    let priorities = PriorityTask::new(consensus.clone()).run(leadership.clone(), shared.timing);
+    tasks.spawn(stop().run_until_cancelled_owned(priorities).map(drop));
 
     let manager_setup = MemberManagerTask {
         consensus: consensus.clone(),

@@ -10,6 +10,7 @@ mod deprecated;
 pub(crate) mod handle;
 mod health_status;
 mod inner;
+pub(crate) mod leader_priority;
 mod leases;
 mod lifecycle;
 mod memory;

@@ -155,6 +155,8 @@ impl StartupTask {
             copy_check,
             timing: inner.timing,
             snapshot: inner.config.snapshot,
+            leader_priority: inner.config.leader_priority,
+            program_declines: inner.program_declines.subscribe(),
             peers_dns: inner.config.peers_dns.clone(),
             store: &inner.store,
             network,

@@ -9,6 +9,7 @@ pub(crate) mod compaction;
 pub(crate) mod context;
 pub(crate) mod feature_level;
 pub(crate) mod ids;
+pub(crate) mod leader_priority;
 pub(crate) mod leases;
 pub(crate) mod members;
 pub(crate) mod planning;

@@ -85,5 +85,13 @@ recover-{{ list (toJson .Values.recover.id | trimAll "\"") .Values.recover.from 
 {{- $_ := set $variables (print "QUORATE_" ($key | upper | replace "." "_")) (kindIs "string" $value | ternary $value (toJson $value)) }}
 {{- end }}
 {{- end }}
+{{- $priorities := list }}
+{{- range $ordinal, $priority := .Values.leaderPriorities }}
+{{- $priorities = append $priorities (printf "%s-%d=%d" (include "quorate.name" $) $ordinal (int $priority)) }}
+{{- end }}
+{{- if $priorities }}
+{{- if hasKey $variables "QUORATE_LEADER_PRIORITY" }}{{ fail "set either leaderPriorities or settings.leader_priority" }}{{ end }}
+{{- $_ := set $variables "QUORATE_LEADER_PRIORITY" (join "," $priorities) }}
+{{- end }}
 {{- toJson $variables }}
 {{- end }}

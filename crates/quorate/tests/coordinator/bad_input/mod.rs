@@ -58,10 +58,11 @@ use crate::hostile::assert_still_serving;
 use fixture::Fixture;
 
 /// The requests of these methods are empty, or hold only a field without invalid values.
-const METHODS_WITHOUT_BAD_INPUT: [&str; 12] = [
+const METHODS_WITHOUT_BAD_INPUT: [&str; 13] = [
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
     "/quorate.v1.FencedPrograms/ListFencedPrograms",
+    "/quorate.v1.LeaderPriorities/ListLeaderPriorities",
     "/quorate.v1.Paths/Probe",
     "/quorate.v1.PendingMembers/List",
     "/quorate.v1.PoolHealth/ListPoolHealth",

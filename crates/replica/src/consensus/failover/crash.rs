@@ -48,6 +48,7 @@ pub(crate) struct LeaderDownReport {
     pub(crate) is_suspicion: bool,
     /// The reporter is degraded or late, so another one should campaign.
     pub(crate) stands_back: bool,
+    pub(crate) priority: Option<i32>,
     /// Replicas at different sites can have different timeouts. Releases up to 0.6.0 do not send theirs.
     pub(crate) valid_for: Option<Duration>,
 }
@@ -120,6 +121,7 @@ impl CrashElection {
             leader_term,
             last: received.last,
             stands_back: received.stands_back,
+            priority: received.priority,
             valid_for: received
                 .valid_for
                 .unwrap_or(self.valid_for(received.is_suspicion)),
@@ -185,6 +187,7 @@ impl CrashElection {
         let (voter_sets, members) = self.voters();
         let stands_back =
             self.health.is_degraded(self.me) || tally.is_own_report_late(now, leader_term, &voter_sets);
+        let priority = Some(self.health.own_candidacy().effective_priority());
         tally.record(
             now,
             Report {
@@ -192,6 +195,7 @@ impl CrashElection {
                 leader_term,
                 last,
                 stands_back,
+                priority,
                 valid_for,
             },
         );
@@ -206,6 +210,7 @@ impl CrashElection {
             last: last.map(convert::to_position),
             suspicion: !has_crashed,
             stands_back,
+            priority,
             valid_ms: u32::try_from(valid_for.as_millis()).unwrap_or(u32::MAX),
         };
         for member in members

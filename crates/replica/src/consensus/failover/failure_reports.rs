@@ -9,7 +9,7 @@
 //! reaches each voter within a round trip of its majority, which is the wait. All voters thus choose among the same reports.
 //!
 //! The reporter with the highest last position becomes the candidate, so that it can win. Among equals, one that does
-//! not stand back comes first, and then the highest node id, as in openraft's order of candidates. Those that stand back
+//! not stand back comes first, then the highest leader priority, and then the highest node id. Those that stand back
 //! come last whatever their logs, if the others are a majority. Each other reporter delays its own campaign according
 //! to its rank.
 
@@ -31,6 +31,8 @@ pub(crate) struct Report {
     pub(crate) last: Option<Position>,
     /// The reporter is degraded or late.
     pub(crate) stands_back: bool,
+    /// `None` from a release that ranks without priorities.
+    pub(crate) priority: Option<i32>,
     /// How long the report counts after it arrived.
     pub(crate) valid_for: Duration,
 }
@@ -180,12 +182,15 @@ fn rank<'a>(reports: &'a BTreeMap<NodeId, Report>, voter_sets: &[BTreeSet<NodeId
         .values()
         .filter(|report| voter_sets.iter().any(|set| set.contains(&report.from)))
         .collect();
+    // All voters must rank alike.
+    let uses_priorities = ranking.iter().all(|report| report.priority.is_some());
     ranking.sort_unstable_by_key(|report| {
         let is_needless = has_willing_majority && report.stands_back;
         (
             is_needless,
             Reverse(report.last),
             report.stands_back,
+            Reverse(report.priority.filter(|_| uses_priorities)),
             Reverse(report.from),
         )
     });
@@ -228,6 +233,7 @@ mod tests {
             leader_term: TERM,
             last: at(index),
             stands_back: false,
+            priority: Some(0),
             valid_for: VALID_FOR,
         }
     }
@@ -369,6 +375,7 @@ mod tests {
                     leader_term: *leader_term,
                     last: at(*last),
                     stands_back: false,
+                    priority: Some(0),
                     valid_for: VALID_FOR,
                 };
                 reports.record(Duration::from_millis(*ms), report);
@@ -439,6 +446,29 @@ mod tests {
                 want,
                 "{reporters:?}"
             );
+        }
+    }
+
+    #[test]
+    fn priority_decides_only_between_equal_logs_of_releases_that_have_it() {
+        for (index, priority, want) in [(5, Some(0), 1), (6, Some(0), 2), (5, None, 2)] {
+            let (mut reports, now) = (FailureReports::new(ME), Duration::ZERO);
+            reports.record(
+                now,
+                Report {
+                    priority: Some(1),
+                    ..report(1, 5)
+                },
+            );
+            reports.record(
+                now,
+                Report {
+                    priority,
+                    ..report(2, index)
+                },
+            );
+            let decision = reports.decide(now, TERM, &[set(&[1, 2, 9])], |_| WAIT);
+            assert_eq!(decision.map(|decision| decision.candidate), Some(NodeId(want)));
         }
     }
 

@@ -249,7 +249,7 @@ impl TransferTask {
     }
 
     /// The connected voters, best first: those that are nearly caught up, then those that are not degraded, then
-    /// by matched index.
+    /// by priority, then by matched index.
     fn candidates(&self) -> Vec<NodeId> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);
@@ -264,7 +264,19 @@ impl TransferTask {
                 let matched = matched(&node).unwrap_or(0);
                 let near = last.saturating_sub(matched) <= LAG_ENTRIES_MAX;
                 let is_connected = self.peer_table.peer(node).connected_boot.is_some();
-                (is_connected, near, !self.health.is_degraded(node), matched, node)
+                let priority = self
+                    .health
+                    .candidacy(node)
+                    .unwrap_or_default()
+                    .effective_priority();
+                (
+                    is_connected,
+                    near,
+                    !self.health.is_degraded(node),
+                    priority,
+                    matched,
+                    node,
+                )
             })
             .filter(|(is_connected, ..)| *is_connected)
             .collect();

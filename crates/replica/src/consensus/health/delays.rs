@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_types::{NodeId, Term};
 use tokio::time::Instant;
 
+use super::candidacy::Candidacy;
 use crate::consensus::transport::wire;
 
 /// The time between two samples, and the pause between two probes.
@@ -148,6 +149,8 @@ pub(crate) struct DelayReport {
     pub(crate) term: Term,
     pub(crate) wants_replacement: bool,
     pub(crate) tenure: Tenure,
+    /// Releases up to 0.6.0 send none.
+    pub(crate) candidacy: Option<Candidacy>,
 }
 
 impl From<&DelayReport> for wire::DelayReport {
@@ -170,6 +173,7 @@ impl From<&DelayReport> for wire::DelayReport {
             wants_replacement: report.wants_replacement,
             replacements: report.tenure.replacements,
             term_age_ms: ms(report.tenure.age),
+            candidacy: report.candidacy.map(Into::into),
         }
     }
 }
@@ -197,6 +201,7 @@ impl From<wire::DelayReport> for DelayReport {
                 age: Duration::from_millis(report.term_age_ms.into()),
                 replacements: report.replacements,
             },
+            candidacy: report.candidacy.map(Into::into),
         }
     }
 }

@@ -8,6 +8,7 @@
 //! replace a silent leader, subject to a [`backoff`]. Like all of `failover`, this only decides when an election starts.
 
 mod backoff;
+pub(crate) mod candidacy;
 pub(crate) mod delays;
 pub(crate) mod monitor;
 mod probe;

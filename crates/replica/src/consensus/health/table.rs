@@ -7,11 +7,12 @@ use quorate_types::{NodeId, Term};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::candidacy::Candidacy;
 use super::delays::{DelayReport, LinkTimer};
 use super::verdict::Verdict;
 
-#[derive(Debug, Default)]
 pub(crate) struct HealthTable {
+    own_candidacy: Box<dyn Fn() -> Candidacy + Send + Sync>,
     state: Mutex<State>,
     pub(super) report_received: Notify,
     pub(super) is_stalled: watch::Sender<bool>,
@@ -40,12 +41,33 @@ pub(crate) struct Findings {
 }
 
 impl HealthTable {
+    pub(crate) fn new(own_candidacy: impl Fn() -> Candidacy + Send + Sync + 'static) -> Self {
+        Self {
+            own_candidacy: Box::new(own_candidacy),
+            state: Mutex::default(),
+            report_received: Notify::new(),
+            is_stalled: watch::Sender::default(),
+        }
+    }
+
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn own_report(&self) -> DelayReport {
-        self.state().own_report.clone()
+        DelayReport {
+            candidacy: Some(self.own_candidacy()),
+            ..self.state().own_report.clone()
+        }
+    }
+
+    pub(crate) fn own_candidacy(&self) -> Candidacy {
+        (self.own_candidacy)()
+    }
+
+    /// The last one that `peer` has reported.
+    pub(crate) fn candidacy(&self, peer: NodeId) -> Option<Candidacy> {
+        self.state().reports.get(&peer)?.0.candidacy
     }
 
     pub(crate) fn findings(&self) -> Findings {
