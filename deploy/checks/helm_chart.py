@@ -219,6 +219,7 @@ CHECKS = {
     "the key of a restore is stable": rebuild_key,
     "helm template prints no hook for the continuous reconciler": plain_manifests,
     "a nested setting overrides the flat one": nested_settings,
+    "each pod gets its leader priority": leader_priorities,
     "the fixed user can be removed": assigned_user,
     "a rollback starts no restore": rollback_hooks,
     "only the replicas run a user's command": own_command,

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::test_cluster::TestCluster;
+use crate::test_cluster::{TestCluster, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_shown_and_transferred() {
@@ -41,4 +41,20 @@ async fn leadership_is_shown_and_transferred() {
     assert_eq!(status["leader"]["name"], fourth["name"]);
     assert_eq!(status["last_leader_change"]["reason"], "transfer");
     assert_ne!(status["last_leader_change"]["took_us"], Value::from(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn priorities_move_the_leadership_and_are_shown() {
+    let cluster = TestCluster::with_flags(3, &["--leader-priority", "a=2,c=-1"]).await;
+    let status = cluster.succeeds(&["status"]);
+    assert!(status.contains("\npriority a=2, b=0, c=-1\n"), "{status}");
+    assert_eq!(cluster.json(&["status"])["replicas"][2]["leader_priority"], -1);
+
+    wait_until("a leads", async || {
+        cluster.json(&["leader", "show"])["name"] == "a"
+    })
+    .await;
+    let output = cluster.run(&["leader", "transfer", "--to", "c"]);
+    assert_eq!(output.code, Some(0));
+    assert!(output.err.contains("will be undone once a has"), "{}", output.err);
 }

@@ -349,3 +349,18 @@ async fn a_replica_that_has_just_started_does_not_overlook_the_absent_member() {
         assert!(!warnings.contains("is skipped"), "{warnings}");
     }
 }
+
+#[tokio::test]
+async fn a_priority_counts_only_while_the_build_supports_the_data_version() {
+    let mut cluster = Cluster::start(3, |_, builder| program::<New>(builder.data_version(2), "new")).await;
+    cluster.transfer_to(0).await;
+    cluster.at(0).store().raise_data_version(2).await.unwrap();
+    cluster
+        .restart_with(1, |builder| builder.data_version(1).leader_priority(2))
+        .await;
+    cluster
+        .restart_with(2, |builder| builder.leader_priority(1))
+        .await;
+    until(async || cluster.leads(2).then_some(())).await;
+    cluster.assert_no_transfer(Duration::from_secs(13)).await;
+}

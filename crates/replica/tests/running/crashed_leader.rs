@@ -46,3 +46,18 @@ fn a_write_succeeds_within_milliseconds_of_the_leaders_crash() {
         }
     }
 }
+
+#[test]
+fn a_split_election_ends_without_an_election_timeout() {
+    paused::run(async {
+        let network = TestNetwork::new();
+        let replicas = paused::cluster(&network, &[Profile::Region; 5]).await;
+        let term = replicas[0].leadership().borrow().term;
+        // No replica has measured this delay, so the others elect a leader before the last one campaigns.
+        network.delay(|flow| Duration::from_millis(if flow.touches(4) { 40 } else { 0 }));
+        network.crash(0);
+        sleep(Duration::from_millis(400)).await;
+        let leadership = replicas[3].leadership().borrow().clone();
+        assert_eq!((leadership.serving, leadership.term.0), (true, term.0 + 2));
+    });
+}

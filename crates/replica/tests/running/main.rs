@@ -28,6 +28,7 @@ mod moved_hosts;
 mod paused; // Helper: clusters on a paused clock.
 mod planning;
 mod pods; // Helper: a simulated Kubernetes StatefulSet.
+mod priorities;
 mod proposal_order;
 mod reads;
 mod relocation;

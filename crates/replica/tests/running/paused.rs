@@ -53,8 +53,8 @@ pub(crate) async fn cluster_with_orphan_grace(
 ) -> Vec<Replica> {
     let mut replicas = Vec::new();
     for index in 0..profiles.len() {
-        let (store, snapshot) = (store(&MemoryDisk::new()), SnapshotEvery::default());
-        replicas.push(start_with_orphan_grace(network, profiles, index, store, snapshot, orphan_grace).await);
+        let configure = |config: &mut ReplicaConfig| config.orphan_grace = orphan_grace;
+        replicas.push(start_with(network, profiles, index, store(&MemoryDisk::new()), configure).await);
     }
     make_first_replica_leader(replicas).await
 }
@@ -91,30 +91,31 @@ pub(crate) async fn start(
     store: Arc<dyn Store>,
     snapshot: SnapshotEvery,
 ) -> Replica {
-    start_with_orphan_grace(network, profiles, index, store, snapshot, None).await
+    start_with(network, profiles, index, store, |config| {
+        config.snapshot = snapshot
+    })
+    .await
 }
 
-async fn start_with_orphan_grace(
+pub(crate) async fn start_with(
     network: &Arc<TestNetwork>,
     profiles: &[Profile],
     index: usize,
     store: Arc<dyn Store>,
-    snapshot: SnapshotEvery,
-    orphan_grace: Option<Duration>,
+    configure: impl FnOnce(&mut ReplicaConfig),
 ) -> Replica {
     let (me, network) = (member_config(index), network.host(index));
     let listeners = Listeners {
         liveness: network.listen(&me.liveness_address).await.unwrap(),
         peer: network.listen(&me.peer_address).await.unwrap(),
     };
-    let config = ReplicaConfig {
+    let mut config = ReplicaConfig {
         profile: profiles[index],
-        snapshot,
         session_grace: Duration::from_secs(1),
-        orphan_grace,
         version: "test".to_owned(),
         ..ReplicaConfig::new(me.name, (0..profiles.len()).map(member_config).collect())
     };
+    configure(&mut config);
     let clock = Arc::new(SystemClock);
     Replica::start(
         config.checked().unwrap(),
