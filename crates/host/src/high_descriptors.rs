@@ -8,15 +8,20 @@
 //! This module moves those connections to descriptors above all others. Listeners get higher ones still, so
 //! that a peer that sees a connection break and redials is refused. If no high descriptor is free, a socket
 //! keeps its original descriptor, which only delays detection.
+//!
+//! These connections also have a reserve of descriptors, so that clients cannot keep the replicas apart.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::pin::pin;
 
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
+use crate::descriptor_reserve::{DescriptorReserve, is_descriptor_shortage};
 use crate::dial::dial_tcp;
 use crate::network::{BoxFuture, Listen, Listener, Network, Stream};
 
@@ -27,6 +32,9 @@ const DESCRIPTOR_END: u32 = 32_768;
 const LISTENER_DESCRIPTORS: u32 = 16;
 /// The number of descriptors, just below the listeners' range, that are reserved for connections.
 const CONNECTION_DESCRIPTORS: u32 = 512;
+
+/// Enough for four connections to each of four peers, and as many from them.
+static RESERVE: DescriptorReserve = DescriptorReserve::new(32);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HighDescriptorTcp;
@@ -58,13 +66,35 @@ fn prepare_stream(stream: TcpStream) -> io::Result<TcpStream> {
     TcpStream::from_std(socket.into())
 }
 
+/// Runs `open_socket`, and once more with a reserved descriptor if the process has no other.
+async fn with_reserve<T, F: Future<Output = io::Result<T>>>(open_socket: impl Fn() -> F) -> io::Result<T> {
+    RESERVE.refill();
+    match open_socket().await {
+        Err(error) if is_descriptor_shortage(&error) => {}
+        opened => return opened,
+    }
+    let mut retry = pin!(open_socket());
+    // A client would take a descriptor that stayed free while this waits.
+    poll_fn(|context| {
+        RESERVE.release_one();
+        let opened = retry.as_mut().poll(context);
+        RESERVE.refill();
+        opened
+    })
+    .await
+}
+
 impl Network for HighDescriptorTcp {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(lookup_host(address).await?.collect()) })
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        Box::pin(async move { Ok(Stream::new(prepare_stream(dial_tcp(address).await?)?)) })
+        Box::pin(async move {
+            Ok(Stream::new(prepare_stream(
+                with_reserve(|| dial_tcp(address)).await?,
+            )?))
+        })
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
@@ -81,7 +111,7 @@ impl Network for HighDescriptorTcp {
 impl Listen for HighDescriptorListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
-            let (stream, remote) = self.0.accept().await?;
+            let (stream, remote) = with_reserve(|| self.0.accept()).await?;
             Ok(Stream::new(prepare_stream(stream)?).coming_from(remote))
         })
     }

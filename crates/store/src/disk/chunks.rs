@@ -231,10 +231,12 @@ impl ChunkFiles {
             self.shared.durable().retain(|chunk| chunk.start != start);
             match fs::remove_file(self.directory.join(file_name(start))) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => sync_directory(&self.directory)?,
+                _ => {}
             }
+            // Close the chunk first, because the sync may need its descriptor.
             self.files.remove(&start);
             descriptors::refill();
+            sync_directory(&self.directory)?;
         }
         Ok(())
     }

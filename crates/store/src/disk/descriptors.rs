@@ -5,12 +5,11 @@
 //! left, the store waits as for a stalled disk. A retry is safe, because such an `open` has changed nothing.
 
 use std::cell::OnceCell;
-use std::fs::File;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use rustix::io::Errno;
+use quorate_host::{DescriptorReserve, is_descriptor_shortage};
 
 use crate::log_queue::LogQueue;
 
@@ -21,17 +20,10 @@ const RESERVED: usize = RESERVED_FOR_CHUNKS + 16;
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
-struct Reserve {
-    files: Vec<File>,
-    /// When the last warning was logged, and whether the store was waiting then.
-    last_warning: Option<(Instant, bool)>,
-}
-
 /// The limit on descriptors applies to the process, so its stores share one reserve.
-static RESERVE: Mutex<Reserve> = Mutex::new(Reserve {
-    files: Vec::new(),
-    last_warning: None,
-});
+static RESERVE: DescriptorReserve = DescriptorReserve::new(RESERVED);
+/// When the last warning was logged, and whether the store was waiting then.
+static LAST_WARNING: Mutex<Option<(Instant, bool)>> = Mutex::new(None);
 
 thread_local! {
     /// The queue of the running store to which this thread belongs. Closing it ends a wait.
@@ -60,48 +52,37 @@ pub(super) fn open<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
     };
     loop {
         let error = match attempt() {
-            Err(error) if is_shortage(&error) => error,
+            Err(error) if is_descriptor_shortage(&error) => error,
             opened => return opened,
         };
-        let spare = reserve().files.pop();
-        warn(&error, spare.is_none());
-        match spare {
-            Some(spare) => drop(spare),
-            None if log_queue.check_open().is_err() => return Err(error),
-            None => thread::sleep(RETRY_INTERVAL),
+        if RESERVE.release_one() {
+            // Before the warning, because another thread can take the descriptor meanwhile.
+            let opened = attempt();
+            warn(&error, false);
+            if !opened.as_ref().is_err_and(is_descriptor_shortage) {
+                return opened;
+            }
+        } else if log_queue.check_open().is_ok() {
+            warn(&error, true);
+            thread::sleep(RETRY_INTERVAL);
+        } else {
+            return Err(error);
         }
     }
 }
 
 /// Whether the next file would get one of the reserved descriptors.
 pub(super) fn only_reserve_is_left() -> bool {
-    placeholder().is_err_and(|error| is_shortage(&error)) && !reserve().files.is_empty()
+    RESERVE.is_all_that_is_left()
 }
 
 pub(super) fn refill() {
-    let mut reserve = reserve();
-    while reserve.files.len() < RESERVED
-        && let Ok(file) = placeholder()
-    {
-        reserve.files.push(file);
-    }
-}
-
-fn reserve() -> MutexGuard<'static, Reserve> {
-    RESERVE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn placeholder() -> io::Result<File> {
-    File::open("/dev/null")
-}
-
-fn is_shortage(error: &io::Error) -> bool {
-    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+    RESERVE.refill();
 }
 
 fn warn(error: &io::Error, is_waiting: bool) {
     {
-        let last = &mut reserve().last_warning;
+        let mut last = LAST_WARNING.lock().unwrap_or_else(PoisonError::into_inner);
         if last.is_some_and(|(at, was_waiting)| at.elapsed() < WARN_INTERVAL && (was_waiting || !is_waiting))
         {
             return;

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::pin::pin;
 use std::time::Duration;
 
+use quorate_host::{Network, Tcp};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::timeout;
 
@@ -22,6 +23,10 @@ pub(crate) const TESTS: &[Test] = &[
     }),
     ("a_store_that_waits_for_a_descriptor_can_close", || {
         run(without_hanging(closes()))
+    }),
+    ("peers_connect_while_connections_take_every_descriptor", || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.unwrap().block_on(without_hanging(peers_connect()));
     }),
 ];
 
@@ -117,4 +122,18 @@ async fn closes() {
     store.close().await;
     drop(limit);
     assert_eq!(read_all(&storage.open().await).await[..1], whole_chunk(0));
+}
+
+/// This tests the other reserve here, because only this program runs one test at a time.
+async fn peers_connect() {
+    let _limit = LoweredLimit::to(256);
+    let network = Tcp.first_to_end().unwrap();
+    let mut listener = network.listen("127.0.0.1:0").await.unwrap();
+    let address = listener.local_address().unwrap();
+    let (mut peers, mut connections) = (Vec::new(), Vec::new());
+    for _ in 0..12 {
+        peers.push(tokio::try_join!(listener.accept(), network.dial(&address)).unwrap());
+        connections.extend(std::iter::from_fn(|| File::open("/dev/null").ok()));
+        assert!(Tcp.dial(&address).await.is_err());
+    }
 }

@@ -123,7 +123,11 @@ impl Peers {
         let Ok(peer) = self.get(&member) else {
             return;
         };
-        for mut client in [peer.priority_client(), peer.bulk_client()] {
+        for mut client in [
+            peer.priority_client(),
+            peer.bulk_client(),
+            peer.forwarding_client(),
+        ] {
             let request = peer.request(wire::IdentifyRequest {
                 name: member.name.to_string(),
             });
