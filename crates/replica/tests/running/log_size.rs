@@ -61,6 +61,7 @@ fn a_later_snapshot_does_not_reduce_the_target_index_of_a_delayed_purge() {
         let replicas = paused::cluster_with_stores(&network, &[Profile::Zone; 3], &stores, snapshot).await;
         let leader = &replicas[0];
         // The entries in flight to this follower keep the leader from purging.
+        let acknowledged = leader.status().applied;
         network.block(|flow| flow.caller == 0 && flow.callee == 2);
         let small = Command::from(AllocId { count: 1 });
         join_all((0..400).map(|_| leader.propose(&small, None, in_30s()))).await;
@@ -72,7 +73,7 @@ fn a_later_snapshot_does_not_reduce_the_target_index_of_a_delayed_purge() {
             leader.status().snapshot.filter(|at| *at >= indexes[127])
         })
         .await;
-        assert_eq!(leader.status().purged, None);
+        assert!(leader.status().purged <= acknowledged);
         network.unblock_all();
         poll_until("the purge of the first 64 MiB", || {
             leader.status().purged.filter(|upto| *upto == indexes[63])

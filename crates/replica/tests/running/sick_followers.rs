@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_coordinator::AllocId;
-use quorate_kv::KvPut;
 use quorate_machine::Command;
 use quorate_replica::{Profile, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::sleep;
 
-use crate::harness::{in_30s, poll_until, put_command};
+use crate::harness::{in_30s, poll_until, put};
 use crate::log_size::large_entry;
 use crate::paused;
 use crate::test_network::TestNetwork;
@@ -98,19 +97,22 @@ fn a_slow_follower_catches_up_although_its_snapshot_is_outdated_on_arrival() {
         let (replicas, disks) = cluster(&network, snapshot).await;
         let leader = &replicas[0];
         replicas[2].stop().await;
-        let put = put_command(KvPut {
-            key: "k".into(),
-            value: vec![7; 900_000].into(),
-            ..KvPut::default()
-        });
-        leader.propose(&put, None, in_30s()).await.unwrap();
+        for key in 0..90 {
+            leader.propose(&put(key, 10_000), None, in_30s()).await.unwrap();
+        }
         write_small_entries(leader, 300).await;
         poll_until("a purge", || leader.status().purged).await;
 
         // A transfer takes about nine seconds, and the leader takes a snapshot every three.
         network.limit_bandwidth(0, 130_000.0);
-        let follower = paused::start(&network, &PROFILES, 2, paused::store(&disks[2]), snapshot).await;
-        for _ in 0..30 {
+        let mut follower = paused::start(&network, &PROFILES, 2, paused::store(&disks[2]), snapshot).await;
+        for second in 0..30 {
+            // No run of the follower is long enough for a whole transfer.
+            if second % 8 == 7 {
+                follower.stop().await;
+                sleep(Duration::from_millis(600)).await;
+                follower = paused::start(&network, &PROFILES, 2, paused::store(&disks[2]), snapshot).await;
+            }
             let applied = leader.status().applied;
             tokio::join!(write_small_entries(leader, 100), sleep(Duration::from_secs(1)));
             if follower.status().applied >= applied {

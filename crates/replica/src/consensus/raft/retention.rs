@@ -28,12 +28,15 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// After a restart, the first chunk starts at the `snapshot`.
-    pub(super) fn new(keep: u64, snapshot: Option<u64>) -> Self {
+    /// After a restart, the first chunk starts at the `snapshot`. The earlier chunks are unknown, so a log that was
+    /// kept for a peer is purged up to there.
+    pub(super) fn new(keep: u64, snapshot: Option<u64>, log_bytes: u64) -> Self {
+        let is_oversized = log_bytes > (CHUNKS_BEHIND_MAX * LOG_CHUNK_BYTES) as u64;
         Self {
             keep,
             chunk_ends: snapshot.into_iter().collect(),
             snapshots: snapshot.into_iter().collect(),
+            purge_by_entries: snapshot.filter(|_| is_oversized),
             ..Self::default()
         }
     }
@@ -89,7 +92,7 @@ mod tests {
 
     /// Each chunk has 100 entries, and ends with a snapshot.
     fn after_chunks(count: u64, snapshot_bytes: u64) -> Retention {
-        let mut retention = Retention::new(u64::MAX, None);
+        let mut retention = Retention::new(u64::MAX, None, 0);
         for chunk in 1..=count {
             retention.record_snapshot(chunk * 100, snapshot_bytes);
             retention.record_chunk_end(chunk * 100);
@@ -124,8 +127,14 @@ mod tests {
     }
 
     #[test]
+    fn a_restart_purges_only_an_oversized_log() {
+        let purge = |chunks| Retention::new(50, Some(900), chunks * LOG_CHUNK_BYTES as u64).ordinary_purge();
+        assert_eq!([2, 3].map(purge), [None, Some(900)]);
+    }
+
+    #[test]
     fn small_entries_are_bounded_by_the_number_of_snapshots() {
-        let mut retention = Retention::new(50, None);
+        let mut retention = Retention::new(50, None, 0);
         (1..=12).for_each(|snapshot| retention.record_snapshot(snapshot * 1_000, 0));
         assert_eq!(retention.ordinary_purge(), Some(11_950));
         assert_eq!(retention.forced_purge(), Some(2_000));

@@ -4,6 +4,7 @@
 //! that hangs, and not at all for a peer that receives a snapshot, which then needs the next one. This task purges
 //! what [`Retention`] allows, and ends the streams of peers that are beyond its bound.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,14 +44,20 @@ impl LogPurger {
     pub(crate) async fn run(self, mut chunk_ends: watch::Receiver<Index>, stop: CancellationToken) {
         let mut snapshots = self.raft.watch_snapshot_progress();
         let stored = self.store.snapshot().and_then(|snapshot| snapshot.id.last);
-        let mut retention = Retention::new(self.keep, stored.map(|last| last.index.0));
-        let mut requested = None;
+        let mut retention = Retention::new(
+            self.keep,
+            stored.map(|last| last.index.0),
+            self.store.stats().log_bytes,
+        );
+        let (mut requested, mut lagging) = (None, BTreeSet::new());
         loop {
             if let Some((last, stored)) = snapshots.get().zip(self.store.snapshot()) {
                 retention.record_snapshot(last.index, stored.id.bytes);
             }
             let purged = self.store.log_state().purged.map(|last| last.index.0);
-            requested = self.purge(&retention, purged, requested.max(purged)).await;
+            requested = self
+                .purge(&retention, purged, requested.max(purged), &mut lagging)
+                .await;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -65,12 +72,27 @@ impl LogPurger {
         }
     }
 
-    /// Returns the highest purge that has been requested.
-    async fn purge(&self, retention: &Retention, purged: Option<u64>, requested: Option<u64>) -> Option<u64> {
+    /// Returns the highest purge that has been requested. The log also stays for a `lagging` peer while its
+    /// link is down, or a catch-up over an unreliable link would start again after each break.
+    async fn purge(
+        &self,
+        retention: &Retention,
+        purged: Option<u64>,
+        requested: Option<u64>,
+        lagging: &mut BTreeSet<NodeId>,
+    ) -> Option<u64> {
         let peers = self.peer_positions();
-        let connected = peers.iter().filter(|peer| (self.is_connected)(peer.node));
-        let target = retention.purge_for(requested, connected.filter_map(|peer| peer.index));
+        let is_awaited =
+            |peer: &&PeerPosition| (self.is_connected)(peer.node) || lagging.contains(&peer.node);
+        let awaited = Vec::from_iter(peers.iter().filter(is_awaited));
+        let target = retention.purge_for(requested, awaited.iter().filter_map(|peer| peer.index));
         let target = target.max(requested);
+        let held = target..retention.ordinary_purge();
+        *lagging = awaited
+            .iter()
+            .filter(|peer| held.contains(&peer.index))
+            .map(|peer| peer.node)
+            .collect();
         if let Some(upto) = target.filter(|_| target > purged) {
             let _ = self.raft.trigger().purge_log(upto).await;
         }
