@@ -61,7 +61,7 @@ pub(crate) struct ConsensusSetup<'a> {
     pub(crate) timing: Timing,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) leader_priority: i32,
-    pub(crate) program_declines: watch::Receiver<bool>,
+    pub(crate) program_declines: watch::Receiver<Option<bool>>,
     pub(crate) peers_dns: Option<String>,
     pub(crate) store: &'a Arc<dyn Store>,
     pub(crate) network: &'a Arc<dyn Network>,
@@ -189,9 +189,11 @@ impl ConsensusSetup<'_> {
         let priority = self.leader_priority;
         HealthTable::new(move || {
             let applied = raft.data_metrics().borrow_watched().last_applied;
+            let program_declines = *program_declines.borrow();
             Candidacy {
                 priority,
-                declines: *stopping.borrow() || *program_declines.borrow(),
+                declines: *stopping.borrow() || program_declines == Some(true),
+                has_program: program_declines.is_some(),
                 applied: Index(applied.map_or(0, |last| last.index)),
             }
         })

@@ -43,8 +43,8 @@ pub(crate) struct ReplicaInner {
     pub(crate) reporter: ConsoleReporter,
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
     pub(crate) program_warnings: OnceLock<Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>>,
-    /// True while the embedding program could not work as the leader.
-    pub(crate) program_declines: watch::Sender<bool>,
+    /// True while the embedding program could not work as the leader. `None` without a program.
+    pub(crate) program_declines: watch::Sender<Option<bool>>,
     pub(crate) kv_watch_counter: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     /// True once the replica is about to stop, and so is no longer ready.
     pub(crate) stopping: watch::Sender<bool>,

@@ -17,7 +17,7 @@ pub fn leader_priorities(replica: &Replica) -> Vec<(NodeId, i32)> {
         .collect()
 }
 
-/// While `declines` is set, the priority of `replica` does not count. It can still be elected.
+/// For a replica with a program. While `declines` is set, its priority does not count. It can still be elected.
 pub fn decline_leadership(replica: &Replica, declines: bool) {
-    replica.inner().program_declines.send_replace(declines);
+    replica.inner().program_declines.send_replace(Some(declines));
 }

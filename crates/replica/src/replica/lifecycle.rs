@@ -99,7 +99,7 @@ impl Replica {
             reporter: ConsoleReporter::default(),
             auth_warnings: OnceLock::new(),
             program_warnings: OnceLock::new(),
-            program_declines: watch::Sender::new(false),
+            program_declines: watch::Sender::default(),
             kv_watch_counter: OnceLock::new(),
             stopping: watch::Sender::new(false),
             background_tasks: TaskGroup::default(),

@@ -13,6 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use crate::base::leadership::Leadership;
 use crate::base::profile::Timing;
 use crate::consensus::Consensus;
+use crate::consensus::failover::transfer::TransferError;
 
 const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const WAIT_MIN: Duration = Duration::from_secs(10);
@@ -31,12 +32,15 @@ struct Backoff {
 }
 
 impl Backoff {
-    fn observe_leader(&mut self, leader: NodeId, now: Instant) {
+    /// `has_given_way` tells whether the former leader has only handed over to a higher priority.
+    fn observe_leader(&mut self, leader: NodeId, now: Instant, has_given_way: impl Fn(NodeId) -> bool) {
         if let Some((former, since)) = self.leader.take_if(|(known, _)| *known != leader) {
             if now - since >= PROBATION {
                 self.losses.remove(&former);
             }
-            self.record_loss(former);
+            if !has_given_way(former) {
+                self.record_loss(former);
+            }
         }
         self.leader.get_or_insert((leader, now));
     }
@@ -101,12 +105,11 @@ impl PriorityTask {
         }
     }
 
-    /// A replica that gives way to a higher priority has not failed.
     fn observe_leader(&mut self, leader: NodeId) {
         let priority = |node| self.consensus.leader_priority(node).unwrap_or_default();
-        let has_given_way = |former: NodeId| former != leader && priority(former) < priority(leader);
-        self.backoff.leader.take_if(|(former, _)| has_given_way(*former));
-        self.backoff.observe_leader(leader, Instant::now());
+        let is_running = |node| self.consensus.observations.is_connected(node);
+        let has_given_way = |former| is_running(former) && priority(former) < priority(leader);
+        self.backoff.observe_leader(leader, Instant::now(), has_given_way);
     }
 
     fn check_voters(&mut self) {
@@ -123,7 +126,9 @@ impl PriorityTask {
             };
             let priority = candidacy.effective_priority();
             let is_slow = findings.degraded.contains_key(&node) || findings.slow_links.contains_key(&node);
-            if is_voter && priority > own.priority && !is_slow && candidacy.applied >= applied_before {
+            let lacks_program = own.has_program && !candidacy.has_program;
+            let is_fit = is_voter && !is_slow && !lacks_program && candidacy.applied >= applied_before;
+            if is_fit && priority > own.priority {
                 let healthy_since = before
                     .get(&boot)
                     .map_or_else(Instant::now, |known| known.healthy_since);
@@ -157,6 +162,10 @@ impl PriorityTask {
             .transfers
             .transfer_leadership(Some(node), deadline)
             .await;
+        // Another transfer came first, which shows nothing about this voter.
+        if matches!(transferred, Err(TransferError::NotLeader | TransferError::Busy)) {
+            return;
+        }
         let successor = transferred.ok().and_then(|leadership| leadership.leader);
         if let Some(successor) = &successor {
             self.observe_leader(successor.node);
@@ -176,10 +185,10 @@ mod tests {
     fn the_wait_doubles_with_each_short_tenure_until_a_long_one() {
         let (mut backoff, mut now) = (Backoff::default(), Instant::now());
         let mut wait_after = |tenure| {
-            backoff.observe_leader(NodeId(1), now);
+            backoff.observe_leader(NodeId(1), now, |_| false);
             now += Duration::from_secs(tenure);
-            backoff.observe_leader(NodeId(1), now);
-            backoff.observe_leader(NodeId(2), now);
+            backoff.observe_leader(NodeId(1), now, |_| false);
+            backoff.observe_leader(NodeId(2), now, |_| false);
             backoff.wait_for(NodeId(1)).as_secs()
         };
         assert_eq!([5, 5, 599, 600, 5].map(&mut wait_after), [10, 20, 40, 10, 20]);

@@ -137,3 +137,30 @@ fn a_leader_is_elected_although_every_replica_declines() {
         assert!(cluster.time_until_leader(1).await < Duration::from_millis(20));
     });
 }
+
+#[test]
+fn a_leader_with_a_program_waits_until_the_preferred_replica_has_one() {
+    paused::run(async {
+        let cluster = Cluster::new([1, 0, 0]).await;
+        decline_leadership(&cluster.replicas[2], false);
+        cluster.assert_no_election().await;
+        decline_leadership(&cluster.replicas[0], false);
+        cluster.time_until_leader(0).await;
+    });
+}
+
+#[test]
+fn a_transfer_does_not_wait_for_a_preferred_replica_that_lags() {
+    paused::run(async {
+        let cluster = Cluster::new([1, 0, 1]).await;
+        let leader = &cluster.replicas[2];
+        cluster.network.block(|flow| flow.touches(0));
+        leader.propose(&put(0, 1), None, in_30s()).await.unwrap();
+        let (transferred, took) = tokio::join!(
+            leader.transfer_leadership(None, in_30s()),
+            cluster.time_until_leader(1)
+        );
+        transferred.unwrap();
+        assert!(took < Duration::from_millis(20), "{took:?}");
+    });
+}

@@ -249,10 +249,11 @@ impl TransferTask {
     }
 
     /// The connected voters, best first: those that are nearly caught up, then those that are not degraded, then
-    /// by priority, then by matched index.
+    /// those with every committed entry by priority, then by matched index.
     fn candidates(&self) -> Vec<NodeId> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);
+        let committed = metrics.cluster_committed.map_or(0, |last| last.index);
         let matched = |node: &NodeId| {
             let replication = metrics.replication.as_ref()?;
             replication.get(node)?.as_ref().map(openraft::LogId::index)
@@ -264,11 +265,9 @@ impl TransferTask {
                 let matched = matched(&node).unwrap_or(0);
                 let near = last.saturating_sub(matched) <= LAG_ENTRIES_MAX;
                 let is_connected = self.peer_table.peer(node).connected_boot.is_some();
-                let priority = self
-                    .health
-                    .candidacy(node)
-                    .unwrap_or_default()
-                    .effective_priority();
+                let is_current = matched >= committed && self.peer_table.live_boot(node).is_some();
+                let candidacy = self.health.candidacy(node).unwrap_or_default();
+                let priority = is_current.then_some(candidacy.effective_priority());
                 (
                     is_connected,
                     near,

@@ -10,6 +10,8 @@ pub(crate) struct Candidacy {
     /// It is stopping, or its program could not work as the leader.
     pub(crate) declines: bool,
     pub(crate) applied: Index,
+    /// A program can register its code for the leader long after its replica has started.
+    pub(crate) has_program: bool,
 }
 
 impl Candidacy {
@@ -25,6 +27,7 @@ impl From<Candidacy> for wire::Candidacy {
             priority: candidacy.priority,
             declines: candidacy.declines,
             applied_index: candidacy.applied.0,
+            has_program: candidacy.has_program,
         }
     }
 }
@@ -35,6 +38,7 @@ impl From<wire::Candidacy> for Candidacy {
             priority: candidacy.priority,
             declines: candidacy.declines,
             applied: Index(candidacy.applied_index),
+            has_program: candidacy.has_program,
         }
     }
 }
