@@ -9,8 +9,9 @@ use rand::{RngExt, SeedableRng};
 
 use crate::cluster::{Report, print_on_panic};
 use crate::oracle::Oracle;
-use crate::report::{self, Stats};
-use crate::small_cluster::{Cluster, Setup};
+use crate::report::Stats;
+use crate::small_cluster::Cluster;
+use crate::small_host::Setup;
 
 /// The million seeds from this one on run this scenario.
 pub(crate) const FIRST_SEED: u64 = 1_000_000;
@@ -41,6 +42,7 @@ pub(crate) fn run(seed: u64) -> Report {
         size: if seed % 5 == 4 { 5 } else { 3 },
         snapshot: SnapshotEvery { entries: 12, keep: 0 },
         value_bytes: &[0],
+        ..Setup::default()
     };
     let mut scenario = Scenario {
         cluster: Cluster::new(seed, setup, &oracle),
@@ -59,16 +61,10 @@ pub(crate) fn run(seed: u64) -> Report {
         })
     });
     oracle.check(result);
-    stats.count(report::WRITES, scenario.cluster.acknowledged());
     if scenario.cluster.acknowledged() < 10 {
         oracle.violation("too few writes were acknowledged: the run tested too little");
     }
-    let results = oracle.finish();
-    Report {
-        trace: results.trace,
-        stats,
-        violations: results.violations,
-    }
+    scenario.cluster.report(stats)
 }
 
 impl Scenario {

@@ -35,8 +35,9 @@
 //! `QUORATE_SIM_SEEDS=1..200` selects the seeds, `QUORATE_SIM_SECONDS=60` makes runs longer ([`phases`]),
 //! and `QUORATE_SIM_REPORT=page.md` writes a report. `QUORATE_SIM_LOG` takes a filter for the replicas' logs.
 //!
-//! The seeds from 1,000,000 on run the short [`damage`] scenario instead, and those from 2,000,000 on that of
-//! [`partial`] faults. A real pause of a process is not simulated: a frozen replica's own clock keeps running.
+//! The seeds from 1,000,000 on run the short [`damage`] scenario instead, those from 2,000,000 on that of
+//! [`partial`] faults, and those from 3,000,000 on that of [`sites`].
+//! A real pause of a process is not simulated: a frozen replica's own clock keeps running.
 #![allow(missing_docs)]
 #![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
@@ -57,7 +58,9 @@ mod phases;
 mod report;
 mod sabotage;
 mod sessions;
+mod sites;
 mod small_cluster;
+mod small_host;
 mod wall_clock;
 
 use std::ops::Range;
@@ -83,10 +86,11 @@ const REPORT_VAR: &str = "QUORATE_SIM_REPORT";
 /// The variable with a filter for the replicas' logs, which go to standard output with the trace.
 const LOG_VAR: &str = "QUORATE_SIM_LOG";
 /// The tests that `cargo test` can select by name.
-const TESTS: [(&str, fn() -> bool); 4] = [
+const TESTS: [(&str, fn() -> bool); 5] = [
     ("simulation", simulation),
     ("damage", damage),
     ("partial", partial),
+    ("sites", sites),
     ("sabotage", sabotage::run),
 ];
 
@@ -156,6 +160,11 @@ fn partial() -> bool {
     run_all(partial::FIRST_SEED + 2..partial::FIRST_SEED + 4)
 }
 
+/// Runs a crash among five replicas, and a hung follower among three with priorities. Returns whether both passed.
+fn sites() -> bool {
+    run_all(sites::FIRST_SEED..sites::FIRST_SEED + 2)
+}
+
 fn parse_seeds(text: &str) -> Option<Range<u64>> {
     let (first, end) = text.split_once("..")?;
     Some(first.parse().ok()?..end.parse().ok()?)
@@ -180,6 +189,7 @@ fn run_one(seed: u64) -> ExitCode {
             .init();
     }
     let report = match seed {
+        sites::FIRST_SEED.. => sites::run(seed),
         partial::FIRST_SEED.. => partial::run(seed),
         damage::FIRST_SEED.. => damage::run(seed),
         _ => cluster::run(seed),

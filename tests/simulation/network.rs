@@ -61,6 +61,8 @@ struct State {
     without_process: BTreeSet<IpAddr>,
     congested: Option<CongestedLink>,
     bad_links: BadLinks,
+    /// The round trips between distant hosts, stored in both orders. A refused dial takes that long.
+    round_trips: BTreeMap<(IpAddr, IpAddr), Duration>,
     /// Replaces the source address of new liveness links, as a NAT gateway does.
     source: Option<IpAddr>,
 }
@@ -89,6 +91,12 @@ impl NetworkFaults {
 
     pub(crate) fn bad_links(&self) -> BadLinks {
         self.lock().bad_links.clone()
+    }
+
+    pub(crate) fn set_round_trip(&self, one: IpAddr, other: IpAddr, round_trip: Duration) {
+        self.lock()
+            .round_trips
+            .extend([((one, other), round_trip), ((other, one), round_trip)]);
     }
 
     pub(crate) fn fake_source_ip(&self, source: IpAddr) {
@@ -171,7 +179,8 @@ impl SimNetwork {
                 continue;
             }
             if has_no_process || fault == Some(LinkFault::Refused) {
-                sleep(REFUSAL_LATENCY).await;
+                let round_trip = self.net_faults.lock().round_trips.get(&(from, to.ip())).copied();
+                sleep(round_trip.unwrap_or(REFUSAL_LATENCY)).await;
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             match TcpStream::connect(to).await {

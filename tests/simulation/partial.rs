@@ -1,7 +1,7 @@
 //! The scenario of partial faults: a light load, and two episodes in which a host fails half-way.
 //!
 //! The promise is that a healthy majority serves again within seconds. After each episode, the cluster must also return
-//! to full strength with every acknowledged write.
+//! to full strength with every acknowledged write. The history of the etcd clients at all replicas must be linearizable.
 
 use std::time::Duration;
 
@@ -13,8 +13,9 @@ use rand::{RngExt, SeedableRng};
 use crate::bad_links::Impairment;
 use crate::cluster::{Report, print_on_panic};
 use crate::oracle::Oracle;
-use crate::report::{self, Stats};
-use crate::small_cluster::{Cluster, Setup};
+use crate::report::Stats;
+use crate::small_cluster::Cluster;
+use crate::small_host::Setup;
 
 /// The seeds from this one on run this scenario.
 pub(crate) const FIRST_SEED: u64 = 2_000_000;
@@ -47,6 +48,7 @@ pub(crate) fn run(seed: u64) -> Report {
         size: if seed % 5 == 4 { 5 } else { 3 },
         snapshot: SnapshotEvery::default(),
         value_bytes: &[100, 100, 100, 100, 4_000],
+        ..Setup::default()
     };
     let mut scenario = Scenario {
         cluster: Cluster::new(seed, setup, &oracle),
@@ -55,20 +57,20 @@ pub(crate) fn run(seed: u64) -> Report {
     };
     let second = scenario.rng.random_range(0..EPISODES.len());
     let episodes = [(seed - FIRST_SEED) as usize % EPISODES.len(), second];
-    let started = scenario.cluster.reach_full_strength();
-    let run_episode = |index: usize| scenario.run_episode(EPISODES[index]);
-    oracle.check(started.and_then(|()| episodes.into_iter().try_for_each(run_episode)));
-    let mut stats = scenario.stats;
-    stats.count(report::WRITES, scenario.cluster.acknowledged());
-    let results = oracle.finish();
-    Report {
-        trace: results.trace,
-        stats,
-        violations: results.violations,
-    }
+    oracle.check(scenario.run(episodes));
+    scenario.cluster.report(scenario.stats)
 }
 
 impl Scenario {
+    fn run(&mut self, episodes: [usize; 2]) -> Result<(), String> {
+        self.cluster.reach_full_strength()?;
+        let clients = self.cluster.start_clients();
+        for index in episodes {
+            self.run_episode(EPISODES[index])?;
+        }
+        self.cluster.check_clients(clients)
+    }
+
     fn run_episode(&mut self, (name, inject): (&'static str, Episode)) -> Result<(), String> {
         self.cluster.run_for(self.rng.random_range(1_000..2_000))?;
         let (term, leader) = self.cluster.leader().ok_or("there is no leader")?;

@@ -1,150 +1,32 @@
-//! A small simulated cluster in which each replica writes its own keys, and reads those of all.
+//! A small simulated cluster, which a scenario controls step by step.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use quorate::{
-    Coordinator, MemoryDisk, MemoryLatency, Profile, Readiness, Replica, SnapshotEvery, format_error_chain,
-};
+use quorate::MemoryDisk;
 use quorate_host::entropy;
-use quorate_kv::{KvOp, KvPut, KvRange, KvTxn};
-use quorate_store::RepairableStore;
-use tokio::time::{Instant, sleep};
+use tokio::sync::oneshot;
 
 use crate::bad_links::Impairment;
 use crate::clock;
+use crate::cluster::Report;
+use crate::load::{ClientContext, etcd};
 use crate::network::{NetworkFaults, SimNetwork, member_config};
 use crate::oracle::Oracle;
-use crate::wall_clock::{EPOCH, SimClock};
+use crate::report::{self, Stats};
+use crate::small_host::{Host, NAMES, Observed, Order, Setup};
+use crate::wall_clock::EPOCH;
 
-const NAMES: [&str; 5] = ["r0", "r1", "r2", "r3", "r4"];
 const TICK: Duration = Duration::from_millis(2);
-const WRITE_PAUSE: Duration = Duration::from_millis(150);
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(40);
+const RUN_TIME_MAX: Duration = Duration::from_secs(600);
 
-#[derive(Clone, Copy)]
-pub(crate) struct Setup {
-    pub(crate) size: usize,
-    pub(crate) snapshot: SnapshotEvery,
-    /// Each host writes values of these sizes in turn.
-    pub(crate) value_bytes: &'static [usize],
-}
-
-#[derive(Default)]
-struct Observed {
-    acknowledged: Vec<String>,
-    /// The host of each write, and whether the write succeeded within [`CALL_TIMEOUT`].
-    writes: Vec<(usize, bool)>,
-    /// The latest term in which a host has served as the leader, and that host.
-    leader: Option<(u64, usize)>,
-    /// The hosts that have been ready, among only voters, and have read every acknowledged key.
-    healthy: BTreeSet<usize>,
-}
-
-#[derive(Clone)]
-struct Host {
-    index: usize,
-    setup: Setup,
-    disk: MemoryDisk,
-    net_faults: NetworkFaults,
-    oracle: Oracle,
-    observed: Rc<RefCell<Observed>>,
-}
-
-impl Host {
-    async fn run(self) -> turmoil::Result {
-        let name = NAMES[self.index];
-        let store = RepairableStore::simulated(&self.disk, MemoryLatency::default()).await?;
-        let network = SimNetwork {
-            host: name.to_owned(),
-            net_faults: self.net_faults.clone(),
-        };
-        let coordinator = Coordinator::builder()
-            .name(name)
-            .replicas(
-                NAMES[..self.setup.size]
-                    .iter()
-                    .map(|host| member_config(host, host)),
-            )
-            .store(Arc::new(store))
-            .network(Arc::new(network))
-            .clock(Arc::new(SimClock(Arc::default())))
-            .profile(Profile::Zone)
-            .snapshot(self.setup.snapshot)
-            .start()
-            .await?;
-        tokio::select! {
-            fault = coordinator.fault() => Err(format!("{name} stopped: {}", format_error_chain(&*fault)).into()),
-            () = self.write_and_read(coordinator.replica()) => Ok(()),
-            () = self.record_leadership(coordinator.replica()) => Ok(()),
-        }
-    }
-
-    async fn record_leadership(&self, replica: &Replica) {
-        let mut leadership = replica.leadership();
-        while leadership.changed().await.is_ok() {
-            let (now, mut observed) = (leadership.borrow(), self.observed.borrow_mut());
-            observed.leader = observed
-                .leader
-                .max(now.serving.then_some((now.term.0, self.index)));
-        }
-    }
-
-    async fn write_and_read(&self, replica: &Replica) {
-        for bytes in self.setup.value_bytes.iter().cycle() {
-            sleep(WRITE_PAUSE.mul_f64(0.5 + entropy::random_fraction())).await;
-            let key = entropy::random_u64().to_string();
-            let put = KvOp::Put(KvPut {
-                key: key.clone().into(),
-                value: vec![0; *bytes].into(),
-                ..KvPut::default()
-            });
-            let txn = KvTxn {
-                success: vec![put],
-                ..KvTxn::default()
-            };
-            let written = replica.propose_anywhere(txn.into(), Instant::now() + CALL_TIMEOUT);
-            let succeeded = matches!(written.await, Ok((Ok(_), _)));
-            self.observed.borrow_mut().writes.push((self.index, succeeded));
-            if succeeded {
-                self.observed.borrow_mut().acknowledged.push(key);
-            }
-            if !self.observed.borrow().healthy.contains(&self.index) {
-                self.check(replica).await;
-            }
-        }
-    }
-
-    async fn check(&self, replica: &Replica) {
-        let (name, status) = (NAMES[self.index], replica.status());
-        if let Some(index) = status.applied {
-            self.oracle.record_applied(name, index.0, status.digest);
-        }
-        let is_full =
-            status.members.len() == self.setup.size && status.members.iter().all(|(_, is_voter)| *is_voter);
-        if !is_full || replica.readiness() != Readiness::Ready {
-            return;
-        }
-        let expected = self.observed.borrow().acknowledged.clone();
-        let Ok(image) = replica.read_anywhere(Instant::now() + CALL_TIMEOUT).await else {
-            return;
-        };
-        for key in expected {
-            let range = KvRange {
-                key: key.clone().into(),
-                ..KvRange::default()
-            };
-            if !image.kv_range(&range).is_ok_and(|found| found.count == 1) {
-                self.oracle
-                    .violation(format!("{name} has lost the acknowledged key {key}"));
-            }
-        }
-        self.observed.borrow_mut().healthy.insert(self.index);
-    }
+/// etcd clients whose history is checked when they finish.
+pub(crate) struct CheckedClients {
+    stop: oneshot::Sender<()>,
+    checked: oneshot::Receiver<()>,
 }
 
 pub(crate) struct Cluster {
@@ -163,6 +45,7 @@ impl Cluster {
             .rng_seed(seed)
             .epoch(SystemTime::UNIX_EPOCH + EPOCH)
             .enable_random_order()
+            .simulation_duration(RUN_TIME_MAX)
             .tick_duration(TICK)
             .max_message_latency(TICK * 2)
             .tcp_capacity(65_536)
@@ -196,6 +79,19 @@ impl Cluster {
         self.observed.borrow().acknowledged.len() as u64
     }
 
+    pub(crate) fn report(&self, mut stats: Stats) -> Report {
+        let results = self.oracle.finish();
+        stats.count(report::WRITES, self.acknowledged());
+        stats.count(report::TERMS, self.elections());
+        stats.count(report::ETCD_CALLS, results.etcd_calls);
+        stats.add(&results.searches);
+        Report {
+            trace: results.trace,
+            stats,
+            violations: results.violations,
+        }
+    }
+
     /// The host of each write since the last call, and whether the write succeeded within a second.
     pub(crate) fn take_writes(&self) -> Vec<(usize, bool)> {
         std::mem::take(&mut self.observed.borrow_mut().writes)
@@ -204,6 +100,72 @@ impl Cluster {
     /// The latest term in which a host has served as the leader, and that host.
     pub(crate) fn leader(&self) -> Option<(u64, usize)> {
         self.observed.borrow().leader
+    }
+
+    pub(crate) fn elections(&self) -> u64 {
+        self.observed.borrow().elections
+    }
+
+    /// Starts one client at each replica.
+    pub(crate) fn start_clients(&mut self) -> CheckedClients {
+        let names = NAMES[..self.disks.len()].iter();
+        let context = ClientContext {
+            seeds: names
+                .map(|name| member_config(name, name).client_address)
+                .collect(),
+            network: Arc::new(SimNetwork {
+                host: "clients".to_owned(),
+                net_faults: self.net_faults.clone(),
+            }),
+            oracle: self.oracle.clone(),
+        };
+        let size = etcd::Size {
+            clients: self.disks.len(),
+            watchers: 1,
+            leases: 0,
+            pause: Duration::from_millis(300),
+            succeeded_min: 20,
+        };
+        let ((stop, stopped), (report_checked, checked)) = (oneshot::channel(), oneshot::channel());
+        self.sim.client("clients", async move {
+            etcd::run_until(&context, size, async { _ = stopped.await }).await;
+            let _ = report_checked.send(());
+            Ok(())
+        });
+        CheckedClients { stop, checked }
+    }
+
+    /// Stops the clients, and checks that their history is linearizable.
+    pub(crate) fn check_clients(&mut self, clients: CheckedClients) -> Result<(), String> {
+        drop(clients.stop);
+        self.run_until("the clients' check", REPAIR_TIMEOUT, |_| {
+            !clients.checked.is_empty()
+        })
+    }
+
+    /// Runs until `host` has carried out `order`.
+    pub(crate) fn order(&mut self, host: usize, order: Order) -> Result<(), String> {
+        self.observed.borrow_mut().order = Some((host, order));
+        self.run_until("the leader's order", REPAIR_TIMEOUT, |cluster| {
+            cluster.observed.borrow().order.is_none()
+        })
+    }
+
+    pub(crate) fn set_round_trip(&self, one: usize, other: usize, round_trip: Duration) {
+        self.trace(&format!("r{one} and r{other} are {round_trip:?} apart"));
+        let [one, other] = [one, other].map(|host| self.sim.lookup(NAMES[host]));
+        self.sim.set_link_latency(one, other, round_trip / 2);
+        self.net_faults.set_round_trip(one, other, round_trip);
+    }
+
+    /// Holds back, or releases, all that `host` and the other replicas send each other.
+    pub(crate) fn set_silent(&self, host: usize, is_silent: bool) {
+        for peer in (0..self.disks.len()).filter(|peer| *peer != host) {
+            match is_silent {
+                true => self.sim.hold(NAMES[host], NAMES[peer]),
+                false => self.sim.release(NAMES[host], NAMES[peer]),
+            }
+        }
     }
 
     pub(crate) fn impair(&self, from: usize, to: usize, impairment: Impairment) {
@@ -243,6 +205,22 @@ impl Cluster {
             if self.oracle.has_violations() {
                 return Err("the run ends at its first violation".to_owned());
             }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn run_until(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> Result<(), String> {
+        let deadline = self.sim.elapsed() + limit;
+        while !is_done(self) {
+            if self.sim.elapsed() > deadline {
+                return Err(format!("{what} took over {limit:?}"));
+            }
+            self.run_for(10)?;
         }
         Ok(())
     }

@@ -16,30 +16,55 @@ use crate::phases;
 const START_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Long after the faults, every call must succeed promptly.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Fewer successful calls than this mean that the run tested too little.
-const SUCCEEDED_MIN: u64 = 100;
 /// The step limit of the linearizability search for one key.
 const STEPS_MAX: usize = 200_000;
 
+#[derive(Clone, Copy)]
+pub(crate) struct Size {
+    pub(crate) clients: usize,
+    pub(crate) watchers: usize,
+    pub(crate) leases: usize,
+    pub(crate) pause: Duration,
+    /// Fewer successful calls than this mean that the run tested too little.
+    pub(crate) succeeded_min: u64,
+}
+
+const FULL: Size = Size {
+    clients: 2,
+    watchers: 2,
+    leases: 2,
+    pause: Duration::from_millis(100),
+    succeeded_min: 100,
+};
+
 pub(super) async fn run(context: &ClientContext) {
-    match run_and_check(context).await {
+    let end = sleep(phases::load_end().saturating_sub(now()));
+    run_until(context, FULL, end).await;
+}
+
+pub(crate) async fn run_until(context: &ClientContext, size: Size, end: impl Future<Output = ()>) {
+    match run_and_check(context, size, end).await {
         Ok(violations) => context.oracle.violations(violations),
         Err(error) => context.violation(format!("the etcd workload failed: {error}")),
     }
 }
 
-async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError> {
+async fn run_and_check(
+    context: &ClientContext,
+    size: Size,
+    end: impl Future<Output = ()>,
+) -> Result<Vec<String>, KitError> {
     let options = EtcdLoadOptions {
         prefix: "simulated".to_owned(),
-        clients: 2,
-        watchers: 2,
-        leases: 2,
-        pause: Duration::from_millis(100),
+        clients: size.clients,
+        watchers: size.watchers,
+        leases: size.leases,
+        pause: size.pause,
         seed: entropy::random_u64(),
     };
     let load =
         EtcdLoad::start_with_network(context.network.clone(), &context.seeds, options, START_TIMEOUT).await?;
-    sleep(phases::load_end().saturating_sub(now())).await;
+    end.await;
     let recorded = load.finish(FINISH_TIMEOUT).await?;
     let mut violations: Vec<String> = recorded.violations().iter().map(ToString::to_string).collect();
     violations.extend(recorded.leases.lost.clone());
@@ -59,7 +84,7 @@ async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError>
         "{succeeded} etcd calls and {events} events were checked, {:?}",
         recorded.leases
     ));
-    if succeeded < SUCCEEDED_MIN {
+    if succeeded < size.succeeded_min {
         violations.push(format!(
             "only {succeeded} etcd calls succeeded: the run tested too little"
         ));

@@ -4,7 +4,7 @@ mod bulk;
 mod catalog;
 mod channel;
 mod collection_owner;
-mod etcd;
+pub(crate) mod etcd;
 mod large_values;
 mod leader_writes;
 mod operator;
