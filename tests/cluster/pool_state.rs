@@ -38,6 +38,14 @@ fn policy() -> v1::PoolPolicy {
     policy
 }
 
+/// The fields that release 0.6.0 has added. The limit is above every recorded count.
+fn poison_policy() -> v1::PoolPolicy {
+    let mut policy = v1::PoolPolicy::default();
+    policy.set_aside_after_crashes = Some(9);
+    policy.prepared_updates = Some(true);
+    policy
+}
+
 /// Starts a strict worker that is ready at once. Aborting the task looks like a crash, because it sends no
 /// `close`.
 async fn start_worker(cluster: &TestCluster, pool: &str, name: &str, ttl_ms: u64) -> JoinHandle<()> {
@@ -121,6 +129,7 @@ async fn create_standby(cluster: &TestCluster, client: &Client) {
 /// The first worker's items are in both crashes. No worker is left, so the counts stay.
 async fn crash_two_workers(cluster: &TestCluster, client: &Client) {
     let pool = client.pool(POISON_POOL);
+    pool.set_policy(poison_policy()).await.unwrap();
     let first = start_worker(cluster, POISON_POOL, "first", SHORT_TTL_MS).await;
     let second = start_worker(cluster, POISON_POOL, "second", SHORT_TTL_MS).await;
     let mut items = POISON_KEYS.into_iter().map(|key| (key, "payload", 1));
@@ -175,6 +184,14 @@ pub(crate) async fn assert_kept(recording: &str, cluster: &TestCluster, client: 
     let found = KvClient::new(channel(&cluster.seeds()[0])).range(range).await;
     assert_eq!(found.unwrap().into_inner().kvs[0].value, "2");
 
+    if !recording.starts_with("0.5.") && !recording.starts_with("0.6-") {
+        let policy = client.pool(POISON_POOL).policy().await.unwrap();
+        assert_eq!(
+            policy.set_aside_after_crashes,
+            poison_policy().set_aside_after_crashes
+        );
+        assert_eq!(policy.prepared_updates, Some(true));
+    }
     if !recording.starts_with("0.5.") {
         let items = client.pool(POISON_POOL).item_health().await.unwrap();
         let mut counts = Vec::from_iter(items.iter().map(|item| item.crashes));
