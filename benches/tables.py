@@ -10,7 +10,7 @@ from typing import Any
 Record = dict[str, Any]
 
 # A new record replaces the old ones that agree with it in these fields.
-IDENTITY = ("bench", "op", "clients", "fault", "system")
+IDENTITY = ("bench", "op", "clients", "fault", "system", "order")
 NAMES = {
     "quorate": "Quorate",
     "etcd": "etcd",
@@ -153,6 +153,18 @@ def watches(records: list[Record]) -> None:
     print(f"Failed requests: {sum(one['failed'] for one in records)}.")
 
 
+def sites(records: list[Record]) -> None:
+    found = {(one["fault"], one["order"], one["system"]): one for one in records}
+    rows = []
+    for fault, order in sorted({key[:2] for key in found}):
+        ours, etcd = found[fault, order, "quorate"], found[fault, order, "etcd"]
+        gaps = [f"{one['p50_ms']:,} ({max(each['gap_ms'] for each in one['each']):,})" for one in (ours, etcd)]
+        terms = " / ".join(str(max(each["new_terms"] for each in one["each"])) for one in (ours, etcd))
+        rows.append([f"`{fault}`", f"`{order}`", *gaps, f"{ours['p50_ms'] / etcd['p50_ms']:.2f}", terms])
+    table("Fault | Order | Quorate (ms) | etcd (ms) | Ratio | Most new terms", rows)
+    print(f"Rounds that did not recover: {sum(not each['recovered'] for one in records for each in one['each'])}.")
+
+
 def bulk(records: list[Record]) -> None:
     found = {(one["op"], one["system"]): one for one in records}
     rows = []
@@ -184,7 +196,7 @@ def proxy(records: list[Record]) -> None:
 
 TABLES: dict[str, Callable[[list[Record]], None]] = {
     **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
-    **{step.__name__: step for step in (large, partial, distance, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
+    **{step.__name__: step for step in (large, partial, distance, sites, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
 }
 
 

@@ -1,4 +1,4 @@
-"""Three members of Quorate or etcd, one on each host."""
+"""The members of Quorate or etcd, one on each host."""
 
 import asyncio
 import os

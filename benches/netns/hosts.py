@@ -1,4 +1,4 @@
-"""Three hosts in network namespaces, joined by a bridge that the benchmark's own namespace is on."""
+"""Hosts in network namespaces, joined by a bridge that the benchmark's own namespace is on."""
 
 import contextlib
 import ctypes
@@ -14,7 +14,7 @@ import struct
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NoReturn
 
 COUNT = 3
@@ -90,11 +90,11 @@ class Hosts:
 
     subnets = itertools.count(1)
 
-    def __init__(self, delay_ms: float = 0) -> None:
+    def __init__(self, delay_ms: float = 0, count: int = COUNT) -> None:
         self.subnet = subnet = next(self.subnets)
         self.bridge = f"br{subnet}"
-        self.names = [f"h{subnet}-{host}" for host in range(COUNT)]
-        self.addresses = [f"10.77.{subnet}.{host + 1}" for host in range(COUNT)]
+        self.names = [f"h{subnet}-{host}" for host in range(count)]
+        self.addresses = [f"10.77.{subnet}.{host + 1}" for host in range(count)]
         self.virtual_ip = f"10.77.{subnet}.100"
         self.virtual_ip_interface = "eth0"
         self.attached: list[str] = []
@@ -103,8 +103,12 @@ class Hosts:
         for name, address in zip(self.names, self.addresses, strict=True):
             self.attach(name, address)
         if delay_ms:
-            tunnels = [self.tunnel(host) for host in range(COUNT)]
-            multiprocessing.get_context("fork").Process(target=relay, args=(tunnels, delay_ms / 1000), daemon=True).start()
+            self.delay_packets(lambda _source, _target: delay_ms * random.uniform(0.5, 1.5))
+
+    def delay_packets(self, delay_ms: Callable[[int, int], float]) -> None:
+        """`delay_ms` gets the sending and the receiving host of each packet."""
+        tunnels = [self.tunnel(host) for host in range(len(self.names))]
+        multiprocessing.get_context("fork").Process(target=relay, args=(tunnels, delay_ms), daemon=True).start()
 
     def attach(self, name: str, address: str) -> None:
         ip(f"netns add {name}")
@@ -166,7 +170,7 @@ class Hosts:
         return descriptor
 
 
-def relay(tunnels: list[int], delay: float) -> None:
+def relay(tunnels: list[int], delay_ms: Callable[[int, int], float]) -> None:
     """Delivers IPv4 packets after the delay, in order for each pair of hosts."""
     # The relay stands for the network, which does not compete for the hosts' CPUs.
     os.nice(-20)
@@ -177,9 +181,10 @@ def relay(tunnels: list[int], delay: float) -> None:
         timeout = max(0, pending[0][0] - time.monotonic()) if pending else None
         for source in select.select(tunnels, [], [], timeout)[0]:
             packet = os.read(source, 2048)
-            if packet[0] >> 4 == 4 and 1 <= packet[19] <= COUNT:
+            if packet[0] >> 4 == 4 and 1 <= packet[19] <= len(tunnels):
                 target = tunnels[packet[19] - 1]
-                due = max(time.monotonic() + delay * random.uniform(0.5, 1.5), last_due.get((source, target), 0))
+                delay = delay_ms(tunnels.index(source), packet[19] - 1) / 1000
+                due = max(time.monotonic() + delay, last_due.get((source, target), 0))
                 last_due[source, target] = due
                 heapq.heappush(pending, (due, next(sequence), target, packet))
         while pending and pending[0][0] <= time.monotonic():

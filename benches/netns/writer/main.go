@@ -1,4 +1,4 @@
-// Command writer is the open-loop load of partial_failures.py. It sends writes at a fixed rate until SIGTERM or the end of
+// Command writer is the open-loop load of partial_failures.py and sites.py. It sends writes at a fixed rate until SIGTERM or the end of
 // -duration, and prints one JSON line for each.
 package main
 
