@@ -105,13 +105,13 @@ fn a_slow_follower_catches_up_although_its_snapshot_is_outdated_on_arrival() {
 
         // A transfer takes about nine seconds, and the leader takes a snapshot every three.
         network.limit_bandwidth(0, 130_000.0);
-        let mut follower = paused::start(&network, &PROFILES, 2, paused::store(&disks[2]), snapshot).await;
+        let follower = paused::start(&network, &PROFILES, 2, paused::store(&disks[2]), snapshot).await;
         for second in 0..30 {
-            // No run of the follower is long enough for a whole transfer.
+            // No connection lasts long enough for a whole transfer.
             if second % 8 == 7 {
-                follower.stop().await;
+                network.crash(2);
                 sleep(Duration::from_millis(600)).await;
-                follower = paused::start(&network, &PROFILES, 2, paused::store(&disks[2]), snapshot).await;
+                network.reconnect();
             }
             let applied = leader.status().applied;
             tokio::join!(write_small_entries(leader, 100), sleep(Duration::from_secs(1)));

@@ -106,6 +106,11 @@ impl TestNetwork {
         self.crashed.send_replace(Some(host));
     }
 
+    /// Lets the host of [`Self::crash`] connect again.
+    pub(crate) fn reconnect(&self) {
+        self.crashed.send_replace(None);
+    }
+
     /// From now on, a connection breaks when its bytes have been blocked for this long.
     pub(crate) fn break_blocked_after(&self, limit: Duration) {
         *self.breaks_after.lock().unwrap() = limit;
