@@ -66,7 +66,7 @@ class Cluster(launcher.Cluster):
                 leaders = {status.get("leader") for status in statuses}
                 if len(leaders) == 1 and None not in leaders:
                     await asyncio.gather(*(gateway.get("settled") for gateway in self.gateways))
-                    return members.index(leaders.pop()), int(statuses[0]["raftTerm"])
+                    return members.index(leaders.pop()), max(int(status["raftTerm"]) for status in statuses)
             except CallError:
                 pass
             await asyncio.sleep(0.1)
