@@ -7,7 +7,7 @@ import unittest
 
 
 class Pins(unittest.TestCase):
-    def test_only_our_crates_and_pre_releases_have_exact_versions(self):
+    def test_only_our_crates_openraft_and_pre_releases_have_exact_versions(self):
         metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--format-version=1", "--no-deps"]))
         pinned = {
             dependency["name"]
@@ -15,4 +15,5 @@ class Pins(unittest.TestCase):
             for dependency in package["dependencies"]
             if "path" not in dependency and re.fullmatch(r"=[\d.]+", dependency["req"])
         }
-        self.assertEqual(pinned, set())
+        # Our workarounds depend on the internals of these.
+        self.assertEqual(pinned, {"openraft", "openraft-macros", "openraft-rt", "openraft-rt-tokio"})
