@@ -63,7 +63,7 @@ impl Cluster {
         Ok(response.into_inner().priorities)
     }
 
-    /// Transfers leadership to the voter `to`, or to the most up-to-date voter, and returns the new leader.
+    /// Transfers leadership to the voter `to`, or to the up-to-date voter with the highest priority, and returns the new leader.
     /// If `to` does not take over, another voter does.
     ///
     /// If the response is lost, any leader change seen before the deadline counts as success, because a retry
@@ -90,7 +90,11 @@ impl Cluster {
                 result => return result,
             };
             match self.next_leader(old_leader, to.is_some(), &options).await {
-                Some(leader) if (leader.term, leader.node) > old_leader => return Ok(leader),
+                Some(leader) if (leader.term, leader.node) > old_leader => {
+                    // A leader campaigns again if no target takes over.
+                    let has_failed = leader.node == old_leader.1 && to != Some(leader.node);
+                    return if has_failed { Err(no_response) } else { Ok(leader) };
+                }
                 Some(_) if Instant::now() + TRANSFER_RETRY_AFTER < options.deadline() => {
                     sleep(TRANSFER_RETRY_AFTER).await
                 }

@@ -387,7 +387,7 @@ impl Replica {
         components.ids.take(count, deadline).await
     }
 
-    /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica is the
+    /// Transfers leadership to `to`, or to the up-to-date voter with the highest priority, and waits until another replica is the
     /// leader. Fails with [`TransferError`] if the transfer cannot start or does not finish before
     /// `deadline`.
     pub async fn transfer_leadership(

@@ -72,7 +72,7 @@ pub(crate) struct LeadershipTransfers {
 }
 
 impl LeadershipTransfers {
-    /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica leads.
+    /// Transfers leadership to `to`, or to the best voter, and waits until another replica leads.
     pub(crate) async fn transfer_leadership(
         &self,
         to: Option<NodeId>,
@@ -100,15 +100,21 @@ impl LeadershipTransfers {
     async fn caught_up(&self, node: NodeId) {
         let mut metrics = self.raft.metrics();
         let last = metrics.borrow_watched().last_log_index;
-        loop {
-            let is_behind = (metrics.borrow_watched().replication.as_ref())
-                .and_then(|replication| replication.get(&node))
-                .is_some_and(|matched| matched.as_ref().map(openraft::LogId::index) < last);
-            if !is_behind || metrics.changed().await.is_err() {
-                return;
-            }
-        }
+        while is_behind(&self.raft, node, last) && metrics.changed().await.is_ok() {}
     }
+}
+
+/// Whether this replica replicates to `node`, which has not acknowledged the entry at `index`.
+fn is_behind(raft: &Raft, node: NodeId, index: Option<u64>) -> bool {
+    (raft.metrics().borrow_watched().replication.as_ref())
+        .and_then(|replication| replication.get(&node))
+        .is_some_and(|matched| matched.as_ref().map(openraft::LogId::index) < index)
+}
+
+/// The best candidate that has had no attempt, or else the one that has waited longest. `tried` is oldest first.
+fn next_target(candidates: &[NodeId], tried: &[NodeId]) -> Option<NodeId> {
+    let last_attempt = |candidate: &NodeId| tried.iter().position(|node| node == candidate);
+    candidates.iter().copied().min_by_key(last_attempt)
 }
 
 pub(crate) struct TransferTask {
@@ -181,7 +187,7 @@ impl TransferTask {
                     .map(|now| now.clone())
                     .map_err(|_| TransferError::Stopped);
             }
-            Some(to) if self.voters().contains(&to) => to,
+            Some(to) if self.voters().contains(&to) => self.substitute_if_hung(to),
             Some(to) => return Err(TransferError::NotVoter(to)),
             None => *self.candidates().first().ok_or(TransferError::NoOtherVoter)?,
         };
@@ -191,17 +197,19 @@ impl TransferTask {
             "transferring leadership"
         );
         let mut target = first_target;
-        let mut attempts = 0;
+        let (mut attempts, mut tried) = (0, Vec::new());
         loop {
             if let Some(new) = self.attempt(leader_term, target).await? {
                 return Ok(new);
             }
             attempts += 1;
+            tried.retain(|node| *node != target);
+            tried.push(target);
             let candidates = self.candidates();
             if let Some(named) = to.filter(|to| attempts < NAMED_TARGET_ATTEMPTS && candidates.contains(to)) {
-                target = named;
-            } else if !candidates.is_empty() {
-                target = candidates[attempts % candidates.len()];
+                target = self.substitute_if_hung(named);
+            } else if let Some(next) = next_target(&candidates, &tried) {
+                target = next;
             } else if *self.stopping.borrow() {
                 // The whole cluster is stopping. In any other case keep trying, because openraft cannot
                 // cancel a transfer.
@@ -239,6 +247,16 @@ impl TransferTask {
             Ok(Err(_)) => Err(TransferError::Stopped),
             Err(_) => Ok(None),
         }
+    }
+
+    /// Attempts at a target that is silent and behind would use up the time before this leader campaigns itself.
+    fn substitute_if_hung(&self, named: NodeId) -> NodeId {
+        let is_live = |node: &NodeId| self.peer_table.live_boot(*node).is_some();
+        let last = self.raft.metrics().borrow_watched().last_log_index;
+        if is_live(&named) || !is_behind(&self.raft, named, last) {
+            return named;
+        }
+        self.candidates().into_iter().find(is_live).unwrap_or(named)
     }
 
     fn voters(&self) -> Vec<NodeId> {
@@ -281,5 +299,19 @@ impl TransferTask {
             .collect();
         candidates.sort_unstable_by(|a, b| b.cmp(a));
         candidates.into_iter().map(|(.., node)| node).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_candidate_gets_another_attempt_before_all_have_had_one() {
+        let [a, b, c] = [1, 2, 3].map(NodeId);
+        assert_eq!(next_target(&[a, b], &[b]), Some(a));
+        assert_eq!(next_target(&[a, b, c], &[a]), Some(b));
+        assert_eq!(next_target(&[a, b, c], &[c, a, b]), Some(c));
+        assert_eq!(next_target(&[], &[a]), None);
     }
 }
