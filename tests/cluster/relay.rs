@@ -261,7 +261,8 @@ async fn the_end_of_an_outage_of_all_paths_changes_no_path() {
 async fn a_replica_relays_only_to_its_leader_and_only_while_that_leads() {
     let setup = Setup::new(3, SECOND).await;
     let (leader, follower) = (setup.client.ready().await.unwrap().node.0, setup.follower());
-    assert_eq!(setup.request_tunnel(setup.leader, leader).await.0, "421");
+    assert_eq!(setup.request_tunnel(setup.leader, leader).await.0, "200");
+    sleep(SECOND).await;
     assert_eq!(setup.request_tunnel(follower, leader + 1).await.0, "421");
 
     let (status, mut silent) = setup.request_tunnel(follower, leader).await;

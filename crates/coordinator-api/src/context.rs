@@ -2,8 +2,8 @@
 //!
 //! If another replica leads, a call fails at once, unexecuted, with the leader's id, client address and term.
 //! If there is no leader, the replica holds the call until one is elected or the deadline passes, so an
-//! election causes a slow response instead of an error. Calls are not forwarded: a redirect costs one extra
-//! hop once, whereas a forwarded call would have two deadlines and an ambiguous outcome.
+//! election causes a slow response instead of an error. A redirect costs one extra hop once, so
+//! `quorate-server` forwards only the calls that request it.
 //!
 //! `docs/clients.md` has the client's side of this protocol.
 

@@ -25,6 +25,7 @@ mod priority;
 mod slow_dials;
 mod socket;
 mod tcp;
+mod unsent;
 
 pub use certificate::CertificateName;
 pub use clock::{Clock, SystemClock};
@@ -41,3 +42,4 @@ pub use priority::lower_thread_priority;
 pub use slow_dials::continue_slow_dials;
 pub use socket::{Socket, TcpCounters};
 pub use tcp::Tcp;
+pub use unsent::was_not_delivered;

@@ -7,6 +7,7 @@
 //! - `server` accepts connections, and starts and stops everything.
 //! - `preface` detects a connection's HTTP version, and `streams` routes its requests.
 //! - `divert` detects a request for a tunnel to the leader, and `relay` serves it.
+//! - `forwarding` passes a call on to the replica that its header names.
 //! - `http` has the HTTP endpoints and etcd's JSON gateway.
 //! - `console` collects the console's data.
 
@@ -19,9 +20,11 @@ mod deprecated;
 mod descriptors;
 mod divert;
 mod environment;
+mod forwarding;
 mod health;
 mod http;
 mod keepalive;
+mod lifecycle;
 pub mod limits;
 mod metrics;
 mod preface;
@@ -36,8 +39,10 @@ pub use console::report::program_report_of;
 pub use descriptors::check_descriptors;
 pub use divert::divert_tunnels;
 pub use environment::{Environment, ProgramHooks, SessionStreamLookup};
+pub use forwarding::Forwarder;
 pub use keepalive::Keepalive;
+pub use lifecycle::Lifecycle;
 pub use metrics::family as metric_family;
 pub use preface::{DetectedStream, Protocol, detect_protocol};
 pub use relay::Relay;
-pub use server::{Lifecycle, Listeners, Options, Server, Services};
+pub use server::{Listeners, Options, Server, Services};

@@ -16,6 +16,10 @@ pub const TUNNEL_REQUEST_BYTES_MAX: usize = 4_096;
 pub const TUNNEL_DIAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// A tunnel outlasts a change of leader by this long, so that the old leader's last responses arrive.
 pub const TUNNEL_LINGER: Duration = Duration::from_millis(250);
+/// The maximum number of calls and streams that a replica forwards at once; further ones are rejected as overloaded.
+pub const FORWARDED_CALLS_MAX: u32 = 16_384;
+/// The HTTP/2 flow control window of a forwarded call between the replicas, in each direction.
+pub const FORWARDED_WINDOW_BYTES: u32 = 96 << 10;
 /// The maximum number of concurrent calls on one connection; further ones are rejected as overloaded.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 /// The HTTP/2 flow control window of one stream.

@@ -109,8 +109,8 @@ async fn serve(
         return respond(&mut client, "400 Bad Request").await;
     };
     let mut leadership = replica.leadership();
-    let leader_of = |now: &Leadership| now.leader.clone().filter(|_| !now.is_me);
-    let leader = leader_of(&leadership.borrow());
+    // That may be this replica, because a load balancer chooses where a request arrives.
+    let leader = leadership.borrow().leader.clone();
     let Some(leader) = leader.filter(|leader| leader.node.0 == node) else {
         return respond(&mut client, "421 Misdirected Request").await;
     };
@@ -123,7 +123,7 @@ async fn serve(
         copy_both_ways(client, server, requires_tls).await
     };
     let replaced = async {
-        let is_replaced = |now: &Leadership| leader_of(now).as_ref() != Some(&leader);
+        let is_replaced = |now: &Leadership| now.leader.as_ref() != Some(&leader);
         // The same leader can be back after the linger, as when it has won another election.
         while leadership.wait_for(is_replaced).await.is_ok() {
             sleep(TUNNEL_LINGER).await;

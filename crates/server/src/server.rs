@@ -25,14 +25,16 @@ use crate::accept::{ConnectionLimits, accept, accept_with_permits};
 use crate::connection_end::{EndRecordingStream, classify};
 use crate::console::{Console, ConsoleSources};
 use crate::environment::{Environment, SessionStreamLookup};
+use crate::forwarding::{Forwarder, Receiver};
 use crate::keepalive::Keepalive;
+use crate::lifecycle::{Lifecycle, StreamExecutor};
 use crate::limits::{
     CLIENT_HEADER_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, CONNECTION_WINDOW_BYTES,
     GOAWAY_AGE_MIN, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
 use crate::metrics::MeteredRoutes;
 use crate::preface::{self, Protocol};
-use crate::streams::{ConnectionService, StreamExecutor};
+use crate::streams::ConnectionService;
 use crate::{health, http};
 
 /// How long [`Server::close`] waits for cancelled tasks.
@@ -66,17 +68,6 @@ impl Default for Options {
             keepalive: Keepalive::default(),
         }
     }
-}
-
-/// The shutdown signals and the task tracker that the server shares with its services.
-#[derive(Debug, Clone, Default)]
-pub struct Lifecycle {
-    /// Cancelled at shutdown or after a fatal error. Streams must then end, so that clients go elsewhere.
-    pub stopping: CancellationToken,
-    /// Cancelled after the drain, to abort all tasks that are still running.
-    pub abort: CancellationToken,
-    /// Tracks all tasks except those of client connections. [`Server::close`] joins them.
-    pub tasks: TaskTracker,
 }
 
 /// The services that the caller of [`Server::start`] provides for the client port.
@@ -147,9 +138,19 @@ impl Server {
             listener: listeners.http.as_ref().and_then(|http| http.local_address().ok()),
         });
         tasks.spawn(abort.clone().run_until_cancelled_owned(console_task));
+        let forwarder = Forwarder::new(replica.clone(), routes.clone(), &server.lifecycle);
+        let receiver = Receiver {
+            replica: replica.clone(),
+            routes: routes.clone(),
+            client_tasks: server.clients.clone(),
+            draining: server.draining.clone(),
+            abort: abort.clone(),
+        };
+        tasks.spawn(receiver.run());
         let routers = http::routers(replica, routes.clone(), environment, console);
         let connections = ConnectionHandler {
             routes,
+            forwarder: Some(forwarder),
             http_routes: routers.client_port,
             streams_max: STREAMS_PER_CONNECTION_MAX,
             keepalive: server.options.keepalive,
@@ -233,6 +234,7 @@ async fn end_streams_on_fault(replica: Replica, stopping: CancellationToken) {
 #[derive(Clone)]
 struct ConnectionHandler {
     routes: MeteredRoutes,
+    forwarder: Option<Forwarder>,
     http_routes: Router,
     streams_max: u32,
     keepalive: Keepalive,
@@ -255,6 +257,7 @@ impl ConnectionHandler {
         let open_streams = TaskTracker::new();
         let service = ConnectionService {
             routes: self.routes.clone(),
+            forwarder: self.forwarder.clone(),
             http_routes: self.http_routes.clone(),
             connection: served.connection(),
             certificate_name,
@@ -370,6 +373,7 @@ mod tests {
         let tasks = TaskTracker::new();
         let connections = ConnectionHandler {
             routes: MeteredRoutes::new(Routes::new(health), &[], &[]),
+            forwarder: None,
             http_routes: Router::new(),
             streams_max: 3,
             keepalive: Keepalive::default(),

@@ -19,31 +19,18 @@ use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 use tower::ServiceExt;
 
+use crate::forwarding::Forwarder;
 use crate::metrics::MeteredRoutes;
-
-#[derive(Clone)]
-pub(crate) struct StreamExecutor {
-    /// The tasks of all connections, which the server waits for at shutdown.
-    pub(crate) tasks: TaskTracker,
-    pub(crate) open_streams: TaskTracker,
-}
-
-impl<F> hyper::rt::Executor<F> for StreamExecutor
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    fn execute(&self, stream: F) {
-        self.tasks.spawn(self.open_streams.track_future(stream));
-    }
-}
 
 /// Routes the requests of a connection, of either HTTP version.
 pub(crate) struct ConnectionService {
     pub(crate) routes: MeteredRoutes,
+    /// Without one, this replica serves every call.
+    pub(crate) forwarder: Option<Forwarder>,
     pub(crate) http_routes: Router,
     pub(crate) connection: Connection,
     pub(crate) certificate_name: Option<CertificateName>,
-    /// Shared with this connection's [`StreamExecutor`].
+    /// Shared with this connection's executor.
     pub(crate) open_streams: TaskTracker,
     pub(crate) streams_max: usize,
 }
@@ -74,7 +61,10 @@ impl ConnectionService {
             request.extensions_mut().insert(name.clone());
         }
         if is_grpc {
-            return self.routes.call(request);
+            return match &self.forwarder {
+                Some(forwarder) => forwarder.call(request.map(Body::new)),
+                None => self.routes.call(request),
+            };
         }
         let response = self.http_routes.clone().oneshot(request);
         Box::pin(async move {

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::addresses::locator::Locator;
 use super::bootstrap::Bootstrap;
+use super::peer_server::call_connections::CallConnections;
 use super::peer_server::report::ConsoleReporter;
 use crate::base::config::ReplicaConfig;
 use crate::base::damage::DamageStatus;
@@ -41,6 +42,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) members: watch::Sender<Vec<Member>>,
     pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
     pub(crate) reporter: ConsoleReporter,
+    pub(crate) call_connections: CallConnections,
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
     pub(crate) program_warnings: OnceLock<Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>>,
     /// True while the embedding program could not work as the leader. `None` without a program.

@@ -17,6 +17,7 @@ use super::addresses::locator::Locator;
 use super::bootstrap::Bootstrap;
 use super::handle::Replica;
 use super::inner::ReplicaInner;
+use super::peer_server::call_connections::CallConnections;
 use super::peer_server::port;
 use super::peer_server::report::ConsoleReporter;
 use super::peer_server::service::PeerService;
@@ -97,6 +98,7 @@ impl Replica {
             members: watch::Sender::default(),
             last_change: watch::Sender::default(),
             reporter: ConsoleReporter::default(),
+            call_connections: CallConnections::default(),
             auth_warnings: OnceLock::new(),
             program_warnings: OnceLock::new(),
             program_declines: watch::Sender::default(),
@@ -123,6 +125,7 @@ impl Replica {
             bootstrap,
             store: Arc::clone(&inner.store),
             reporter: inner.reporter.clone(),
+            call_connections: inner.call_connections.clone(),
             checks: StartupChecks {
                 store: Arc::clone(&inner.store),
                 logs: Arc::clone(&inner.logs),

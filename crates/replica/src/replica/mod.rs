@@ -7,6 +7,7 @@ mod backups;
 pub(crate) mod bootstrap;
 mod components;
 mod deprecated;
+pub(crate) mod forwarding;
 pub(crate) mod handle;
 mod health_status;
 mod inner;

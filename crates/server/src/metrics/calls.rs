@@ -11,6 +11,7 @@ use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
 use prost_reflect::DescriptorPool;
 use quorate_host::BoxFuture;
 use quorate_types::Histogram;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -18,6 +19,7 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use crate::descriptors;
+use crate::limits::FORWARDED_CALLS_MAX;
 
 /// The `grpc_code` label of each status code, as etcd spells it.
 pub(super) const GRPC_CODE_LABELS: [&str; 17] = [
@@ -78,6 +80,8 @@ pub(crate) struct MeteredRoutes {
     /// Keyed by path, or by `/SERVICE` for a program's methods without descriptors. Other paths are not counted,
     /// so a client cannot add series.
     methods: Arc<HashMap<String, Arc<Method>>>,
+    /// Each call that this replica forwards holds one. The replica that serves the call counts it by its method.
+    pub(crate) forwarding_permits: Arc<Semaphore>,
 }
 
 impl MeteredRoutes {
@@ -118,7 +122,11 @@ impl MeteredRoutes {
             }
         }
         let methods = Arc::new(methods);
-        Self { routes, methods }
+        Self {
+            routes,
+            methods,
+            forwarding_permits: Arc::new(Semaphore::new(FORWARDED_CALLS_MAX as usize)),
+        }
     }
 
     pub(crate) fn has_method(&self, path: &str) -> bool {

@@ -13,6 +13,7 @@ use quorate_replica::{Replica, Status};
 use quorate_types::Histogram;
 
 use crate::environment::Environment;
+use crate::limits::FORWARDED_CALLS_MAX;
 pub(crate) use calls::MeteredRoutes;
 use family::{Family, Value};
 pub(crate) use format::Format;
@@ -36,6 +37,11 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
         "quorate_relayed_connections",
         "Connections that this replica relays for clients that cannot reach the leader",
         environment.relay.tunnel_count() as f64,
+    ));
+    families.push(Family::gauge(
+        "quorate_forwarded_calls",
+        "Open calls and streams that this replica forwards to another replica",
+        f64::from(FORWARDED_CALLS_MAX) - routes.forwarding_permits.available_permits() as f64,
     ));
     families.extend(process::families());
     families.extend(etcd::traffic_families(replica, &status));

@@ -1,5 +1,6 @@
 //! The server on the peer port. It checks each caller's cluster and node id, and dispatches the call.
 
+pub(crate) mod call_connections;
 pub(crate) mod forwarded;
 mod log_report;
 pub(crate) mod port;

@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tonic::transport::server::Connected;
 
+use super::call_connections::{self, read_caller};
 use super::service::{PeerService, RemoteAddress};
 use crate::base::tasks::TaskGroup;
 use crate::consensus::transport::wire::peer_server::PeerServer;
@@ -41,7 +42,7 @@ pub(crate) fn serve(
 ) -> impl Future<Output = ()> + Send + 'static {
     let (stop, tasks) = (task_group.stop_token(), task_group.tracker());
     async move {
-        let calls = PeerServer::new(service)
+        let calls = PeerServer::new(service.clone())
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let server = tonic::transport::Server::builder()
@@ -57,7 +58,7 @@ pub(crate) fn serve(
             Ok(stream) => match Arc::clone(&permits).try_acquire_owned() {
                 Ok(permit) => {
                     let connection = Connection::new(stream, permit, &stop, &tasks);
-                    tasks.spawn(forward_if_http2(connection, grpc.clone()));
+                    tasks.spawn(dispatch(connection, service.clone(), grpc.clone()));
                 }
                 Err(_) => tracing::debug!("too many connections on the peer port; closed a new one"),
             },
@@ -80,22 +81,38 @@ pub(crate) fn serve(
     }
 }
 
-async fn forward_if_http2(mut connection: Connection, grpc: mpsc::Sender<Connection>) {
-    if speaks_http2(&mut connection).await {
+async fn dispatch(mut connection: Connection, service: PeerService, grpc: mpsc::Sender<Connection>) {
+    let Some(preface) = read_preface(&mut connection).await else {
+        return;
+    };
+    if preface == PREFACE {
         connection.stream.unread(PREFACE);
         let _ = grpc.send(connection).await;
+    } else if let Ok(Err(error)) = timeout(PREFACE_TIMEOUT, accept_calls(connection, &service)).await {
+        tracing::debug!(%error, "rejected a connection for forwarded calls");
     }
 }
 
-/// Reads the HTTP/2 preface. A wrong first byte fails at once.
-async fn speaks_http2(connection: &mut (impl AsyncRead + Unpin)) -> bool {
+async fn accept_calls(mut connection: Connection, service: &PeerService) -> io::Result<()> {
+    let caller = read_caller(&mut connection).await?;
+    let admitted = service.admit_member(&caller.request(caller.to, ()));
+    let (_, from) = admitted.map_err(io::Error::other)?;
+    let socket = connection.stream.socket();
+    let stream = Stream::new(connection).with_socket(socket);
+    service.call_connections.accept(from, stream).await
+}
+
+/// Reads the preface of one of the port's protocols. A wrong first byte fails at once.
+async fn read_preface(connection: &mut (impl AsyncRead + Unpin)) -> Option<&'static [u8]> {
     let reading = async {
-        let mut rest = [0; PREFACE.len() - 1];
-        connection.read_u8().await.is_ok_and(|first| first == PREFACE[0])
-            && connection.read_exact(&mut rest).await.is_ok()
-            && rest == PREFACE[1..]
+        let first = connection.read_u8().await.ok()?;
+        let known: [&[u8]; 2] = [PREFACE, call_connections::MAGIC];
+        let preface = known.into_iter().find(|preface| preface[0] == first)?;
+        let mut rest = vec![0; preface.len() - 1];
+        connection.read_exact(&mut rest).await.ok()?;
+        (rest == preface[1..]).then_some(preface)
     };
-    timeout(PREFACE_TIMEOUT, reading).await.unwrap_or(false)
+    timeout(PREFACE_TIMEOUT, reading).await.ok()?
 }
 
 /// An accepted connection that breaks when the replica stops.
@@ -202,9 +219,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_http2_is_accepted_and_silent_connections_time_out() {
+    async fn only_known_protocols_are_accepted_and_silent_connections_time_out() {
         let no_wait = Duration::ZERO;
-        let cases: [(&str, &[u8], bool, Duration); 7] = [
+        let cases: [(&str, &[u8], bool, Duration); 9] = [
+            ("forwarded calls", call_connections::MAGIC, true, no_wait),
+            ("a tunnel", b"CONNECT node-1", false, no_wait),
             ("HTTP/2", PREFACE, true, no_wait),
             ("an older version's non-gRPC protocol", b"Q", false, no_wait),
             ("nothing", b"", false, PREFACE_TIMEOUT),
@@ -218,7 +237,7 @@ mod tests {
             far.write_all(sent).await.unwrap();
             let begun = Instant::now();
             assert_eq!(
-                (speaks_http2(&mut near).await, begun.elapsed()),
+                (read_preface(&mut near).await.is_some(), begun.elapsed()),
                 (want, want_after),
                 "{name}"
             );

@@ -12,6 +12,7 @@ use quorate_store::Store;
 use quorate_types::{Index, Member, NodeId, Term};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::call_connections::CallConnections;
 use super::log_report::log_report;
 use super::report::ConsoleReporter;
 use super::startup_checks::StartupChecks;
@@ -33,6 +34,7 @@ pub(crate) struct PeerService {
     pub(crate) bootstrap: Arc<Bootstrap>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) reporter: ConsoleReporter,
+    pub(crate) call_connections: CallConnections,
     pub(crate) checks: StartupChecks,
 }
 
@@ -75,7 +77,7 @@ impl PeerService {
 
     /// Like [`Self::admit`], but also requires a current member, so that a removed replica cannot forward
     /// requests. Returns the caller's node id too.
-    fn admit_member<T>(&self, request: &Request<T>) -> Result<(Arc<Components>, NodeId), Status> {
+    pub(super) fn admit_member<T>(&self, request: &Request<T>) -> Result<(Arc<Components>, NodeId), Status> {
         let (_, Caller { from, .. }) = self.admit(request)?;
         let components = self.components()?;
         check_member(components, from)?;

@@ -1,0 +1,76 @@
+//! What a replica states about the client of a call that it forwards.
+//!
+//! The statement is the request's whole path, which the forwarding replica builds. No header of a client affects it.
+
+use http::{Request, Uri};
+use prost::Message;
+use quorate_host::{CertificateName, Connection, ServedConnection};
+
+/// This is a format between releases.
+#[derive(Clone, PartialEq, Message)]
+struct Envelope {
+    #[prost(string, tag = "1")]
+    method: String,
+    #[prost(string, optional, tag = "2")]
+    address: Option<String>,
+    #[prost(string, optional, tag = "3")]
+    certificate_name: Option<String>,
+}
+
+/// Returns `None` if the method's name is too long for a path.
+pub(super) fn seal<B>(request: &mut Request<B>) -> Option<()> {
+    let extensions = std::mem::take(request.extensions_mut());
+    let envelope = Envelope {
+        method: request.uri().path().to_owned(),
+        address: (extensions.get().and_then(Connection::remote)).map(|address| address.to_string()),
+        certificate_name: extensions.get().and_then(CertificateName::get).map(str::to_owned),
+    };
+    let encoded = base16ct::lower::encode_string(&envelope.encode_to_vec());
+    *request.uri_mut() = format!("http://replica/{encoded}").parse().ok()?;
+    Some(())
+}
+
+/// Makes `request` look like one from the client. The result stands for the client's connection during the call.
+pub(super) fn open<B>(request: &mut Request<B>) -> Option<ServedConnection> {
+    let encoded = base16ct::lower::decode_vec(request.uri().path().strip_prefix('/')?).ok()?;
+    let envelope = Envelope::decode(&encoded[..]).ok()?;
+    *request.uri_mut() = Uri::builder().path_and_query(envelope.method).build().ok()?;
+    if let Some(verified) = envelope.certificate_name {
+        let name = CertificateName::default();
+        name.set(verified);
+        request.extensions_mut().insert(name);
+    }
+    let served = ServedConnection::new(envelope.address.and_then(|address| address.parse().ok()));
+    // The end of a forwarded stream says nothing about the client.
+    let _ = served.connection().mark_relayed();
+    request.extensions_mut().insert(served.connection());
+    Some(served)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_cannot_send_an_envelope_of_its_own() {
+        let (mut request, root) = (
+            Request::post("/a.B/C").body(()).unwrap(),
+            CertificateName::default(),
+        );
+        root.set("root".to_owned());
+        request.extensions_mut().insert(root);
+        seal(&mut request).unwrap();
+        let mut forged = Request::post(request.uri()).body(()).unwrap();
+        seal(&mut forged).unwrap();
+        open(&mut forged).unwrap();
+        assert_eq!(forged.uri().path(), request.uri().path());
+        assert!(forged.extensions().get::<CertificateName>().is_none());
+
+        open(&mut request).unwrap();
+        assert_eq!(request.uri().path(), "/a.B/C");
+        assert_eq!(
+            request.extensions().get().and_then(CertificateName::get),
+            Some("root")
+        );
+    }
+}

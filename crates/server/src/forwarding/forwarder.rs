@@ -1,0 +1,193 @@
+//! Decides which replica serves a call.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderValue, Request, Response};
+use quorate_api::v1::error_detail::Kind;
+use quorate_api::{grpc_timeout, overloaded, status_with_detail, v1};
+use quorate_host::BoxFuture;
+use quorate_replica::{Leadership, Replica, own_node};
+use quorate_types::NodeId;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Status};
+
+use super::envelope;
+use super::exchange::{exchange, not_executed};
+use super::links::{Link, Links};
+use crate::lifecycle::Lifecycle;
+use crate::limits::FORWARDED_CALLS_MAX;
+use crate::metrics::MeteredRoutes;
+
+const HEADER: &str = "quorate-forward";
+/// How long a call without a timeout waits for a leader, and the longest wait of any call.
+const WAIT_DEFAULT: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+/// A call outlasts a change of leader, or the start of this replica's shutdown, by this long, so that it can finish.
+const LINGER: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Target {
+    Leader,
+    Node(NodeId),
+}
+
+/// Serves a gRPC call here, or at the replica that its header `quorate-forward` names. Cheap to clone.
+#[derive(Clone)]
+pub struct Forwarder(Arc<Inner>);
+
+struct Inner {
+    replica: Replica,
+    routes: MeteredRoutes,
+    links: Links,
+    permits: Arc<Semaphore>,
+    stopping: CancellationToken,
+}
+
+impl Forwarder {
+    pub(crate) fn new(replica: Replica, routes: MeteredRoutes, lifecycle: &Lifecycle) -> Self {
+        Self(Arc::new(Inner {
+            links: Links::new(replica.clone(), lifecycle.clone()),
+            permits: Arc::clone(&routes.forwarding_permits),
+            stopping: lifecycle.stopping.clone(),
+            replica,
+            routes,
+        }))
+    }
+
+    /// No handler sees the header, so none passes it on to a call of its own.
+    #[must_use]
+    pub fn call(&self, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        let Some(target) = request.headers_mut().remove(HEADER).as_ref().map(parse) else {
+            return self.0.routes.call(request);
+        };
+        if matches!(target, Ok(Target::Node(node)) if own_node(&self.0.replica).is_none_or(|own| own == node))
+        {
+            return self.0.routes.call(request);
+        }
+        let inner = Arc::clone(&self.0);
+        let forwarding = async move { inner.forward(target?, request).await };
+        Box::pin(async { forwarding.await.unwrap_or_else(Status::into_http) })
+    }
+}
+
+impl Inner {
+    async fn forward(&self, target: Target, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        let began = Instant::now();
+        let call_timeout = grpc_timeout(&MetadataMap::from_headers(request.headers().clone()));
+        // The client gets the reason before its own timeout.
+        let wait = call_timeout.map_or(WAIT_DEFAULT, |limit| limit.mul_f64(0.9).min(WAIT_MAX));
+        let mut why = "no leader is known".to_owned();
+        let found = self
+            .stopping
+            .run_until_cancelled(timeout(wait, self.find(target, &mut why)))
+            .await;
+        let found = found.ok_or_else(|| not_executed("this replica is stopping"))?;
+        let found = found.map_err(|_| not_executed(&why))??;
+        if let Some(call_timeout) = call_timeout {
+            let mut shortened = tonic::Request::new(());
+            shortened.set_timeout(call_timeout.saturating_sub(began.elapsed()));
+            request
+                .headers_mut()
+                .extend(shortened.into_parts().0.into_headers());
+        }
+        let Some((node, link)) = found else {
+            return Ok(self.routes.call(request).await);
+        };
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| {
+            overloaded(format!(
+                "this replica already forwards {FORWARDED_CALLS_MAX} calls"
+            ))
+        })?;
+        envelope::seal(&mut request).ok_or_else(|| Status::unimplemented("the method's name is too long"))?;
+        exchange(link, request, permit, self.wait_for_cut(target, node)).await
+    }
+
+    /// Returns `None` if this replica is the target. `why` is the reason for the wait so far.
+    async fn find(&self, target: Target, why: &mut String) -> Result<Option<(NodeId, Link)>, Status> {
+        let unreachable = |node, cause: &str| format!("this replica cannot reach node {node}: {cause}");
+        if let Target::Node(node) = target {
+            if !self
+                .replica
+                .members()
+                .borrow()
+                .iter()
+                .any(|member| member.node == node)
+            {
+                return Err(not_executed(&format!(
+                    "node {node} is not a member of this cluster"
+                )));
+            }
+            *why = unreachable(node, "no response");
+            let link = self.links.to(node).await;
+            return Ok(Some((
+                node,
+                link.map_err(|cause| not_executed(&unreachable(node, &cause)))?,
+            )));
+        }
+        let mut leadership = self.replica.leadership();
+        loop {
+            let now = leadership.borrow_and_update().clone();
+            if now.is_me {
+                return Ok(None);
+            }
+            let dialling = async {
+                let Some(leader) = now.leader else {
+                    return std::future::pending().await;
+                };
+                *why = unreachable(leader.node, "no response");
+                loop {
+                    match self.links.to(leader.node).await {
+                        Ok(link) => return (leader.node, link),
+                        Err(cause) => *why = unreachable(leader.node, &cause),
+                    }
+                    sleep(REDIAL_PAUSE).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                Ok(()) = leadership.changed() => {}
+                found = dialling => return Ok(Some(found)),
+            }
+        }
+    }
+
+    /// A frozen leader never ends its calls. A client that names a node follows the leader itself.
+    fn wait_for_cut(&self, target: Target, node: NodeId) -> BoxFuture<'static, &'static str> {
+        let (stopping, mut leadership) = (self.stopping.clone(), self.replica.leadership());
+        Box::pin(async move {
+            let is_replaced =
+                |now: &Leadership| now.leader.as_ref().is_some_and(|leader| leader.node != node);
+            let why = tokio::select! {
+                biased;
+                () = stopping.cancelled() => "the forwarding replica is stopping",
+                _ = leadership.wait_for(is_replaced), if target == Target::Leader => "the leader changed",
+            };
+            sleep(LINGER).await;
+            why
+        })
+    }
+}
+
+fn parse(header: &HeaderValue) -> Result<Target, Status> {
+    if header == "leader" {
+        return Ok(Target::Leader);
+    }
+    let node = header.to_str().ok().and_then(|text| text.parse().ok());
+    node.map(NodeId).map(Target::Node).ok_or_else(|| {
+        let kind = Kind::Malformed(v1::Malformed {
+            field: HEADER.to_owned(),
+        });
+        status_with_detail(
+            Code::InvalidArgument,
+            format!("{HEADER} must be `leader` or a node id"),
+            kind,
+        )
+    })
+}

@@ -1,0 +1,101 @@
+//! The connections over which this replica forwards calls: one for each other member, dialled at first use.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::Shared;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use quorate_host::{BoxFuture, KeepaliveStream, PING_TIMEOUT_OFF};
+use quorate_replica::{Replica, dial_for_calls};
+use quorate_types::NodeId;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tower::BoxError;
+
+use crate::lifecycle::Lifecycle;
+use crate::limits::{CLIENT_HEADER_BYTES_MAX, FORWARDED_CALLS_MAX, FORWARDED_WINDOW_BYTES, PING_INTERVAL};
+
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// More than all streams together can fill, so that unread streams block no other.
+pub(super) const LINK_WINDOW_BYTES: u32 = (1 << 31) - 1;
+const _: () = assert!(FORWARDED_CALLS_MAX * FORWARDED_WINDOW_BYTES < LINK_WINDOW_BYTES);
+/// Above what a client can send, so that no client's headers end the shared connection.
+pub(super) const LINK_HEADER_BYTES_MAX: u32 = 2 * CLIENT_HEADER_BYTES_MAX;
+
+pub(super) type Link = SendRequest<Body>;
+type Dial = Shared<BoxFuture<'static, Result<Link, String>>>;
+
+pub(super) struct Links {
+    replica: Replica,
+    lifecycle: Lifecycle,
+    runtime: Handle,
+    dials: Mutex<BTreeMap<NodeId, Dial>>,
+}
+
+impl Links {
+    pub(super) fn new(replica: Replica, lifecycle: Lifecycle) -> Self {
+        Self {
+            replica,
+            lifecycle,
+            runtime: Handle::current(),
+            dials: Mutex::default(),
+        }
+    }
+
+    /// Concurrent callers share one dial. The error is the reason in words.
+    pub(super) fn to(&self, node: NodeId) -> Dial {
+        let mut dials = self.dials.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_open = |link: Link| !link.is_closed();
+        dials.retain(|_, dial| {
+            dial.clone()
+                .now_or_never()
+                .is_none_or(|ended| ended.is_ok_and(is_open))
+        });
+        dials.entry(node).or_insert_with(|| self.start_dial(node)).clone()
+    }
+
+    fn start_dial(&self, node: NodeId) -> Dial {
+        let (replica, (report, dialled)) = (self.replica.clone(), oneshot::channel());
+        let running = async move {
+            match timeout(DIAL_TIMEOUT, connect(replica, node)).await {
+                Ok(Ok((link, connection))) => {
+                    let _ = report.send(Ok(link));
+                    connection.await;
+                }
+                Ok(Err(error)) => _ = report.send(Err(error.to_string())),
+                Err(_) => _ = report.send(Err(format!("no connection within {DIAL_TIMEOUT:?}"))),
+            }
+        };
+        let running = self.lifecycle.abort.clone().run_until_cancelled_owned(running);
+        self.lifecycle.tasks.spawn_on(running, &self.runtime);
+        let stopped = |_| Err("this replica has stopped".to_owned());
+        dialled
+            .map(move |result| result.unwrap_or_else(stopped))
+            .boxed()
+            .shared()
+    }
+}
+
+async fn connect(replica: Replica, node: NodeId) -> Result<(Link, BoxFuture<'static, ()>), BoxError> {
+    let stream = dial_for_calls(&replica, node).await?;
+    let socket = stream.socket();
+    let stream = KeepaliveStream::new(stream, socket, PING_INTERVAL, || PING_INTERVAL);
+    let (link, connection) = Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(FORWARDED_WINDOW_BYTES)
+        .initial_connection_window_size(LINK_WINDOW_BYTES)
+        .max_header_list_size(LINK_HEADER_BYTES_MAX)
+        // Clients may cancel any number of calls.
+        .max_local_error_reset_streams(None)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT_OFF)
+        .keep_alive_while_idle(true)
+        .handshake(TokioIo::new(stream))
+        .await?;
+    Ok((link, connection.map(drop).boxed()))
+}
