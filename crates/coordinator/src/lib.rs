@@ -101,7 +101,7 @@ pub use txn::ObjectCounts;
 pub use work::command::{BuiltIndex, CopyChange, WorkCommand, WorkMove, WorkReply, WorkReport, WorkStatus};
 pub use work::copy::{CopyAction, CopyFailures, WorkCopy};
 pub use work::crashes::{Crashes, LoadCrashes};
-pub use work::drains::PROCESS_CAPACITY;
+pub use work::drains::{CLIENT_PROCESS_CAPACITY, PROCESS_CAPACITY};
 pub use work::failure::{Fault, Retry, WorkFailure, backoff_end};
 pub use work::faults::WorkerFaults;
 pub use work::item::{WorkItemId, WorkKind};

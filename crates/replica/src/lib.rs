@@ -60,8 +60,10 @@ pub use replica::forwarding::{accept_call_connections, dial_for_calls, own_node}
 pub use replica::handle::{Replica, StaleRead};
 pub use replica::leader_priority::{decline_leadership, leader_priorities};
 pub use replica::reports::ReportError;
+pub use replica::session_evidence::{restore_session_ttl, track_process};
 pub use replica::status::{PeerStatus, Readiness, Status};
 pub use requests::forward::request_ids::{IssuedRequestId, RequestIds};
+pub use services::client_processes::ProcessStream;
 pub use services::leases::fenced::{FencedProgram, fenced_lease_id, is_fenced, ordinary_lease_id};
 pub use services::leases::request::HeartbeatOutcome;
 pub use services::leases::request::{HolderEvent, HolderEventKind, KvLeaseTime};

@@ -37,11 +37,10 @@ pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, S
         return Err(format!("must be at most {LABELS_MAX}"));
     }
     let mut all: Vec<_> = labels.into_values().collect();
-    if let Some(process) = metadata.get(PROCESS_HEADER) {
-        let process = process.to_str().ok().and_then(|text| text.parse().ok());
+    if metadata.contains_key(PROCESS_HEADER) {
         all.push((
             PROCESS_CAPACITY.to_owned(),
-            process.ok_or_else(|| format!("must have a 64-bit number in `{PROCESS_HEADER}`"))?,
+            process(metadata).ok_or_else(|| format!("must have a 64-bit number in `{PROCESS_HEADER}`"))?,
         ));
     }
     for (header, capacity) in [
@@ -55,6 +54,11 @@ pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, S
         }
     }
     Ok(all)
+}
+
+/// The id of the client's process, if the call has a valid one.
+pub(crate) fn process(metadata: &MetadataMap) -> Option<u64> {
+    metadata.get(PROCESS_HEADER)?.to_str().ok()?.parse().ok()
 }
 
 /// The zone of a `JoinPool` call, which may have none, or the rule that it breaks.

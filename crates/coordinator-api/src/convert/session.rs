@@ -1,7 +1,9 @@
 //! Converts workers and their sessions to and from protobuf messages.
 
+use std::collections::BTreeMap;
+
 use quorate_api::v1;
-use quorate_coordinator::{LeaseId, Session, Worker, WorkerKind};
+use quorate_coordinator::{CLIENT_PROCESS_CAPACITY, LeaseId, Session, Worker, WorkerKind};
 use quorate_types::Epoch;
 use quorate_types::limits::{ADDRESS_BYTES_MAX, WORKER_CAPACITIES_MAX, WORKER_TEXT_BYTES_MAX};
 
@@ -16,7 +18,7 @@ proto_enums! {
 proto_messages! {
     self; // Names the converted value. Fields before a `;` are copied under the same name.
 
-    Worker => v1::Worker { kind, name, address, zone, resource_group, capacity }
+    Worker => v1::Worker { kind, name, address, zone, resource_group; capacity: own_capacities(self.capacity) }
     Session => v1::Session { epoch, worker, ttl_ms; session_id: self.id, opened_at_ms: self.opened_at }
 }
 
@@ -31,6 +33,21 @@ impl_reads! {
         let (sessions, next_token) = page::read(self.page.as_ref(), |page| image.list_sessions(kind, page))?;
         respond { sessions, next_token }
     }
+}
+
+fn own_capacities(mut stored: BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+    stored.remove(CLIENT_PROCESS_CAPACITY);
+    stored
+}
+
+/// Stores the id of the worker's process, if its capacities leave room. Otherwise it has its TTL after a failover.
+pub(crate) fn with_process(mut worker: Worker, process: Option<u64>) -> Worker {
+    if let Some(process) = process.filter(|_| worker.capacity.len() < WORKER_CAPACITIES_MAX) {
+        worker
+            .capacity
+            .insert(CLIENT_PROCESS_CAPACITY.to_owned(), process);
+    }
+    worker
 }
 
 /// The first request on a worker's stream.

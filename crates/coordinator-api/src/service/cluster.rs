@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::stream;
 use quorate_api::v1;
 use quorate_host::{Connection, entropy};
-use quorate_replica::{Leadership, Unavailable};
+use quorate_replica::{Leadership, ProcessStream, Unavailable, track_process};
 use quorate_server::Lifecycle;
 use quorate_server::status_message::{self, ClusterMembers};
 use quorate_types::{Member, NodeId};
@@ -21,6 +21,7 @@ use tonic::{Request, Response, Status};
 
 use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
+use crate::convert::labels;
 use crate::{deadline, status};
 
 /// An unchanged topology is resent this often: within the 5 s that `cluster.proto` promises, despite transit.
@@ -82,7 +83,10 @@ impl v1::cluster_server::Cluster for Cluster {
         let mut debounced = self.debounced.clone();
         // The first message covers everything published so far.
         debounced.mark_unchanged();
+        let connection = request.extensions().get::<Connection>();
+        let process = labels::process(request.metadata()).zip(connection.cloned());
         let watch = TopologyWatch {
+            _process: process.map(|(id, connection)| track_process(self.context.replica(), id, connection)),
             context: self.context.clone(),
             listeners: Arc::clone(&self.listeners),
             skip_stagger: request.get_ref().hurried,
@@ -105,7 +109,7 @@ impl v1::cluster_server::Cluster for Cluster {
             }
         }
         response.metadata_mut().insert("quorate-forwards", 1.into());
-        if let Some(connection) = request.extensions().get::<Connection>() {
+        if let Some(connection) = connection {
             let id = connection.id().into();
             response.metadata_mut().insert("quorate-connection-id", id);
         }
@@ -136,6 +140,7 @@ impl v1::cluster_server::Cluster for Cluster {
 }
 
 struct TopologyWatch {
+    _process: Option<ProcessStream>,
     context: ServiceContext,
     listeners: Arc<()>,
     skip_stagger: bool,

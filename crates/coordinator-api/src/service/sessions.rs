@@ -9,6 +9,7 @@ use tonic::{Request, Response, Streaming};
 
 use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
+use crate::convert::labels;
 use crate::session::registry::StreamRegistry;
 use crate::session::stream::AttachStream;
 
@@ -25,7 +26,14 @@ impl v1::sessions_server::Sessions for Sessions {
     async fn attach(&self, request: Request<Streaming<v1::AttachRequest>>) -> RpcResult<Self::AttachStream> {
         let registry = Arc::clone(&self.registry);
         let connection = request.extensions().get::<Connection>().cloned();
-        let stream = AttachStream::new(request.into_inner(), connection, self.context.clone(), registry);
+        let process = labels::process(request.metadata());
+        let stream = AttachStream::new(
+            request.into_inner(),
+            connection,
+            process,
+            self.context.clone(),
+            registry,
+        );
         let messages = stream::unfold(stream, |mut stream| async move {
             let message = stream.next().await?;
             Some((message, stream))

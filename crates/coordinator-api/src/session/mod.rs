@@ -1,6 +1,7 @@
 //! The streams of worker sessions: keepalives, reports, and updates of assignments and segment maps.
 
 mod lifecycle;
+mod mass_breaks;
 mod notifier;
 pub(crate) mod order_window;
 pub(crate) mod path_changes;

@@ -5,7 +5,8 @@
 //! - The session has no newer stream, so a worker that has already reconnected is not affected.
 //! - This replica is the leader and is not stopping. Otherwise the break says nothing about the worker.
 //! - The server did not close the connection as unresponsive. A slow worker keeps its full TTL.
-//! - The connection is neither relayed nor being replaced by a relayed one.
+//! - The stream is not forwarded, and its connection is neither relayed nor being replaced by a relayed one.
+//! - It is not one of [most streams that break at once](super::mass_breaks).
 //!
 //! One task watches the state for all streams, and records in [`super::pending_updates`] which assignment
 //! changes each worker must be sent.
@@ -17,7 +18,7 @@ use std::time::Duration;
 use quorate_coordinator::{LeaseId, PoolView, Resource, ResourceChange, ResourceKind};
 use quorate_host::{Connection, EndReason};
 use quorate_machine::StateImage;
-use quorate_replica::{Replica, Sessions, WatchCancelled, Watcher};
+use quorate_replica::{Replica, Sessions, WatchCancelled, Watcher, restore_session_ttl};
 use quorate_state::Change;
 use quorate_types::{Epoch, Revision};
 use tokio::runtime::Handle;
@@ -27,6 +28,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::mass_breaks::MassBreaks;
 use super::path_changes::PathChanges;
 use super::pending_updates::{PendingUpdates, RecentHistory};
 use super::probes::{Prober, Probes, serve_planner};
@@ -50,6 +52,8 @@ const CONCURRENT_UPDATES_MAX: usize = 1;
 #[derive(Debug)]
 pub(crate) struct StreamRegistry {
     state: Mutex<State>,
+    /// Locked while a session is suspected or restored, so that no suspicion follows its own undoing.
+    breaks: Mutex<MassBreaks>,
     pub(super) pending_updates: Arc<PendingUpdates>,
     pub(crate) path_changes: Arc<PathChanges>,
     /// A stream holds a permit while it builds an assignment message.
@@ -88,6 +92,7 @@ impl StreamRegistry {
     pub(crate) fn new(tasks: TaskTracker) -> Self {
         Self {
             state: Mutex::default(),
+            breaks: Mutex::default(),
             pending_updates: Arc::default(),
             path_changes: Arc::default(),
             update_permits: Arc::new(Semaphore::new(CONCURRENT_UPDATES_MAX)),
@@ -146,6 +151,27 @@ impl StreamRegistry {
     fn lock(&self) -> MutexGuard<'_, State> {
         // No code panics while it holds the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn count_break(&self, session: LeaseId, sessions: &Sessions) {
+        let streams = self.lock().streams.len() + 1;
+        let mut breaks = self.breaks.lock().unwrap_or_else(PoisonError::into_inner);
+        let restored = breaks.record(session, streams);
+        if restored.len() > 1 {
+            tracing::warn!(
+                "most workers lost their streams at once, as when a proxy restarts; they keep their TTL"
+            );
+        }
+        for session in restored {
+            restore_session_ttl(sessions, session);
+        }
+    }
+
+    fn suspect_unless_path_is_blamed(&self, session: LeaseId, sessions: &Sessions) {
+        let breaks = self.breaks.lock().unwrap_or_else(PoisonError::into_inner);
+        if !breaks.blames_path(session) {
+            sessions.suspect(session);
+        }
     }
 
     fn end_stream(&self, session: LeaseId) {
@@ -322,11 +348,12 @@ impl Registration {
         replica: Replica,
     ) {
         let (registry, session) = (Arc::clone(&self.registry), self.session);
+        registry.count_break(session, &sessions);
         let may_be_path = |connection: &Connection| registry.path_changes.may_explain_break(connection);
         if connection.as_ref().is_some_and(may_be_path) {
             tracing::info!(
                 session = session.0,
-                "a worker that uses a relay lost its stream; its session keeps its TTL"
+                "a worker that goes through another replica lost its stream; its session keeps its TTL"
             );
             return;
         }
@@ -338,7 +365,7 @@ impl Registration {
                 );
             } else if !registry.has_stream(session) {
                 tracing::info!(session = session.0, "a worker's stream broke");
-                sessions.suspect(session);
+                registry.suspect_unless_path_is_blamed(session, &sessions);
                 promote_standbys(&replica, session, |id| registry.prober(id)).await;
             }
         };

@@ -38,7 +38,7 @@ use super::notifier::Notifier;
 use super::registry::StreamRegistry;
 use super::requests::Requests;
 use crate::context::ServiceContext;
-use crate::convert::session::{OpenRequest, open_request};
+use crate::convert::session::{OpenRequest, open_request, with_process};
 use crate::convert::{Malformed, assignment};
 use crate::status;
 
@@ -48,6 +48,7 @@ pub(crate) struct AttachStream {
     committing: Option<Committing>,
     /// `None` if the request does not identify its connection.
     connection: Option<Connection>,
+    process: Option<u64>,
     context: ServiceContext,
     registry: Arc<StreamRegistry>,
     phase: Phase,
@@ -88,6 +89,7 @@ impl AttachStream {
     pub(crate) fn new(
         requests: Streaming<v1::AttachRequest>,
         connection: Option<Connection>,
+        process: Option<u64>,
         context: ServiceContext,
         registry: Arc<StreamRegistry>,
     ) -> Self {
@@ -95,6 +97,7 @@ impl AttachStream {
             requests: Requests::new(requests),
             committing: None,
             connection,
+            process,
             context,
             registry,
             phase: Phase::Opening,
@@ -191,6 +194,7 @@ impl AttachStream {
                         .map_err(Action::Fail)?;
                 }
                 let sessions = self.context.replica().sessions().map_err(fail)?;
+                let worker = with_process(worker, self.process);
                 let granted = sessions.open(worker, ttl_ms, deadline).await.map_err(fail)?;
                 let grant = granted.map_err(|rejection| Action::Fail(status::rejected(rejection)))?;
                 Ok((grant, false))

@@ -12,6 +12,8 @@ use crate::txn::Txn;
 
 /// The key in [`Worker::capacity`](crate::Worker::capacity) of a random number that all sessions of one process share.
 pub const PROCESS_CAPACITY: &str = "quorate.process";
+/// The same number for a worker outside the pools. It has no effect on drains, and the API does not show it.
+pub const CLIENT_PROCESS_CAPACITY: &str = "quorate.client_process";
 /// Most of these processes never return.
 const ROWS_MAX: usize = 256;
 

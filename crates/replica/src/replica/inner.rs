@@ -22,6 +22,7 @@ use crate::base::tasks::TaskGroup;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::log_comparison::LogComparison;
 use crate::requests::read_index::contact::ContactMonitor;
+use crate::services::client_processes::ClientProcesses;
 use crate::state::memory::gauge::MemoryGauge;
 
 pub(crate) struct ReplicaInner {
@@ -43,6 +44,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
     pub(crate) reporter: ConsoleReporter,
     pub(crate) call_connections: CallConnections,
+    pub(crate) client_processes: ClientProcesses,
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
     pub(crate) program_warnings: OnceLock<Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>>,
     /// True while the embedding program could not work as the leader. `None` without a program.

@@ -17,6 +17,7 @@ mod lifecycle;
 mod memory;
 mod peer_server;
 pub(crate) mod reports;
+pub(crate) mod session_evidence;
 mod start;
 pub(crate) mod status;
 mod term_writes;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 
+use super::client_processes::ClientProcesses;
 use super::progress::ProgressReports;
 use super::worker_probes::WorkerProbes;
 use crate::base::leadership::LeaderChange;
@@ -29,6 +30,7 @@ pub(crate) struct JobContext {
     pub(crate) read_barrier: ReadBarrier,
     pub(crate) peers: Arc<Peers>,
     pub(crate) last_leader_change: watch::Receiver<Option<LeaderChange>>,
+    pub(crate) client_processes: ClientProcesses,
     pub(crate) session_grace: Duration,
     /// The newest leader term in the log, and the term of the entries just before it.
     pub(crate) last_term_change: watch::Receiver<Option<LeaderTermChange>>,

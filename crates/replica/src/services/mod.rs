@@ -5,6 +5,7 @@
 //! through proposals, so one that briefly outlives its term does no harm.
 
 pub(crate) mod client_eviction;
+pub(crate) mod client_processes;
 pub(crate) mod compaction;
 pub(crate) mod context;
 pub(crate) mod feature_level;

@@ -490,6 +490,15 @@ impl Lessor {
         self.wake.notify_one();
     }
 
+    pub(crate) fn restore_ttl(&self, session: LeaseId) {
+        let timer = LeaseKey::Session(session);
+        if let Some(running) = self.running().as_mut()
+            && let Some(ttl_ends) = running.timers.ttl_ends(timer)
+        {
+            running.timers.extend_to(timer, ttl_ends);
+        }
+    }
+
     /// Whether a session from an earlier term has yet to resume. If so, it gets at most `grace` to do that.
     pub(super) fn awaits_resume(&self, lease: LeaseId, grace: Option<Duration>) -> bool {
         let (timer, now) = (LeaseKey::Session(lease), self.now());
