@@ -78,7 +78,7 @@ fn build(contents: &[PemFile], now: UnixTime) -> Result<Config, TlsError> {
         _ => None,
     };
     Ok(Config {
-        outgoing: client_config(servers, identity.as_ref(), &[ALPN_H2])
+        outgoing: client_config(servers, identity.as_ref(), rustls::ALL_VERSIONS, &[ALPN_H2])
             .map_err(|error| ca.unusable(error))?,
         info: identity.map(|identity| identity.info),
     })

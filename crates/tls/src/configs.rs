@@ -175,10 +175,11 @@ pub(crate) fn server_config(
 pub(crate) fn client_config(
     servers: Arc<dyn ServerCertVerifier>,
     identity: Option<&Identity>,
+    versions: &[&'static SupportedProtocolVersion],
     protocols: &[&[u8]],
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
     let config = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])?
+        .with_protocol_versions(versions)?
         .dangerous()
         .with_custom_certificate_verifier(servers);
     let mut config = match identity {

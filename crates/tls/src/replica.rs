@@ -177,7 +177,7 @@ fn build_unauthenticated(now: UnixTime) -> Result<Configs, TlsError> {
     let servers = Arc::new(AnyServer(provider().signature_verification_algorithms));
     let unusable = |error| cert.unusable(error);
     Ok(Configs {
-        outgoing: client_config(servers, None, &[]).map_err(unusable)?,
+        outgoing: client_config(servers, None, &[&TLS13], &[]).map_err(unusable)?,
         peer_port: server_config(&identity, Arc::new(NoClientAuth), provider(), &[&TLS13], &[])
             .map_err(unusable)?,
         client_port: client_port_config(&cert, &identity, None, &LoadedRules::default(), None)?,
@@ -208,7 +208,7 @@ fn build(
     let replicas = client_verifier(ca, rules.peers.clone())?;
     let unusable = |error| cert.unusable(error);
     Ok(Configs {
-        outgoing: client_config(servers, Some(&dial_identity), &[]).map_err(unusable)?,
+        outgoing: client_config(servers, Some(&dial_identity), &[&TLS13], &[]).map_err(unusable)?,
         peer_port: server_config(&identity, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
         client_port: client_port_config(cert, &identity, find(FileKind::ClientCa), &rules.clients, None)?,
         rules: rules.clone(),
