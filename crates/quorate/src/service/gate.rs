@@ -90,6 +90,10 @@ impl Gate {
             Admission::Run(leader, caller, slot) => {
                 let leader = *leader;
                 let health = Arc::clone(&self.context.store.health);
+                let body = match &slot {
+                    Some(slot) => slot.fail_if_blocking(body),
+                    None => body,
+                };
                 let (body, _reservation) = request_bytes::limit(body, health, self.request_bytes_max);
                 head.extensions.insert(caller);
                 let state = CallState::new(slot);

@@ -8,11 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use http::HeaderValue;
+use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 use tokio::time::sleep;
 use tonic::Status;
+use tonic::body::Body;
 
 use crate::store::error::StoreError;
 use crate::store::handle::KeyStore;
@@ -24,6 +27,8 @@ use crate::store::txn::Txn;
 const RESPONSES: Table<Vec<u8>> = Table::raw("/quorate/responses/");
 /// A slot is deleted after one to two of these without a write. Clients resend for at most a minute.
 const RETENTION: Duration = Duration::from_secs(300);
+/// How long a request may deliver nothing while a later call waits for its slot.
+const STALL_MAX: Duration = Duration::from_millis(250);
 const SLOTS_PER_SWEEP_STEP: usize = 128;
 
 /// This is a stored format.
@@ -42,9 +47,16 @@ pub(super) struct SlotLocks(Arc<Mutex<LockTable>>);
 
 #[derive(Default)]
 struct LockTable {
-    locks: BTreeMap<String, Weak<AsyncMutex<()>>>,
+    locks: BTreeMap<String, Weak<SlotLock>>,
     /// Unused locks are removed when the table has grown to this size.
     prune_at: usize,
+}
+
+#[derive(Default)]
+struct SlotLock {
+    mutex: Arc<AsyncMutex<()>>,
+    /// Counts the calls that have requested the mutex.
+    arrivals: watch::Sender<u64>,
 }
 
 /// A call's exclusive use of its slot.
@@ -52,7 +64,9 @@ pub(super) struct Slot {
     key: String,
     sequence: u64,
     method: String,
-    _lock: OwnedMutexGuard<()>,
+    lock: Arc<SlotLock>,
+    arrival: u64,
+    _guard: OwnedMutexGuard<()>,
 }
 
 impl SlotLocks {
@@ -62,16 +76,23 @@ impl SlotLocks {
                 "quorate-request-id must be 32 lower-case hex digits, a hyphen and a number from 1",
             )
         })?;
-        let _lock = self.lock_of(key).lock_owned().await;
+        let (lock, mut arrival) = (self.lock_of(key), 0);
+        lock.arrivals.send_modify(|arrivals| {
+            *arrivals += 1;
+            arrival = *arrivals;
+        });
+        let _guard = Arc::clone(&lock.mutex).lock_owned().await;
         Ok(Slot {
             key: key.to_owned(),
             sequence,
             method: method.to_owned(),
-            _lock,
+            lock,
+            arrival,
+            _guard,
         })
     }
 
-    fn lock_of(&self, key: &str) -> Arc<AsyncMutex<()>> {
+    fn lock_of(&self, key: &str) -> Arc<SlotLock> {
         let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if table.locks.len() >= table.prune_at {
             table.locks.retain(|_, lock| lock.strong_count() > 0);
@@ -94,6 +115,27 @@ fn parse(request_id: &HeaderValue) -> Option<(&str, u64)> {
 }
 
 impl Slot {
+    /// Fails `body` if it stalls while a later call needs the slot. A request that was cut off would otherwise
+    /// block its own resend.
+    pub(super) fn fail_if_blocking(&self, body: Body) -> Body {
+        let (arrivals, own) = (self.lock.arrivals.subscribe(), self.arrival);
+        let frames = stream::try_unfold((body, arrivals), move |(mut body, mut arrivals)| async move {
+            let blocking = async {
+                arrivals.wait_for(|latest| *latest > own).await.ok()?;
+                sleep(STALL_MAX).await;
+                // The sender is gone once the handler has responded and no call waits.
+                arrivals.has_changed().ok()
+            };
+            let frame = tokio::select! {
+                biased;
+                frame = body.frame() => frame.transpose()?,
+                Some(_) = blocking => return Err(Status::from(StoreError::OutcomeUnknown)),
+            };
+            Ok(frame.map(|frame| (frame, (body, arrivals))))
+        });
+        Body::new(StreamBody::new(frames.fuse()))
+    }
+
     /// The encoded response, if this call has been committed before.
     pub(super) fn stored_response(&self, snapshot: &Snapshot) -> Result<Option<Vec<u8>>, Status> {
         let Some(row) = snapshot.get(RESPONSES, &self.key)? else {
