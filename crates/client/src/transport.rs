@@ -1,5 +1,5 @@
 //! The gRPC channel to one replica. It adds the client's token to each request, and logs in when a replica
-//! requires it.
+//! requires it. It also names the replica, so that a request gets there wherever a load balancer sends it.
 //!
 //! tonic 0.14 panics on a `grpc-status-details-bin` header that is not base64, so the transport drops such a
 //! header and keeps the rest of the status.
@@ -13,7 +13,9 @@ use futures_util::future::BoxFuture;
 use http_body::Frame;
 use quorate_api::etcdserverpb::AuthenticateRequest;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
-use quorate_host::TrafficCounter;
+use quorate_host::{TrafficCounter, was_not_delivered};
+use quorate_types::NodeId;
+use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Body as HttpBody, Bytes, Service, http};
@@ -31,6 +33,9 @@ pub(crate) struct Transport {
     channel: Channel,
     login: Option<Arc<Login>>,
     pub(crate) traffic: TrafficCounter,
+    node: Option<NodeId>,
+    /// Set once the connection takes no new requests, as after a GOAWAY. Its open streams may continue.
+    is_retired: watch::Sender<bool>,
 }
 
 impl Transport {
@@ -39,7 +44,41 @@ impl Transport {
             channel,
             login,
             traffic,
+            node: None,
+            is_retired: watch::Sender::default(),
         }
+    }
+
+    /// The same connection, for requests that `node` must serve.
+    pub(crate) fn to_node(&self, node: NodeId) -> Self {
+        Self {
+            node: Some(node),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) async fn wait_until_retired(&self) {
+        // This cannot fail, because `self` holds the sender.
+        let _ = self
+            .is_retired
+            .subscribe()
+            .wait_for(|is_retired| *is_retired)
+            .await;
+    }
+
+    fn send(
+        &mut self,
+        mut request: http::Request<Body>,
+    ) -> impl Future<Output = Result<http::Response<Body>, tonic::transport::Error>> + use<> {
+        if let Some(node) = self.node {
+            request.headers_mut().insert("quorate-forward", node.0.into());
+        }
+        let is_retired = self.is_retired.clone();
+        Service::call(&mut self.channel, request).inspect_err(move |error| {
+            if was_not_delivered(error) {
+                is_retired.send_replace(true);
+            }
+        })
     }
 }
 
@@ -54,18 +93,23 @@ impl Service<http::Request<Body>> for Transport {
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         let Some(login) = self.login.clone() else {
-            return Box::pin(Service::call(&mut self.channel, request).map_ok(check_response));
+            return Box::pin(self.send(request).map_ok(check_response));
         };
         let token = login.token();
         if let Some(token) = &token {
             request.headers_mut().insert("token", token.clone());
         }
-        let response = Service::call(&mut self.channel, request);
-        let channel = self.channel.clone();
+        let response = self.send(request);
+        let anonymous = Self {
+            login: None,
+            ..self.clone()
+        };
         Box::pin(async move {
             let mut response = response.await?;
             if needs_login(response.headers()) {
-                let status = login.renew(token, |request| authenticate(channel, request)).await;
+                let status = login
+                    .renew(token, |request| authenticate(anonymous, request))
+                    .await;
                 response = status.into_http();
             }
             Ok::<_, tonic::transport::Error>(check_response(response))
@@ -82,11 +126,11 @@ fn needs_login(headers: &http::HeaderMap) -> bool {
 }
 
 fn authenticate(
-    channel: Channel,
+    transport: Transport,
     request: AuthenticateRequest,
 ) -> BoxFuture<'static, Result<String, Status>> {
     Box::pin(async move {
-        let mut client = AuthClient::new(Transport::new(channel, None, TrafficCounter::default()));
+        let mut client = AuthClient::new(transport);
         let response = client.authenticate(request).await;
         response.map(|response| response.into_inner().token)
     })

@@ -1,7 +1,7 @@
 //! Classifies the gRPC status of a failed attempt.
 //!
-//! Only Quorate's own error details prove that a request was not executed. A status without them comes from
-//! the transport, a proxy or a dying process, and leaves the outcome unknown.
+//! Only Quorate's own error details prove that a request was not executed, unless HTTP/2 shows that it was not
+//! delivered. Any other status comes from the transport, a proxy or a dying process, and leaves the outcome unknown.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const RETRY_AFTER_MIN: Duration = Duration::from_millis(10);
 /// Why an attempt failed, which decides whether and where to retry.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The replica is not the leader; it may know which replica is.
+    /// The request was not executed here. The replica may know the leader.
     Redirected(Option<Leader>),
     Overloaded {
         retry_after: Duration,
@@ -94,6 +94,7 @@ impl Failure {
         // Only a status that tonic created in this process has a source: the transport failed.
         let is_local = status.source().is_some();
         match status.code() {
+            _ if status.source().is_some_and(quorate_host::was_not_delivered) => Self::Redirected(None),
             Code::Unimplemented
             | Code::InvalidArgument
             | Code::NotFound

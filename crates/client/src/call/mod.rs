@@ -185,8 +185,17 @@ impl Caller {
         options: CallOptions,
         attempt: impl FnMut(Transport) -> AttemptFuture<A>,
     ) -> Result<Response<A>, Error> {
-        let mut attempt_log = options.attempt_log();
-        let attempts = self.retry_loop(&options, &mut attempt_log, attempt);
+        self.call_with_log(options, &mut options.attempt_log(), attempt)
+            .await
+    }
+
+    pub(crate) async fn call_with_log<A>(
+        &self,
+        options: CallOptions,
+        attempt_log: &mut AttemptLog,
+        attempt: impl FnMut(Transport) -> AttemptFuture<A>,
+    ) -> Result<Response<A>, Error> {
+        let attempts = self.retry_loop(&options, attempt_log, attempt);
         match timeout_at(options.deadline(), attempts).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(CallError::Error(error))) => Err(error),
@@ -194,7 +203,7 @@ impl Caller {
                 "{} has no request id, but the cluster rejected its request id as unknown",
                 options.name
             ))),
-            Err(_) => Err(self.timeout_error(&options, &attempt_log)),
+            Err(_) => Err(self.timeout_error(&options, attempt_log)),
         }
     }
 

@@ -301,6 +301,14 @@ impl Router {
             if let Some(route) = view.routes.iter().find(|route| route.node == node) {
                 return Some(route.clone());
             }
+            if let Some(route) = &view.forwarding_route {
+                return Some(Route {
+                    node,
+                    is_leader: false,
+                    transport: route.transport.to_node(node),
+                    ..route.clone()
+                });
+            }
             self.views.changed().await.ok()?;
         }
     }

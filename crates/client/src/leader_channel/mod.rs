@@ -19,6 +19,7 @@ use tonic::{Code, Status};
 use crate::call::{CallOptions, Failure, SideEffect, Target};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
+use crate::status_text::describe_status;
 use crate::transport::Transport;
 use replay::ReplayableBody;
 
@@ -34,7 +35,8 @@ const RESEND_WINDOW: Duration = Duration::from_secs(60);
 ///
 /// - A call that never reached the service's handler is resent, if it has at most 8 MiB.
 /// - A call that may have reached it fails with `UNAVAILABLE`, unless you use [`Self::with_request_ids`].
-/// - An error that the handler returned is final.
+/// - An error that the handler returned is final. After a resend whose earlier attempt may still take effect, it
+///   becomes `UNAVAILABLE` with an unknown outcome.
 /// - A response stream fails with `UNAVAILABLE` when the leader changes. Open it again.
 ///
 /// A response must begin within the request's timeout, or else within the client's deadline.
@@ -94,22 +96,38 @@ impl LeaderChannel {
         };
         let timeout = self.handle.with_call_timeout(timeout).call_timeout();
         let options = CallOptions::new("the call", Target::Leader, effect, timeout);
+        let mut attempt_log = options.attempt_log();
         let body = ReplayableBody::new(body);
-        let response = self.handle.core().caller.call_with(options, |transport| {
-            let mut head = head.clone();
-            head.headers
-                .extend(options.request(()).into_parts().0.into_headers());
-            let request = body.next_attempt().map(|body| Request::from_parts(head, body));
-            Box::pin(async {
-                let response = match request {
-                    Some(request) => attempt(transport, request).await?,
-                    None => Status::unavailable("the call failed, and is too large to be resent").into_http(),
-                };
-                Ok(tonic::Response::new(response))
-            })
-        });
+        let response =
+            self.handle
+                .core()
+                .caller
+                .call_with_log(options, &mut attempt_log, |transport| {
+                    let mut head = head.clone();
+                    head.headers
+                        .extend(options.request(()).into_parts().0.into_headers());
+                    let request = body.next_attempt().map(|body| Request::from_parts(head, body));
+                    Box::pin(async {
+                        let response = match request {
+                            Some(request) => attempt(transport, request).await?,
+                            None => Status::unavailable("the call failed, and is too large to be resent")
+                                .into_http(),
+                        };
+                        Ok(tonic::Response::new(response))
+                    })
+                });
         let response = response.await.map_err(to_status)?.into_inner();
         body.stop_recording();
+        // An error is not stored, so it says nothing about an earlier attempt.
+        if attempt_log.may_be_executed()
+            && let Some(status) = Status::from_header_map(response.headers())
+            && status.code() != Code::Ok
+        {
+            return Err(to_status(Error::Unavailable {
+                outcome: Outcome::Unknown,
+                why: format!("the resent call was rejected: {}", describe_status(&status)),
+            }));
+        }
         Ok(self.end_with_term(response))
     }
 
@@ -156,6 +174,12 @@ async fn attempt(mut transport: Transport, request: Request<Body>) -> Result<Res
         .await
         .map_err(broken)?;
     let (head, body) = transport.call(request).await.map_err(broken)?.into_parts();
+    if head.status.is_server_error() && !head.headers.contains_key(Status::GRPC_STATUS) {
+        return Err(Status::unavailable(format!(
+            "a proxy responded with {}",
+            head.status
+        )));
+    }
     if head
         .headers
         .get(OUTCOME)
@@ -171,7 +195,14 @@ async fn attempt(mut transport: Transport, request: Request<Body>) -> Result<Res
     }
     // The leader can die between the headers and the body of a unary response.
     let body = if head.headers.contains_key("quorate-complete") {
-        Body::new(body.collect().await?)
+        let whole = body.collect().await?;
+        if whole
+            .trailers()
+            .is_none_or(|trailers| trailers.get(OUTCOME).is_some_and(|outcome| outcome == "unknown"))
+        {
+            return Err(Status::unavailable("the response was cut off"));
+        }
+        Body::new(whole)
     } else {
         Body::new(body)
     };

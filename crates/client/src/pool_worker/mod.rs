@@ -63,7 +63,8 @@ impl Worker {
             ..Default::default()
         };
         let mut metadata = MetadataMap::new();
-        metadata.insert("quorate-process", quorate_host::entropy::random_u64().into());
+        let process = client.handle.core().topology.next_worker_process();
+        metadata.insert("quorate-process", process.into());
         PoolWorkerBuilder {
             handle: client.handle.clone(),
             open,

@@ -86,7 +86,8 @@ pub(super) async fn attach(
     let opening = async {
         let sent = Instant::now();
         let result = timeout(RESPONSE_TIMEOUT, async {
-            let mut responses = client.attach(ReceiverStream::new(outgoing)).await?.into_inner();
+            let request = topology.request_of_process(ReceiverStream::new(outgoing));
+            let mut responses = client.attach(request).await?.into_inner();
             let first = responses.message().await?;
             Ok::<_, Status>((responses, first.and_then(|first| first.kind)))
         });

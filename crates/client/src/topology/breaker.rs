@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use quorate_host::{BoxFuture, Listener, Network, Stream};
+use quorate_host::{BoxFuture, Listener, Network, Socket, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -20,7 +20,8 @@ pub(super) struct Breaker(watch::Sender<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    is_dialled: bool,
+    /// Set once the connection is dialled.
+    socket: Option<Socket>,
     break_after: Option<Duration>,
 }
 
@@ -32,7 +33,19 @@ impl Breaker {
     }
 
     pub(super) fn is_dialled(&self) -> bool {
-        self.0.borrow().is_dialled
+        self.0.borrow().socket.is_some()
+    }
+
+    /// Waits until the kernel has reported no progress of the connection for `period`.
+    pub(super) async fn wait_for_stall(&self, period: Duration) {
+        let socket = self.0.borrow().socket.clone().unwrap_or_default();
+        loop {
+            let before = socket.counters();
+            sleep(period).await;
+            if !socket.counters().shows_progress_since(before) {
+                return;
+            }
+        }
     }
 
     pub(super) fn break_after(&self, delay: Duration) {
@@ -71,8 +84,10 @@ impl Network for BreakableNetwork {
                 () = &mut breaking => return Err(broken()),
                 dialled = self.inner.dial(address) => dialled?,
             };
-            self.breaker.0.send_modify(|state| state.is_dialled = true);
             let socket = stream.socket();
+            self.breaker
+                .0
+                .send_modify(|state| state.socket = Some(socket.clone()));
             Ok(Stream::new(BreakableStream(Some((stream, breaking)))).with_socket(socket))
         })
     }

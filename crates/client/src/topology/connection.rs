@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_api::v1;
 use quorate_host::{LastReadError, Network, channel_endpoint, connect_lazy_with_keepalive};
+use quorate_types::NodeId;
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
@@ -25,6 +26,10 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(12);
 /// A `WatchTopology` response header of the replicas that relay.
 const CONNECTION_ID_HEADER: &str = "quorate-connection-id";
+/// The same for the replicas that forward.
+const FORWARDS_HEADER: &str = "quorate-forwards";
+/// Why a connection is left whose streams may continue.
+pub(super) const RETIRED: &str = "takes no new requests on its connection";
 
 /// A connection on which a replica has sent its first report.
 pub(super) struct Connection {
@@ -61,9 +66,39 @@ impl Connection {
             let (channel, traffic) =
                 connect_lazy_with_keepalive(endpoint, network, &read_error, PING_AFTER, PING_TIMEOUT);
             let transport = Transport::new(channel, topology.login.clone(), traffic);
+            let connection = Self::start_reports(topology, address, transport, breaker, read_error).await?;
+            guard.0 = None;
+            Ok(connection)
+        })
+    }
+
+    /// Reaches `node` over the connection of `link`, whose replica forwards the calls.
+    pub(super) async fn forwarded(topology: &Topology, link: Link, node: NodeId) -> Result<Self, String> {
+        if !link.forwards {
+            return Err("another replica responds".to_owned());
+        }
+        let transport = link.transport.to_node(node);
+        Self::start_reports(
+            topology,
+            link.address,
+            transport,
+            link.breaker,
+            LastReadError::default(),
+        )
+        .await
+    }
+
+    fn start_reports(
+        topology: &Topology,
+        address: Arc<str>,
+        transport: Transport,
+        breaker: Breaker,
+        read_error: LastReadError,
+    ) -> BoxFuture<'_, Result<Self, String>> {
+        Box::pin(async move {
             let mut client = v1::cluster_client::ClusterClient::new(transport.clone());
             let opening = async {
-                let request = v1::WatchTopologyRequest { hurried: false };
+                let request = topology.request_of_process(v1::WatchTopologyRequest { hurried: false });
                 let (headers, mut reports, _) = client.watch_topology(request).await?.into_parts();
                 Ok::<_, Status>((headers, reports.message().await?, reports))
             };
@@ -74,13 +109,13 @@ impl Connection {
             topology.on_headers(&headers);
             let first_report = ReplicaReport::from_proto(first_report.ok_or("closed the topology stream")?);
             let id_at_replica = headers.get(CONNECTION_ID_HEADER);
-            guard.0 = None;
             Ok(Self {
                 link: Link {
                     address,
                     id: topology.next_connection_id(),
                     id_at_replica: id_at_replica.and_then(|id| id.to_str().ok()?.parse().ok()),
-                    is_tunnel: false,
+                    forwards: headers.contains_key(FORWARDS_HEADER),
+                    is_detour: false,
                     transport,
                     breaker,
                 },
@@ -103,7 +138,12 @@ impl Connection {
         Box::pin(async move {
             loop {
                 let report = topology.report_if_overdue_after(PING_AFTER, reports.message());
-                match link.transport.traffic.unless_stalled(SILENCE_MAX, report).await {
+                let report = tokio::select! {
+                    biased;
+                    report = link.transport.traffic.unless_stalled(SILENCE_MAX, report) => report,
+                    () = link.transport.wait_until_retired() => return RETIRED.to_owned(),
+                };
+                match report {
                     Some(Ok(Some(report))) => topology.on_report(&link, ReplicaReport::from_proto(report)),
                     Some(Ok(None)) => return "closed the topology stream".to_owned(),
                     Some(Err(status)) => return read_error.explain(describe_status(&status)),

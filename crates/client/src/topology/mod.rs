@@ -12,6 +12,7 @@ mod ip_fallback;
 mod leader_probe;
 mod overdue;
 mod path;
+mod path_trial;
 mod redial;
 mod report;
 mod rotation;
@@ -29,7 +30,8 @@ use tokio::task::{AbortHandle, JoinSet};
 use ip_fallback::IpFallbackNetwork;
 pub(crate) use leader_probe::LATE_THRESHOLD;
 pub(crate) use overdue::{KeepaliveTimer, OVERDUE_AFTER};
-use path::{Networks, keep_path};
+use path::keep_path;
+use path_trial::Networks;
 pub use report::Leader;
 pub(crate) use state::{Route, Topology, TopologyView, wait_until_closed};
 

@@ -1,85 +1,72 @@
-//! Chooses the path to the leader: direct, or through a replica that relays. See docs/clients.md.
+//! Chooses the path to the leader: direct, or a *detour* through another replica. See docs/clients.md.
 //!
 //! The path is in doubt while the leader has no connection, or after an overdue response. Another path takes
 //! over only if a new connection works there, and after that neither the old connection nor a new one works on
-//! the current path. So a busy or dead leader, a full link or an outage of all paths changes nothing.
+//! the current path. So a busy or dead leader, a full link or an outage of all paths changes nothing. If only the
+//! old connection stays silent, a new one replaces it.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
 use quorate_api::v1;
-use quorate_host::{Network, entropy};
-use quorate_tls::ClientTls;
-use quorate_types::NodeId;
-use tokio::time::{Instant, sleep, timeout};
+use quorate_host::entropy;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::breaker::Breaker;
-use super::connection::Connection;
+use super::connection::RETIRED;
 use super::overdue::OVERDUE_AFTER;
-use super::state::{Link, Topology};
-use super::tunnel::TunnelNetwork;
+use super::path_trial::{Found, Networks, Path, PathTrials, STAGGER};
+use super::state::{Link, Topology, TopologyView};
 
 /// How long a probe or a redial may take before new connections are tried. Most failovers are over by then.
 const DOUBT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Each path starts this long after the one before it. The current path's last chance lasts at least as long.
-const STAGGER: Duration = Duration::from_millis(250);
 /// These double with each search that finds no path, up to three times.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 /// The pause after a check that opened connections. More checks would add to the load of a busy leader or link.
 const BUSY_PAUSE: Duration = Duration::from_secs(5);
+/// How long a connection may stay stalled after a new one has worked on its path.
+const STALL_TIMEOUT: Duration = Duration::from_millis(500);
+/// A proxy can hide that a connection is only full. So a second stall within this time may last as long.
+const REPLACEMENT_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The interval between the checks of the direct path. It doubles with each return, up to five times.
 const RETURN_INTERVAL: Duration = Duration::from_secs(5);
-/// After a return to the direct path, the calls in the tunnel have this long to finish.
+/// After a return to the direct path, the calls on the detour have this long to finish.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// More than a jumbo frame.
-const PADDING_BYTES: usize = 10_000;
 
-pub(super) struct Networks {
-    /// Includes TLS.
-    pub(super) direct: Arc<dyn Network>,
-    pub(super) plain: Arc<dyn Network>,
-    pub(super) tls: Option<ClientTls>,
-}
-
-/// The first replica on the way to the leader.
-#[derive(Clone, PartialEq)]
-enum Path {
-    Direct(Arc<str>),
-    Through(Arc<str>),
-}
-
-/// The relayed connection that is in use, until this is dropped.
-struct Tunnel<'a> {
+/// The connection through another replica that is in use, until this is dropped.
+struct Detour<'a> {
     topology: &'a Topology,
+    path: Path,
     link: Link,
+    is_shared: bool,
     watching: BoxFuture<'a, String>,
 }
 
-impl Drop for Tunnel<'_> {
+impl Drop for Detour<'_> {
     fn drop(&mut self) {
-        self.topology.on_address_removed(&self.link.address);
+        self.topology.on_detour_removed(&self.link);
     }
 }
 
 /// Chooses the path to each leader in turn. Never returns.
 pub(super) async fn keep_path(topology: &Topology, networks: &Networks) {
-    let mut leaders = topology.latest_leader.subscribe();
+    let (mut leaders, mut first_search_at) = (topology.latest_leader.subscribe(), None);
     loop {
         let leader = leaders.borrow_and_update().clone();
         let choosing = async {
-            let Some((node, address)) = leader else {
+            let Some((leader, address)) = leader else {
                 return std::future::pending().await;
             };
             let chooser = PathChooser {
                 topology,
-                networks,
-                leader: node,
-                address: address.into(),
+                trials: PathTrials {
+                    topology,
+                    networks,
+                    leader,
+                    address: address.into(),
+                },
+                first_search_at: *first_search_at.get_or_insert_with(|| Instant::now() + DOUBT_TIMEOUT),
             };
             Box::pin(chooser.run()).await;
         };
@@ -93,43 +80,38 @@ pub(super) async fn keep_path(topology: &Topology, networks: &Networks) {
 
 struct PathChooser<'a> {
     topology: &'a Topology,
-    networks: &'a Networks,
-    leader: NodeId,
-    /// The leader's advertised address, which its certificate names.
-    address: Arc<str>,
+    trials: PathTrials<'a>,
+    /// A client that has never had a direct path waits for one only until then.
+    first_search_at: Instant,
 }
 
 impl<'a> PathChooser<'a> {
     async fn run(&self) {
-        let mut returns = 0;
-        let mut tunnel: Option<(Path, Tunnel<'a>)> = None;
+        let (mut returns, mut replaced_at) = (0, None);
+        let mut detour: Option<Detour<'a>> = None;
         loop {
-            let found = match &mut tunnel {
-                None => Some(self.find_better_path(None).await),
-                Some((path, tunnel)) => tokio::select! {
+            let found = match &mut detour {
+                None => Some(self.find_better_path(None, &mut replaced_at).await),
+                Some(detour) => tokio::select! {
                     biased;
-                    why = &mut tunnel.watching => {
-                        tracing::info!(why, "lost the relayed connection to the leader");
-                        tunnel.link.breaker.break_after(Duration::ZERO);
+                    why = &mut detour.watching => {
+                        tracing::debug!(why, "lost the connection to the leader through another replica");
+                        if !detour.is_shared && why != RETIRED {
+                            detour.link.breaker.break_after(Duration::ZERO);
+                        }
                         None
                     }
-                    found = self.find_better_path(Some(path)) => Some(found),
+                    found = self.find_better_path(Some(&detour.path), &mut replaced_at) => Some(found),
                     () = self.wait_for_direct_path(RETURN_INTERVAL * (1 << returns)) => {
-                        tracing::info!(leader = %self.address, "the direct path to the leader works again");
-                        tunnel.link.breaker.break_after(DRAIN_TIMEOUT);
+                        tracing::info!(leader = %self.trials.address, "the direct path to the leader works again");
+                        detour.link.breaker.break_after(DRAIN_TIMEOUT);
                         returns = (returns + 1).min(5);
                         None
                     }
                 },
             };
             let stalled = self.link_in_use().filter(|_| found.is_some());
-            tunnel = match found {
-                Some((Path::Through(relay), connection)) => {
-                    let tunnel = self.use_tunnel(&relay, connection);
-                    Some((Path::Through(relay), tunnel))
-                }
-                Some((Path::Direct(_), _)) | None => None,
-            };
+            detour = found.and_then(|found| self.use_detour(found));
             // Its calls and sessions resume on the new path.
             if let Some(stalled) = stalled {
                 stalled.breaker.break_after(Duration::ZERO);
@@ -137,64 +119,108 @@ impl<'a> PathChooser<'a> {
         }
     }
 
-    fn use_tunnel(&self, relay: &str, mut connection: Connection) -> Tunnel<'a> {
-        tracing::warn!(leader = %self.address, relay, "reaching the leader through another replica");
-        connection.link.address = format!("{} through {relay}", self.address).into();
-        connection.link.is_tunnel = true;
-        Tunnel {
-            topology: self.topology,
-            link: connection.link.clone(),
-            watching: connection.watch(self.topology),
+    /// Returns `None` for a direct path, on which the client keeps a connection anyway.
+    fn use_detour(&self, found: Found) -> Option<Detour<'a>> {
+        let Path::Through(relay) = &found.path else {
+            return None;
+        };
+        let (leader, mut connection) = (&self.trials.address, found.connection);
+        if self.topology.had_direct_path() {
+            tracing::warn!(%leader, %relay, "reaching the leader through another replica");
         }
+        connection.link.address = format!("{leader} through {relay}").into();
+        connection.link.is_detour = true;
+        Some(Detour {
+            topology: self.topology,
+            path: found.path,
+            link: connection.link.clone(),
+            is_shared: found.is_shared,
+            watching: connection.watch(self.topology),
+        })
     }
 
-    /// Waits until the current path fails and another works. `tunnel` is the current path, unless it is direct.
-    async fn find_better_path(&self, tunnel: Option<&Path>) -> (Path, Connection) {
+    /// Waits until the current connection fails and another works. `detour` is the current path, unless it is direct.
+    async fn find_better_path(&self, detour: Option<&Path>, replaced_at: &mut Option<Instant>) -> Found {
         let (mut failures, mut pause) = (0, OVERDUE_AFTER);
         loop {
             if failures == 0 {
                 self.wait_for_doubt(pause).await;
             }
+            let view = Arc::clone(&self.topology.views.borrow());
             let current = self.link_in_use().map(|link| {
                 let direct = || Path::Direct(Arc::clone(&link.address));
-                (tunnel.cloned().unwrap_or_else(direct), link)
+                (detour.cloned().unwrap_or_else(direct), link)
             });
-            if let Some((path, link)) = &current
-                && (link.id_at_replica.is_none() || self.paths().iter().all(|other| other == path))
-            {
+            let link = current.as_ref().map(|(_, link)| link);
+            if link.is_some_and(|link| link.id_at_replica.is_none()) {
                 failures = 0;
                 continue;
             }
-            let (scale, id) = (1 << failures.min(3), current.as_ref().map(|(_, link)| link.id));
+            let is_urgent = link.is_none() && !self.topology.had_direct_path();
+            let (scale, began) = (1 << failures.min(3), Instant::now());
             let search = async {
-                sleep(DOUBT_TIMEOUT).await;
-                let Ok(Some(found)) = timeout(SEARCH_TIMEOUT * scale, self.search(current.as_ref())).await
-                else {
-                    sleep((SEARCH_PAUSE * scale).mul_f64(1.0 + entropy::random_fraction())).await;
-                    return ControlFlow::Continue(failures + 1);
+                let start = if is_urgent {
+                    self.first_search_at
+                } else {
+                    began + DOUBT_TIMEOUT
                 };
-                // This comes last, so that the current path does not lose to one that was tried after an outage.
-                let (path, connection, took) = found;
-                if let Some((current, _)) = &current
-                    && let Ok(Some(_)) = timeout(STAGGER + 2 * took, self.open(current, 0)).await
-                {
-                    return ControlFlow::Continue(0);
+                if start > began {
+                    sleep_until(start).await;
                 }
-                ControlFlow::Break((path, connection))
+                let found = timeout(SEARCH_TIMEOUT * scale, self.trials.search(current.as_ref())).await;
+                let Ok(Some(found)) = found else {
+                    sleep((SEARCH_PAUSE * scale).mul_f64(1.0 + entropy::random_fraction())).await;
+                    return None;
+                };
+                Some(match &current {
+                    Some(current) => self.give_last_chance(current, found, replaced_at).await,
+                    None => found,
+                })
             };
-            let began = Instant::now();
+            let has_changed = |now: &TopologyView| {
+                self.leader_connection(now) != link.map(|link| link.id)
+                    || (is_urgent && now.newest_connection() > view.newest_connection())
+            };
             (failures, pause) = tokio::select! {
                 biased;
-                () = self.wait_for_link(|now| now != id) => (0, OVERDUE_AFTER),
-                () = confirm(current.as_ref().map(|(_, link)| link)) => {
+                () = self.wait_for_view(has_changed) => (0, OVERDUE_AFTER),
+                () = self.confirm(link) => {
                     (0, if began.elapsed() < DOUBT_TIMEOUT { OVERDUE_AFTER } else { BUSY_PAUSE })
                 }
                 found = Box::pin(search) => match found {
-                    ControlFlow::Break(found) => return found,
-                    ControlFlow::Continue(failures) => (failures, BUSY_PAUSE),
+                    Some(found) => return found,
+                    None => (failures + 1, BUSY_PAUSE),
                 },
             };
         }
+    }
+
+    /// This comes last, so that the current path does not lose to one that was tried after an outage.
+    async fn give_last_chance(
+        &self,
+        (path, link): &(Path, Link),
+        mut found: Found,
+        replaced_at: &mut Option<Instant>,
+    ) -> Found {
+        if found.path != *path {
+            let again = timeout(
+                STAGGER + 2 * found.took,
+                self.trials.try_path(path.clone(), None, 0),
+            );
+            let Ok(Some(again)) = again.await else {
+                return found;
+            };
+            found = again;
+        }
+        let is_repeated = replaced_at.is_some_and(|at| at.elapsed() < REPLACEMENT_INTERVAL_MIN);
+        let limit = if is_repeated {
+            REPLACEMENT_INTERVAL_MIN
+        } else {
+            STALL_TIMEOUT
+        };
+        link.breaker.wait_for_stall(limit + 2 * found.took).await;
+        *replaced_at = Some(Instant::now());
+        found
     }
 
     async fn wait_for_doubt(&self, pause: Duration) {
@@ -204,120 +230,49 @@ impl<'a> PathChooser<'a> {
         };
         tokio::select! {
             biased;
-            () = self.wait_for_link(|id| id.is_none()) => {}
+            () = self.wait_for_view(|view| self.leader_connection(view).is_none()) => {}
             () = overdue => {}
-        }
-    }
-
-    /// Returns the first of the other paths that works, and how long its connection took.
-    async fn search(&self, current: Option<&(Path, Link)>) -> Option<(Path, Connection, Duration)> {
-        let replaces = current.and_then(|(_, link)| link.id_at_replica).unwrap_or(0);
-        let mut paths = self.paths();
-        paths.retain(|path| current.is_none_or(|(current, _)| current != path));
-        let attempts = paths.into_iter().zip(0_u32..);
-        let mut attempts = FuturesUnordered::from_iter(attempts.map(|(path, position)| async move {
-            sleep(STAGGER * position).await;
-            let began = Instant::now();
-            let connection = self.open(&path, replaces).await?;
-            Some((path, connection, began.elapsed()))
-        }));
-        loop {
-            if let Some(found) = attempts.next().await? {
-                return Some(found);
-            }
         }
     }
 
     async fn wait_for_direct_path(&self, interval: Duration) {
         loop {
             sleep(interval).await;
-            if let Some(direct @ Path::Direct(_)) = self.paths().first()
-                && let Ok(Some(_)) = timeout(SEARCH_TIMEOUT, self.open(direct, 0)).await
+            if let Some((direct @ Path::Direct(_), _)) = self.trials.paths().into_iter().next()
+                && let Ok(Some(_)) = timeout(SEARCH_TIMEOUT, self.trials.try_path(direct, None, 0)).await
             {
                 return;
             }
         }
     }
 
-    /// Returns a new connection to the leader, once large packets have passed in both directions.
-    async fn open(&self, path: &Path, replaces: u64) -> Option<Connection> {
-        let (network, address) = match path {
-            Path::Direct(address) => (Arc::clone(&self.networks.direct), address),
-            Path::Through(relay) => (self.network_through(relay), &self.address),
+    /// Returns only if there is a connection, and the leader responds on it.
+    async fn confirm(&self, link: Option<&Link>) {
+        let Some(link) = link else {
+            return std::future::pending().await;
         };
-        let opening = async {
-            let connection =
-                Connection::open(self.topology, network, Arc::clone(address), Breaker::default()).await?;
-            if connection.first_report.node != self.leader {
-                return Err("another replica responds".to_owned());
-            }
-            let mut request = v1::ProbePathRequest::default();
-            request.padding = vec![0; PADDING_BYTES];
-            (request.relayed, request.replaces) = (matches!(path, Path::Through(_)), replaces);
-            probe(&connection.link, request).await?;
-            Ok(connection)
-        };
-        let (Path::Direct(first) | Path::Through(first)) = path;
-        let log = |why: &String| tracing::debug!(%first, why, "a path to the leader does not work");
-        opening.await.inspect_err(log).ok()
-    }
-
-    fn network_through(&self, relay: &Arc<str>) -> Arc<dyn Network> {
-        let tunnel = Arc::new(TunnelNetwork {
-            inner: Arc::clone(&self.networks.plain),
-            relay: Arc::clone(relay),
-            leader: self.leader,
-        });
-        match &self.networks.tls {
-            Some(tls) => tls.network(tunnel),
-            None => tunnel,
+        // A proxy can fail one call and pass the next.
+        while self
+            .trials
+            .probe(link, v1::ProbePathRequest::default())
+            .await
+            .is_err()
+        {
+            sleep(STAGGER).await;
         }
-    }
-
-    /// One path for each replica that responds: the direct one first, and the others in varying order.
-    fn paths(&self) -> Vec<Path> {
-        let mut links = self.topology.direct_links();
-        links.retain(|(_, link)| link.id_at_replica.is_some());
-        if !links.is_empty() {
-            let first = entropy::random_index(links.len());
-            links.rotate_left(first);
-        }
-        links.sort_by_key(|(node, _)| *node != self.leader);
-        let path = |(node, link): (NodeId, Link)| match node == self.leader {
-            true => Path::Direct(link.address),
-            false => Path::Through(link.address),
-        };
-        links.into_iter().map(path).collect()
     }
 
     fn link_in_use(&self) -> Option<Link> {
-        self.topology.link_to(self.leader)
+        self.topology.link_to(self.trials.leader)
     }
 
-    /// Waits until `condition` holds for the id of the connection to the leader.
-    async fn wait_for_link(&self, condition: impl Fn(Option<u64>) -> bool) {
-        let mut views = self.topology.watch_view();
-        let holds = views.wait_for(|view| {
-            let route = view.routes.iter().find(|route| route.node == self.leader);
-            condition(route.map(|route| route.connection_id))
-        });
+    fn leader_connection(&self, view: &TopologyView) -> Option<u64> {
+        let route = view.routes.iter().find(|route| route.node == self.trials.leader);
+        route.map(|route| route.connection_id)
+    }
+
+    async fn wait_for_view(&self, condition: impl Fn(&TopologyView) -> bool) {
         // This cannot fail, because the topology holds the sender.
-        let _ = holds.await;
+        let _ = self.topology.watch_view().wait_for(|view| condition(view)).await;
     }
-}
-
-/// Returns only if there is a connection, and it responds.
-async fn confirm(link: Option<&Link>) {
-    if let Some(link) = link
-        && probe(link, v1::ProbePathRequest::default()).await.is_ok()
-    {
-        return;
-    }
-    std::future::pending().await
-}
-
-async fn probe(link: &Link, request: v1::ProbePathRequest) -> Result<(), String> {
-    let mut client = v1::paths_client::PathsClient::new(link.transport.clone());
-    let response = Box::pin(client.probe(request)).await;
-    response.map(drop).map_err(|status| status.to_string())
 }

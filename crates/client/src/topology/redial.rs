@@ -14,12 +14,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::backoff::{Backoff, DELAY_MAX};
 use super::breaker::Breaker;
-use super::connection::Connection;
+use super::connection::{Connection, RETIRED};
 use super::rotation::network_after;
 use super::state::Topology;
 
 /// An address that has failed for this long is logged as a warning, once. A restart takes less.
 const WARN_AFTER: Duration = Duration::from_secs(10);
+/// A proxy's limit on requests can retire many connections a second, so this does not grow.
+const DELAY_AFTER_GOAWAY: Duration = Duration::from_millis(1);
 
 type Attempt<'a> = BoxFuture<'a, Result<Connection, String>>;
 
@@ -70,13 +72,17 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         } else {
             tracing::debug!(%address, why, "no connection to a replica");
         }
+        let is_retired = why == RETIRED;
         topology.on_connection_lost(&address, why);
         let is_disconnected = topology.is_disconnected();
         failures = if is_disconnected { failures + 1 } else { 0 };
         // Redials skip their backoff when the leader becomes unreachable. Ignore the signal that this
         // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
         urgent_redials.mark_unchanged();
-        delay = Some(backoff.next_delay(lifetime, is_disconnected, entropy::random_fraction()));
+        delay = Some(match is_retired {
+            true => DELAY_AFTER_GOAWAY,
+            false => backoff.next_delay(lifetime, is_disconnected, entropy::random_fraction()),
+        });
     }
 }
 

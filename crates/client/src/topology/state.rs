@@ -1,12 +1,13 @@
 //! The connections and the cached leader that a client's tasks share, and the views published from them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_api::v1;
 use quorate_types::NodeId;
 use tokio::sync::{Notify, watch};
+use tonic::Request;
 
 use super::breaker::Breaker;
 use super::report::{Leader, ReplicaReport};
@@ -36,8 +37,10 @@ pub(super) struct Link {
     pub(super) id: u64,
     /// The replica's id for the connection. `None` if its release neither relays nor responds to probes.
     pub(super) id_at_replica: Option<u64>,
-    /// Calls use a tunnel from its first report on, until its address is removed.
-    pub(super) is_tunnel: bool,
+    /// Whether the replica's release forwards calls.
+    pub(super) forwards: bool,
+    /// Calls use a detour to the leader from its first report on, until it is removed.
+    pub(super) is_detour: bool,
     pub(super) transport: Transport,
     pub(super) breaker: Breaker,
 }
@@ -54,6 +57,8 @@ pub(crate) struct TopologyView {
     pub(crate) leader_route: Option<Route>,
     /// All replicas that respond, in node id order.
     pub(crate) routes: Vec<Route>,
+    /// One of them that leads to all others, for a client that has never had a direct path.
+    pub(crate) forwarding_route: Option<Route>,
 }
 
 #[derive(Debug)]
@@ -70,6 +75,9 @@ pub(crate) struct Topology {
     pub(super) overdue_response: Notify,
     pub(super) replicas_report_ips: AtomicBool,
     pub(super) login: Option<Arc<Login>>,
+    /// Links the topology streams to the sessions. See `WatchTopology` in cluster.proto.
+    process: u64,
+    worker_count: AtomicU16,
 }
 
 #[derive(Debug)]
@@ -99,7 +107,23 @@ impl Topology {
             late_response: Notify::new(),
             replicas_report_ips: AtomicBool::new(false),
             login: login.map(Arc::new),
+            process: quorate_host::entropy::random_u64(),
+            worker_count: AtomicU16::new(0),
         }
+    }
+
+    /// A request with the id of this client's process.
+    pub(crate) fn request_of_process<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request
+            .metadata_mut()
+            .insert("quorate-process", self.process.into());
+        request
+    }
+
+    /// A process id for a pool's worker. Each has its own, so that a drain does not pass to its successor.
+    pub(crate) fn next_worker_process(&self) -> u64 {
+        self.process ^ u64::from(self.worker_count.fetch_add(1, Ordering::Relaxed))
     }
 
     pub(crate) fn watch_view(&self) -> watch::Receiver<Arc<TopologyView>> {
@@ -133,7 +157,7 @@ impl Topology {
         state.links.get(state.tracker.address_of(node)?).cloned()
     }
 
-    /// One connection to each replica that responds without a tunnel.
+    /// One connection to each replica that responds without a detour.
     pub(super) fn direct_links(&self) -> Vec<(NodeId, Link)> {
         let state = self.lock();
         let link = |node| {
@@ -153,7 +177,7 @@ impl Topology {
     pub(super) fn on_report(&self, link: &Link, report: ReplicaReport) {
         let address = &link.address;
         self.change(|state| {
-            if link.is_tunnel {
+            if link.is_detour {
                 state.tracker.prefer(address);
             }
             if state.tracker.on_report(address, report) {
@@ -176,6 +200,22 @@ impl Topology {
             state.links.remove(address);
             state.tracker.on_address_removed(address);
         });
+    }
+
+    /// Does nothing if another link has taken over the address.
+    pub(super) fn on_detour_removed(&self, link: &Link) {
+        let is_replaced = (self.lock().links.get(&link.address)).is_some_and(|current| current.id != link.id);
+        if !is_replaced {
+            self.on_address_removed(&link.address);
+        }
+    }
+
+    pub(super) fn on_trial_report(&self, report: &ReplicaReport) {
+        self.change(|state| state.tracker.on_trial_report(report));
+    }
+
+    pub(super) fn had_direct_path(&self) -> bool {
+        self.lock().tracker.had_direct_path()
     }
 
     /// Whether no replica responds.
@@ -241,11 +281,14 @@ impl State {
                 connection_id: link.id,
                 leader_version,
                 is_leader: cached_leader.as_ref().is_some_and(|leader| leader.node == node),
-                transport: link.transport.clone(),
+                transport: link.transport.to_node(node),
             })
         });
         let routes: Vec<Route> = routes.collect();
+        let forwards =
+            |route: &&Route| !self.tracker.had_direct_path() && self.links[&route.address].forwards;
         TopologyView {
+            forwarding_route: routes.iter().find(forwards).cloned(),
             closed: self.closed,
             leader_version,
             leader_route: routes.iter().find(|route| route.is_leader).cloned(),
@@ -256,6 +299,10 @@ impl State {
 }
 
 impl TopologyView {
+    pub(super) fn newest_connection(&self) -> Option<u64> {
+        self.routes.iter().map(|route| route.connection_id).max()
+    }
+
     fn is_same_as(&self, other: &Self) -> bool {
         let connections = |view: &Self| {
             view.routes

@@ -18,7 +18,7 @@ pub(super) struct LeaderTracker {
     seeds: BTreeSet<String>,
     cluster: Option<ClusterId>,
     states: BTreeMap<String, AddressState>,
-    /// The address of a tunnel. While it responds, it takes precedence over its replica's own addresses.
+    /// The address of a detour. While it responds, it takes precedence over its replica's own addresses.
     preferred: Option<String>,
     members: Vec<v1::MemberInfo>,
     /// The source of the member list: the reporting replica's term, and whether it was the leader.
@@ -27,6 +27,7 @@ pub(super) struct LeaderTracker {
     is_leader_suspect: bool,
     leader_version: u64,
     urgent_redials: u64,
+    had_direct_path: bool,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +51,7 @@ impl LeaderTracker {
             is_leader_suspect: false,
             leader_version: 0,
             urgent_redials: 0,
+            had_direct_path: false,
         }
     }
 
@@ -76,7 +78,25 @@ impl LeaderTracker {
         self.learn_members(&report);
         self.learn_leader(&report);
         self.mark_redundant_seeds();
+        // Members that share an address advertise that of a load balancer.
+        let owners = self
+            .members
+            .iter()
+            .filter(|member| member.client_address == address);
+        self.had_direct_path |= owners.count() == 1;
         true
+    }
+
+    /// Learns the leader from the report of a connection that is not in use.
+    pub(super) fn on_trial_report(&mut self, report: &ReplicaReport) {
+        if let Some(leader) = report.leader.clone().filter(|_| report.cluster == self.cluster) {
+            self.on_leader_hint(leader);
+        }
+    }
+
+    /// Whether any member has ever responded at an address of its own.
+    pub(super) fn had_direct_path(&self) -> bool {
+        self.had_direct_path
     }
 
     /// Records that the connection to `address` broke or could not be made.
@@ -135,7 +155,7 @@ impl LeaderTracker {
         preferred.or_else(|| self.direct_address_of(node))
     }
 
-    /// The address at which `node` responds without a tunnel, preferably its advertised one.
+    /// The address at which `node` responds without a detour, preferably its advertised one.
     pub(super) fn direct_address_of(&self, node: NodeId) -> Option<&str> {
         let advertised = self
             .advertised_address(node)
