@@ -2,7 +2,9 @@ package quorate
 
 import (
 	"context"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -56,7 +58,7 @@ func (c *call) begin() (*attempt, error) {
 		if route == nil {
 			return nil, c.giveUp()
 		}
-		ctx, cancel := context.WithCancel(c.ctx)
+		ctx, cancel := context.WithCancel(toNode(c.ctx, route.node))
 		stop := context.AfterFunc(route.ctx, cancel)
 		a := &attempt{ctx, func() { stop(); cancel() }, route, c.conn.login.token(), time.Now()}
 		if !c.needsLogin {
@@ -82,10 +84,10 @@ func (c *call) begin() (*attempt, error) {
 func (c *call) retry(a *attempt, err error, trailer metadata.MD, sent bool) error {
 	code, outcome := status.Code(err), value(trailer, outcomeTrailer)
 	if outcome == "executed" {
-		return err
+		return c.rejected(err)
 	}
 	c.followRedirect(trailer)
-	broken := outcome == "" && (code == codes.Unavailable || code == codes.Canceled)
+	broken := outcome == "" && isCutOff(err)
 	switch {
 	// This comes first, because it has the reason UNSPECIFIED.
 	case outcome == "not-executed" && code == codes.Unauthenticated && c.conn.config.User != "":
@@ -103,10 +105,25 @@ func (c *call) retry(a *attempt, err error, trailer metadata.MD, sent bool) erro
 			c.resendUntil = a.began.Add(c.conn.resendFor)
 		}
 	default:
+		if outcome == "" && !broken && code != codes.DeadlineExceeded {
+			return c.rejected(err)
+		}
 		return c.interrupted(a, err, trailer)
 	}
 	c.backOff(a.route, err)
 	return nil
+}
+
+// isCutOff recognizes a broken connection, and the ways in which a proxy ends a call whose replica has failed.
+func isCutOff(err error) bool {
+	result := status.Convert(err)
+	if result.Code() == codes.Internal {
+		// gRPC has no other sign that separates these from a message that cannot be decoded.
+		return slices.ContainsFunc([]string{"RST_STREAM", "without sending trailers", "unexpected EOF"}, func(sign string) bool {
+			return strings.Contains(result.Message(), sign)
+		})
+	}
+	return result.Code() == codes.Unavailable || result.Code() == codes.Canceled
 }
 
 func (c *call) followRedirect(trailer metadata.MD) {

@@ -83,8 +83,9 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, response any,
 	}
 	call := call{conn: c, ctx: ctx, repeatable: repeatable}
 	defer func() {
-		if err != nil && !call.resendUntil.IsZero() && value(trailer, outcomeTrailer) != "executed" {
-			setTrailer(options, metadata.Pairs(outcomeTrailer, "unknown"))
+		if err != nil && !call.resendUntil.IsZero() {
+			trailer = metadata.Pairs(outcomeTrailer, "unknown")
+			setTrailer(options, trailer)
 		}
 	}()
 	for {

@@ -42,6 +42,16 @@ func TestFinalErrorsAreNotResent(t *testing.T) {
 	}
 }
 
+func TestAnErrorOfTheHandlerDoesNotSettleAnEarlierAttempt(t *testing.T) {
+	f := newFake(t, Config{RequestIDs: true})
+	var trailer metadata.MD
+	result := f.invoke(own, grpc.Trailer(&trailer))
+	f.at(1).fail(codes.Unavailable, "unknown")
+	f.at(1).fail(codes.ResourceExhausted, "executed")
+	equal(t, status.Code(<-result), codes.Unavailable)
+	equal(t, value(trailer, outcomeTrailer), "unknown")
+}
+
 func TestANewLeaderFailsACallWithoutARequestID(t *testing.T) {
 	for _, method := range []string{own, "/etcdserverpb.KV/Put"} {
 		f := newFake(t, Config{RequestIDs: method != own})

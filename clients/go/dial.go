@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 
@@ -29,7 +30,7 @@ var errNoResponse = errors.New("no response")
 // A path leads to the replica at an address, or through it to the leader.
 type path struct {
 	address string
-	// The leader's node id if the replica relays, or else 0.
+	// The leader's node id if the replica relays or forwards, or else 0.
 	leader uint64
 	// A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
 	direct bool
@@ -51,6 +52,12 @@ type connection struct {
 	path
 	// The replica's id for the connection, or 0 if its release neither relays nor responds to probes.
 	id uint64
+	// Whether the replica's release forwards calls.
+	forwards bool
+	// The connection that owns the ClientConn, if this one only shares it.
+	owner *connection
+	// Ends the reports without an effect on the connection, if nothing reads them.
+	stopReports context.CancelFunc
 	// Ends the reports. Their reader then ends the route, and closes the connection.
 	disconnect context.CancelFunc
 	err        error
@@ -58,7 +65,14 @@ type connection struct {
 
 func (c *connection) close() {
 	c.disconnect()
-	c.Close()
+	if c.owner == nil {
+		c.Close()
+	}
+}
+
+// toNode makes a call reach this replica, wherever a load balancer sends it.
+func toNode(ctx context.Context, node uint64) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, "quorate-forward", strconv.FormatUint(node, 10))
 }
 
 // connect returns the result of the first attempt that ends.
@@ -116,6 +130,7 @@ func (d *dialer) newClient(ctx context.Context) (*grpc.ClientConn, error) {
 }
 
 func (c *connection) openWatch(ctx context.Context) (err error) {
+	ctx, c.stopReports = context.WithCancel(metadata.AppendToOutgoingContext(ctx, "quorate-process", processID))
 	c.reports, err = c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/quorate.v1.Cluster/WatchTopology")
 	if err != nil {
 		return err
@@ -128,5 +143,6 @@ func (c *connection) openWatch(ctx context.Context) (err error) {
 	}
 	headers, err := c.reports.Header()
 	c.id, _ = strconv.ParseUint(value(headers, "quorate-connection-id"), 10, 64)
+	c.forwards = value(headers, "quorate-forwards") != ""
 	return err
 }

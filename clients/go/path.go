@@ -3,9 +3,6 @@ package quorate
 import (
 	"context"
 	"log/slog"
-	"math/rand/v2"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,20 +24,24 @@ const (
 	returnInterval = 5 * time.Second
 	// After a return to the direct path, the calls in the tunnel have this long to finish.
 	drainTimeout = 10 * time.Second
-	// More than a jumbo frame.
-	paddingBytes = 10_000
+	// How long a probe may stay without a response after a new connection has worked on its path.
+	stallTimeout = 1500 * time.Millisecond
+	// The connection may only be full, so a second stall within this time may last as long.
+	replacementIntervalMin = 10 * time.Second
 )
 
-// A pathChooser chooses the path to one leader: direct, or through a replica that relays.
+// A pathChooser chooses the path to one leader: direct, or through a replica that relays or forwards.
 //
 // Another path takes over only if a new connection works there, and after that neither the old connection nor a new one
 // works on the current path. So a busy or dead leader, a full link or an outage of all paths changes nothing.
+// If only the old connection stays silent, a new one replaces it.
 type pathChooser struct {
 	topology *topology
 	// Ends when another replica leads.
-	ctx     context.Context
-	leader  *wire.LeaderHint
-	returns atomic.Int32
+	ctx        context.Context
+	leader     *wire.LeaderHint
+	returns    atomic.Int32
+	replacedAt time.Time
 }
 
 func (p *pathChooser) run() {
@@ -59,12 +60,12 @@ func (p *pathChooser) run() {
 	}
 }
 
-// waitForDoubt returns false if the route changes first, or if there is no other path to take.
+// waitForDoubt returns false if the route changes first, or if the leader does not respond to probes.
 func (p *pathChooser) waitForDoubt(route *route, changed <-chan struct{}, pause time.Duration) bool {
 	sleep(p.ctx, pause, changed)
 	select {
 	case <-route.overdue:
-		return route.link.id != 0 && len(p.otherPaths(route)) > 0
+		return route.link.id != 0
 	case <-changed:
 	case <-p.ctx.Done():
 	}
@@ -75,30 +76,45 @@ func (p *pathChooser) waitForDoubt(route *route, changed <-chan struct{}, pause 
 func (p *pathChooser) check(route *route, changed <-chan struct{}, scale time.Duration) (_ time.Duration, settled bool) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
+	wait := doubtTimeout
+	var connected <-chan struct{}
+	if route == nil && !p.topology.hadDirectPath.Load() {
+		wait, connected = time.Until(p.topology.firstSearchAt), p.topology.connected
+		// The search includes the connections that exist by now.
+		select {
+		case <-connected:
+		default:
+		}
+	}
 	go func() {
 		select {
 		case <-changed:
+		case <-connected:
 		case <-ctx.Done():
 		}
 		cancel()
 	}()
 	if route != nil {
 		go func() {
-			if probe(ctx, route.link, &wire.ProbePathRequest{}) {
-				cancel()
+			// A proxy can fail one call and pass the next.
+			for ctx.Err() == nil && !p.probe(ctx, route.link, &wire.ProbePathRequest{}) {
+				sleep(ctx, stagger, nil)
 			}
+			cancel()
 		}()
 	}
-	if sleep(ctx, doubtTimeout, nil); ctx.Err() != nil {
+	if sleep(ctx, wait, nil); ctx.Err() != nil {
 		return overdueAfter, true
 	}
 	conn, took := p.search(ctx, route, scale*searchTimeout)
+	if conn != nil && route != nil {
+		conn = p.giveLastChance(ctx, route, conn, took)
+	}
 	switch {
 	case conn == nil:
 		sleep(ctx, jitter(scale*searchPause), nil)
 		settled = ctx.Err() != nil
-	// This comes last, so that the current path does not lose to one that was tried after an outage.
-	case route != nil && p.works(ctx, route.link.path, stagger+2*took), ctx.Err() != nil:
+	case ctx.Err() != nil:
 		conn.close()
 		settled = true
 	default:
@@ -111,92 +127,25 @@ func (p *pathChooser) check(route *route, changed <-chan struct{}, scale time.Du
 	return busyPause, settled
 }
 
-// search returns a connection on the first of the other paths that works and how long it took, or else nil.
-func (p *pathChooser) search(ctx context.Context, route *route, timeout time.Duration) (found *connection, took time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	var replaces uint64
-	if route != nil {
-		replaces = route.link.id
-	}
-	var attempts sync.WaitGroup
-	var hasWinner atomic.Bool
-	for position, path := range p.otherPaths(route) {
-		spawn(&attempts, func() {
-			sleep(ctx, time.Duration(position)*stagger, nil)
-			began := time.Now()
-			if conn := p.open(ctx, path, replaces); conn != nil && hasWinner.Swap(true) {
-				conn.close()
-			} else if conn != nil {
-				found, took = conn, time.Since(began)
-				cancel()
-			}
-		})
-	}
-	attempts.Wait()
-	return found, took
-}
-
-func (p *pathChooser) works(ctx context.Context, path path, timeout time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	conn := p.open(ctx, path, 0)
-	if conn != nil {
-		conn.close()
-	}
-	return conn != nil
-}
-
-// otherPaths has one path for each replica that responds: the direct one first, and the others in random order.
-func (p *pathChooser) otherPaths(route *route) []path {
-	p.topology.mu.Lock()
-	defer p.topology.mu.Unlock()
-	var direct, relayed []path
-	for _, r := range p.topology.replicas {
-		if r.conn == nil || r.conn.id == 0 {
-			continue
+// giveLastChance returns the connection to use, unless the context ends first. It comes after the search, so that the
+// current path does not lose to one that was tried after an outage.
+func (p *pathChooser) giveLastChance(ctx context.Context, route *route, found *connection, took time.Duration) *connection {
+	if !found.isSame(route.link.path) {
+		again := p.openWithin(ctx, route.link.path, stagger+2*took)
+		if again == nil {
+			return found
 		}
-		path := r.conn.path
-		if r.node == p.leader.NodeId {
-			direct = append(direct, path)
-		} else {
-			path.leader = p.leader.NodeId
-			relayed = append(relayed, path)
-		}
+		go found.close()
+		found = again
 	}
-	rand.Shuffle(len(relayed), func(i, j int) { relayed[i], relayed[j] = relayed[j], relayed[i] })
-	return slices.DeleteFunc(append(direct, relayed...), func(other path) bool {
-		return route != nil && (other.address == route.link.address || other.leader+route.link.leader == 0)
-	})
-}
-
-// open returns a new connection to the leader once large packets have passed both ways, or else nil. The connection
-// outlives the context.
-func (p *pathChooser) open(ctx context.Context, path path, replaces uint64) *connection {
-	if ctx.Err() != nil {
-		return nil
+	limit := stallTimeout
+	if time.Since(p.replacedAt) < replacementIntervalMin {
+		limit = replacementIntervalMin
 	}
-	lifetime, cancel := context.WithCancel(p.ctx)
-	detach := context.AfterFunc(ctx, cancel)
-	dialer := p.topology.dialer(path)
-	if path.leader != 0 {
-		dialer.authority = p.leader.Address
+	if sleep(ctx, limit+2*took, nil); ctx.Err() == nil {
+		p.replacedAt = time.Now()
 	}
-	conn, err := dialer.connect(lifetime)
-	if err != nil {
-		detach()
-		cancel()
-		return nil
-	}
-	conn.disconnect = cancel
-	request := &wire.ProbePathRequest{Padding: make([]byte, paddingBytes), Relayed: path.leader != 0, Replaces: replaces}
-	works := conn.firstReport.NodeId == p.leader.NodeId && probe(ctx, conn, request)
-	if !detach() || !works {
-		// Closing a stalled connection can take seconds.
-		go conn.close()
-		return nil
-	}
-	return conn
+	return found
 }
 
 // use moves the calls and sessions to the path of this connection.
@@ -206,13 +155,18 @@ func (p *pathChooser) use(conn *connection) {
 	defer t.mu.Unlock()
 	if t.route != nil && p.ctx.Err() == nil {
 		defer t.route.link.disconnect()
+		if owner := t.route.link.owner; owner != nil {
+			defer owner.disconnect()
+		}
 	}
 	if conn.leader == 0 || p.ctx.Err() != nil {
 		// The topology has a direct connection of its own.
 		go conn.close()
 		return
 	}
-	slog.Warn("reaching the leader of Quorate through another replica", "leader", p.leader.Address, "relay", conn.address)
+	if t.hadDirectPath.Load() {
+		slog.Warn("reaching the leader of Quorate through another replica", "leader", p.leader.Address, "relay", conn.address)
+	}
 	tunnel := &replica{conn: conn, node: p.leader.NodeId}
 	t.tunnel = tunnel
 	t.reroute()
@@ -252,10 +206,13 @@ func (p *pathChooser) returnToDirectPath(ctx context.Context, tunnel *replica) {
 
 func (p *pathChooser) directPathWorks(ctx context.Context) bool {
 	sleep(ctx, returnInterval<<min(p.returns.Load(), 5), nil)
-	paths := p.otherPaths(nil)
-	return len(paths) > 0 && paths[0].leader == 0 && p.works(ctx, paths[0], searchTimeout)
-}
-
-func probe(ctx context.Context, conn *connection, request *wire.ProbePathRequest) bool {
-	return conn.Invoke(ctx, "/quorate.v1.Paths/Probe", request, &wire.Empty{}) == nil
+	trials := p.otherPaths(nil)
+	if len(trials) == 0 || trials[0].leader != 0 {
+		return false
+	}
+	conn := p.openWithin(ctx, trials[0].path, searchTimeout)
+	if conn != nil {
+		conn.close()
+	}
+	return conn != nil
 }

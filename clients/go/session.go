@@ -24,7 +24,7 @@ const (
 	keepalivesMax = 1024
 )
 
-// processID lets a drain outlast a session.
+// processID lets a drain outlast a session, and lets a new leader see that a missing worker has ended.
 var processID = strconv.FormatUint(rand.Uint64(), 10)
 
 // session keeps a worker's session across broken streams and leader changes. The rules are those of pool.proto.

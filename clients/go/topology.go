@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -76,10 +77,16 @@ type topology struct {
 	tunnel *replica
 	// Stops the leader's pathChooser.
 	stopChoosing context.CancelFunc
+	// Whether any member has ever responded at an address of its own. If not, the client waits for that only once.
+	hadDirectPath atomic.Bool
+	firstSearchAt time.Time
+	// Signals a new connection to a replica.
+	connected chan struct{}
 }
 
 func newTopology(seeds []string, transport credentials.TransportCredentials, options []grpc.DialOption) *topology {
 	t := &topology{seeds: seeds, transport: transport, options: options, replicas: map[string]*replica{}, routed: make(chan struct{})}
+	t.connected = make(chan struct{}, 1)
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,6 +179,17 @@ func (t *topology) redirect(leader *wire.LeaderHint) {
 	t.reroute()
 }
 
+// learnLeader takes the report of a connection that is not in use. It returns false for one of another cluster.
+func (t *topology) learnLeader(report *wire.Topology) bool {
+	t.mu.Lock()
+	isOwn := bytes.Equal(t.cluster, report.ClusterId)
+	t.mu.Unlock()
+	if isOwn {
+		t.redirect(report.Leader)
+	}
+	return isOwn
+}
+
 // The callers of add, follow, choosePath, reroute and setRoute hold the lock.
 func (t *topology) add(address string) *replica {
 	if t.replicas[address] == nil {
@@ -200,6 +218,8 @@ func (t *topology) follow(leader *wire.LeaderHint) {
 func (t *topology) choosePath(leader *wire.LeaderHint) {
 	if t.stopChoosing != nil {
 		t.stopChoosing()
+	} else {
+		t.firstSearchAt = time.Now().Add(doubtTimeout)
 	}
 	chooser := &pathChooser{topology: t, leader: leader}
 	chooser.ctx, t.stopChoosing = context.WithCancel(t.ctx)
@@ -269,7 +289,8 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 		}
 		t.lose(r, err)
 		if conn != nil {
-			conn.close()
+			// Closing a stalled connection can take seconds.
+			spawn(&t.watchers, conn.close)
 		}
 		if time.Since(began) > redialMax {
 			delay = redialMin
@@ -315,6 +336,12 @@ func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) er
 	if t.cluster != nil && !bytes.Equal(t.cluster, report.ClusterId) {
 		return errors.New("belongs to another cluster; after a restore, restart this client")
 	}
+	if r.conn != conn && conn.leader == 0 {
+		notify(t.connected)
+	}
+	if conn.leader == 0 && hasOneOwner(conn.address, report.Members) {
+		t.hadDirectPath.Store(true)
+	}
 	t.cluster, r.conn, r.node, r.err = report.ClusterId, conn, report.NodeId, nil
 	t.follow(report.Leader)
 	// A replica that lags may still list members that were removed.
@@ -336,4 +363,15 @@ func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) er
 	}
 	t.reroute()
 	return nil
+}
+
+// Members that share an address advertise that of a load balancer.
+func hasOneOwner(address string, members []*wire.MemberInfo) bool {
+	owners := 0
+	for _, member := range members {
+		if member.ClientAddress == address {
+			owners++
+		}
+	}
+	return owners == 1
 }
