@@ -49,6 +49,14 @@ async def test_final_errors_are_not_resent(fake, channel):
 
 
 @with_channel(request_ids=True)
+async def test_an_error_of_the_handler_does_not_settle_an_earlier_attempt(fake, channel):
+    call = channel.unary_unary(OWN)(b"")
+    (await fake.at(1)).fail(Code.UNAVAILABLE, outcome="unknown")
+    (await fake.at(1)).fail(Code.RESOURCE_EXHAUSTED, outcome="executed")
+    assert await failure(call) == (Code.UNAVAILABLE, "unknown")
+
+
+@with_channel(request_ids=True)
 async def test_a_new_leader_fails_a_call_without_a_request_id(fake, channel):
     call = channel.unary_unary("/etcdserverpb.KV/Put")(b"")
     frozen = await fake.at(1)

@@ -10,6 +10,7 @@ from grpc.aio import AioRpcError
 from quorate.v1.error_pb2 import LeaderHint
 
 from .errors import Rejected, is_too_large, outcome_of, reason_of, rpc_error, trailer
+from .headers import to_node
 from .login import Token
 from .topology import REDIAL_SECONDS_MAX, Route, Topology, wait_at_most
 
@@ -57,6 +58,8 @@ class Attempts:
                         raise self._rejected(error) from None
                 elif outcome == "unknown" and repeatable:
                     self._resend_until = self._resend_until or began + RESEND_SECONDS
+                elif self._resend_until and error.code() != StatusCode.DEADLINE_EXCEEDED:
+                    raise self._rejected(error) from None
                 else:
                     raise
                 await self._back_off(route, error)
@@ -82,11 +85,12 @@ class Attempts:
     async def _begin(self) -> tuple[Route, Headers]:
         while True:
             route = await self._topology.wait_for_leader()
+            target = to_node(route.node_id)
             if not self._token:
-                return route, ()
+                return route, (target,)
             if not self.needs_login:
                 self._sent_token = self._token.value
-                return route, (("token", self._sent_token),) if self._sent_token else ()
+                return route, (target, ("token", self._sent_token)) if self._sent_token else (target,)
             try:
                 async with route.guard():
                     await self._token.renew(route.channel, self._sent_token)

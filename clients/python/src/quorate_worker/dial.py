@@ -9,6 +9,7 @@ from quorate.v1.cluster_pb2 import Topology, WatchTopologyRequest
 from quorate.v1.cluster_pb2_grpc import ClusterStub
 
 from .config import Tls
+from .headers import of_process
 
 # An attempt gets as long as gRPC gives it. Others start meanwhile, because TCP resends ever more rarely, and a name
 # may have a new address.
@@ -25,10 +26,19 @@ class Connection:
     first_report: Topology
     # The replica's id for the connection, or 0 if its release neither relays nor responds to probes.
     id: int = 0
-    # The address that was dialed, whether that avoided the web proxy, and whether the replica there relays.
+    # The address that was dialed, whether that avoided the web proxy, and whether another replica is on the path.
     address: str = ""
     direct: bool = False
     relayed: bool = False
+    # Whether the replica's release forwards calls.
+    forwards: bool = False
+    # The channel belongs to another connection.
+    shared: bool = False
+
+    async def close(self) -> None:
+        self.reports.cancel()
+        if not self.shared:
+            await self.channel.close()
 
 
 class Dialer:
@@ -71,11 +81,12 @@ class Dialer:
         return grpc.aio.insecure_channel(self._address, options)
 
 
-async def open_watch(channel: grpc.aio.Channel) -> Connection:
-    reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(hurried=True))
+async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str]) -> Connection:
+    reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(hurried=True), metadata=(of_process(), *metadata))
     first_report = await next_report(reports)
     headers = await reports.initial_metadata()
-    return Connection(channel, reports, first_report, int(headers.get("quorate-connection-id") or 0))
+    connection_id = int(headers.get("quorate-connection-id") or 0)
+    return Connection(channel, reports, first_report, connection_id, forwards=bool(headers.get("quorate-forwards")))
 
 
 async def next_report(reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]") -> Topology:

@@ -46,6 +46,9 @@ def outcome_of(error: AioRpcError) -> str:
     # gRPC has no other sign that a request never left this process.
     if error.code() == StatusCode.UNAVAILABLE and (error.details() or "").startswith("failed to connect to all"):
         return "not-executed"
+    # A proxy resets a call whose replica has failed.
+    if error.code() == StatusCode.INTERNAL and "RST_STREAM" in (error.details() or ""):
+        return "unknown"
     return "unknown" if error.code() in (StatusCode.UNAVAILABLE, StatusCode.CANCELLED, StatusCode.UNKNOWN) else ""
 
 

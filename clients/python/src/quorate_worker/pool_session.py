@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import os
 import random
 from collections import deque
 from collections.abc import AsyncIterator
@@ -15,13 +14,12 @@ from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed
 from .attempts import FINAL_CODES, Headers
 from .copies import CopyTable
 from .errors import reason_of
+from .headers import of_process
 from .path import OVERDUE_SECONDS
 from .runs import ItemHandler, RunTable
 from .topology import SILENCE_SECONDS, Route
 
 log = logging.getLogger(__name__)
-# Lets a drain outlast a session. Forked processes differ by their ids.
-_PROCESS = random.SystemRandom().getrandbits(63)
 # gRPC takes several turns of the event loop to read one message. A strict worker that reads this many in a second
 # gets its renewals in time.
 READS_PER_SECOND_MIN = 10
@@ -126,7 +124,7 @@ class PoolSession:
 
     async def attach(self, route: Route, headers: Headers) -> None:
         """Runs one stream. Returns when the session has ended, and raises if it should be resumed."""
-        headers = (*headers, ("quorate-process", str(_PROCESS + os.getpid())))
+        headers = (*headers, of_process())
         # Workers spread their reconnects, unless that uses up a deadline.
         if route.node_id != self._leader_id and not self._opening.open.strict:
             await asyncio.sleep(random.uniform(self._resume_within / 2, self._resume_within))

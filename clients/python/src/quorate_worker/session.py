@@ -24,6 +24,7 @@ from .assignments import REPORTS_PER_MESSAGE, AssignmentTable, Handler
 from .attempts import Headers
 from .coordinator import Coordinator
 from .errors import Rejected
+from .headers import of_process
 from .topology import Route
 
 log = logging.getLogger(__name__)
@@ -94,7 +95,7 @@ class Session:
                     overdue.append(leader.expect_response())
                 yield request
 
-        stream = SessionsStub(leader.channel).Attach(requests(), metadata=headers)
+        stream = SessionsStub(leader.channel).Attach(requests(), metadata=(*headers, of_process()))
         sender: asyncio.Task[None] | None = None
         try:
             async with asyncio.timeout(self._ttl) as silence:

@@ -17,6 +17,7 @@ from .config import Tls
 from .dial import Connection, Dialer, Options, next_report
 from .errors import leader_changed
 from .path import OVERDUE_SECONDS, Paths
+from .path_trial import Trials
 
 log = logging.getLogger(__name__)
 # A replica repeats its topology at least every five seconds.
@@ -109,6 +110,7 @@ class Topology:
         self.closed = False
         # Set and replaced when one of the above changes.
         self.changed = asyncio.Event()
+        self.had_direct_path, self.first_leader_at = False, math.inf
         self._seeds, self._tls, self._options = seeds, tls, tuple(options)
         self._replicas: dict[str, Replica] = {}
         self._cluster_id = b""
@@ -152,6 +154,14 @@ class Topology:
     def describe(self) -> str:
         return "; ".join(f"{address}: {replica.state}" for address, replica in self._replicas.items())
 
+    def connections(self) -> list[Connection]:
+        return [each.connection for each in self._replicas.values() if each.channel and each.connection]
+
+    def learn_leader(self, report: cluster_pb2.Topology) -> None:
+        if report.cluster_id != self._cluster_id:
+            raise ValueError("is not a member of this cluster")
+        self.follow(report.leader)
+
     def follow(self, leader: LeaderHint) -> None:
         if leader.address and rank(leader) > rank(self._leader) and not self.closed:
             if (leader.node_id, leader.address) != (self._leader.node_id, self._leader.address):
@@ -166,7 +176,7 @@ class Topology:
         channels = [each.channel for each in self._replicas.values() if each.channel and each.node_id == node_id]
         if self._tunnel.channel and self._tunnel.node_id == node_id:
             channels = [self._tunnel.channel]
-        if self.route and self.route.channel not in channels:
+        if self.route and (self.route.node_id != node_id or self.route.channel not in channels):
             self._set_route(None)
         if channels and not self.route and not self.closed:
             self._set_route(Route(channels[0], node_id))
@@ -179,21 +189,22 @@ class Topology:
         self.changed = asyncio.Event()
 
     def _start_chooser(self, leader: LeaderHint) -> None:
-        def connections() -> list[Connection]:
-            return [each.connection for each in self._replicas.values() if each.channel and each.connection]
-
+        self.first_leader_at = min(self.first_leader_at, time.monotonic())
         for former in self._choosers:
             if not former.cancelling():
                 former.cancel()
-        chooser = asyncio.create_task(self._choose_path(Paths(leader, self._tls, self._options, connections)))
+        chooser = asyncio.create_task(self._choose_path(Paths(Trials(leader, self._tls, self._options, self), self)))
         self._choosers.add(chooser)
         chooser.add_done_callback(self._choosers.discard)
+
+    def _all_replicas(self) -> list[Replica]:
+        return [self._tunnel, *self._replicas.values()]
 
     async def _choose_path(self, paths: Paths) -> None:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 route, changed = self.route, self.changed
-                replicas = (self._tunnel, *self._replicas.values())
+                replicas = [each for each in self._all_replicas() if each.node_id == self._leader.node_id]
                 used = next((each for each in replicas if route and each.channel is route.channel), Replica())
                 replacing = tasks.create_task(self._replace(paths, used, route, tasks))
                 await changed.wait()
@@ -207,11 +218,18 @@ class Topology:
                 tasks.create_task(self._keep_tunnel(paths, found))
             else:
                 # The leader's own address has a connection already.
-                await found.channel.close()
-            used.disconnect()
+                await found.close()
+            # The stalled channel may be shared.
+            for replica in self._all_replicas():
+                if used.channel and replica.channel is used.channel:
+                    replica.disconnect()
+            await asyncio.sleep(OVERDUE_SECONDS)
 
     async def _keep_tunnel(self, paths: Paths, connection: Connection) -> None:
-        log.warning("reaching the leader at %s through %s", self._leader.address, connection.address)
+        if connection.shared and all(each.channel is not connection.channel for each in self.connections()):
+            return
+        if self.had_direct_path:
+            log.warning("reaching the leader at %s through %s", self._leader.address, connection.address)
         tunnel = self._tunnel = Replica()
         returning = asyncio.create_task(self._return_to_direct_path(paths, tunnel))
         try:
@@ -270,7 +288,7 @@ class Topology:
         report, replica.connection = connection.first_report, connection
         try:
             while replica.connection:
-                self._apply(report, connection.channel, replica)
+                self._apply(report, connection, replica)
                 overdue = asyncio.get_running_loop().call_later(REPORT_SECONDS, report_overdue)
                 async with asyncio.timeout(SILENCE_SECONDS) as replica.silence:
                     report = await next_report(connection.reports)
@@ -278,21 +296,31 @@ class Topology:
         finally:
             connection.reports.cancel()
             replica.channel = replica.connection = None
+            if not connection.shared and self._tunnel.channel is connection.channel:
+                # The route must end before its channel closes, so that its calls fail as they do in a failover.
+                self._tunnel.disconnect()
+                self._tunnel.channel = None
             self._reroute()
             if replica.draining:
                 replica.draining.end()
-            await connection.channel.close()
+            await connection.close()
 
-    def _apply(self, report: cluster_pb2.Topology, channel: grpc.aio.Channel, replica: Replica) -> None:
+    def _apply(self, report: cluster_pb2.Topology, connection: Connection, replica: Replica) -> None:
         if not report.cluster_id:
             replica.state = "has not joined a cluster yet"
             return
         if self._cluster_id not in (b"", report.cluster_id):
             raise ValueError("belongs to another cluster; after a restore, restart this client")
         self._cluster_id = report.cluster_id
-        replica.channel, replica.node_id, replica.state = channel, report.node_id, "responds"
-        self.follow(report.leader)
+        is_new = not replica.channel
+        replica.channel, replica.node_id, replica.state = connection.channel, report.node_id, "responds"
         members = [member.client_address for member in report.members]
+        # Members that share an address advertise that of a load balancer.
+        self.had_direct_path |= not connection.relayed and members.count(connection.address) == 1
+        self.follow(report.leader)
+        if is_new and not self.route and not self.had_direct_path:
+            # The search for a path starts again, with this connection.
+            self._set_route(None)
         # A replica that lags may still list members that were removed.
         current = rank(report.leader) == rank(self._leader)
         if current or not self.route:
