@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod backups;
+mod balancer;
 mod bulk;
 mod catalog;
 mod compaction;

@@ -8,6 +8,7 @@ mod cancellation;
 mod cluster;
 mod contention;
 mod echo;
+mod forwarding;
 mod health;
 mod in_memory;
 mod local_cluster;
