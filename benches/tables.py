@@ -153,6 +153,13 @@ def watches(records: list[Record]) -> None:
     print(f"Failed requests: {sum(one['failed'] for one in records)}.")
 
 
+def balancer(records: list[Record]) -> None:
+    ours = next(one["balanced_ms"] for one in records if one["system"] == "quorate")
+    times = ("direct_ms", "balanced_ms", "slowest_ms")
+    rows = [[one["system"], *(f"{one[time]:,}" for time in times), f"{ours / one['balanced_ms']:.2f}"] for one in records]
+    table("System | Direct (ms) | Behind HAProxy (ms) | Slowest of the three (ms) | Ratio", rows)
+
+
 def sites(records: list[Record]) -> None:
     found = {(one["fault"], one["order"], one["system"]): one for one in records}
     rows = []
@@ -196,7 +203,7 @@ def proxy(records: list[Record]) -> None:
 
 TABLES: dict[str, Callable[[list[Record]], None]] = {
     **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
-    **{step.__name__: step for step in (large, partial, distance, sites, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
+    **{step.__name__: step for step in (large, partial, distance, sites, balancer, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
 }
 
 

@@ -1,5 +1,5 @@
-// Command writer is the open-loop load of partial_failures.py and sites.py. It sends writes at a fixed rate until SIGTERM or the end of
-// -duration, and prints one JSON line for each.
+// Command writer is the open-loop load of partial_failures.py, sites.py and balancer.py. It sends writes at a fixed rate until SIGTERM or
+// the end of -duration, and prints one JSON line for each.
 package main
 
 import (
@@ -18,7 +18,6 @@ import (
 )
 
 const (
-	interval = time.Second / 30
 	// Longer than the second that counts as success, so that a client has time to notice a stalled connection.
 	writeTimeout = 5 * time.Second
 	// One write in this many is larger than a packet.
@@ -39,6 +38,7 @@ func main() {
 	endpoints := flag.String("endpoints", "", "addresses, separated by commas")
 	prefix := flag.String("prefix", "key", "the prefix of the keys")
 	duration := flag.Duration("duration", time.Minute, "stop after this time")
+	interval := flag.Duration("interval", time.Second/30, "the time between the starts of two writes")
 	flag.Parse()
 	connect, known := clients[*api]
 	if !known || *endpoints == "" {
@@ -54,7 +54,7 @@ func main() {
 	defer cancel()
 
 	results := make(chan result)
-	go write(ctx, put, *prefix, results)
+	go write(ctx, put, *prefix, *interval, results)
 	output := json.NewEncoder(os.Stdout)
 	for one := range results {
 		if err := output.Encode(one); err != nil {
@@ -65,7 +65,7 @@ func main() {
 
 // write sends until ctx ends, and closes results once every write has one. A write's time runs from when it was due, so a
 // writer that falls behind hides no delay.
-func write(ctx context.Context, put putFunc, prefix string, results chan<- result) {
+func write(ctx context.Context, put putFunc, prefix string, interval time.Duration, results chan<- result) {
 	var inFlight sync.WaitGroup
 	began := monotonic()
 	for n := 0; ctx.Err() == nil; n++ {
