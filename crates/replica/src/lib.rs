@@ -56,7 +56,7 @@ pub use consensus::membership::{MemberChange, MemberError, Relocation};
 pub use recover::fork::{ForkError, Forked};
 pub use recover::{RecoverError, Recovered, Recovery};
 pub use replica::bootstrap::repair::may_repair;
-pub use replica::forwarding::{accept_call_connections, dial_for_calls, own_node};
+pub use replica::forwarding::{accept_call_connections, dial_for_calls};
 pub use replica::handle::{Replica, StaleRead};
 pub use replica::leader_priority::{decline_leadership, leader_priorities};
 pub use replica::reports::ReportError;

@@ -71,8 +71,9 @@ async fn a_forwarded_call_has_only_its_clients_rights_and_unread_streams_do_not_
         );
         unread.push(open(channel(), "/test.Echo/Stream", flood).await.unwrap());
     }
-    for _ in 0..20 {
-        let response = soon(call(channel(), to_leader("x".repeat(1 << 18)))).await;
+    let shared = channel();
+    for bytes in [1 << 18; 20].into_iter().chain([1; 200]) {
+        let response = soon(call(shared.clone(), to_leader("x".repeat(bytes)))).await;
         assert_eq!(response.unwrap(), "None 127.0.0.1");
     }
     let has_open = async |count| {

@@ -10,12 +10,6 @@ use super::handle::Replica;
 use super::peer_server::call_connections::introduce;
 use crate::consensus::transport::caller::Caller;
 
-/// The node id of `replica`, once it has started as a member of a cluster.
-#[must_use]
-pub fn own_node(replica: &Replica) -> Option<NodeId> {
-    Some(replica.inner().bootstrap.components()?.identity.node)
-}
-
 /// Sets where the connections go that other members open with [`dial_for_calls`]. Only the first call counts.
 pub fn accept_call_connections(replica: &Replica, server: mpsc::Sender<(NodeId, Stream)>) {
     replica.inner().call_connections.set(server);

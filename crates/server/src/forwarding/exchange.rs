@@ -1,8 +1,9 @@
 //! Passes one request and its response over a link, and reports a failure with the right outcome.
 
-use std::sync::Arc;
+use std::future::poll_fn;
 
-use futures_util::{Stream, stream};
+use futures_util::{FutureExt, stream};
+use h2::{Reason, RecvStream, SendStream};
 use http::header::CONTENT_TYPE;
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
@@ -17,6 +18,8 @@ use tonic::{Code, Status};
 
 use super::links::Link;
 
+/// This much of a request is queued before the link must have room for more.
+const QUEUED_BYTES_MAX: usize = 16 << 10;
 const LINK_FAILED: &str = "the connection between the replicas failed";
 
 pub(super) fn not_executed(why: &str) -> Status {
@@ -37,19 +40,36 @@ fn outcome_unknown(why: &str) -> Status {
     )
 }
 
-/// The call ends early when `cut` returns a reason. It holds `permit` until both directions have ended.
+/// The call ends early when `cut` returns a reason.
 pub(super) async fn exchange(
     mut link: Link,
     request: Request<Body>,
     permit: OwnedSemaphorePermit,
     mut cut: BoxFuture<'static, &'static str>,
 ) -> Result<Response<Body>, Status> {
-    let (permit, ended) = (Arc::new(permit), CancellationToken::new());
-    let guards = (Arc::clone(&permit), ended.clone().drop_guard());
-    let request = request.map(|body| Body::new(StreamBody::new(request_frames(body, ended, permit))));
+    let ((mut head, body), ended) = (request.into_parts(), CancellationToken::new());
+    head.version = http::Version::HTTP_2;
+    let sent = link.send_request(Request::from_parts(head, ()), false);
+    let (response, mut stream) = sent.map_err(|_| not_executed(LINK_FAILED))?;
+    let guards = (permit, ended.clone().drop_guard());
+    let mut sending = Box::pin(async move {
+        if ended
+            .run_until_cancelled(send_body(body, &mut stream))
+            .await
+            .flatten()
+            .is_none()
+        {
+            // tonic would take CANCEL for the normal end of a stream of requests.
+            stream.send_reset(Reason::INTERNAL_ERROR);
+        }
+    });
+    // Most requests have arrived whole.
+    if (&mut sending).now_or_never().is_none() {
+        tokio::spawn(sending);
+    }
     let response = tokio::select! {
         biased;
-        response = link.send_request(request) => response,
+        response = response => response,
         why = &mut cut => return Err(outcome_unknown(why)),
     };
     let (head, body) = match response {
@@ -65,7 +85,7 @@ pub(super) async fn exchange(
         let frame = tokio::select! {
             biased;
             why = &mut cut => failure_trailers(why),
-            frame = body.frame() => frame.and_then(Result::ok).unwrap_or_else(|| failure_trailers(LINK_FAILED)),
+            frame = next_frame(&mut body) => frame.unwrap_or_else(|| failure_trailers(LINK_FAILED)),
         };
         let next = frame.is_data().then_some((body, cut, guards));
         Some((Ok::<_, Status>(frame), next))
@@ -73,21 +93,36 @@ pub(super) async fn exchange(
     Ok(Response::from_parts(head, Body::new(StreamBody::new(frames))))
 }
 
-/// Fails when the response has `ended`, which resets the stream. A normal end would pass for a complete request.
-fn request_frames(
-    body: Body,
-    ended: CancellationToken,
-    permit: Arc<OwnedSemaphorePermit>,
-) -> impl Stream<Item = Result<Frame<Bytes>, Status>> {
-    stream::unfold((body, ended, permit), |(mut body, ended, permit)| async move {
-        let frame = match ended.run_until_cancelled(body.frame()).await {
-            Some(frame) => frame?,
-            None => Err(Status::cancelled("the call has ended")),
+/// Returns `None` if the client's side fails. The response reports a failure of the other side.
+async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>) -> Option<()> {
+    let mut queued = 0;
+    while let Some(frame) = body.frame().await {
+        // h2 closes a connection after a hundred empty frames, and tonic ends each request with one.
+        let Some(data) = frame.ok()?.into_data().ok().filter(|data| !data.is_empty()) else {
+            continue;
         };
-        // hyper would repeat the reason of the client's reset, and NO_ERROR passes for a normal end too.
-        let frame = frame.map_err(|status| Status::aborted(status.message()));
-        Some((frame, (body, ended, permit)))
-    })
+        if queued >= QUEUED_BYTES_MAX {
+            stream.reserve_capacity(1);
+            while stream.capacity() == 0
+                && matches!(poll_fn(|cx| stream.poll_capacity(cx)).await, Some(Ok(_)))
+            {}
+            queued = 0;
+        }
+        queued += data.len();
+        if stream.send_data(data, false).is_err() {
+            return Some(());
+        }
+    }
+    let _ = stream.send_data(Bytes::new(), true);
+    Some(())
+}
+
+async fn next_frame(body: &mut RecvStream) -> Option<Frame<Bytes>> {
+    let Some(data) = body.data().await.transpose().ok()? else {
+        return body.trailers().await.ok()?.map(Frame::trailers);
+    };
+    let _ = body.flow_control().release_capacity(data.len());
+    Some(Frame::data(data))
 }
 
 fn failure_trailers(why: &str) -> Frame<Bytes> {

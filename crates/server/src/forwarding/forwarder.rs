@@ -7,7 +7,7 @@ use http::{HeaderValue, Request, Response};
 use quorate_api::v1::error_detail::Kind;
 use quorate_api::{grpc_timeout, overloaded, status_with_detail, v1};
 use quorate_host::BoxFuture;
-use quorate_replica::{Leadership, Replica, own_node};
+use quorate_replica::{Leadership, Replica};
 use quorate_types::NodeId;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -66,7 +66,7 @@ impl Forwarder {
         let Some(target) = request.headers_mut().remove(HEADER).as_ref().map(parse) else {
             return self.0.routes.call(request);
         };
-        if matches!(target, Ok(Target::Node(node)) if own_node(&self.0.replica).is_none_or(|own| own == node))
+        if matches!(target, Ok(Target::Node(node)) if self.0.replica.identity().is_none_or(|(_, own)| own == node))
         {
             return self.0.routes.call(request);
         }

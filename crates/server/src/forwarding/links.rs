@@ -5,16 +5,16 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::Shared;
-use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use quorate_host::{BoxFuture, KeepaliveStream, PING_TIMEOUT_OFF};
+use futures_util::future::{Shared, join};
+use h2::Ping;
+use h2::client::{Builder, SendRequest};
+use hyper::body::Bytes;
+use quorate_host::{BoxFuture, KeepaliveStream};
 use quorate_replica::{Replica, dial_for_calls};
 use quorate_types::NodeId;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
-use tonic::body::Body;
+use tokio::time::{sleep, timeout};
 use tower::BoxError;
 
 use crate::lifecycle::Lifecycle;
@@ -27,7 +27,7 @@ const _: () = assert!(FORWARDED_CALLS_MAX * FORWARDED_WINDOW_BYTES < LINK_WINDOW
 /// Above what a client can send, so that no client's headers end the shared connection.
 pub(super) const LINK_HEADER_BYTES_MAX: u32 = 2 * CLIENT_HEADER_BYTES_MAX;
 
-pub(super) type Link = SendRequest<Body>;
+pub(super) type Link = SendRequest<Bytes>;
 type Dial = Shared<BoxFuture<'static, Result<Link, String>>>;
 
 pub(super) struct Links {
@@ -50,7 +50,7 @@ impl Links {
     /// Concurrent callers share one dial. The error is the reason in words.
     pub(super) fn to(&self, node: NodeId) -> Dial {
         let mut dials = self.dials.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_open = |link: Link| !link.is_closed();
+        let is_open = |link: Link| link.ready().now_or_never().is_none_or(|ready| ready.is_ok());
         dials.retain(|_, dial| {
             dial.clone()
                 .now_or_never()
@@ -85,17 +85,21 @@ async fn connect(replica: Replica, node: NodeId) -> Result<(Link, BoxFuture<'sta
     let stream = dial_for_calls(&replica, node).await?;
     let socket = stream.socket();
     let stream = KeepaliveStream::new(stream, socket, PING_INTERVAL, || PING_INTERVAL);
-    let (link, connection) = Builder::new(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        .initial_stream_window_size(FORWARDED_WINDOW_BYTES)
+    let (link, mut connection) = Builder::new()
+        .initial_window_size(FORWARDED_WINDOW_BYTES)
         .initial_connection_window_size(LINK_WINDOW_BYTES)
         .max_header_list_size(LINK_HEADER_BYTES_MAX)
         // Clients may cancel any number of calls.
         .max_local_error_reset_streams(None)
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT_OFF)
-        .keep_alive_while_idle(true)
-        .handshake(TokioIo::new(stream))
+        .handshake(stream)
         .await?;
-    Ok((link, connection.map(drop).boxed()))
+    let mut pings = connection
+        .ping_pong()
+        .expect("a new connection has its handle for pings");
+    let pinging = async move {
+        while pings.ping(Ping::opaque()).await.is_ok() {
+            sleep(PING_INTERVAL).await;
+        }
+    };
+    Ok((link, join(connection, pinging).map(drop).boxed()))
 }
