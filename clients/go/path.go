@@ -131,7 +131,7 @@ func (p *pathChooser) check(route *route, changed <-chan struct{}, scale time.Du
 // current path does not lose to one that was tried after an outage.
 func (p *pathChooser) giveLastChance(ctx context.Context, route *route, found *connection, took time.Duration) *connection {
 	if !found.isSame(route.link.path) {
-		again := p.openWithin(ctx, route.link.path, stagger+2*took)
+		again := p.openWithin(ctx, route.link.path, route.link.id, stagger+2*took)
 		if again == nil {
 			return found
 		}
@@ -210,7 +210,7 @@ func (p *pathChooser) directPathWorks(ctx context.Context) bool {
 	if len(trials) == 0 || trials[0].leader != 0 {
 		return false
 	}
-	conn := p.openWithin(ctx, trials[0].path, searchTimeout)
+	conn := p.openWithin(ctx, trials[0].path, 0, searchTimeout)
 	if conn != nil {
 		conn.close()
 	}

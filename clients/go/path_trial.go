@@ -84,17 +84,17 @@ func (p *pathChooser) otherPaths(route *route) []trial {
 	})
 }
 
-func (p *pathChooser) openWithin(ctx context.Context, path path, timeout time.Duration) *connection {
+func (p *pathChooser) openWithin(ctx context.Context, path path, replaces uint64, timeout time.Duration) *connection {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return p.open(ctx, trial{path: path}, 0)
+	return p.open(ctx, trial{path: path}, replaces)
 }
 
 // open returns a connection to the leader once large packets have passed both ways, or else nil. The connection
 // outlives the context.
 func (p *pathChooser) open(ctx context.Context, trial trial, replaces uint64) *connection {
 	if trial.leader == 0 || trial.shared != nil {
-		return p.openOneWay(ctx, trial, false, 0)
+		return p.openOneWay(ctx, trial, false, replaces)
 	}
 	// A tunnel keeps TLS from end to end, but passes only proxies that copy bytes.
 	prefersTunnel := p.topology.hadDirectPath.Load()

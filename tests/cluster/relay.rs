@@ -226,10 +226,12 @@ async fn a_busy_leader_a_slow_link_or_a_full_connection_changes_no_path() {
         // This network has no TCP counters, so a full connection that is silent for longer counts as forgotten.
         let delay = if case == 2 { SECOND / 3 } else { SECOND };
         let open = setup.network.last_connection();
-        setup.network.set_fault(move |packet| match is_slow(packet, open) {
-            true => Action::Delay(delay),
-            false => Action::Pass,
-        });
+        setup
+            .network
+            .set_fault(move |packet| match is_slow(packet, open) {
+                true => Action::Delay(delay),
+                false => Action::Pass,
+            });
         for _ in 0..3 {
             assert!(write(&setup.client).await >= 2 * delay);
         }

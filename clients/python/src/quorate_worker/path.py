@@ -72,7 +72,8 @@ class Paths:
                     found, took = await self._search(current)
                     # This comes last, so that the current path does not lose to one that was tried after an outage.
                     limit = _STAGGER_SECONDS + 2 * took
-                    if not self._is_same(found, current) and (again := await self._open_within(current, limit)):
+                    is_other = not self._is_same(found, current)
+                    if is_other and (again := await self._open_within(current, limit, current.id)):
                         unused, found = found, again
                         await unused.close()
                     if self._is_same(found, current):
@@ -132,10 +133,10 @@ class Paths:
         # A load balancer may send a new connection to the replica that has just failed.
         return [(path, True) for path in others if not current] + 2 * plan
 
-    async def _open_within(self, path: Connection, seconds: float) -> Connection | None:
+    async def _open_within(self, path: Connection, seconds: float, replaces: int = 0) -> Connection | None:
         with contextlib.suppress(*FAILURES):
             async with asyncio.timeout(seconds):
-                return await self._trials.open(path)
+                return await self._trials.open(path, replaces)
         return None
 
     def _is_same(self, one: Connection, other: Connection) -> bool:

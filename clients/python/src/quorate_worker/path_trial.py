@@ -45,7 +45,7 @@ class Trials:
     async def open(self, path: Connection, replaces: int = 0) -> Connection:
         """Returns a new connection to the leader, once large packets have passed both ways."""
         if self.is_direct(path):
-            return await self._dial(path, False, 0)
+            return await self._dial(path, False, replaces)
         # A tunnel keeps TLS from end to end, but passes only proxies that copy bytes.
         prefers_tunnel = self._replicas.had_direct_path
         with contextlib.suppress(*FAILURES):

@@ -126,10 +126,11 @@ async fn items_are_balanced_drained_and_repaired() {
 async fn a_worker_that_dies_with_the_leader_is_replaced_early_unless_it_is_strict_or_alone() {
     let cluster = TestCluster::start(3).await;
     let client = cluster.local.client().unwrap();
+    let dying_client = cluster.local.client().unwrap();
     let (mut dying, mut surviving) = (Vec::new(), Vec::new());
     for pool in ["alone", "strict", "plain"] {
         client.pool(pool).put("k", "", 1).await.unwrap();
-        let worker = Worker::pool(&client, pool, "dying").ttl(HOUR);
+        let worker = Worker::pool(&dying_client, pool, "dying").ttl(HOUR);
         let worker = if pool == "strict" { worker.strict() } else { worker };
         dying.push(worker.start(serve).await.unwrap());
         wait_for_owners(&client, pool, &["dying"]).await;
@@ -143,8 +144,10 @@ async fn a_worker_that_dies_with_the_leader_is_replaced_early_unless_it_is_stric
             );
         }
     }
+    // The close of a younger connection is no evidence.
+    sleep(Duration::from_secs(1)).await;
     let leader = cluster.local.ready(TIMEOUT).await.unwrap();
-    drop(dying);
+    drop((dying, dying_client));
     cluster
         .local
         .process_by_node(leader.node)

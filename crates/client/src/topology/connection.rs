@@ -126,6 +126,11 @@ impl Connection {
         })
     }
 
+    /// Ends the topology stream, and keeps the connection.
+    pub(super) fn into_link(self) -> Link {
+        self.link
+    }
+
     /// Puts the connection to use at once. The future reads its reports until that fails, and returns the reason.
     pub(super) fn watch(self, topology: &Topology) -> BoxFuture<'_, String> {
         let Self {

@@ -205,7 +205,8 @@ impl<'a> PathChooser<'a> {
         if found.path != *path {
             let again = timeout(
                 STAGGER + 2 * found.took,
-                self.trials.try_path(path.clone(), None, 0),
+                self.trials
+                    .try_path(path.clone(), None, link.id_at_replica.unwrap_or(0)),
             );
             let Ok(Some(again)) = again.await else {
                 return found;
@@ -251,14 +252,16 @@ impl<'a> PathChooser<'a> {
         let Some(link) = link else {
             return std::future::pending().await;
         };
-        // A proxy can fail one call and pass the next.
+        // A proxy can fail one call and pass the next. The pauses grow, because a rejection looks like progress.
+        let mut pause = STAGGER;
         while self
             .trials
             .probe(link, v1::ProbePathRequest::default())
             .await
             .is_err()
         {
-            sleep(STAGGER).await;
+            sleep(pause).await;
+            pause = BUSY_PAUSE.min(2 * pause);
         }
     }
 

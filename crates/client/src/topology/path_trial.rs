@@ -85,13 +85,15 @@ impl PathTrials<'_> {
         let (began, is_shared) = (Instant::now(), shared.is_some());
         let (Path::Direct(first) | Path::Through(first)) = &path;
         let opened = match (shared, &path) {
-            (Some(link), _) => self.forward_over(link).await,
-            (None, Path::Direct(_)) => self.dial(first).await,
+            (Some(link), _) => self.forward_over(link, replaces).await,
+            (None, Path::Direct(_)) => self.dial(first, replaces).await,
             // A tunnel keeps TLS from end to end, but passes only proxies that copy bytes.
             (None, Path::Through(_)) if self.topology.had_direct_path() => {
-                or_else(self.tunnel(first, replaces), self.dial(first)).await
+                or_else(self.tunnel(first, replaces), self.dial(first, replaces)).await
             }
-            (None, Path::Through(_)) => or_else(self.dial(first), self.tunnel(first, replaces)).await,
+            (None, Path::Through(_)) => {
+                or_else(self.dial(first, replaces), self.tunnel(first, replaces)).await
+            }
         };
         let log = |why: &String| tracing::debug!(%first, why, "a path to the leader does not work");
         let connection = opened.inspect_err(log).ok()?;
@@ -125,20 +127,20 @@ impl PathTrials<'_> {
         response.map(drop).map_err(|status| status.to_string())
     }
 
-    async fn dial(&self, address: &Arc<str>) -> Result<Connection, String> {
+    async fn dial(&self, address: &Arc<str>, replaces: u64) -> Result<Connection, String> {
         let (network, address) = (Arc::clone(&self.networks.direct), Arc::clone(address));
         let connection = Connection::open(self.topology, network, address, Breaker::default()).await?;
         // The client's only other connection may lead to a frozen leader.
         self.topology.on_trial_report(&connection.first_report);
         if connection.first_report.node == self.leader {
-            return self.verify(connection, v1::ProbePathRequest::default()).await;
+            return self.verify(connection, replacing(replaces)).await;
         }
-        self.forward_over(connection.link).await
+        self.forward_over(connection.into_link(), replaces).await
     }
 
-    async fn forward_over(&self, link: Link) -> Result<Connection, String> {
+    async fn forward_over(&self, link: Link, replaces: u64) -> Result<Connection, String> {
         let connection = Connection::forwarded(self.topology, link, self.leader).await?;
-        self.verify(connection, v1::ProbePathRequest::default()).await
+        self.verify(connection, replacing(replaces)).await
     }
 
     async fn tunnel(&self, relay: &Arc<str>, replaces: u64) -> Result<Connection, String> {
@@ -153,8 +155,8 @@ impl PathTrials<'_> {
         };
         let address = Arc::clone(&self.address);
         let connection = Connection::open(self.topology, network, address, Breaker::default()).await?;
-        let mut request = v1::ProbePathRequest::default();
-        (request.relayed, request.replaces) = (true, replaces);
+        let mut request = replacing(replaces);
+        request.relayed = true;
         self.verify(connection, request).await
     }
 
@@ -180,4 +182,10 @@ async fn or_else(
         Ok(connection) => Ok(connection),
         Err(first) => second.await.map_err(|second| format!("{first}; {second}")),
     }
+}
+
+fn replacing(connection: u64) -> v1::ProbePathRequest {
+    let mut request = v1::ProbePathRequest::default();
+    request.replaces = connection;
+    request
 }

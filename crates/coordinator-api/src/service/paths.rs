@@ -17,6 +17,8 @@ impl v1::paths_server::Paths for Paths {
         let (_, extensions, probe) = request.into_parts();
         if let Some(connection) = extensions.get::<Connection>().filter(|_| probe.relayed) {
             self.0.on_relayed(connection, probe.replaces);
+        } else if probe.replaces != 0 {
+            self.0.on_announced(probe.replaces);
         }
         let mut response = v1::ProbePathResponse::default();
         response.padding = probe.padding;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind;
+use quorate_api::v1::cluster_client::ClusterClient;
 use quorate_api::v1::sessions_client::SessionsClient;
 use quorate_client::Worker;
 
@@ -64,6 +65,12 @@ async fn a_session_that_dies_during_a_transfer_does_not_wait_for_its_ttl() {
     only_the_dead_session_ends(async |cluster, leader| cluster.transfer_to((leader + 1) % 3).await).await;
 }
 
+fn of_one_process<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("quorate-process", 7.into());
+    request
+}
+
 async fn only_the_dead_session_ends(replace_leader: impl AsyncFnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::start(3, |_, builder| builder).await;
     let proxy = |name: &str| v1::Worker {
@@ -90,7 +97,7 @@ async fn only_the_dead_session_ends(replace_leader: impl AsyncFnOnce(&mut Cluste
     }])
     .chain(stream::pending());
     let mut dead = SessionsClient::new(cluster.channel(leader))
-        .attach(requests)
+        .attach(of_one_process(requests))
         .await
         .unwrap();
     dead.get_mut().message().await.unwrap().unwrap();
@@ -103,6 +110,19 @@ async fn only_the_dead_session_ends(replace_leader: impl AsyncFnOnce(&mut Cluste
             .sessions
     };
     assert_eq!(list().await.len(), 2);
+    let mut topologies = Vec::new();
+    for number in 0..3 {
+        let request = of_one_process(v1::WatchTopologyRequest::default());
+        topologies.push(
+            ClusterClient::new(cluster.channel(number))
+                .watch_topology(request)
+                .await
+                .unwrap(),
+        );
+    }
+    // The close of a younger stream is no evidence.
+    tokio::time::sleep(Duration::from_millis(600)).await;
+    drop(topologies);
     replace_leader(&mut cluster, leader).await;
     let left = until(async || Some(list().await).filter(|left| left.len() < 2)).await;
     assert_eq!(left[0].session_id, live.id());

@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 /// An older close is no evidence: a load balancer may have sent the next connection to another replica.
 const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(5);
+/// A client closes a younger stream whenever it has tried a path.
+const STREAM_AGE_MIN: Duration = Duration::from_millis(500);
 /// Further closes are not recorded, so their sessions keep their TTL.
 const CLOSES_MAX: usize = 65_536;
 /// These low bits of a process id may differ between the workers of one process.
@@ -35,6 +37,7 @@ struct State {
 pub struct ProcessStream {
     processes: ClientProcesses,
     process: u64,
+    opened_at: Instant,
     connection: Connection,
 }
 
@@ -46,6 +49,7 @@ impl ClientProcesses {
         ProcessStream {
             processes: self.clone(),
             process,
+            opened_at: Instant::now(),
             connection,
         }
     }
@@ -76,7 +80,7 @@ impl Drop for ProcessStream {
             state.closes.retain(|_, (at, _)| at.elapsed() < EVIDENCE_AGE_MAX);
             state.pruned_at = Some(Instant::now());
         }
-        if state.closes.len() < CLOSES_MAX {
+        if state.closes.len() < CLOSES_MAX && self.opened_at.elapsed() >= STREAM_AGE_MIN {
             state
                 .closes
                 .insert(self.process, (Instant::now(), self.connection.clone()));
@@ -95,19 +99,24 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_process_is_gone_only_shortly_after_it_has_closed_its_last_stream() {
         let (processes, served) = (ClientProcesses::default(), ServedConnection::new(None));
-        let open = || processes.on_stream_opened(ID, served.connection());
-        assert!(!processes.is_gone(ID), "never seen");
-        let (first, second) = (open(), open());
+        let open = async || {
+            let stream = processes.on_stream_opened(ID, served.connection());
+            tokio::time::advance(STREAM_AGE_MIN).await;
+            stream
+        };
+        drop(processes.on_stream_opened(ID, served.connection()));
+        assert!(!processes.is_gone(ID), "it has only tried a path");
+        let (first, second) = (open().await, open().await);
         drop(first);
         assert!(!processes.is_gone(ID));
         drop(second);
         assert!(processes.is_gone(ID + 1), "a worker of that process");
-        let third = open();
+        let third = open().await;
         assert!(!processes.is_gone(ID), "it has returned");
         drop(third);
         tokio::time::advance(EVIDENCE_AGE_MAX).await;
         assert!(!processes.is_gone(ID));
-        drop(open());
+        drop(open().await);
         served.report_end(EndReason::TimedOut);
         assert!(!processes.is_gone(ID), "this replica closed it");
     }
