@@ -7,5 +7,6 @@ pub(crate) mod leadership;
 pub(crate) mod metrics;
 pub(crate) mod profile;
 pub(crate) mod proposal_result;
+pub(crate) mod pulse;
 pub(crate) mod tasks;
 pub(crate) mod unavailable;

@@ -18,6 +18,7 @@ use crate::base::fault::Faults;
 use crate::base::leadership::{LeaderChange, Leadership};
 use crate::base::metrics::Metrics;
 use crate::base::profile::Timing;
+use crate::base::pulse::Pulse;
 use crate::base::tasks::TaskGroup;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::log_comparison::LogComparison;
@@ -37,6 +38,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) memory: Arc<MemoryGauge>,
     pub(crate) faults: Faults,
     pub(crate) damage: watch::Sender<DamageStatus>,
+    pub(crate) pulse: Pulse,
     pub(crate) started: Instant,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) contact: ContactMonitor,

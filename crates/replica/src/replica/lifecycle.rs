@@ -26,6 +26,7 @@ use super::start::StartupTask;
 use crate::base::config::{Listeners, NetworkAndClock, ReplicaConfig};
 use crate::base::fault::{Fault, Faults};
 use crate::base::metrics::Metrics;
+use crate::base::pulse::Pulse;
 use crate::base::tasks::TaskGroup;
 use crate::consensus::failover::transfer::TransferError;
 use crate::consensus::liveness::latency::max_round_trip;
@@ -93,6 +94,7 @@ impl Replica {
             memory: Arc::default(),
             faults: Faults::new(),
             damage: watch::Sender::default(),
+            pulse: Pulse::new(),
             started: Instant::now(),
             leadership: watch::Sender::default(),
             contact: ContactMonitor::new(timing),
@@ -140,6 +142,11 @@ impl Replica {
         inner
             .background_tasks
             .spawn(port::serve(service, peer_listener, &inner.background_tasks));
+        let beating = inner
+            .background_tasks
+            .stop_token()
+            .run_until_cancelled_owned(inner.pulse.clone().beat());
+        inner.background_tasks.spawn(async { _ = beating.await });
         let start = StartupTask {
             inner: Arc::clone(&inner),
             host,

@@ -268,6 +268,12 @@ impl Replica {
         if *inner.stopping.borrow() {
             return not_ready("stopping".to_owned());
         }
+        if let Some(stall) = inner.pulse.stalled_for() {
+            return not_ready(format!(
+                "the consensus thread has not run for {} s; check whether the log is blocked",
+                stall.as_secs()
+            ));
+        }
         if self.has_lost_directory() {
             return not_ready(DIRECTORY_DISPLACED.to_owned());
         }
