@@ -139,6 +139,8 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
             "quorate-client",
         ],
     ),
+    ("quorate-bench-commands", &["quorate", "quorate-local"]),
+    ("tickets", &["quorate"]),
     ("scheduler", &["quorate", "quorate-client"]),
     (
         "quorate",
@@ -229,6 +231,7 @@ const RESTRICTED_DEPS: &[(&str, &[&str])] = &[
             "quorate",
             "quorate-process",
             "scheduler",
+            "tickets",
             "quorate-cli",
             "quorate-bench-etcd",
         ],

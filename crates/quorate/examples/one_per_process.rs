@@ -43,6 +43,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .name(name.as_str())
         .replicas(members.clone())
         .data_dir(directory.join(name.as_str()))
+        .auto_compaction(Some(quorate::AutoCompaction::Periodic {
+            retention: Duration::from_secs(60),
+        }))
         .bind("127.0.0.1")
         .start()
         .await?;

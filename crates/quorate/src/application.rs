@@ -1,11 +1,11 @@
-//! Starts what the embedding program has added to a replica: views, leader tasks and services.
+//! Starts what the embedding program has added to a replica: views, leader tasks, services and commands.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use quorate_host::BoxFuture;
+use quorate_host::{BoxFuture, Clock};
 use quorate_server::ProgramHooks;
 use quorate_types::MemberName;
 use tokio::runtime::Handle;
@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 
 use crate::auth::EtcdAuthorizer;
+use crate::command::{self, results};
 use crate::health::metrics::{self, UserMetrics};
 use crate::health::report::Report;
 use crate::health::state::{Health, State};
@@ -32,6 +33,8 @@ pub(crate) struct Application {
     pub(crate) tasks: Vec<(&'static str, Task)>,
     /// By their gRPC names.
     pub(crate) services: BTreeMap<&'static str, UserService>,
+    pub(crate) commands: BTreeMap<&'static str, command::leader::Handler>,
+    pub(crate) key_retention: Option<Duration>,
     pub(crate) descriptors: Vec<&'static [u8]>,
     pub(crate) metrics: Vec<UserMetrics>,
     pub(crate) data_version: u32,
@@ -40,21 +43,29 @@ pub(crate) struct Application {
 }
 
 impl Application {
+    fn has_leader_code(&self) -> bool {
+        self.tasks.len() + self.services.len() + self.commands.len() > 0
+    }
+
+    pub(crate) fn uses_tables(&self) -> bool {
+        !self.views.is_empty() || self.has_leader_code()
+    }
+
     /// Returns the program's health, and the functions through which the server shows it.
     pub(crate) fn health(&self, version: &str, requires_client_auth: bool) -> (Arc<Health>, ProgramHooks) {
         let health = Arc::new(Health::new(State {
             build: build::identify(version),
             supported_version: self.data_version,
             requires_client_auth,
-            has_program: self.data_version > 0
-                || self.views.len() + self.tasks.len() + self.services.len() > 0,
+            has_program: self.data_version > 0 || self.uses_tables(),
             is_recording_build: !self.views.is_empty(),
             ..State::default()
         }));
         let (measured, reported) = (Arc::clone(&health), Arc::clone(&health));
         let probed = Arc::clone(&health);
+        let commands = (!self.commands.is_empty()).then_some(command::wire::SERVICE);
         let hooks = ProgramHooks {
-            services: self.services.keys().copied().collect(),
+            services: self.services.keys().copied().chain(commands).collect(),
             descriptors: self.descriptors.clone(),
             liveness_failure: Box::new(move || probed.liveness_failure()),
             metrics: Box::new(move |image| metrics::text(&measured, image)),
@@ -88,6 +99,7 @@ impl Application {
         store: KeyStore,
         member: MemberName,
         authorizer: Arc<EtcdAuthorizer>,
+        clock: Arc<dyn Clock>,
         program: &Handle,
         mut routes: Routes,
     ) -> (LeaderContext, Routes) {
@@ -100,7 +112,7 @@ impl Application {
             runtime: Handle::current(),
         };
         self.supervise(&store, member, program);
-        if !self.tasks.is_empty() || !self.services.is_empty() {
+        if self.has_leader_code() {
             tokio::spawn(leader_task::detect_stalls(context.clone(), program.clone()));
         }
         if !self.services.is_empty() {
@@ -108,7 +120,7 @@ impl Application {
                 store
                     .stopped
                     .clone()
-                    .run_until_cancelled_owned(responses::expire_slots(store)),
+                    .run_until_cancelled_owned(responses::expire_slots(store.clone())),
             );
         }
         for (name, task) in self.tasks {
@@ -119,6 +131,16 @@ impl Application {
         let gate = Gate::new(context.clone(), authorizer, program.clone(), request_bytes_max);
         for (name, service) in self.services {
             routes = gate.add_service(routes, name, service);
+        }
+        if !self.commands.is_empty() {
+            let retention = self.key_retention.unwrap_or(results::RETENTION_DEFAULT);
+            let expiry = results::expire(store.clone(), Arc::clone(&clock), retention);
+            tokio::spawn(store.stopped.run_until_cancelled_owned(expiry));
+            routes = gate.add_commands(
+                routes,
+                command::wire::SERVICE,
+                command::leader::service(self.commands, clock),
+            );
         }
         (context, routes)
     }

@@ -7,11 +7,11 @@ use quorate_config::{RawSettings, Settings};
 
 use crate::coordinator::{Builder, Coordinator};
 
-/// Why a configuration file cannot be used. The message is one line. For an unknown key or an invalid value,
+/// Why a configuration file, a flag or a variable cannot be used. The message is one line. For an unknown key or an invalid value,
 /// it names the key and its line.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
-pub struct ConfigFileError(String);
+pub struct ConfigFileError(pub(crate) String);
 
 impl Builder {
     /// Reads the TOML file of `quorate serve --config`. Builder methods called afterwards override its values.

@@ -182,6 +182,13 @@ impl Builder {
         self
     }
 
+    /// If false, this replica opens no client port, whatever its addresses are. Commands and the store need none.
+    /// The clients of another replica still reach the cluster, so one open port is enough to administer it.
+    pub fn client_port(mut self, is_open: bool) -> Self {
+        self.0.listen.is_client_port_closed = !is_open;
+        self
+    }
+
     /// Like [`Self::listen_clients`] and in addition to it, but these addresses never use TLS.
     pub fn listen_clients_without_tls(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
         self.0.listen.plaintext_clients = addresses.into_iter().collect();

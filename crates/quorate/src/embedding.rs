@@ -5,12 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::runtime::Handle;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
 
+use crate::command::caller::Handle;
+use crate::command::definition::{Command, CommandError};
+use crate::command::leader::erase_types;
 use crate::coordinator::{Builder, Coordinator};
 use crate::health::closures::BUDGET_MAX;
 use crate::leader_guard::LeaderGuard;
@@ -18,6 +22,7 @@ use crate::leader_task::{self, TaskError};
 use crate::service::handler::UserService;
 use crate::store::handle::KeyStore;
 use crate::store::table::Table;
+use crate::store::transaction::Transaction;
 use crate::store::view::View;
 
 /// The packages of the services that a replica serves itself.
@@ -35,6 +40,12 @@ const RESERVED_PACKAGES: [&str; 6] = [
 struct TableCheck;
 
 impl Coordinator {
+    /// Returns the handle for commands, reads and readiness.
+    #[must_use]
+    pub fn handle(&self) -> Handle {
+        self.0.handle.clone()
+    }
+
     /// Returns the handle to the program's tables.
     #[must_use]
     pub fn store(&self) -> KeyStore {
@@ -59,7 +70,7 @@ impl Coordinator {
     where
         F: Future<Output = Result<(), TaskError>>,
     {
-        let watchdog = leader_task::detect_stalls(self.0.context.clone(), Handle::current());
+        let watchdog = leader_task::detect_stalls(self.0.context.clone(), tokio::runtime::Handle::current());
         let _watchdog = AbortOnDropHandle::new(self.0.runtime.spawn(watchdog));
         leader_task::lead(&self.0.context, name, task).await;
     }
@@ -76,6 +87,38 @@ impl Coordinator {
 }
 
 impl Builder {
+    /// Adds the handler of `command`. It runs on the leader as the closure of [`LeaderGuard::transact`] does, on the runtime
+    /// that calls [`Self::start`]. So it may run several times, and must neither block nor have effects outside `tx`.
+    ///
+    /// # Panics
+    ///
+    /// If another command has the same name.
+    pub fn command<R, T, E>(
+        mut self,
+        command: Command<R, T, E>,
+        handler: impl Fn(&mut Transaction<'_>, &R) -> Result<T, CommandError<E>> + Send + Sync + 'static,
+    ) -> Self
+    where
+        R: Serialize + DeserializeOwned + Send + 'static,
+        T: Serialize + DeserializeOwned,
+        E: Serialize + DeserializeOwned,
+    {
+        let earlier = self
+            .0
+            .application
+            .commands
+            .insert(command.name, erase_types(handler));
+        assert!(earlier.is_none(), "two commands are named {}", command.name);
+        self
+    }
+
+    /// Sets how long the result of [`Handle::call_with_key`] is kept, by the wall clock. The default is ten minutes, and
+    /// the minimum is one. Use the same value on every replica.
+    pub fn command_key_retention(mut self, retention: Duration) -> Self {
+        self.0.application.key_retention = Some(retention);
+        self
+    }
+
     /// Keeps `view` current on this replica. Leader tasks and calls start only when it has caught up.
     ///
     /// [`Self::start`] panics if another running replica has the same view.

@@ -5,14 +5,16 @@
 //! - [`Table`] and [`KeyStore`], for its replicated metadata, and [`View`], for what it derives from that;
 //! - [`Builder::leader_task`] and [`Builder::leader_service`], for code that runs on the leader only;
 //! - [`Call::transact`] and [`LeaderGuard::transact`], with which that code reads and writes;
+//! - [`Command`] and [`Handle`], with which any replica runs a transaction, for example from an HTTP handler;
 //! - [`Program`], for the flags, log and signals of `quorate serve`;
 //! - [`TestCoordinator`] and [`LocalCluster`], for its tests.
 //!
-//! Without [`Program`], start a replica as below. Your program then handles signals and the `tracing`
+//! Without [`Program`], start a replica with [`ServeArgs::builder`], or as below.
+//! Your program then handles signals and the `tracing`
 //! subscriber, and exits after [`Coordinator::fault`]. Several coordinators can run in one process.
 //!
 //! ```no_run
-//! use quorate::{Coordinator, MemberConfig, MemberName};
+//! use quorate::{AutoCompaction, Coordinator, MemberConfig, MemberName};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let replica = |name: &str| MemberConfig {
@@ -25,6 +27,7 @@
 //!     .name("quorate-0")
 //!     .replicas(["quorate-0", "quorate-1", "quorate-2"].map(replica))
 //!     .data_dir("/var/lib/quorate/data")
+//!     .auto_compaction(Some(AutoCompaction::Periodic { retention: std::time::Duration::from_secs(60) }))
 //!     .http("0.0.0.0:9091")
 //!     .start()
 //!     .await?;
@@ -39,6 +42,7 @@ mod allocator;
 mod application;
 mod auth;
 mod cancellation;
+mod command;
 mod config_file;
 mod coordinator;
 mod deprecated;
@@ -68,6 +72,8 @@ mod tls;
 
 #[doc(hidden)]
 pub use allocator::Allocator;
+pub use command::caller::Handle;
+pub use command::definition::{Command, CommandError, NotExecuted};
 pub use config_file::ConfigFileError;
 pub use coordinator::{Builder, Coordinator};
 pub use deprecated::*;
@@ -77,6 +83,7 @@ pub use leader_task::TaskError;
 pub use program::Program;
 pub use program::local_cluster::{LocalCluster, LocalClusterBuilder};
 pub use program::serve::ServeArgs;
+pub use program::stderr::NonBlockingStderr;
 pub use service::call::Call;
 pub use service::caller::Caller;
 pub use store::error::StoreError;

@@ -5,6 +5,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use crate::command::caller;
 use crate::error::StartError;
 use crate::leader_guard::LeaderContext;
 use crate::quiet_log;
@@ -13,6 +14,7 @@ use crate::threads::Threads;
 
 pub(crate) struct Instance {
     pub(crate) context: LeaderContext,
+    pub(crate) handle: caller::Handle,
     pub(crate) own_config: MemberConfig,
     pub(crate) http_address: Option<String>,
     /// Where Raft runs.
@@ -49,6 +51,7 @@ impl Instance {
         let (stop, stopped) = oneshot::channel();
         Self {
             context: running.context.clone(),
+            handle: caller::Handle::new(running.context.store.clone(), running.forwarder.clone()),
             own_config: running.own_config.clone(),
             http_address: running.http_address.clone(),
             stop,

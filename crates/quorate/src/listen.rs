@@ -33,6 +33,7 @@ pub(crate) struct ListenAddresses {
     pub(crate) peers: Vec<String>,
     pub(crate) clients: Vec<String>,
     pub(crate) plaintext_clients: Vec<String>,
+    pub(crate) is_client_port_closed: bool,
     pub(crate) http: Vec<String>,
 }
 
@@ -95,15 +96,20 @@ pub(crate) async fn listen(
         }
     };
 
-    let clients = if addresses.plaintext_clients.is_empty() {
-        or_member_port(&addresses.clients, &config.client_address)
+    let (clients, plaintext) = if addresses.is_client_port_closed {
+        (Vec::new(), Vec::new())
+    } else if addresses.plaintext_clients.is_empty() {
+        (
+            or_member_port(&addresses.clients, &config.client_address),
+            Vec::new(),
+        )
     } else {
-        addresses.clients.clone()
+        (addresses.clients.clone(), addresses.plaintext_clients.clone())
     };
     let clients = open(network, Port::Clients, &clients, wildcard).await?;
     let with_tls = |listener| tls.client_listener(divert_tunnels(listener, relay, tls.covers_clients()));
     let mut clients = Vec::from_iter(clients.into_iter().map(with_tls));
-    let plaintext = open(network, Port::Clients, &addresses.plaintext_clients, wildcard).await?;
+    let plaintext = open(network, Port::Clients, &plaintext, wildcard).await?;
     clients.extend(
         plaintext
             .into_iter()
@@ -184,6 +190,7 @@ fn with_port(addresses: &[String], port: &str) -> Vec<String> {
 
 fn merge(mut listeners: Vec<Listener>) -> Listener {
     match listeners.len() {
+        0 => Listener::new(MergedListener::new(listeners, Some(stream::pending().boxed()))),
         1 => listeners.remove(0),
         _ => Listener::new(MergedListener::new(listeners, None)),
     }

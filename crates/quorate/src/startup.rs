@@ -10,7 +10,7 @@ use quorate_host::{Clock, Network, SystemClock, Tcp, hard_memory_limit_bytes};
 use quorate_replica::{
     AutoCompaction, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery, may_repair,
 };
-use quorate_server::{Environment, Lifecycle, Options, Server};
+use quorate_server::{Environment, Forwarder, Lifecycle, Options, Server};
 use quorate_store::{RepairableStore, Store};
 use quorate_types::MemberName;
 use tokio::runtime::Handle;
@@ -23,6 +23,7 @@ use crate::etcd_directory;
 use crate::leader_guard::LeaderContext;
 use crate::listen::{self, ListenAddresses, OpenPorts};
 use crate::store::handle::KeyStore;
+use crate::store::quiet_tables::QuietTables;
 use crate::tls::TlsSettings;
 
 const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
@@ -64,6 +65,7 @@ pub(crate) struct RunningReplica {
     pub(crate) replica: Replica,
     pub(crate) context: LeaderContext,
     pub(crate) server: Server,
+    pub(crate) forwarder: Forwarder,
     pub(crate) own_config: MemberConfig,
     pub(crate) http_address: Option<String>,
     pub(crate) tasks: JoinSet<()>,
@@ -153,6 +155,12 @@ impl StartOptions {
             }
         };
         tls.save_generated()?;
+        if self.compaction.is_none() && self.application.uses_tables() {
+            tracing::warn!(
+                "no retention is set, so the history of the program's tables will fill the quota; call \
+                 Builder::auto_compaction, or set auto_compaction_retention"
+            );
+        }
         let stats_store = Arc::clone(&store);
         let requires_client_auth = self.is_login_required || self.tls.requires_client_certificates();
         let (health, hooks) = self.application.health(&self.version, requires_client_auth);
@@ -181,7 +189,7 @@ impl StartOptions {
         let _ = members.send(replica.members());
         let listeners = quorate_server::Listeners { clients, http };
         let scheme = tls.scheme();
-        let tokens = TokenChecker::new(replica.clone(), self.clock, self.token_ttl)
+        let tokens = TokenChecker::new(replica.clone(), Arc::clone(&self.clock), self.token_ttl)
             .client_cert_user(self.client_cert_user);
         let authorizer = Arc::new(EtcdAuthorizer {
             tokens: tokens.clone(),
@@ -210,11 +218,13 @@ impl StartOptions {
                 replica: replica.clone(),
                 stopped: lifecycle.stopping.clone(),
                 health,
+                quiet_tables: Arc::new(QuietTables::new()),
             };
             let (started, routes) = self.application.start(
                 store,
                 own_config.name.clone(),
                 authorizer,
+                self.clock,
                 &program,
                 routes.into(),
             );
@@ -222,7 +232,8 @@ impl StartOptions {
             services.routes = tokens.with_certificate_users(routes);
             services
         };
-        let server = Server::start(replica.clone(), listeners, self.server, environment, services);
+        let (server, forwarder) =
+            Server::start(replica.clone(), listeners, self.server, environment, services);
         if let Some(memory) = memory {
             replica.monitor_memory(memory);
         }
@@ -234,6 +245,7 @@ impl StartOptions {
             replica,
             context: context.expect("the server has built its services"),
             server,
+            forwarder,
             own_config,
             http_address,
             tasks,

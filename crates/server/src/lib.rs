@@ -39,7 +39,7 @@ pub use console::report::program_report_of;
 pub use descriptors::check_descriptors;
 pub use divert::divert_tunnels;
 pub use environment::{Environment, ProgramHooks, SessionStreamLookup};
-pub use forwarding::Forwarder;
+pub use forwarding::{Forwarder, FromProgram};
 pub use keepalive::Keepalive;
 pub use lifecycle::Lifecycle;
 pub use metrics::family as metric_family;

@@ -91,7 +91,8 @@ pub struct Server {
 
 impl Server {
     /// Serves `replica` on `listeners`. `services` gets the routes of gRPC health and reflection, and adds
-    /// its own to them. Must be called within a tokio runtime.
+    /// its own to them. The forwarder makes calls from within the process.
+    /// Must be called within a tokio runtime.
     #[must_use]
     pub fn start(
         replica: Replica,
@@ -99,7 +100,7 @@ impl Server {
         options: Options,
         environment: Environment,
         services: impl FnOnce(&Lifecycle, Routes) -> Services,
-    ) -> Self {
+    ) -> (Self, Forwarder) {
         let runtime = options.runtime.clone();
         let entered = runtime.as_ref().map(Handle::enter);
         let server = Self {
@@ -150,7 +151,7 @@ impl Server {
         let routers = http::routers(replica, routes.clone(), environment, console);
         let connections = ConnectionHandler {
             routes,
-            forwarder: Some(forwarder),
+            forwarder: Some(forwarder.clone()),
             http_routes: routers.client_port,
             streams_max: STREAMS_PER_CONNECTION_MAX,
             keepalive: server.options.keepalive,
@@ -174,7 +175,7 @@ impl Server {
             let serve = move |stream| http::serve(stream, routers.http_port.clone(), aborted.clone());
             tasks.spawn(accept(listener, limits.http, tasks.clone(), abort.clone(), serve));
         }
-        server
+        (server, forwarder)
     }
 
     /// Stops accepting clients, ends their streams so that they move to another replica, and waits up to

@@ -88,6 +88,9 @@ async fn main() -> Result<(), HandlerError> {
     let builder = Coordinator::builder()
         .name("replica")
         .replicas([member])
+        .auto_compaction(Some(quorate::AutoCompaction::Periodic {
+            retention: Duration::from_secs(60),
+        }))
         .bind("127.0.0.1");
     let replica = builder.data_dir(directory.path().join("replica")).start().await?;
     replica.ready().await?;

@@ -3,6 +3,7 @@
 pub(crate) mod local_cluster;
 pub(crate) mod run;
 pub(crate) mod serve;
+pub(crate) mod stderr;
 
 use std::io::Write as _;
 

@@ -11,6 +11,7 @@ use quorate_process::{log, setup};
 use tokio::runtime::Runtime;
 
 use super::run::{run, to_failure};
+use crate::config_file::ConfigFileError;
 use crate::coordinator::Builder;
 use crate::threads::is_replica_thread;
 
@@ -52,6 +53,24 @@ impl ServeArgs {
         )
     }
 
+    /// Returns the builder for these flags, the `QUORATE_*` variables and the file of `--config`, for a program that has
+    /// its own `main`. As under [`Self::run`], one minute of history is kept, and the limit on open files is raised.
+    ///
+    /// The program installs its own log, [which must not block](crate::NonBlockingStderr), so `log`, `log_format` and
+    /// `memory_holder` have no effect. It also handles signals, and exits after [a fault](crate::Coordinator::fault).
+    pub fn builder(self) -> Result<Builder, ConfigFileError> {
+        let environment = Environment::new(std::env::vars_os());
+        let file = self.config.as_deref();
+        let settings = Settings::read_with_retention(self.flags.0, &environment, file, PROGRAM_RETENTION);
+        let settings = settings.map_err(ConfigFileError)?;
+        log_notices(&environment, &settings);
+        if let Some(parent) = self.stop_with_parent {
+            setup::stop_with_parent(parent).map_err(|failure| ConfigFileError(failure.to_string()))?;
+        }
+        setup::raise_open_files_limit();
+        Ok(Builder::from_settings(&settings))
+    }
+
     fn start_process(
         self,
         environment: &Environment,
@@ -64,20 +83,24 @@ impl ServeArgs {
             retention,
         ))?;
         let log = log::start_non_blocking(&settings.log_filter, settings.log_json)?;
-        for unknown in environment.unknown() {
-            tracing::warn!("{unknown}");
-        }
-        if settings.is_standalone {
-            let endpoint = &settings.replicas[0].client_address;
-            tracing::info!(
-                endpoint,
-                "no replicas are listed; running a single replica without fault tolerance"
-            );
-        }
+        log_notices(environment, &settings);
         if let Some(Err(failure)) = self.stop_with_parent.map(setup::stop_with_parent) {
             log.exit(Err(failure));
         }
         Ok((settings, log))
+    }
+}
+
+fn log_notices(environment: &Environment, settings: &Settings) {
+    for unknown in environment.unknown() {
+        tracing::warn!("{unknown}");
+    }
+    if settings.is_standalone {
+        let endpoint = &settings.replicas[0].client_address;
+        tracing::info!(
+            endpoint,
+            "no replicas are listed; running a single replica without fault tolerance"
+        );
     }
 }
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use http::{Request, Response};
 use quorate_coordinator_api::{Authorizer, call_deadline, redirect, unauthorized, unavailable};
-use quorate_host::Connection;
+use quorate_host::{BoxFuture, Connection};
 use quorate_replica::Unavailable;
+use quorate_server::FromProgram;
 use quorate_types::Term;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
@@ -35,6 +36,8 @@ pub(crate) struct Gate {
     slots: SlotLocks,
 }
 
+type Served = BoxFuture<'static, Result<Response<Body>, Status>>;
+
 enum Admission {
     Run(Box<LeaderGuard>, Caller, Option<Slot>),
     Replay(Vec<u8>),
@@ -57,10 +60,28 @@ impl Gate {
     }
 
     pub(crate) fn add_service(&self, routes: Routes, name: &'static str, service: UserService) -> Routes {
+        self.add_route(routes, name, move |gate, request| {
+            Box::pin(gate.serve(service.clone(), request))
+        })
+    }
+
+    /// Only the processes of the replicas can call this service.
+    pub(crate) fn add_commands(&self, routes: Routes, name: &'static str, service: UserService) -> Routes {
+        self.add_route(routes, name, move |gate, request| {
+            Box::pin(gate.serve_command(service.clone(), request))
+        })
+    }
+
+    fn add_route(
+        &self,
+        routes: Routes,
+        name: &'static str,
+        serve: impl Fn(Self, Request<Body>) -> Served + Clone + Send + Sync + 'static,
+    ) -> Routes {
         let gate = self.clone();
         let gated = tower::service_fn(move |request: Request<AxumBody>| {
             let (health, uri) = (Arc::clone(&gate.context.store.health), request.uri().clone());
-            let served = Box::pin(gate.clone().serve(service.clone(), request.map(Body::new)));
+            let served = serve(gate.clone(), request.map(Body::new));
             async move {
                 let response = served.await.unwrap_or_else(handler::error_response);
                 if let Some(status) = Status::from_header_map(response.headers())
@@ -105,6 +126,32 @@ impl Gate {
                 handler::run(&self.program, service, Request::from_parts(head, body), leader).await
             }
         }
+    }
+
+    /// A command needs no login. Nor does it need a confirmed read, because its commit checks all that it reads.
+    async fn serve_command(
+        self,
+        service: UserService,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Status> {
+        let (mut head, body) = request.into_parts();
+        if head.extensions.get::<FromProgram>().is_none() {
+            return Err(Status::permission_denied(
+                "only the program itself can call its commands",
+            ));
+        }
+        let deadline = call_deadline(&MetadataMap::from_headers(std::mem::take(&mut head.headers)));
+        let term = timeout_at(deadline, self.term_or_redirect());
+        let Some(Ok(Ok(term))) = self.context.store.stopped.run_until_cancelled(term).await else {
+            return Err(Status::unavailable(
+                "the replica that got the command does not lead",
+            ));
+        };
+        let leader = self.context.guard(term, head.uri.path());
+        let health = Arc::clone(&self.context.store.health);
+        let (body, _reservation) = request_bytes::limit(body, health, self.request_bytes_max);
+        head.extensions.insert((leader.clone(), deadline));
+        handler::run(&self.program, service, Request::from_parts(head, body), leader).await
     }
 
     async fn admit(

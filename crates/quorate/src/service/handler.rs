@@ -138,7 +138,7 @@ async fn next_frame(body: &mut Body) -> Option<Frame<Bytes>> {
 }
 
 /// A successful response with an encoded message.
-pub(super) fn replay(message: &[u8]) -> Response<Body> {
+pub(crate) fn replay(message: &[u8]) -> Response<Body> {
     let mut framed = vec![0]; // Not compressed.
     framed.put_u32(u32::try_from(message.len()).expect("a stored value is small"));
     framed.put_slice(message);

@@ -20,6 +20,7 @@ use tonic::body::Body;
 use crate::store::error::StoreError;
 use crate::store::handle::KeyStore;
 use crate::store::snapshot::Snapshot;
+use crate::store::sweep::sweep;
 use crate::store::table::Table;
 use crate::store::transaction::Transaction;
 use crate::store::txn::Txn;
@@ -29,7 +30,6 @@ const RESPONSES: Table<Vec<u8>> = Table::raw("/quorate/responses/");
 const RETENTION: Duration = Duration::from_secs(300);
 /// How long a request may deliver nothing while a later call waits for its slot.
 const STALL_MAX: Duration = Duration::from_millis(250);
-const SLOTS_PER_SWEEP_STEP: usize = 128;
 
 /// This is a stored format.
 #[derive(Clone, PartialEq, Message)]
@@ -174,39 +174,7 @@ impl Slot {
     }
 }
 
-/// Deletes the slots of clients that have gone. Followers keep time too, so a failover delays nothing.
+/// Deletes the slots of clients that have gone.
 pub(crate) async fn expire_slots(store: KeyStore) {
-    while let Ok(revision) = store.read_after(0).await.map(|snapshot| snapshot.revision()) {
-        sleep(RETENTION).await;
-        let is_leader = store.replica.leadership().borrow().serving;
-        if is_leader && let Err(error) = delete_up_to(&store, revision).await {
-            tracing::debug!(%error, "stored responses are deleted in the next round");
-        }
-    }
-}
-
-async fn delete_up_to(store: &KeyStore, revision: u64) -> Result<(), StoreError> {
-    let mut next = String::new();
-    loop {
-        let snapshot = store.read_local()?;
-        let page: Vec<_> = snapshot
-            .range(RESPONSES, next.as_str()..)
-            .flatten()
-            .take(SLOTS_PER_SWEEP_STEP)
-            .collect();
-        let Some(last) = page.last() else { return Ok(()) };
-        let idle = page.iter().filter(|row| row.revision <= revision);
-        let txn = idle.fold(Txn::new(), |txn, row| {
-            txn.if_unchanged(RESPONSES, row).delete(RESPONSES, &row.key)
-        });
-        if txn.only_deletes() {
-            match store.txn(txn).await {
-                // A client has returned. The page is read again.
-                Err(StoreError::Conflict) => continue,
-                result => _ = result?,
-            }
-        }
-        next = format!("{}\0", last.key);
-        tokio::task::yield_now().await;
-    }
+    sweep(store, RESPONSES, RETENTION, |_| true).await;
 }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::error::StoreError;
+use super::quiet_tables::QuietTables;
 use super::snapshot::Snapshot;
 use super::table::{Row, Table};
 use super::txn::{Txn, revision_of};
@@ -28,6 +29,7 @@ pub struct KeyStore {
     /// Cancelled when the replica stops.
     pub(crate) stopped: CancellationToken,
     pub(crate) health: Arc<Health>,
+    pub(crate) quiet_tables: Arc<QuietTables>,
     /// Set in the store of a leader's guard, whose writes stop with the other leader code.
     pub(crate) leader_term: Option<Term>,
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::finite::FiniteFloats;
 
-pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, String> {
+pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, String> {
     let unreadable = |error| format!("it would be unreadable: {error}");
     let json = serde_json::to_vec(value).map_err(|error| error.to_string())?;
     value.serialize(FiniteFloats).map_err(unreadable)?;
@@ -17,7 +17,7 @@ pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u
 }
 
 /// The paths of the fields in `stored` that do not survive a round trip through `T`.
-pub(super) fn unknown_fields<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Vec<String> {
+pub(crate) fn unknown_fields<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Vec<String> {
     let known = serde_json::from_slice::<T>(stored).and_then(|value| serde_json::to_vec(&value));
     let mut paths = BTreeSet::new();
     if let Ok(known) = known

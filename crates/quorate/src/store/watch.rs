@@ -7,6 +7,7 @@ use quorate_types::Revision;
 
 use super::error::StoreError;
 use super::handle::KeyStore;
+use super::quiet_tables::{QuietSpan, QuietTable};
 use super::table::{Row, Table};
 use crate::health::problem::{Kind, Problem};
 
@@ -37,6 +38,10 @@ pub struct TableWatch<T> {
     store: KeyStore,
     table: Table<T>,
     revision: u64,
+    requires_leader: bool,
+    quiet_table: Arc<QuietTable>,
+    /// The span that this watch has reached, and whose end it awaits.
+    quiet_span: Option<Arc<QuietSpan>>,
 }
 
 impl KeyStore {
@@ -48,6 +53,11 @@ impl KeyStore {
             store: self.clone(),
             table,
             revision: revision.max(1),
+            requires_leader: false,
+            quiet_table: self
+                .quiet_tables
+                .follow(&self.replica, table.stored_key(""), &self.stopped),
+            quiet_span: None,
         }
     }
 
@@ -67,9 +77,44 @@ impl KeyStore {
 }
 
 impl<T> TableWatch<T> {
+    /// Makes [`Self::next`] fail with [`StoreError::Unavailable`] while this replica is cut off from the leader, so that
+    /// a client can resume at another replica. By default, a watch waits through an outage. A failover does not count.
+    #[must_use]
+    pub fn require_leader(mut self) -> Self {
+        self.requires_leader = true;
+        self
+    }
+
     /// Waits for the changes of one or more whole transactions. Cancel-safe.
     pub async fn next(&mut self) -> Result<Vec<RowChange<T>>, StoreError> {
+        let (mut contact, requires_leader) = (self.store.replica.contact(), self.requires_leader);
+        tokio::select! {
+            biased;
+            changes = self.next_changes() => changes,
+            Ok(_) = contact.wait_for(|state| state.is_cut_off()), if requires_leader => {
+                Err(StoreError::Unavailable("this replica has no leader; watch at another one".to_owned()))
+            }
+        }
+    }
+
+    async fn skip_quiet_span(&mut self) {
+        self.revision = self.revision();
+        // A watch that is behind reads the history itself, so that its first poll returns what is already applied.
+        let is_current = self
+            .store
+            .read_local()
+            .is_ok_and(|snapshot| snapshot.revision() <= self.revision);
+        self.quiet_span =
+            Some(self.quiet_table.latest_span()).filter(|span| is_current && span.start <= self.revision);
+        if let Some(span) = &self.quiet_span {
+            span.ended.cancelled().await;
+            (self.revision, self.quiet_span) = (self.revision(), None);
+        }
+    }
+
+    async fn next_changes(&mut self) -> Result<Vec<RowChange<T>>, StoreError> {
         loop {
+            self.skip_quiet_span().await;
             let page = self.store.changes_after(self.revision).await?;
             let changes: Vec<_> = page.iter().flat_map(|set| self.changes_in(set)).collect();
             let revision = page.last().map_or(self.revision, |set| set.revision.0);
@@ -92,6 +137,7 @@ impl<T> TableWatch<T> {
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
+            .max(self.quiet_span.as_ref().map_or(0, |span| span.end()))
     }
 
     fn changes_in(&self, set: &ChangeSet) -> impl Iterator<Item = RowChange<T>> {

@@ -12,6 +12,7 @@ use quorate_types::MemberName;
 use tokio::time::timeout;
 
 use super::pipes::PipeNetwork;
+use crate::command::caller::Handle;
 use crate::coordinator::{Builder, Coordinator};
 use crate::leader_guard::LeaderGuard;
 use crate::listen::ListenAddresses;
@@ -72,6 +73,12 @@ impl TestCoordinator {
     #[must_use]
     pub fn channel(&self) -> LeaderChannel {
         self.client().leader_channel().with_request_ids()
+    }
+
+    /// The handle for commands. After [`Self::restart`], take a new one.
+    #[must_use]
+    pub fn handle(&self) -> Handle {
+        self.coordinator.handle()
     }
 
     /// A client of this replica, for example for a pool's worker.

@@ -6,6 +6,10 @@ use http::{Request, Uri};
 use prost::Message;
 use quorate_host::{CertificateName, Connection, ServedConnection};
 
+/// The extension of a request that a replica's own process has made. A client cannot add an extension.
+#[derive(Debug, Clone, Copy)]
+pub struct FromProgram;
+
 /// This is a format between releases.
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
@@ -15,12 +19,15 @@ struct Envelope {
     address: Option<String>,
     #[prost(string, optional, tag = "3")]
     certificate_name: Option<String>,
+    #[prost(bool, tag = "4")]
+    is_from_program: bool,
 }
 
 /// Returns `None` if the method's name is too long for a path.
 pub(super) fn seal<B>(request: &mut Request<B>) -> Option<()> {
     let extensions = std::mem::take(request.extensions_mut());
     let envelope = Envelope {
+        is_from_program: extensions.get::<FromProgram>().is_some(),
         method: request.uri().path().to_owned(),
         address: (extensions.get().and_then(Connection::remote)).map(|address| address.to_string()),
         certificate_name: extensions.get().and_then(CertificateName::get).map(str::to_owned),
@@ -39,6 +46,9 @@ pub(super) fn open<B>(request: &mut Request<B>) -> Option<ServedConnection> {
         let name = CertificateName::default();
         name.set(verified);
         request.extensions_mut().insert(name);
+    }
+    if envelope.is_from_program {
+        request.extensions_mut().insert(FromProgram);
     }
     let served = ServedConnection::new(envelope.address.and_then(|address| address.parse().ok()));
     // The end of a forwarded stream says nothing about the client.

@@ -9,5 +9,6 @@ mod forwarder;
 mod links;
 mod receiver;
 
+pub use envelope::FromProgram;
 pub use forwarder::Forwarder;
 pub(crate) use receiver::Receiver;

@@ -1,0 +1,99 @@
+//! [`Command`] and its errors.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use crate::store::error::StoreError;
+
+/// The name and the serde types of a transaction that [any replica can call](crate::Handle::call).
+///
+/// Add its handler with [`Builder::command`](crate::Builder::command). `Error` is the program's own reason to reject a request.
+pub struct Command<Request, Response, Error = ()> {
+    pub(crate) name: &'static str,
+    types: PhantomData<fn(Request) -> (Response, Error)>,
+}
+
+impl<Request, Response, Error> Command<Request, Response, Error> {
+    /// Replicas find the handler by `name`, so keep it across releases of the program.
+    ///
+    /// # Panics
+    ///
+    /// Unless the name has 1 to 128 ASCII letters, digits, `_`, `-` and `.`. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        assert!(
+            !name.is_empty() && name.len() <= 128,
+            "a command's name has 1 to 128 characters"
+        );
+        let mut unchecked = name.as_bytes();
+        while let [first, rest @ ..] = unchecked {
+            assert!(
+                first.is_ascii_alphanumeric() || matches!(first, b'_' | b'-' | b'.'),
+                "a command's name has only letters, digits, `_`, `-` and `.`"
+            );
+            unchecked = rest;
+        }
+        Self {
+            name,
+            types: PhantomData,
+        }
+    }
+}
+
+impl<Request, Response, Error> Clone for Command<Request, Response, Error> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<Request, Response, Error> Copy for Command<Request, Response, Error> {}
+
+impl<Request, Response, Error> fmt::Debug for Command<Request, Response, Error> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Command").field(&self.name).finish()
+    }
+}
+
+/// The three ways in which a command fails. In a handler, `?` converts a [`StoreError`] to it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CommandError<E = ()> {
+    /// The handler returned the program's own error, and its writes were discarded.
+    #[error("the command was rejected: {0:?}")]
+    Rejected(E),
+    /// This call wrote nothing, and never will. The text explains the cause.
+    #[error("the command was not executed: {1}")]
+    NotExecuted(NotExecuted, String),
+    /// The command may have taken effect, or may still. Only a call with the same key is safe to repeat.
+    #[error("the outcome of the command is unknown: {0}")]
+    Unknown(String),
+}
+
+/// Why a command was not executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NotExecuted {
+    /// No leader could run it in time. Try again.
+    Unavailable,
+    /// The leader is overloaded, or the store is full. Try again later.
+    ResourceExhausted,
+    /// Its key was used for another command or request.
+    KeyReused,
+    /// The leader's build lacks the command, or cannot decode the whole request, as in a rolling upgrade.
+    Unsupported,
+    /// The request or its key is invalid, or the handler panicked, exceeded a limit or passed on another [`StoreError`].
+    Failed,
+}
+
+impl<E> From<StoreError> for CommandError<E> {
+    fn from(error: StoreError) -> Self {
+        let cause = match error {
+            StoreError::OutcomeUnknown => return Self::Unknown(error.to_string()),
+            StoreError::NotLeader | StoreError::Unavailable(_) | StoreError::Conflict => {
+                NotExecuted::Unavailable
+            }
+            StoreError::Overloaded | StoreError::Full(_) => NotExecuted::ResourceExhausted,
+            _ => NotExecuted::Failed,
+        };
+        Self::NotExecuted(cause, error.to_string())
+    }
+}

@@ -1,0 +1,74 @@
+//! What protects a replica in a program with its own `main`: readiness, and table watches.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::task::{Context, Wake, Waker};
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use quorate::{Readiness, StoreError, Table, Txn};
+
+use crate::cluster::{Cluster, LONG, NUMBERS, put, soon, until};
+
+#[tokio::test]
+async fn a_leader_whose_thread_is_blocked_is_not_ready() {
+    let cluster = Cluster::start(1, |_, builder| builder.own_threads(false)).await;
+    let (handle, began) = (cluster.at(0).handle(), Instant::now());
+    while handle.readiness() == Readiness::Ready && began.elapsed() < LONG {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert!(matches!(handle.readiness(), Readiness::NotReady { why } if why.contains("consensus thread")));
+    until(async || (handle.readiness() == Readiness::Ready).then_some(())).await;
+}
+
+#[tokio::test]
+async fn only_a_watch_that_requires_a_leader_fails_without_one() {
+    let mut cluster = Cluster::start(3, |_, builder| builder).await;
+    let leader = cluster.leader().await;
+    let (next, watching) = ((leader + 1) % 3, (leader + 2) % 3);
+    let store = cluster.at(watching).store();
+    let mut strict = store.watch(NUMBERS, 0).require_leader();
+    let (changes, revision) = tokio::join!(strict.next(), async {
+        cluster.transfer_to(next).await;
+        store.txn(put("a", 1)).await.unwrap()
+    });
+    assert_eq!(changes.unwrap().len(), 1);
+
+    (cluster.running[leader], cluster.running[next]) = (None, None);
+    assert!(matches!(
+        soon(strict.next()).await,
+        Err(StoreError::Unavailable(_))
+    ));
+    assert!(store.watch(NUMBERS, revision).next().now_or_never().is_none());
+}
+
+#[derive(Default)]
+struct Wakeups(AtomicUsize);
+
+impl Wake for Wakeups {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, SeqCst);
+    }
+}
+
+#[tokio::test]
+async fn a_watch_sleeps_through_the_writes_and_the_compaction_of_other_tables() {
+    const QUIET: Table<u64> = Table::new("quiet");
+    let cluster = Cluster::start(1, |_, builder| builder).await;
+    let (store, wakeups) = (cluster.at(0).store(), Arc::new(Wakeups::default()));
+    let mut revision = store.txn(put("a", 0)).await.unwrap();
+    let [mut watch, mut other] = [(); 2].map(|()| store.watch(QUIET, revision));
+    let (mut next, waker) = (pin!(watch.next()), Waker::from(Arc::clone(&wakeups)));
+    assert!(next.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    assert!(other.next().now_or_never().is_none());
+    for value in 1..10 {
+        revision = store.txn(put("a", value)).await.unwrap();
+    }
+    until(async || (other.revision() == revision).then_some(())).await;
+    cluster.compact(revision).await;
+    assert_eq!(wakeups.0.load(SeqCst), 0);
+    store.txn(Txn::new().put(QUIET, "b", &1)).await.unwrap();
+    assert_eq!(other.next().await.unwrap().len(), 1);
+    assert_eq!(soon(next).await.unwrap().len(), 1);
+}

@@ -1,0 +1,67 @@
+//! An HTTP service with its own `main`, flags and log, which embeds a Quorate replica. docs/embedding-services.md explains it.
+
+mod api;
+mod demo;
+mod sales;
+
+use std::time::Duration;
+
+use clap::{Args, Parser};
+use quorate::{NonBlockingStderr, ServeArgs, TaskError};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+quorate::use_allocator!();
+
+#[derive(Parser)]
+enum Command {
+    /// Run one replica
+    Serve(Flags),
+    /// Start three replicas, buy tickets at each, and kill the leader
+    Demo,
+}
+
+#[derive(Args)]
+struct Flags {
+    /// The address of the HTTP API
+    #[arg(long, default_value = "127.0.0.1:8080")]
+    listen: String,
+    /// How long a buyer can repeat an order
+    #[arg(long, default_value_t = 600)]
+    repeat_seconds: u64,
+    #[command(flatten)]
+    replica: ServeArgs,
+}
+
+#[tokio::main]
+async fn main() -> Result<(), TaskError> {
+    tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_writer(NonBlockingStderr::default)
+        .init();
+    let result = match Command::parse() {
+        Command::Serve(flags) => serve(flags).await,
+        Command::Demo => demo::run().await,
+    };
+    NonBlockingStderr::drain();
+    result
+}
+
+async fn serve(flags: Flags) -> Result<(), TaskError> {
+    let mut sigterm = signal(SignalKind::terminate())?;
+    let listener = TcpListener::bind(&flags.listen).await?;
+    tracing::info!("selling tickets at {}", listener.local_addr()?);
+
+    let builder = flags.replica.builder()?.command(sales::BUY, sales::buy);
+    let builder = builder.command_key_retention(Duration::from_secs(flags.repeat_seconds));
+    let coordinator = builder.start().await?;
+
+    let server = axum::serve(listener, api::router(coordinator.handle()));
+    tokio::select! {
+        served = server.with_graceful_shutdown(async move { _ = sigterm.recv().await }) => served?,
+        // The other replicas take over once this process has ended.
+        fault = coordinator.fault() => return Err(fault.into()),
+    }
+    coordinator.shutdown().await;
+    Ok(())
+}

@@ -1,0 +1,31 @@
+//! The table and the command.
+
+use quorate::{Command, CommandError, Table, Transaction};
+use serde::{Deserialize, Serialize};
+
+/// The number of tickets that each event has sold.
+pub const SOLD: Table<u64> = Table::new("sold");
+pub const BUY: Command<Order, Ticket, SoldOut> = Command::new("buy");
+const SEATS: u64 = 50_000;
+
+#[derive(Serialize, Deserialize)]
+pub struct Order {
+    pub event: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Ticket {
+    pub number: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SoldOut;
+
+pub fn buy(tx: &mut Transaction, order: &Order) -> Result<Ticket, CommandError<SoldOut>> {
+    let number = tx.get(SOLD, &order.event)?.unwrap_or(0) + 1;
+    if number > SEATS {
+        return Err(CommandError::Rejected(SoldOut));
+    }
+    tx.put(SOLD, &order.event, &number);
+    Ok(Ticket { number })
+}
