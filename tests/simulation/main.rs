@@ -36,7 +36,7 @@
 //! and `QUORATE_SIM_REPORT=page.md` writes a report. `QUORATE_SIM_LOG` takes a filter for the replicas' logs.
 //!
 //! The seeds from 1,000,000 on run the short [`damage`] scenario instead, those from 2,000,000 on that of
-//! [`partial`] faults, and those from 3,000,000 on that of [`sites`].
+//! [`partial`] faults, those from 3,000,000 on that of [`sites`], and those from 4,000,000 on that of [`commands`].
 //! A real pause of a process is not simulated: a frozen replica's own clock keeps running.
 #![allow(missing_docs)]
 #![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
@@ -44,11 +44,13 @@
 mod bad_links;
 mod clock;
 mod cluster;
+mod commands;
 mod config;
 mod damage;
 mod faults;
 mod grants;
 mod invariants;
+mod keyed_calls;
 mod load;
 mod network;
 mod oracle;
@@ -86,11 +88,12 @@ const REPORT_VAR: &str = "QUORATE_SIM_REPORT";
 /// The variable with a filter for the replicas' logs, which go to standard output with the trace.
 const LOG_VAR: &str = "QUORATE_SIM_LOG";
 /// The tests that `cargo test` can select by name.
-const TESTS: [(&str, fn() -> bool); 5] = [
+const TESTS: [(&str, fn() -> bool); 6] = [
     ("simulation", simulation),
     ("damage", damage),
     ("partial", partial),
     ("sites", sites),
+    ("commands", commands),
     ("sabotage", sabotage::run),
 ];
 
@@ -165,6 +168,10 @@ fn sites() -> bool {
     run_all(sites::FIRST_SEED..sites::FIRST_SEED + 2)
 }
 
+fn commands() -> bool {
+    run_all(commands::FIRST_SEED..commands::FIRST_SEED + 2)
+}
+
 fn parse_seeds(text: &str) -> Option<Range<u64>> {
     let (first, end) = text.split_once("..")?;
     Some(first.parse().ok()?..end.parse().ok()?)
@@ -189,6 +196,7 @@ fn run_one(seed: u64) -> ExitCode {
             .init();
     }
     let report = match seed {
+        commands::FIRST_SEED.. => commands::run(seed),
         sites::FIRST_SEED.. => sites::run(seed),
         partial::FIRST_SEED.. => partial::run(seed),
         damage::FIRST_SEED.. => damage::run(seed),

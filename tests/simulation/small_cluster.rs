@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use crate::bad_links::Impairment;
 use crate::clock;
 use crate::cluster::Report;
+use crate::keyed_calls::KeyedCalls;
 use crate::load::{ClientContext, etcd};
 use crate::network::{NetworkFaults, SimNetwork, member_config};
 use crate::oracle::Oracle;
@@ -100,6 +101,10 @@ impl Cluster {
     /// The latest term in which a host has served as the leader, and that host.
     pub(crate) fn leader(&self) -> Option<(u64, usize)> {
         self.observed.borrow().leader
+    }
+
+    pub(crate) fn keyed_calls(&self) -> Rc<RefCell<KeyedCalls>> {
+        Rc::clone(&self.observed.borrow().keyed_calls)
     }
 
     pub(crate) fn elections(&self) -> u64 {

@@ -16,6 +16,7 @@ use quorate_kv::{KvOp, KvPut, KvRange, KvTxn};
 use quorate_store::RepairableStore;
 use tokio::time::{Instant, sleep};
 
+use crate::keyed_calls::{self, KeyedCalls};
 use crate::network::{NetworkFaults, SimNetwork, member_config};
 use crate::oracle::Oracle;
 use crate::wall_clock::SimClock;
@@ -44,10 +45,12 @@ pub(crate) struct Setup {
     pub(crate) value_bytes: &'static [usize],
     pub(crate) profile: Profile,
     pub(crate) priorities: [i32; 5],
+    pub(crate) calls_commands: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct Observed {
+    pub(crate) keyed_calls: Rc<RefCell<KeyedCalls>>,
     pub(crate) acknowledged: Vec<String>,
     /// The host of each write, and whether the write succeeded within [`CALL_TIMEOUT`].
     pub(crate) writes: Vec<(usize, bool)>,
@@ -79,7 +82,14 @@ impl Host {
             host: name.to_owned(),
             net_faults: self.net_faults.clone(),
         };
-        let coordinator = Coordinator::builder()
+        let (mut builder, calls) = (
+            Coordinator::builder(),
+            Rc::clone(&self.observed.borrow().keyed_calls),
+        );
+        if self.setup.calls_commands {
+            builder = keyed_calls::configure(builder);
+        }
+        let coordinator = builder
             .name(name)
             .replicas(
                 NAMES[..self.setup.size]
@@ -98,6 +108,7 @@ impl Host {
             fault = coordinator.fault() => Err(format!("{name} stopped: {}", format_error_chain(&*fault)).into()),
             () = self.write_and_read(coordinator.replica()) => Ok(()),
             () = self.record_leadership(coordinator.replica()) => Ok(()),
+            () = keyed_calls::keep_calling(coordinator.handle(), &calls, &self.oracle), if self.setup.calls_commands => Ok(()),
             result = self.follow_orders(coordinator.replica()) => result,
         }
     }

@@ -117,7 +117,7 @@ def test_reloads_restarts_and_a_kill_lose_nothing(built, tmp_path, file, securit
         assert [submitter.wait(WAIT_SECONDS) for submitter in submitters] == [0, 0]
         wait_for(lambda: set(jobs("rust", "python", "go")) >= set(jobs("from-python", "from-rust")))
         clients.check_workers()
-        status = json.loads(clients.run(built("quorate"), "status", "--json"))
+        status = json.loads(clients.run(built("quorate"), "status", "--output=json"))
         assert [replica["status"]["name"] for replica in status["replicas"]] == [*cluster.members]
         assert jobs("rust", "python", "go") == jobs("from-python", "from-rust")
         assert clients.role_starts() == 1
@@ -165,7 +165,7 @@ def test_a_forwarded_call_has_the_rights_of_its_clients_certificate(built, tmp_p
     (ca, ca_key), (cert, key) = new_certificate(tmp_path, "root"), new_certificate(tmp_path, "ann")
     (tmp_path / "clients.crt").write_text(Path(ca).read_text() + Path(cert).read_text())
     flags = ["--tls-cert", ca, "--tls-key", ca_key, "--tls-ca", ca, "--tls-client-ca", tmp_path / "clients.crt"]
-    flags += ["--client-cert-user=true", "--require-login=true"]
+    flags += ["--auth-client-cert-user=true", "--require-login=true"]
     root, ann = Tls(ca, ca, ca_key), Tls(ca, cert, key)
     with Cluster(built("quorate"), tmp_path, flags=flags, advertised="localhost", tls=root) as cluster:
         leader = cluster.leader()

@@ -4,6 +4,8 @@
 
 #[path = "../../../examples/scheduler/src/proto.rs"]
 mod proto;
+#[path = "../../../examples/tickets/src/sales.rs"]
+mod sales;
 #[path = "../../../examples/scheduler/src/state.rs"]
 mod state;
 
@@ -22,6 +24,7 @@ pub use tonic::{Request, Response, Status};
 pub use proto::scheduler_client::SchedulerClient;
 pub use proto::scheduler_server::{Scheduler, SchedulerServer};
 pub use proto::*;
+pub use sales::*;
 pub use state::*;
 
 pub fn any<T>() -> T {
