@@ -18,6 +18,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::definition::{Command, CommandError, NotExecuted};
+use super::fingerprint::fingerprint;
 use super::results::SWEEP_INTERVAL;
 use super::wire::{self, Failure, Invocation, Reply, SERVICE};
 use crate::store::handle::{KeyStore, TIMEOUT};
@@ -104,7 +105,7 @@ impl Handle {
         E: DeserializeOwned,
     {
         let json = json::encode(request).map_err(|why| invalid(&why).into_error())?;
-        let key = key.map(|key| (key, fingerprint(command.name, request, &json)));
+        let key = key.map(|key| (key, fingerprint(command.name, &json)));
         let reply = self
             .call_encoded(command.name, key, json)
             .await
@@ -253,20 +254,4 @@ impl fmt::Debug for Handle {
 
 fn invalid(why: &str) -> Failure {
     Failure::NotExecuted(NotExecuted::Failed, format!("the request is invalid: {why}"))
-}
-
-/// The order of a map's entries does not count, because that of a `HashMap` differs between processes.
-fn fingerprint(name: &str, request: &impl Serialize, json: &[u8]) -> Vec<u8> {
-    // A `Value` cannot hold every number.
-    let sorted = serde_json::to_value(request).map(|mut value| {
-        value.sort_all_objects();
-        value.to_string()
-    });
-    let json = sorted.as_ref().map_or(json, String::as_bytes);
-    Sha256::new()
-        .chain_update(name)
-        .chain_update("/")
-        .chain_update(json)
-        .finalize()[..16]
-        .to_vec()
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod caller;
 pub(crate) mod definition;
+mod fingerprint;
 pub(crate) mod leader;
 pub(crate) mod results;
 pub(crate) mod wire;
