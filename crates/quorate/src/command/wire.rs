@@ -88,7 +88,8 @@ impl Failure {
             NotExecuted::Unsupported => Code::Unimplemented,
             NotExecuted::Failed => Code::Internal,
         };
-        Status::new(code, why)
+        // The text can quote a key, and must fit into a header.
+        Status::new(code, format!("{why:.1024}"))
     }
 
     pub(super) fn from_status(status: &Status) -> Self {
