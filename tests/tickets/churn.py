@@ -11,7 +11,7 @@ from shop import Shop
 # A key lasts up to two minutes, and its history up to two more.
 PERIOD_SECONDS = 300
 SAMPLE_SECONDS = 5
-# Without any limit, the third period would peak at 1.5 times the second.
+# Without any limit, the third period would average 1.67 times the second.
 GROWTH_MAX = 1.2
 
 
@@ -28,20 +28,21 @@ def sizes(shop):
     return {"store": int(status["dbSize"]), "disk": disk, "memory": 1024 * int(memory[1])}
 
 
-def peaks(shop):
+def averages(shop):
+    """A peak would depend on whether a large snapshot happens to meet a full log file."""
     samples = []
     for _ in range(PERIOD_SECONDS // SAMPLE_SECONDS):
         time.sleep(SAMPLE_SECONDS)
         samples.append(sizes(shop))
-    found = {kind: max(sample[kind] for sample in samples) for kind in samples[0]}
-    print("peak bytes:", found, flush=True)
+    found = {kind: sum(sample[kind] for sample in samples) // len(samples) for kind in samples[0]}
+    print("average bytes:", found, "disk, MiB:", [sample["disk"] >> 20 for sample in samples], flush=True)
     return found
 
 
 # The log frees its space in files of 8 MiB, and a long name fills several of those.
-with Shop("--repeat-seconds=60", "--snapshot-every=1000", "--snapshot-keep=100", event="x" * 1000) as shop:
+with Shop("--repeat-seconds=60", "--snapshot-every=1000", "--snapshot-keep=100", event="x" * 2000) as shop:
     asyncio.run(shop.settle())
     shop.start_buyers(4, 0.2)
-    _, second, third = (peaks(shop) for _ in range(3))
+    _, second, third = (averages(shop) for _ in range(3))
     shop.check_sales()
     assert all(third[kind] <= GROWTH_MAX * second[kind] for kind in second)
