@@ -118,7 +118,7 @@ def test_reloads_restarts_and_a_kill_lose_nothing(built, tmp_path, file, securit
         wait_for(lambda: set(jobs("rust", "python", "go")) >= set(jobs("from-python", "from-rust")))
         clients.check_workers()
         status = json.loads(clients.run(built("quorate"), "status", "--output=json"))
-        assert [replica["status"]["name"] for replica in status["replicas"]] == [*cluster.members]
+        assert sorted(replica["status"]["role"] for replica in status["replicas"]) == ["follower", "follower", "leader"]
         assert jobs("rust", "python", "go") == jobs("from-python", "from-rust")
         assert clients.role_starts() == 1
 
