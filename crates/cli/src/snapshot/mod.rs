@@ -2,6 +2,7 @@
 
 mod etcd;
 mod export;
+mod prefixes;
 mod retention;
 mod save;
 mod source;
@@ -48,8 +49,9 @@ Examples:
     #[command(after_help = "\
 This also reads a file that `etcdctl snapshot save` saved from a Quorate replica, or from etcd 3.4 to 3.7.
 
-Example:
-  quorate snapshot inspect /backup/monday.snap --output json")]
+Examples:
+  quorate snapshot inspect /backup/monday.snap --output json
+  quorate snapshot inspect /backup/monday.snap --depth 2")]
     Inspect(Inspect),
     /// Create one replica's data directory for a new cluster from a backup, or from a snapshot of etcd
     #[command(after_help = "\
@@ -100,6 +102,9 @@ struct Inspect {
     /// The backup, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Instead of the summary, list the sizes of the keys and their history by prefix, down to this many parts between slashes
+    #[arg(long, value_name = "PARTS", value_parser = clap::value_parser!(u8).range(1..))]
+    depth: Option<u8>,
     /// Accept an etcd database without a valid checksum, such as a stopped member's member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
@@ -217,10 +222,17 @@ fn run_inspect(arguments: &Inspect) -> Result<(), Failure> {
     };
     if is_etcd_file(source.path()) {
         let snapshot = etcd::read(&source, arguments.skip_hash_check)?;
+        if let Some(depth) = arguments.depth {
+            let backup = LoadedBackup::imported(snapshot.image, &snapshot.sha256);
+            return output.print_rows(&prefixes::group(&backup, depth.into()));
+        }
         let view = EtcdSnapshotView::of(&arguments.file, &snapshot, !arguments.skip_hash_check);
         return output.print(&view, || view.show());
     }
     let backup = LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))?;
+    if let Some(depth) = arguments.depth {
+        return output.print_rows(&prefixes::group(&backup, depth.into()));
+    }
     let view = BackupView::of(&arguments.file, &backup);
     output.print(&view, || view.show())
 }

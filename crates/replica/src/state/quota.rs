@@ -80,7 +80,8 @@ impl QuotaGauge {
                 taken_mb,
                 quota_mb,
                 "etcd keys have reached the memory quota; puts are rejected until you compact old revisions \
-                 (delete keys first if needed) or raise quota_backend_bytes"
+                 (delete keys first if needed) or raise quota_backend_bytes; `quorate snapshot save - | quorate \
+                 snapshot inspect - --depth 2` shows what fills the store"
             ),
             Usage::NearlyFull if before == Usage::Normal => tracing::warn!(
                 taken_mb,
