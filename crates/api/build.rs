@@ -11,6 +11,7 @@ mod method_lists;
 mod non_exhaustive;
 
 const SERVICES: &[&str] = &[
+    "activity",
     "client",
     "cluster",
     "data",

@@ -12,7 +12,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Operate a cluster",
-        &["status", "leader", "member", "table", "watch"],
+        &["status", "clients", "leader", "member", "table", "watch"],
     ),
     ("Back up and recover", &["snapshot", "recover", "fork"]),
     ("Run a program as active and standby", &["run", "role", "fence"]),

@@ -8,6 +8,7 @@ mod balance;
 mod bench;
 mod catalog;
 mod channel;
+mod clients;
 mod config;
 mod connect;
 mod dev;
@@ -95,6 +96,8 @@ enum Command {
     Config(config::Arguments),
     /// Show the state of every replica
     Status(status::Status),
+    /// List the busiest clients of all replicas
+    Clients(clients::Arguments),
     /// Show the leader, or transfer leadership
     Leader(leader::Arguments),
     /// List, promote, remove and replace members
@@ -263,6 +266,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Segment(arguments) => connect::block_on(segment::run(arguments)),
         Command::Channel(arguments) => connect::block_on(channel::run(arguments)),
         Command::Index(arguments) => connect::block_on(index::run(arguments)),
+        Command::Clients(arguments) => connect::block_on(clients::run(arguments)),
         Command::Sessions(arguments) => connect::block_on(sessions::run(arguments)),
         Command::Worker(arguments) => connect::block_on(simulated_workers::run(arguments)),
         Command::Workers(arguments) => connect::block_on(workers::run(arguments)),

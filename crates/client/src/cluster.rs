@@ -63,6 +63,24 @@ impl Cluster {
         Ok(response.into_inner().priorities)
     }
 
+    /// Returns the busiest clients of the replica `node`, which must run 0.7.0 or later. Needs the root role.
+    pub async fn busy_clients(&self, node: NodeId) -> Result<v1::ListBusyClientsResponse, Error> {
+        let options = CallOptions::new(
+            "/quorate.v1.Activity/ListBusyClients",
+            Target::Node(node),
+            SideEffect::None,
+            self.handle.call_timeout(),
+        );
+        let request = v1::ListBusyClientsRequest::default();
+        Ok(self
+            .handle
+            .core()
+            .caller
+            .call(options, &request)
+            .await?
+            .into_inner())
+    }
+
     /// Transfers leadership to the voter `to`, or to the up-to-date voter with the highest priority, and returns the new leader.
     /// If `to` does not take over, another voter does.
     ///

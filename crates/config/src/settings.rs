@@ -82,6 +82,10 @@ pub struct Settings {
     pub etcd_snapshots: bool,
     /// The time between progress notifications of an idle watch.
     pub watch_progress_interval: Duration,
+    /// Zero turns the log of slow requests off.
+    pub slow_request_threshold: Duration,
+    /// Whether every write gets an audit line.
+    pub audit_writes: bool,
     /// How long a client may be silent before it is pinged.
     pub keepalive_interval: Duration,
     /// How long a client has to respond to a ping.
@@ -254,6 +258,8 @@ impl Settings {
                     _ => Err("expected at least 100ms".to_owned()),
                 },
             )?,
+            slow_request_threshold: values.parse("slow-request-threshold", |text| duration(text, None))?,
+            audit_writes: values.parse("audit-writes", boolean)?,
             keepalive_interval: values.parse("grpc-keepalive-interval", keepalive)?,
             keepalive_timeout: values.parse("grpc-keepalive-timeout", keepalive)?,
             leases: LeasePolicy {

@@ -167,4 +167,8 @@ pub const SETTINGS: &[Setting] = &[
          `info,quorate_replica=debug`"),
     setting("log-format", "FORMAT", Some("text"),
         "Log format: `text` or `json`"),
+    setting("slow-request-threshold", "DURATION", Some("300ms"),
+        "Log each request that takes this long, with its client and its keys; `0s` turns that off"),
+    setting("audit-writes", "BOOL", Some("false"),
+        "Give every request that writes a line in the audit log"),
 ];

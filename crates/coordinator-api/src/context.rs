@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use quorate_api::v1;
+use quorate_host::request::{Fact, note};
 use quorate_machine::{Reply, StateImage};
 use quorate_replica::{Leadership, Replica};
 use tokio::sync::watch;
@@ -143,6 +144,7 @@ impl ServiceContext {
         // Box the future, so that it is compiled once and not inlined into every RPC method.
         Box::pin(async move {
             self.check_leader()?;
+            note(Fact::Writes);
             let proposed = self
                 .replica
                 .propose(&proposal.command, proposal.request_id, deadline)

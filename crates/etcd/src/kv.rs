@@ -7,7 +7,10 @@ use quorate_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
-use quorate_kv::{KvCommand, KvRangeResult, KvReply, KvRequirement, KvTxn, KvTxnReply};
+use quorate_host::request::{Fact, note};
+use quorate_kv::{
+    KvCommand, KvRangeResult, KvReply, KvRequirement, KvResultKind, KvTxn, KvTxnReply, KvTxnResult,
+};
 use quorate_machine::{Command, Reply, StateImage};
 use quorate_types::Revision;
 use tokio::time::Instant;
@@ -164,6 +167,9 @@ impl<R: ReplicaApi> Kv<R> {
         let Reply::Kv(KvReply::Txn(reply)) = result.await? else {
             return Err(error::unexpected_reply());
         };
+        if let deleted @ 1.. = deleted_keys(&reply.result) {
+            note(Fact::Deleted(deleted));
+        }
         if let Some(key) = claimed_key.filter(|_| !reply.result.succeeded) {
             call.contender.on_failed_claim(&self.replica, &key);
         }
@@ -201,6 +207,15 @@ impl<R: ReplicaApi> Kv<R> {
             .build(image, call.response_deadline, cost, complete)
             .await
     }
+}
+
+fn deleted_keys(txn: &KvTxnResult) -> u64 {
+    let counts = txn.results.iter().map(|result| match &result.kind {
+        KvResultKind::Delete { deleted, .. } => *deleted,
+        KvResultKind::Txn(nested) => deleted_keys(nested),
+        KvResultKind::Range(_) | KvResultKind::Put { .. } => 0,
+    });
+    counts.sum()
 }
 
 fn whole_txn(fields: &HeaderFields, reply: KvTxnReply) -> Option<TxnResponse> {

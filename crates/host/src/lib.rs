@@ -22,6 +22,7 @@ mod keepalive;
 mod memory;
 mod network;
 mod priority;
+pub mod request;
 mod slow_dials;
 mod socket;
 mod tcp;

@@ -57,6 +57,8 @@ impl Builder {
             .max_request_bytes(settings.request_bytes_max)
             .watch_progress_notify_interval(settings.watch_progress_interval)
             .grpc_keepalive(settings.keepalive_interval, settings.keepalive_timeout)
+            .slow_request_threshold(settings.slow_request_threshold)
+            .audit_writes(settings.audit_writes)
             .leases(settings.leases)
             .drain_timeout(settings.drain_timeout);
         if let Some(domain) = &settings.peers_dns {

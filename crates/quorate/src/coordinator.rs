@@ -327,6 +327,18 @@ impl Builder {
         self
     }
 
+    /// Logs each request that takes this long, with its client and its keys. The default is 300 ms, and zero turns it off.
+    pub fn slow_request_threshold(mut self, threshold: Duration) -> Self {
+        self.0.request_log.slow_from = threshold;
+        self
+    }
+
+    /// If true, every request that writes gets a line in the audit log. The default is false.
+    pub fn audit_writes(mut self, enabled: bool) -> Self {
+        self.0.request_log.audits_writes = enabled;
+        self
+    }
+
     /// Sets the version shown in the status. The default is this crate's version.
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.0.version = version.into();

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_host::request::{Fact, note};
 use quorate_machine::{Command, Outcome};
 use quorate_replica::{Leadership, Unavailable};
 use quorate_state::feature::FEATURE_LEVEL_FIRST;
@@ -122,6 +123,7 @@ impl LeaderGuard {
     pub(crate) async fn commit(&self, txn: Txn, frees_space: bool) -> Result<u64, StoreError> {
         self.store().wait_for_barrier().await;
         self.store().warn_of_dropped_fields(&txn);
+        note(Fact::Writes);
         let conflicts = txn.conflicts();
         let outcome = self.propose(&txn.build()?, frees_space).await?;
         // The outcome stands even if the term ends meanwhile.

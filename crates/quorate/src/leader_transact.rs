@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use quorate_host::BoxFuture;
+use quorate_host::request::{Fact, note};
 use quorate_replica::Unavailable;
 use tokio::time::Instant;
 
@@ -67,15 +68,19 @@ impl LeaderGuard {
         call: Option<CallOptions>,
     ) -> Result<T, E> {
         let method = self.store().health.methods.get(&self.origin().method);
-        let mut last = None;
+        let (mut last, mut deleted) = (None, 0);
         let mut run = |tx: &mut Transaction<'_>| {
             if last.take().is_some() {
                 method.stats().reruns += 1;
             }
             last = Some(catch_unwind(AssertUnwindSafe(|| body(tx))));
-            matches!(last, Some(Ok(Ok(_))))
+            let has_succeeded = matches!(last, Some(Ok(Ok(_))));
+            deleted = if has_succeeded { tx.deletion_count() } else { 0 };
+            has_succeeded
         };
+        note(Fact::Writes);
         self.run_until_confirmed(&mut run, &method, call).await?;
+        note(Fact::Deleted(deleted as u64));
         last.expect("the closure has run")
             .unwrap_or_else(|panic| resume_unwind(panic))
     }

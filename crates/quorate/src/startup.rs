@@ -10,7 +10,7 @@ use quorate_host::{Clock, Network, SystemClock, Tcp, hard_memory_limit_bytes};
 use quorate_replica::{
     AutoCompaction, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery, may_repair,
 };
-use quorate_server::{Environment, Forwarder, Lifecycle, Options, Server};
+use quorate_server::{Environment, Forwarder, Lifecycle, Options, RequestLog, RequestLogSettings, Server};
 use quorate_store::{RepairableStore, Store};
 use quorate_types::MemberName;
 use tokio::runtime::Handle;
@@ -52,6 +52,7 @@ pub(crate) struct StartOptions {
     pub(crate) kv_quota_bytes: Option<u64>,
     pub(crate) version: String,
     pub(crate) server: Options,
+    pub(crate) request_log: RequestLogSettings,
     pub(crate) tls: TlsSettings,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -101,6 +102,7 @@ impl Default for StartOptions {
             kv_quota_bytes: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             server: Options::default(),
+            request_log: RequestLogSettings::default(),
             tls: TlsSettings::default(),
             network: Arc::new(Tcp),
             clock: Arc::new(SystemClock),
@@ -164,7 +166,9 @@ impl StartOptions {
         let stats_store = Arc::clone(&store);
         let requires_client_auth = self.is_login_required || self.tls.requires_client_certificates();
         let (health, hooks) = self.application.health(&self.version, requires_client_auth);
+        let requests = Arc::new(RequestLog::new(self.request_log));
         let environment = Environment {
+            requests: Arc::clone(&requests),
             etcd_version: quorate_etcd::ETCD_RELEASE,
             etcd_message_bytes_max: self.etcd.message_bytes_max(),
             json_gateway: self.json_gateway,
@@ -200,8 +204,13 @@ impl StartOptions {
         let hashing_runtime = Handle::current();
         let mut context = None;
         let services = |lifecycle: &Lifecycle, routes| {
-            let mut services =
-                quorate_coordinator_api::start(replica.clone(), authorizer.clone(), lifecycle, routes);
+            let mut services = quorate_coordinator_api::start(
+                replica.clone(),
+                authorizer.clone(),
+                requests,
+                lifecycle,
+                routes,
+            );
             let etcd = quorate_etcd::routes(
                 replica.clone(),
                 scheme,

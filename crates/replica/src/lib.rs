@@ -41,6 +41,7 @@ pub use backup::{
 pub use base::config::{
     AutoCompaction, ConfigError, Listeners, MemberConfig, NetworkAndClock, ReplicaConfig, SnapshotEvery,
 };
+pub use base::expiry::{Expired, Expiry};
 pub use base::fault::Fault;
 pub use base::leadership::{
     ChangeReason, ContactState, FailoverStep, Leader, LeaderChange, Leadership, Role,
@@ -60,7 +61,7 @@ pub use replica::forwarding::{accept_call_connections, dial_for_calls};
 pub use replica::handle::{Replica, StaleRead};
 pub use replica::leader_priority::{decline_leadership, leader_priorities};
 pub use replica::reports::ReportError;
-pub use replica::session_evidence::{restore_session_ttl, track_process};
+pub use replica::session_evidence::{restore_session_ttl, subscribe_to_expiries, track_process};
 pub use replica::status::{PeerStatus, Readiness, Status};
 pub use requests::forward::request_ids::{IssuedRequestId, RequestIds};
 pub use services::client_processes::ProcessStream;

@@ -7,6 +7,7 @@ use quorate_machine::StateImage;
 use quorate_types::Histogram;
 
 use crate::relay::Relay;
+use crate::requests::RequestLog;
 
 /// Returns whether the worker session with this id has an open stream to this replica.
 pub type SessionStreamLookup = Box<dyn Fn(u64) -> bool + Send + Sync>;
@@ -28,6 +29,8 @@ pub struct Environment {
     pub requires_client_auth: bool,
     /// The relay to which the client port diverts tunnels.
     pub relay: Relay,
+    /// Gets the record of each request.
+    pub requests: Arc<RequestLog>,
     /// What the embedding program adds.
     pub program: ProgramHooks,
 }

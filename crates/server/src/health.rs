@@ -27,6 +27,7 @@ const SERVICES: &[&str] = &[
     "etcdserverpb.Lease",
     "etcdserverpb.Maintenance",
     "etcdserverpb.Watch",
+    "quorate.v1.Activity",
     "quorate.v1.Clients",
     "quorate.v1.Cluster",
     "quorate.v1.Data",

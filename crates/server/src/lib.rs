@@ -8,6 +8,7 @@
 //! - `preface` detects a connection's HTTP version, and `streams` routes its requests.
 //! - `divert` detects a request for a tunnel to the leader, and `relay` serves it.
 //! - `forwarding` passes a call on to the replica that its header names.
+//! - `requests` logs slow and audited requests, and counts those of each client.
 //! - `http` has the HTTP endpoints and etcd's JSON gateway.
 //! - `console` collects the console's data.
 
@@ -29,6 +30,7 @@ pub mod limits;
 mod metrics;
 mod preface;
 mod relay;
+mod requests;
 mod server;
 pub mod status_message;
 mod streams;
@@ -45,4 +47,5 @@ pub use lifecycle::Lifecycle;
 pub use metrics::family as metric_family;
 pub use preface::{DetectedStream, Protocol, detect_protocol};
 pub use relay::Relay;
+pub use requests::{RequestLog, RequestLogSettings, traceparent};
 pub use server::{Listeners, Options, Server, Services};

@@ -120,7 +120,14 @@ impl Server {
             &server.lifecycle,
             health::routes(replica.clone(), stopping.clone(), &program.descriptors),
         );
-        let routes = MeteredRoutes::new(services.routes.prepare(), &program.services, &program.descriptors);
+        let routes = MeteredRoutes::new(
+            services.routes.prepare(),
+            Arc::clone(&environment.requests),
+            &program.services,
+            &program.descriptors,
+        );
+        let (requests, logged, stop) = (Arc::clone(&environment.requests), replica.clone(), abort.clone());
+        tasks.spawn(async move { requests.run(&logged, stop).await });
         let limits = ConnectionLimits::for_open_file_limit(open_files_max());
         let permits = Arc::new(Semaphore::new(limits.clients));
         let relay = &environment.relay;
@@ -373,7 +380,12 @@ mod tests {
         let (_reporter, health) = tonic_health::server::health_reporter();
         let tasks = TaskTracker::new();
         let connections = ConnectionHandler {
-            routes: MeteredRoutes::new(Routes::new(health), &[], &[]),
+            routes: MeteredRoutes::new(
+                Routes::new(health),
+                Arc::new(crate::requests::RequestLog::new(Default::default())),
+                &[],
+                &[],
+            ),
             forwarder: None,
             http_routes: Router::new(),
             streams_max: 3,

@@ -8,6 +8,7 @@ mod catalog;
 mod dev;
 mod errors;
 mod etcd;
+mod incidents;
 mod index;
 mod input;
 mod kubernetes;

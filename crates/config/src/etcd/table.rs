@@ -120,7 +120,8 @@ pub(super) static GENERAL: &[Row] = &[
     row("max-concurrent-streams socket-reuse-address? socket-reuse-port?", Ignored("connections have fixed settings")),
     row("logger log-outputs log-output log-package-levels enable-log-rotation? log-rotation-config-json",
         Ignored("the log goes to standard error")),
-    row("warning-apply-duration warning-unary-request-duration", Ignored("slow requests are not logged")),
+    row("warning-apply-duration", Ignored("--warning-unary-request-duration covers the whole request")),
+    row("warning-unary-request-duration", Setting("slow-request-threshold", unless_zero)),
     row("metrics", Ignored("all metrics are always exported")),
     // Not rejected, because the sample files of etcd 3.4 and 3.5 turn it on.
     row("enable-v2? enable-v2v3", Ignored("there is no v2 API, so its clients will fail")),

@@ -6,7 +6,8 @@ use super::flags::Flags;
 use super::table::{self, Flag};
 use crate::value::excerpt;
 
-const DURATIONS: [&str; 3] = [
+const DURATIONS: [&str; 4] = [
+    "warning-unary-request-duration",
     "watch-progress-notify-interval",
     "grpc-keepalive-interval",
     "grpc-keepalive-timeout",

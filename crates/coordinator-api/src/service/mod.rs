@@ -1,6 +1,7 @@
 //! The gRPC services, one per file, except those in [`unary`]. A handler validates the request, calls the
 //! replica and converts the result; anything more complex has its own module.
 
+mod activity;
 mod cluster;
 mod fenced_programs;
 mod handler;
@@ -31,7 +32,7 @@ use axum::body::Body;
 use quorate_api::v1;
 use quorate_coordinator::LeaseId;
 use quorate_replica::Replica;
-use quorate_server::{Lifecycle, Services};
+use quorate_server::{Lifecycle, RequestLog, Services};
 use quorate_types::limits::REQUEST_BYTES_MAX;
 use tonic::service::Routes;
 use tower::util::MapResponseLayer;
@@ -47,6 +48,7 @@ use crate::status;
 pub fn start(
     replica: Replica,
     authorizer: Arc<dyn Authorizer>,
+    requests: Arc<RequestLog>,
     lifecycle: &Lifecycle,
     routes: Routes,
 ) -> Services {
@@ -69,6 +71,7 @@ pub fn start(
         .tasks
         .spawn(Arc::clone(&registry).watch_state(replica, lifecycle.abort.clone()));
 
+    let activity = activity::Activity(context.clone(), requests);
     let fenced = fenced_programs::FencedPrograms(context.clone());
     let ids = ids::Ids(context.clone());
     let priorities = leader_priorities::LeaderPriorities(context.clone());
@@ -97,6 +100,7 @@ pub fn start(
     };
     let writes = writes::Writes(context.clone());
     let routes = routes
+        .add_service(with_limit!(activity_server::ActivityServer, activity))
         .add_service(with_limit!(cluster_server::ClusterServer, cluster))
         .add_service(with_limit!(fenced_programs_server::FencedProgramsServer, fenced))
         .add_service(with_limit!(ids_server::IdsServer, ids))

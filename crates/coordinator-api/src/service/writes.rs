@@ -14,10 +14,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use prost::Message;
 use quorate_api::{encode_status, v1};
+use quorate_host::request::{Fact, note};
 use quorate_replica::Unavailable;
 use tokio::time::Instant;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
@@ -108,12 +110,16 @@ async fn read(
 }
 
 async fn execute(context: ServiceContext, request: v1::WriteRequest) -> WriteResult {
-    let tag = request.tag;
-    let result = match propose(&context, request).await {
-        Ok(response) => response,
-        Err(WriteError::Request(status)) => v1::write_response::Answer::Error(encode_status(&status)),
+    let (tag, encoded, began) = (request.tag, request.encode_to_vec(), Instant::now());
+    let (result, code) = match propose(&context, request).await {
+        Ok(response) => (response, Code::Ok),
+        Err(WriteError::Request(status)) => (
+            v1::write_response::Answer::Error(encode_status(&status)),
+            status.code(),
+        ),
         Err(WriteError::Stream(status)) => return Err(status),
     };
+    note(Fact::StreamedWrite(&encoded, began.elapsed(), code));
     Ok(v1::WriteResponse {
         tag,
         answer: Some(result),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::Clock;
+use quorate_host::request::{Fact, note};
 use quorate_kv::{KvAuthError, KvCaller, KvRequirement, KvSigningKey};
 use quorate_machine::StateImage;
 use quorate_replica::Unavailable;
@@ -117,6 +118,9 @@ impl AuthGuard {
             return Ok(None);
         }
         let caller = self.caller(image, credentials)?;
+        if let Some(caller) = &caller {
+            note(Fact::User(&caller.user));
+        }
         image
             .kv_permits(caller.as_ref(), need)
             .map_err(Denied::NotPermitted)?;

@@ -5,6 +5,7 @@
 //! and the caller's user name, and the caller is authorised before each attempt. Even with the secret, a user
 //! can fetch only its own results, and never those of a replica or of the coordinator API.
 
+use quorate_host::request::{Fact, note};
 use quorate_kv::{KvAuthError, KvCommand, KvRejection};
 use quorate_machine::{Command, Rejection, Reply, RequestId, StateImage};
 use quorate_replica::FencedProgram;
@@ -34,6 +35,7 @@ impl AuthGuard {
         command: Command,
         deadline: Instant,
     ) -> Result<Reply, Status> {
+        note(Fact::Writes);
         if credentials.has_request_id() {
             return Box::pin(self.propose_proxied(replica, credentials, command, deadline)).await;
         }

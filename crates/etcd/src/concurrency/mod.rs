@@ -108,11 +108,11 @@ impl<R: ReplicaApi> WaitQueues<R> {
         let cancelled = CancellationToken::new();
         let _cancel_on_drop = cancelled.clone().drop_guard();
         let queues = Arc::clone(self);
-        let task = self.tasks.spawn(async move {
+        let task = self.tasks.spawn(quorate_host::request::inherit(async move {
             let acquired = queues.enqueue_and_wait(&metadata, waiter, &cancelled).await;
             drop(permit);
             acquired
-        });
+        }));
         task.await.unwrap_or_else(|_| Err(error::stopped()))
     }
 

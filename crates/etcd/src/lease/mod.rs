@@ -22,6 +22,7 @@ use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseLeasesResponse,
     LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use quorate_host::request::{Fact, note};
 use quorate_host::{Connection, entropy};
 use quorate_kv::{KvCommand, KvReply, KvRequirement};
 use quorate_machine::{Command, Reply};
@@ -106,12 +107,17 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
     async fn lease_revoke(&self, request: Request<LeaseRevokeRequest>) -> RpcResult<LeaseRevokeResponse> {
         let deadline = deadline::of(request.metadata());
         let credentials = Credentials::of(request.metadata());
-        let command = Command::Kv(KvCommand::RevokeLease {
-            lease: request.into_inner().id,
-        });
+        let lease = request.into_inner().id;
+        let command = Command::Kv(KvCommand::RevokeLease { lease });
+        // The reply has no count.
+        let keys = self
+            .replica
+            .read_stale()
+            .map_or(0, |image| image.kv_lease_keys(lease).count());
         let result = self.guard.propose(&self.replica, &credentials, command, deadline);
         match result.await? {
             Reply::Kv(KvReply::LeaseRevoked { revision }) => {
+                note(Fact::Deleted(keys as u64));
                 let header = Some(self.replica.header(revision));
                 Ok(Response::new(LeaseRevokeResponse { header }))
             }

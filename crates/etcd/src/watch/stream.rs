@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_host::request::{Fact, note};
 use quorate_kv::KvRequirement;
 use quorate_machine::StateImage;
 use quorate_types::Revision;
@@ -138,6 +139,9 @@ where
                 if self.has_unconfirmed_watch && self.may_auth_be_enabled() {
                     self.is_finished = true;
                     return Some(Err(error::watches_unauthorized()));
+                }
+                if response.created || response.canceled {
+                    note(Fact::Watches(self.watches.len()));
                 }
                 return Some(Ok(response));
             }
@@ -271,6 +275,9 @@ where
         request: &WatchCreateRequest,
         permitted: Result<(), WatchRejection>,
     ) -> Result<(), Status> {
+        if permitted.is_err() {
+            note(Fact::DeniedWatch(&request.key));
+        }
         let subscribed = self.subscribe(request, permitted);
         // Read the state after subscribing, so that the dispatcher delivers every newer change.
         let image = self.image()?;

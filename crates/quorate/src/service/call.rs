@@ -120,7 +120,7 @@ impl Call {
             }
             result
         });
-        uninterrupted(async { tokio::spawn(commit).await })
+        uninterrupted(async { tokio::spawn(quorate_host::request::inherit(commit)).await })
             .await
             .unwrap_or(Err(StoreError::OutcomeUnknown))
     }

@@ -11,6 +11,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use quorate_host::request::inherit;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -18,7 +19,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
+use tracing::{Instrument, Span};
 
+use super::caller::Caller;
 use crate::cancellation::Cancellation;
 use crate::leader_guard::LeaderGuard;
 use crate::store::error::StoreError;
@@ -38,7 +41,10 @@ pub(super) async fn run(
     leader: LeaderGuard,
 ) -> Result<Response<Body>, Status> {
     let (cancellation, _ends_with_the_call) = Cancellation::new();
-    let handler = cancellation.run(Box::pin(respond(service, request, leader.clone())));
+    let span = span_of(&request);
+    let handler = cancellation.run(Box::pin(
+        inherit(respond(service, request, leader.clone())).instrument(span),
+    ));
     let handler = program.spawn(within_term(leader.clone(), handler));
     // The term is watched here too, because the program's runtime may be blocked.
     let handled = tokio::select! {
@@ -51,6 +57,20 @@ pub(super) async fn run(
         Some(Err(error)) if error.is_panic() => Err(panicked()),
         _ => Err(StoreError::NotLeader.into()),
     }
+}
+
+/// The handler's own log lines carry this. It has the highest level, so that a filter for warnings keeps it.
+fn span_of(request: &Request<Body>) -> Span {
+    let caller = request.extensions().get::<Caller>();
+    tracing::error_span!(
+        "request",
+        method = request.uri().path(),
+        client = caller
+            .and_then(|caller| caller.address)
+            .map(tracing::field::display),
+        user = caller.and_then(|caller| caller.user.as_deref()),
+        traceparent = quorate_server::traceparent(request.headers()),
+    )
 }
 
 /// Waits until a closure of this call is stuck, so that its handler cannot respond. The error is final, because a
@@ -90,7 +110,7 @@ async fn respond(service: UserService, request: Request<Body>, leader: LeaderGua
     head.headers.insert("quorate-stream-term", leader.token().into());
     let (sender, mut receiver) = mpsc::channel(1);
     let mut stuck = Box::pin(stuck(leader.clone()).fuse());
-    tokio::spawn(cancellation.run(forward(body, sender, leader)));
+    tokio::spawn(cancellation.run(inherit(forward(body, sender, leader)).in_current_span()));
     let later = stream::poll_fn(move |context| {
         let _ends_with_the_stream = &forwarder;
         match receiver.poll_recv(context) {

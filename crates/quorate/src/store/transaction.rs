@@ -278,6 +278,10 @@ impl<'a> Transaction<'a> {
         self.ids_requested.get()
     }
 
+    pub(crate) fn deletion_count(&self) -> usize {
+        self.changes.writes.values().filter(|row| row.is_none()).count()
+    }
+
     pub(crate) fn put_response(&mut self, stored_key: String, value: Vec<u8>) {
         self.changes.response = Some((stored_key.into(), Some(uncommitted_row(value))));
     }

@@ -89,6 +89,7 @@ const RPC_ACCESS: &[(Access, &str, &str)] = &[
     (Access::Root, "quorate.v1.FencedPrograms", "ListFencedPrograms"),
     (Access::Root, "quorate.v1.Members", "Change"),
     (Access::Root, "quorate.v1.PendingMembers", "Add List"),
+    (Access::Root, "quorate.v1.Activity", "ListBusyClients"),
     (Access::Root, "quorate.v1.Roles", "Transfer"),
     (Access::Root, "quorate.v1.Snapshots", "Save"),
     (Access::Coordinator, "quorate.v1.Clients", "Register"),

@@ -2,6 +2,7 @@
 
 pub(crate) mod config;
 pub(crate) mod damage;
+pub(crate) mod expiry;
 pub(crate) mod fault;
 pub(crate) mod leadership;
 pub(crate) mod metrics;

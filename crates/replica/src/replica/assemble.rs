@@ -200,6 +200,7 @@ pub(super) fn assemble(
         read_barrier: read_index.clone(),
         peers: Arc::clone(peers),
         last_leader_change: shared.last_change.subscribe(),
+        expiries: shared.expiries.clone(),
         client_processes: shared.client_processes.clone(),
         session_grace: shared.config.session_grace,
         last_term_change: consensus.last_term_change.clone(),

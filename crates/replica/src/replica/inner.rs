@@ -14,6 +14,7 @@ use super::peer_server::call_connections::CallConnections;
 use super::peer_server::report::ConsoleReporter;
 use crate::base::config::ReplicaConfig;
 use crate::base::damage::DamageStatus;
+use crate::base::expiry::ExpiryReports;
 use crate::base::fault::Faults;
 use crate::base::leadership::{LeaderChange, Leadership};
 use crate::base::metrics::Metrics;
@@ -47,6 +48,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) reporter: ConsoleReporter,
     pub(crate) call_connections: CallConnections,
     pub(crate) client_processes: ClientProcesses,
+    pub(crate) expiries: ExpiryReports,
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
     pub(crate) program_warnings: OnceLock<Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>>,
     /// True while the embedding program could not work as the leader. `None` without a program.

@@ -24,6 +24,7 @@ use super::peer_server::service::PeerService;
 use super::peer_server::startup_checks::StartupChecks;
 use super::start::StartupTask;
 use crate::base::config::{Listeners, NetworkAndClock, ReplicaConfig};
+use crate::base::expiry::{EXPIRY_BATCHES_MAX, ExpiryReports};
 use crate::base::fault::{Fault, Faults};
 use crate::base::metrics::Metrics;
 use crate::base::pulse::Pulse;
@@ -103,6 +104,7 @@ impl Replica {
             reporter: ConsoleReporter::default(),
             call_connections: CallConnections::default(),
             client_processes: ClientProcesses::default(),
+            expiries: ExpiryReports::new(EXPIRY_BATCHES_MAX),
             auth_warnings: OnceLock::new(),
             program_warnings: OnceLock::new(),
             program_declines: watch::Sender::default(),

@@ -1,9 +1,13 @@
-//! Reports to the session timers what the API has seen. These are not methods, because those of [`Replica`] are stable.
+//! Connects the session timers with the API. These are not methods, because those of [`Replica`] are stable.
+
+use std::sync::Arc;
 
 use quorate_coordinator::LeaseId;
 use quorate_host::Connection;
+use tokio::sync::broadcast;
 
 use super::handle::Replica;
+use crate::base::expiry::Expiry;
 use crate::services::client_processes::ProcessStream;
 use crate::services::leases::sessions::Sessions;
 
@@ -16,4 +20,10 @@ pub fn track_process(replica: &Replica, id: u64, connection: Connection) -> Proc
 /// Undoes [`Sessions::suspect`], unless the session is already expiring.
 pub fn restore_session_ttl(sessions: &Sessions, session: LeaseId) {
     sessions.lessor.restore_ttl(session);
+}
+
+/// Subscribes to the expiries that `replica` commits while it leads, so that another thread can log them.
+#[must_use]
+pub fn subscribe_to_expiries(replica: &Replica) -> broadcast::Receiver<Arc<[Expiry]>> {
+    replica.inner().expiries.subscribe()
 }

@@ -1,7 +1,8 @@
-//! Counts gRPC and JSON gateway calls by method and status code, and times the unary ones.
+//! Counts gRPC and JSON gateway calls by method and status code, and times the unary ones. Each call gets its record here.
 
 use std::collections::HashMap;
-use std::pin::Pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
@@ -10,6 +11,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
 use prost_reflect::DescriptorPool;
 use quorate_host::BoxFuture;
+use quorate_host::request::enter;
 use quorate_types::Histogram;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -20,6 +22,7 @@ use tower::ServiceExt;
 
 use crate::descriptors;
 use crate::limits::FORWARDED_CALLS_MAX;
+use crate::requests::{MethodTraits, RequestLog, RequestRecord};
 
 /// The `grpc_code` label of each status code, as etcd spells it.
 pub(super) const GRPC_CODE_LABELS: [&str; 17] = [
@@ -42,19 +45,12 @@ pub(super) const GRPC_CODE_LABELS: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// Unary calls that block until the caller acquires a lock or wins an election.
-const BLOCKING_METHODS: [&str; 3] = [
-    "/v3lockpb.Lock/Lock",
-    "/v3electionpb.Election/Campaign",
-    "/quorate.v1.Roles/Wait",
-];
-
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Totals {
     pub(super) started: u64,
     /// Indexed by status code.
     pub(super) handled: [u64; GRPC_CODE_LABELS.len()],
-    /// Empty for a streaming method.
+    /// Empty for a method that streams, or waits for a lock.
     pub(super) latency: Histogram,
     pub(super) received_bytes: u64,
     pub(super) sent_bytes: u64,
@@ -64,10 +60,16 @@ pub(super) struct Method {
     pub(super) service: String,
     pub(super) name: String,
     pub(super) kind: &'static str,
+    /// `None` for the methods of a service without descriptors.
+    traits: Option<Arc<MethodTraits>>,
     totals: Mutex<Totals>,
 }
 
 impl Method {
+    pub(super) fn is_timed(&self) -> bool {
+        self.kind == "unary" && self.traits.as_ref().is_some_and(|traits| traits.can_be_slow)
+    }
+
     pub(super) fn totals(&self) -> MutexGuard<'_, Totals> {
         self.totals.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -77,6 +79,7 @@ impl Method {
 #[derive(Clone)]
 pub(crate) struct MeteredRoutes {
     routes: Routes,
+    log: Arc<RequestLog>,
     /// Keyed by path, or by `/SERVICE` for a program's methods without descriptors. Other paths are not counted,
     /// so a client cannot add series.
     methods: Arc<HashMap<String, Arc<Method>>>,
@@ -85,13 +88,19 @@ pub(crate) struct MeteredRoutes {
 }
 
 impl MeteredRoutes {
-    pub(crate) fn new(routes: Routes, program_services: &[&str], program_descriptors: &[&[u8]]) -> Self {
+    pub(crate) fn new(
+        routes: Routes,
+        log: Arc<RequestLog>,
+        program_services: &[&str],
+        program_descriptors: &[&[u8]],
+    ) -> Self {
         let mut methods = HashMap::new();
         for service in program_services {
             let undescribed = Method {
                 service: (*service).to_owned(),
                 name: "unknown".to_owned(),
                 kind: "unknown",
+                traits: None,
                 totals: Mutex::default(),
             };
             methods.insert(format!("/{service}"), Arc::new(undescribed));
@@ -116,6 +125,7 @@ impl MeteredRoutes {
                     service: service.full_name().to_owned(),
                     name: method.name().to_owned(),
                     kind,
+                    traits: Some(Arc::new(MethodTraits::of(&method))),
                     totals: Mutex::default(),
                 };
                 methods.insert(descriptors::grpc_path(&method), Arc::new(metered));
@@ -124,6 +134,7 @@ impl MeteredRoutes {
         let methods = Arc::new(methods);
         Self {
             routes,
+            log,
             methods,
             forwarding_permits: Arc::new(Semaphore::new(FORWARDED_CALLS_MAX as usize)),
         }
@@ -139,11 +150,7 @@ impl MeteredRoutes {
 
     /// The durations of each method's finished unary calls, except for calls that are meant to wait.
     pub(crate) fn request_times(&self) -> impl Iterator<Item = Histogram> {
-        let methods = self
-            .methods
-            .iter()
-            .filter(|(path, _)| !BLOCKING_METHODS.contains(&path.as_str()));
-        methods.map(|(_, method)| method.totals().latency)
+        self.methods().map(|method| method.totals().latency)
     }
 
     pub(crate) fn call<B>(&self, request: Request<B>) -> BoxFuture<'static, Response<Body>>
@@ -160,19 +167,29 @@ impl MeteredRoutes {
                 response
             });
         };
-        let mut call = Call::start(method);
+        let traits = method
+            .traits
+            .clone()
+            .unwrap_or_else(|| Arc::new(MethodTraits::undescribed(path)));
+        let record = RequestRecord::new(Arc::clone(&self.log), traits, &request);
+        let mut call = Call::start(method, Arc::clone(&record));
         let method = Arc::clone(method);
         let count = move |frame: Frame<Bytes>| {
             method.totals().received_bytes += data_bytes(&frame);
+            if let Some(data) = frame.data_ref() {
+                record.on_received(data);
+            }
             frame
         };
         let request = request.map(|body| Body::new(body.map_frame(count)));
         Box::pin(async move {
-            let Ok(response) = routes.oneshot(request).await;
+            let mut serving = pin!(routes.oneshot(request));
+            let Ok(response) = poll_fn(|cx| enter(call.record.clone(), || serving.as_mut().poll(cx))).await;
             // A response with the status in its headers has no body.
             if call.record_status(response.headers()) {
                 return response;
             }
+            call.record.on_headers(response.headers());
             response.map(|body| Body::new(MeteredBody { body, call }))
         })
     }
@@ -185,15 +202,17 @@ fn data_bytes(frame: &Frame<Bytes>) -> u64 {
 /// A call in flight. It is counted when it is dropped: as cancelled, unless it got a status.
 struct Call {
     method: Arc<Method>,
+    record: Arc<RequestRecord>,
     started: Instant,
     code: Code,
 }
 
 impl Call {
-    fn start(method: &Arc<Method>) -> Self {
+    fn start(method: &Arc<Method>, record: Arc<RequestRecord>) -> Self {
         method.totals().started += 1;
         Self {
             method: Arc::clone(method),
+            record,
             started: Instant::now(),
             code: Code::Cancelled,
         }
@@ -205,6 +224,9 @@ impl Call {
             return false;
         };
         self.code = Code::from_bytes(code.as_bytes());
+        if self.code != Code::Ok {
+            self.record.on_error(headers);
+        }
         true
     }
 }
@@ -212,9 +234,10 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         let took = self.started.elapsed();
+        self.record.on_end(took, self.code);
         let mut totals = self.method.totals();
         totals.handled[self.code as usize] += 1;
-        if self.method.kind == "unary" {
+        if self.method.is_timed() {
             totals.latency.record(took);
         }
     }
@@ -233,11 +256,15 @@ impl HttpBody for MeteredBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let next = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        let next = ready!(enter(self.call.record.clone(), || Pin::new(&mut self.body)
+            .poll_frame(cx)));
         match &next {
             Some(Ok(frame)) => match frame.trailers_ref() {
                 Some(trailers) => _ = self.call.record_status(trailers),
-                None => self.call.method.totals().sent_bytes += data_bytes(frame),
+                None => {
+                    self.call.method.totals().sent_bytes += data_bytes(frame);
+                    self.call.record.on_sent(data_bytes(frame));
+                }
             },
             Some(Err(status)) => self.call.code = status.code(),
             None => {}

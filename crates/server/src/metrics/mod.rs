@@ -127,7 +127,7 @@ fn call_families(routes: &MeteredRoutes) -> [Family; 5] {
             let labels = [vec![("grpc_code", code.to_owned())], labels.clone()].concat();
             handled.push((labels, Value::Counter(count as f64)));
         }
-        if method.kind == "unary" {
+        if method.is_timed() {
             latency.push((labels.clone(), Value::Histogram(Box::new(totals.latency))));
         }
         started.push((labels, Value::Counter(totals.started as f64)));
@@ -148,7 +148,7 @@ fn call_families(routes: &MeteredRoutes) -> [Family; 5] {
         ),
         family(
             "grpc_server_handling_seconds",
-            "Duration of unary calls on this replica",
+            "Duration of unary calls on this replica, except those that wait for a lock or an election",
             latency,
         ),
         Family::counter(

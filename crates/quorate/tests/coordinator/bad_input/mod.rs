@@ -58,7 +58,8 @@ use crate::hostile::assert_still_serving;
 use fixture::Fixture;
 
 /// The requests of these methods are empty, or hold only a field without invalid values.
-const METHODS_WITHOUT_BAD_INPUT: [&str; 13] = [
+const METHODS_WITHOUT_BAD_INPUT: [&str; 14] = [
+    "/quorate.v1.Activity/ListBusyClients",
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
     "/quorate.v1.FencedPrograms/ListFencedPrograms",

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_coordinator::{CoordinatorCommand, Lease};
-use quorate_kv::{KvCommand, KvGrant};
-use quorate_machine::Command;
+use quorate_kv::KvCommand;
+use quorate_machine::{Command, StateImage};
 use quorate_types::{Revision, Term};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::fenced::is_fenced;
 use super::lessor::Lessor;
 use super::timers::LeaseKey;
+use crate::base::expiry::{Expired, Expiry};
 use crate::base::unavailable::Unavailable;
 use crate::services::context::JobContext;
 use crate::state::applied::run_blocking;
@@ -19,8 +21,7 @@ use crate::state::watch::WatchCancelled;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// When an orphaned lease is revoked, the log line reports its number of keys, counted up to this limit.
-const KEYS_COUNTED_MAX: usize = 1_000;
+const KEYS_NAMED_MAX: usize = 3;
 
 /// Starts the timers from the current state, and returns the revision of that state.
 pub(crate) fn start_timers(context: &JobContext, lessor: &Lessor, term: Term) -> Revision {
@@ -115,22 +116,8 @@ async fn expire(context: &JobContext, lessor: &Lessor) {
     if !grants.is_empty() {
         let leases: Vec<_> = grants.iter().copied().map(LeaseKey::Kv).collect();
         let orphans = lessor.orphans_among(&grants);
-        // No image may outlive the proposal: this thread would then free all that the expiry deleted.
-        let keys = |lease: &KvGrant| {
-            let image = context.applied_state.image();
-            image.kv_lease_keys(lease.lease).take(KEYS_COUNTED_MAX).count()
-        };
-        let orphans: Vec<_> = orphans.iter().map(|lease| (lease.lease, keys(lease))).collect();
         let expiry = Command::Kv(KvCommand::ExpireLeases { grants });
         if propose(context, lessor, expiry, &leases).await {
-            for (lease, keys) in &orphans {
-                tracing::info!(
-                    lease,
-                    keys,
-                    "revoked an orphaned lease: its holder's connection broke, and the holder did not \
-                     return within the grace period"
-                );
-            }
             lessor.counters.count_revoked(orphans.len());
         }
     }
@@ -138,12 +125,17 @@ async fn expire(context: &JobContext, lessor: &Lessor) {
 
 /// Proposes `expiry`, and returns whether it was executed.
 async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases: &[LeaseKey]) -> bool {
-    tracing::info!(leases = leases.len(), "expiring leases");
+    // No image may outlive the proposal: this thread would then free all that the expiry deleted.
+    let reports = {
+        let image = context.applied_state.image();
+        Arc::from_iter(leases.iter().filter_map(|lease| describe(&image, lessor, *lease)))
+    };
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     match context.proposer.propose(&expiry, None, deadline).await {
         // An expiry is never rejected, because unknown leases are skipped.
         Ok(_) => {
             lessor.on_expired(leases);
+            let _ = context.expiries.send(reports);
             true
         }
         Err(Unavailable::OutcomeUnknown) => {
@@ -159,4 +151,37 @@ async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases:
             false
         }
     }
+}
+
+/// Returns `None` for a lease without keys.
+fn describe(image: &StateImage, lessor: &Lessor, lease: LeaseKey) -> Option<Expiry> {
+    let what = match lease {
+        LeaseKey::Session(id) => Expired::Session {
+            id: id.0,
+            worker: image.any_session(id)?.worker.name,
+            pool: image.pool_of_session(id).map(|pool| pool.name().to_owned()),
+        },
+        LeaseKey::Kv(grant) => {
+            let keys = image.kv_lease_keys(grant.lease).take(KEYS_NAMED_MAX);
+            let first_keys =
+                Some(Vec::from_iter(keys.map(|key| key.to_vec()))).filter(|keys| !keys.is_empty())?;
+            Expired::Lease {
+                id: grant.lease,
+                first_keys,
+            }
+        }
+    };
+    let (since_renewal, is_ttl_over) = lessor.age(lease)?;
+    let reason = match lease {
+        _ if is_ttl_over => "its TTL ran out",
+        LeaseKey::Kv(grant) if is_fenced(grant.lease) => {
+            "its fenced program fell silent while a standby waited"
+        }
+        _ => "its holder's connection closed, and the holder did not return within the grace period",
+    };
+    Some(Expiry {
+        what,
+        reason,
+        since_renewal,
+    })
 }

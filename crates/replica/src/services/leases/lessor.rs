@@ -490,6 +490,16 @@ impl Lessor {
         self.wake.notify_one();
     }
 
+    /// The time since the lease last had its full TTL, and whether that TTL is over.
+    pub(super) fn age(&self, lease: LeaseKey) -> Option<(Duration, bool)> {
+        let (now, running) = (self.now(), self.running());
+        let timers = &running.as_ref()?.timers;
+        Some((
+            now.saturating_sub(timers.ttl_began(lease)?),
+            timers.ttl_ends(lease)? <= now,
+        ))
+    }
+
     pub(crate) fn restore_ttl(&self, session: LeaseId) {
         let timer = LeaseKey::Session(session);
         if let Some(running) = self.running().as_mut()

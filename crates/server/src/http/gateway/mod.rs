@@ -124,7 +124,10 @@ fn grpc_request(parts: Parts, path: &'static str, body: Body) -> Request {
     *request.extensions_mut() = parts.extensions;
     // Hide the connection from the lease service, which revokes a lease early when its connection breaks:
     // HTTP clients close connections at will.
-    request.extensions_mut().remove::<Connection>();
+    let connection = request.extensions_mut().remove::<Connection>();
+    if let Some(address) = connection.as_ref().and_then(Connection::remote) {
+        request.extensions_mut().insert(address);
+    }
     request
 }
 
@@ -133,7 +136,8 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     for (name, value) in headers {
         let name = match name.as_str().strip_prefix("grpc-metadata-") {
             Some(key) => HeaderName::try_from(key).ok(),
-            None => (*name == AUTHORIZATION || *name == "grpc-timeout").then(|| name.clone()),
+            None => (*name == AUTHORIZATION || *name == "grpc-timeout" || *name == "traceparent")
+                .then(|| name.clone()),
         };
         if let Some(name) = name {
             metadata.append(name, value.clone());

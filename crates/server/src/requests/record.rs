@@ -1,0 +1,288 @@
+//! The record of one request, and the lines that it causes.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::{HeaderMap, Request};
+use quorate_host::Connection;
+use quorate_host::request::{Fact, Record};
+use tonic::{Code, Status};
+
+use super::activity::{Client, Counts};
+use super::log::RequestLog;
+use super::methods::{ALARM, LOGIN, MethodTraits};
+use super::rate_limit::{AUDIT, Kind};
+use super::subject;
+use crate::status_message::millis;
+
+const SLOW: &str = "quorate::slow";
+const MASS_DELETE_KEYS: u64 = 100;
+/// This much of a request is kept, to name its keys if it is logged.
+const HEAD_BYTES_MAX: usize = 1_024;
+/// A gRPC message starts with a flag and a length of four bytes.
+const PREFIX_BYTES: usize = 5;
+/// etcd's message for a request without a login. Its code is INVALID_ARGUMENT.
+const NO_USER: &[u8] = b"user%20name%20is%20empty";
+
+/// The request's W3C trace context, if it is well-formed.
+#[must_use]
+pub fn traceparent(headers: &HeaderMap) -> Option<&str> {
+    let value = headers.get("traceparent")?.to_str().ok()?;
+    (value.len() == 55 && value.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')).then_some(value)
+}
+
+pub(crate) struct RequestRecord {
+    log: Arc<RequestLog>,
+    method: Arc<MethodTraits>,
+    address: Option<SocketAddr>,
+    traceparent: Option<String>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    user: Option<Arc<str>>,
+    head: Vec<u8>,
+    work: Work,
+    /// What the client's counts still lack. A short call is counted once, at its end.
+    uncounted: Counts,
+    watches: Option<(Client, usize)>,
+    is_long: bool,
+    /// The client sends it again, and the leader logs that.
+    was_redirected: bool,
+    lacked_login: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Work {
+    request_bytes: u64,
+    response_bytes: u64,
+    took: Duration,
+    ran: Duration,
+    writes: bool,
+    deleted: u64,
+}
+
+impl RequestRecord {
+    pub(crate) fn new<B>(log: Arc<RequestLog>, method: Arc<MethodTraits>, request: &Request<B>) -> Arc<Self> {
+        let extensions = request.extensions();
+        let mut state = State {
+            is_long: !method.can_be_slow,
+            ..State::default()
+        };
+        state.uncounted.requests = u64::from(!method.streams_requests);
+        Arc::new(Self {
+            log,
+            method,
+            address: extensions
+                .get()
+                .and_then(Connection::remote)
+                .or_else(|| extensions.get().copied()),
+            traceparent: traceparent(request.headers()).map(str::to_owned),
+            state: Mutex::new(state),
+        })
+    }
+
+    pub(crate) fn on_received(&self, data: &[u8]) {
+        let mut state = self.state();
+        // The first request of a stream does not describe the later ones.
+        if self.method.streams_requests {
+            state.uncounted.requests += u64::from(!data.is_empty());
+        } else if self.method.request.is_some() {
+            let room = HEAD_BYTES_MAX - state.head.len();
+            state.head.extend_from_slice(&data[..room.min(data.len())]);
+        }
+        state.work.request_bytes += data.len() as u64;
+        state.uncounted.bytes += data.len() as u64;
+    }
+
+    pub(crate) fn on_sent(&self, bytes: u64) {
+        let mut state = self.state();
+        state.work.response_bytes += bytes;
+        state.uncounted.bytes += bytes;
+        if state.is_long {
+            self.count(&mut state);
+        }
+    }
+
+    /// The response has begun without an error.
+    pub(crate) fn on_headers(&self, headers: &HeaderMap) {
+        if self.method.is_watch {
+            self.add(Fact::Watches(1));
+        } else if self.method.request.is_none() && headers.contains_key("quorate-stream-term") {
+            self.state().is_long = true;
+        }
+    }
+
+    pub(crate) fn on_error(&self, trailers: &HeaderMap) {
+        let mut state = self.state();
+        state.was_redirected = trailers.contains_key("quorate-leader-id");
+        state.lacked_login = trailers
+            .get(Status::GRPC_MESSAGE)
+            .is_some_and(|message| message.as_bytes().ends_with(NO_USER));
+    }
+
+    pub(crate) fn on_end(&self, took: Duration, code: Code) {
+        let mut state = self.state();
+        let has_failed =
+            code != Code::Ok && !state.was_redirected && !(state.is_long && code == Code::Cancelled);
+        state.uncounted.errors += u64::from(has_failed);
+        self.count(&mut state);
+        self.set_watches(&mut state, 0);
+        if state.was_redirected {
+            return;
+        }
+        let work = Work { took, ..state.work };
+        let is_uncompressed = state.head.first() == Some(&0);
+        let message = state
+            .head
+            .get(PREFIX_BYTES..)
+            .filter(|_| is_uncompressed)
+            .unwrap_or_default();
+        let slow = self.slowness(took).filter(|_| !state.is_long);
+        for kind in [self.audit_kind(&state, message, code), slow]
+            .into_iter()
+            .flatten()
+        {
+            self.write_line(kind, &state, || self.describe(message), work, code);
+        }
+    }
+
+    fn slowness(&self, took: Duration) -> Option<Kind> {
+        let threshold = self.log.settings.slow_from;
+        (took >= threshold && !threshold.is_zero()).then_some(Kind::Slow)
+    }
+
+    fn audit_kind(&self, state: &State, message: &[u8], code: Code) -> Option<Kind> {
+        let only_lists_alarms =
+            || &*self.method.path == ALARM && !self.describe(message).contains("ACTIVATE");
+        let deletes_range = || {
+            let subject = self.describe(message);
+            (self.method.path.ends_with("/DeleteRange") || subject.contains("delete_range "))
+                && subject.contains(" range_end=")
+        };
+        match (code, self.method.audited_as) {
+            (Code::InvalidArgument | Code::Unknown, _) if &*self.method.path == LOGIN => {
+                Some(Kind::FailedLogin)
+            }
+            (Code::Unauthenticated | Code::PermissionDenied, _) => Some(Kind::Denial),
+            _ if state.lacked_login => Some(Kind::Denial),
+            (_, Some(_)) if only_lists_alarms() => None,
+            (Code::Ok, Some(kind)) => Some(kind),
+            (_, Some(_)) => Some(Kind::FailedChange),
+            // A large delete can outlast its client's timeout.
+            (Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable, _)
+                if state.work.writes && deletes_range() =>
+            {
+                Some(Kind::MassDelete)
+            }
+            _ if state.work.deleted >= MASS_DELETE_KEYS => Some(Kind::MassDelete),
+            _ => (state.work.writes && self.log.settings.audits_writes).then_some(Kind::Write),
+        }
+    }
+
+    fn describe(&self, message: &[u8]) -> String {
+        let describe = |descriptor| subject::describe(descriptor, message);
+        self.method.request.as_ref().map(describe).unwrap_or_default()
+    }
+
+    fn write_line(
+        &self,
+        kind: Kind,
+        state: &State,
+        subject: impl FnOnce() -> String,
+        work: Work,
+        result: Code,
+    ) {
+        if !self.log.limit.admit(kind) {
+            return;
+        }
+        // tracing needs a constant level and target.
+        macro_rules! line {
+            ($level:ident, $target:expr) => {
+                tracing::$level!(
+                    target: $target,
+                    method = &*self.method.path,
+                    client = self.address.map(tracing::field::display),
+                    user = state.user.as_ref().map(|user| subject::text(user.as_bytes())),
+                    subject = Some(subject()).filter(|subject| !subject.is_empty()),
+                    deleted = (work.deleted > 0).then_some(work.deleted),
+                    ?result,
+                    took_ms = millis(work.took),
+                    waited_ms = millis(work.took.saturating_sub(work.ran)),
+                    ran_ms = millis(work.ran.min(work.took)),
+                    request_bytes = work.request_bytes,
+                    response_bytes = work.response_bytes,
+                    traceparent = self.traceparent,
+                    "{}", kind.message()
+                )
+            };
+        }
+        match kind {
+            Kind::Slow => line!(warn, SLOW),
+            _ => line!(info, AUDIT),
+        }
+    }
+
+    fn client(&self, state: &State) -> Client {
+        Client::Known(self.address.map(|address| address.ip()), state.user.clone())
+    }
+
+    fn count(&self, state: &mut State) {
+        let (client, counts) = (self.client(state), std::mem::take(&mut state.uncounted));
+        self.log.activity().count(client, &self.method.path, counts);
+    }
+
+    fn set_watches(&self, state: &mut State, count: usize) {
+        if state.watches.as_ref().map_or(0, |(_, counted)| *counted) == count {
+            return;
+        }
+        let mut activity = self.log.activity();
+        if let Some((client, counted)) = &state.watches {
+            activity.remove_watches(client, *counted);
+        }
+        state.watches = Some((activity.add_watches(self.client(state), count), count));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Record for RequestRecord {
+    fn add(&self, fact: Fact<'_>) {
+        let mut state = self.state();
+        match fact {
+            Fact::User(name) => _ = state.user.get_or_insert_with(|| name.into()),
+            Fact::Ran(time) => state.work.ran += time,
+            Fact::Writes => state.work.writes = true,
+            Fact::Deleted(keys) => state.work.deleted += keys,
+            Fact::Watches(count) => self.set_watches(&mut state, count),
+            Fact::DeniedWatch(key) => {
+                state.uncounted.errors += 1;
+                let subject = || format!("key={}", subject::text(key));
+                self.write_line(
+                    Kind::Denial,
+                    &state,
+                    subject,
+                    Work::default(),
+                    Code::PermissionDenied,
+                );
+            }
+            Fact::StreamedWrite(message, took, code) => {
+                state.uncounted.errors += u64::from(code != Code::Ok);
+                let work = Work {
+                    took,
+                    request_bytes: message.len() as u64,
+                    ..Work::default()
+                };
+                let head = &message[..message.len().min(HEAD_BYTES_MAX)];
+                let audited = self.log.settings.audits_writes.then_some(Kind::Write);
+                for kind in [audited, self.slowness(took)].into_iter().flatten() {
+                    self.write_line(kind, &state, || self.describe(head), work, code);
+                }
+            }
+        }
+    }
+}
