@@ -223,18 +223,34 @@ impl AuthGuard {
 
     /// Checks a keepalive. Once the replica has caught up after its start, this no longer waits for entries
     /// to be applied: a lagging replica must not cost live clients their leases.
+    ///
+    /// The token may have expired, because some clients never log in again just to renew. It stays expired.
+    /// A lease that has ended is no error either, which would end the stream that renews the client's other leases.
     pub(crate) async fn require_for_keepalive<R: ReplicaApi>(
         &self,
         replica: &R,
         credentials: &Credentials,
-        need: &KvRequirement<'_>,
+        lease: i64,
         deadline: Instant,
     ) -> Result<(), Denied> {
-        if self.freshness.has_caught_up() {
-            self.require_local(replica, credentials, need, deadline).await
+        let need = KvRequirement::WriteLease(lease);
+        let image = if self.freshness.has_caught_up() {
+            replica.read_stale()
         } else {
-            self.require(replica, credentials, need, deadline).await
+            self.freshness.current(replica, deadline).await
+        };
+        let image = image.map_err(Denied::Unavailable)?;
+        // `authorize` comes first, because it extends the life of a token that has not expired.
+        let is_permitted = self.authorize(&image, credentials, &need).is_ok()
+            || credentials
+                .verified_token(&image)
+                .is_some_and(|token| image.kv_permits(Some(&token.caller), &need).is_ok());
+        if is_permitted {
+            return Ok(());
         }
+        self.check_or_recheck(replica, image, credentials, &need, deadline)
+            .await
+            .map(drop)
     }
 
     /// Checks a read of `image`, which must come from a read barrier or from [`Self::recent_state`].

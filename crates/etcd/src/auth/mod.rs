@@ -401,6 +401,8 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
 }
 
 #[cfg(test)]
+mod keepalive_tests;
+#[cfg(test)]
 mod stale_tests;
 #[cfg(test)]
 mod tests;

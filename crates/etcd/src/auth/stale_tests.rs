@@ -12,7 +12,7 @@ use quorate_api::etcdserverpb::{
     AlarmRequest, HashKvRequest, HashRequest, MemberListRequest, MemberRemoveRequest, MoveLeaderRequest,
     RangeRequest, SnapshotRequest,
 };
-use quorate_kv::{KvAuthChange, KvRequirement};
+use quorate_kv::KvAuthChange;
 use quorate_machine::Command;
 use tokio::time::{Instant, advance};
 use tonic::{Request, Status};
@@ -96,8 +96,8 @@ async fn call(replica: &TestReplica, name: &str) -> Result<(), Status> {
             .await
             .map(drop),
         "LeaseKeepAlive" => {
-            let (credentials, need) = (Credentials::default(), KvRequirement::WriteLease(7));
-            let required = guard.require_for_keepalive(replica, &credentials, &need, Instant::now());
+            let credentials = Credentials::default();
+            let required = guard.require_for_keepalive(replica, &credentials, 7, Instant::now());
             required.await.map_err(error::denied)
         }
         other => panic!("no such call: {other}"),

@@ -17,7 +17,6 @@ use std::sync::atomic::Ordering;
 
 use futures_util::{Stream, StreamExt, stream};
 use quorate_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use quorate_kv::KvRequirement;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -138,8 +137,7 @@ impl<R: ReplicaApi> Renewer<R> {
             .read_stale()
             .is_ok_and(|image| credentials.has_secret_of(&image, lease))
         {
-            let need = KvRequirement::WriteLease(lease);
-            let required = guard.require_for_keepalive(replica, credentials, &need, deadline);
+            let required = guard.require_for_keepalive(replica, credentials, lease, deadline);
             required.await.map_err(error::denied)?;
         }
         // Read the revision before renewing, as etcd does, so that it is from before any later revoke.
