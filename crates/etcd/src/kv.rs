@@ -25,6 +25,7 @@ use crate::error::{self, RpcResult};
 use crate::gate::CutOffGate;
 use crate::large_response::{Budgeted, ChunkStream, ChunkedMessage, Responder, applied_without_response};
 use crate::limits::SHORT_READ_KEYS;
+use crate::listings::Listings;
 use crate::rejection::BadRequest;
 use crate::replica_api::{ReplicaApi, propose};
 use crate::standby::{self, Contender};
@@ -35,6 +36,7 @@ pub(crate) struct Kv<R> {
     pub(crate) limits: Limits,
     /// Builds responses within a memory budget. A `Budgeted` result holds a share of that budget.
     pub(crate) responder: Responder,
+    pub(crate) listings: Listings,
 }
 
 /// A request's credentials and deadlines, and the gate that rejects it at a cut-off replica.
@@ -66,6 +68,7 @@ impl<R: ReplicaApi> Kv<R> {
             guard,
             limits: Limits::DEFAULT,
             responder: Responder::unchunked(),
+            listings: Listings::default(),
         }
     }
 
@@ -113,13 +116,23 @@ impl<R: ReplicaApi> Kv<R> {
         };
         let image = self.permitted_image(call, is_serializable, &need).await?;
         let revision = image.kv_revision();
-        let read = |image: &StateImage| image.kv_range(&range).map_err(error::rejected);
         if image.kv_range_is_short(&range, SHORT_READ_KEYS) {
-            let result = read(&image)?;
+            let result = image.kv_range(&range).map_err(error::rejected)?;
             call.contender.on_read(&self.replica, &range, &result);
             return Ok((revision, Budgeted::small(result)));
         }
-        let cost = |image: &StateImage| image.kv_range_cost(&range);
+        let page = self.listings.next_page(&image, &range);
+        let scanned = page.as_ref().map_or(&range, |page| &page.range);
+        let read = |image: &StateImage| {
+            let mut result = image.kv_range(scanned).map_err(error::rejected)?;
+            result.count = page.as_ref().map_or(result.count, |page| page.count);
+            self.listings.remember(image, &range, &result);
+            Ok(result)
+        };
+        if page.is_some() && image.kv_range_is_short(scanned, SHORT_READ_KEYS) {
+            return Ok((revision, Budgeted::small(read(&image)?)));
+        }
+        let cost = |image: &StateImage| image.kv_range_cost(scanned);
         let budgeted = self
             .responder
             .build(image, call.response_deadline, cost, read)

@@ -34,6 +34,9 @@ mod kv;
 mod large_response;
 mod lease;
 pub mod limits;
+mod listings;
+#[cfg(test)]
+mod listings_tests;
 mod lock;
 mod maintenance;
 pub mod proxy;

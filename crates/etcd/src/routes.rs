@@ -57,6 +57,7 @@ pub fn routes(
     let lease = Arc::new(lease);
     tasks.spawn(lease.background_task());
     let kv = kv::Kv {
+        listings: Default::default(),
         replica: replica.clone(),
         guard: guard.clone(),
         limits: convert::request::Limits {
