@@ -72,6 +72,11 @@ pub(crate) struct Arguments {
     #[arg(long, env = "QUORATE_FENCE_TTL", value_name = "DURATION", requires = "program", value_parser = fence_ttl)]
     fence_ttl: Option<Duration>,
 
+    /// Keep the program suspended for as long as the cluster is unavailable, instead of killing it after twice its
+    /// lease's TTL. For a program whose restart needs a person, such as Vault
+    #[arg(long, env = "QUORATE_KEEP_SUSPENDED", requires = "fence_ttl", value_parser = clap::builder::BoolishValueParser::new())]
+    keep_suspended: bool,
+
     /// Keys, separated by commas, whose fenced holder the program can replace. A key counts once the program has read
     /// or watched a range with it, and while the program responds
     #[arg(long, env = "QUORATE_STANDBY_FOR", value_name = "KEYS", requires = "fence_ttl", value_delimiter = ',', value_parser = standby_key)]
@@ -136,6 +141,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         tls,
         has_child_process: !arguments.program.is_empty(),
         fence_ttl: arguments.fence_ttl,
+        keep_suspended: arguments.keep_suspended,
         standby_for: arguments.standby_for,
     };
     let runtime = Builder::new_current_thread().enable_all().build();

@@ -9,7 +9,7 @@ const PREFIX: &str = "QUORATE_";
 /// The variables of `--seeds` and of its alias `--endpoints`.
 pub const SEEDS_VARIABLES: [&str; 2] = ["QUORATE_SEEDS", "QUORATE_ENDPOINTS"];
 /// Known variables that do not belong to a replica setting.
-const OTHER_VARIABLES: [&str; 9] = [
+const OTHER_VARIABLES: [&str; 10] = [
     "QUORATE_CONFIG",
     "QUORATE_PROXY_LISTEN",
     "QUORATE_PROXY_HTTP",
@@ -18,6 +18,7 @@ const OTHER_VARIABLES: [&str; 9] = [
     "QUORATE_BACKUP_PREFIX",
     "QUORATE_REPLICA_SETTINGS",
     "QUORATE_FENCE_TTL",
+    "QUORATE_KEEP_SUSPENDED",
     "QUORATE_STANDBY_FOR",
 ];
 /// A name within this edit distance of a known one is taken for a typo.

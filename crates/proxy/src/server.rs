@@ -71,6 +71,8 @@ pub struct Settings {
     pub has_child_process: bool,
     /// If set, enables fencing with this TTL (whole seconds). The caller must call [`Proxy::start_fence`].
     pub fence_ttl: Option<Duration>,
+    /// With fencing: whether a suspension may last for ever.
+    pub keep_suspended: bool,
     /// With fencing: the keys whose holder the child process can replace.
     pub standby_for: Vec<String>,
 }
@@ -133,8 +135,14 @@ impl Proxy {
         let shared = Arc::new(ProxyState {
             address,
             tokens: Arc::new(TokenRenewer::new(Arc::clone(&upstream))),
-            fence: (settings.fence_ttl)
-                .map(|ttl| Arc::new(Fence::new(ttl, settings.standby_for, Arc::clone(&upstream)))),
+            fence: (settings.fence_ttl).map(|ttl| {
+                Arc::new(Fence::new(
+                    ttl,
+                    settings.keep_suspended,
+                    settings.standby_for,
+                    Arc::clone(&upstream),
+                ))
+            }),
             upstream,
             child_leases: settings.has_child_process.then(ChildLeases::default),
             request_budget: MemoryBudget::new(REQUEST_BUDGET_BYTES),

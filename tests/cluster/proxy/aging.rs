@@ -79,6 +79,7 @@ impl Program {
             tls: None,
             has_child_process: true,
             fence_ttl: Some(FENCE_TTL),
+            keep_suspended: false,
             standby_for: vec!["session/active".to_owned()],
         };
         let mut proxy = Proxy::start_on(Arc::new(network.clone()), settings)

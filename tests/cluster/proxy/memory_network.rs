@@ -129,6 +129,7 @@ impl MemoryNetwork {
             tls: None,
             has_child_process: false,
             fence_ttl: None,
+            keep_suspended: false,
             standby_for: Vec::new(),
         };
         let proxy = Proxy::start_on(Arc::new(self.clone()), settings).await.unwrap();

@@ -27,6 +27,7 @@ pub(crate) async fn run(mut context: ClientContext) -> turmoil::Result {
         tls: None,
         has_child_process: false,
         fence_ttl: None,
+        keep_suspended: false,
         standby_for: Vec::new(),
     };
     let _proxy = Proxy::start_on(Arc::clone(&context.network), settings).await?;

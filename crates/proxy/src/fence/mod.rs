@@ -53,7 +53,12 @@ pub(crate) struct Fence {
 }
 
 impl Fence {
-    pub(crate) fn new(ttl: Duration, standby_for: Vec<String>, upstream: Arc<Upstream>) -> Self {
+    pub(crate) fn new(
+        ttl: Duration,
+        keeps_suspended: bool,
+        standby_for: Vec<String>,
+        upstream: Arc<Upstream>,
+    ) -> Self {
         Self {
             ttl,
             id: FencedProgram::new(ttl, entropy::random_u64()),
@@ -61,7 +66,7 @@ impl Fence {
                 .expect("hexadecimal digits"),
             next_serial: AtomicU64::new(entropy::random_u64()),
             upstream,
-            program: Mutex::new(Program::new(ttl)),
+            program: Mutex::new(Program::new(ttl, keeps_suspended)),
             standby_for: DeclaredKeys::new(standby_for),
             suspension: watch::Sender::new(None),
         }

@@ -19,9 +19,11 @@ use crate::client_activity::ClientActivity;
 const USABLE_FRACTION: f64 = 0.8;
 /// A suspended program passes a TCP liveness probe, so it is killed after this many of its own TTLs.
 const SUSPENDED_TTLS_MAX: u32 = 2;
+const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 pub(super) struct Program {
     fence_ttl: Duration,
+    keeps_suspended: bool,
     pub(super) leases: BTreeMap<i64, Lease>,
     pub(super) unresponsive: Duration,
     /// From the last response to a heartbeat.
@@ -45,9 +47,10 @@ pub(super) struct Lease {
 }
 
 impl Program {
-    pub(super) fn new(fence_ttl: Duration) -> Self {
+    pub(super) fn new(fence_ttl: Duration, keeps_suspended: bool) -> Self {
         Self {
             fence_ttl,
+            keeps_suspended,
             leases: BTreeMap::new(),
             unresponsive: Duration::ZERO,
             is_awaited: false,
@@ -92,6 +95,9 @@ impl Program {
             return Some(ended_at..ended_at);
         }
         let start = self.leases.values().map(|lease| lease.deadline).min()?;
+        if self.keeps_suspended {
+            return Some(start..start + FOR_EVER);
+        }
         Some(start..start + self.session_ttl()? * SUSPENDED_TTLS_MAX)
     }
 
@@ -244,7 +250,7 @@ mod tests {
 
     /// A program with one lease of 15 s for each entry of `kept`.
     fn program(kept: &[bool], activity: &Arc<ClientActivity>, now: Instant) -> Program {
-        let mut program = Program::new(FENCE_TTL);
+        let mut program = Program::new(FENCE_TTL, false);
         for (serial, is_kept) in (0..).zip(kept) {
             let (deadline, caller) = (
                 program.deadline(now, 15 * SECOND),
@@ -281,9 +287,25 @@ mod tests {
     }
 
     #[test]
+    fn a_program_that_is_kept_suspended_is_killed_only_once_its_lease_has_ended() {
+        let start = Instant::now();
+        let (mut program, now) = (program(&[true], &Arc::default(), start), start + 86_400 * SECOND);
+        program.keeps_suspended = true;
+        assert!(
+            program
+                .suspension()
+                .is_some_and(|suspension| suspension.contains(&now))
+        );
+        program.on_heartbeat(id(0), now, renewed(Some(15)), now);
+        assert!(!program.is_suspended(now));
+        program.on_heartbeat(id(0), now, renewed(None), now);
+        assert_eq!(program.suspension(), Some(now..now));
+    }
+
+    #[test]
     fn only_a_responsive_program_that_is_not_suspended_can_take_over() {
         let now = Instant::now();
-        let without_lease = Program::new(FENCE_TTL);
+        let without_lease = Program::new(FENCE_TTL, false);
         assert!(without_lease.can_take_over(SECOND, now));
         assert!(!without_lease.can_take_over(2 * SECOND, now));
         let mut program = program(&[true], &Arc::default(), now);
