@@ -71,7 +71,7 @@ fn reject_if_restored_beside(directory: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-fn rejection(directory: &Path, advice: String) -> OpenError {
+pub(crate) fn rejection(directory: &Path, advice: String) -> OpenError {
     OpenError::Io {
         doing: "opening",
         path: directory.to_owned(),

@@ -49,6 +49,7 @@ mod deprecated;
 mod embedding;
 mod error;
 mod etcd_directory;
+mod etcd_peers;
 mod health;
 mod huge_pages;
 mod leader_guard;

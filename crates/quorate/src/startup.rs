@@ -20,6 +20,7 @@ use crate::application::Application;
 use crate::auth::{self, EtcdAuthorizer};
 use crate::error::StartError;
 use crate::etcd_directory;
+use crate::etcd_peers::{self, EtcdPeerCheck};
 use crate::leader_guard::LeaderContext;
 use crate::listen::{self, ListenAddresses, OpenPorts};
 use crate::store::handle::KeyStore;
@@ -127,6 +128,7 @@ impl StartOptions {
         let tls = self.tls.load(&own_config)?;
         if let Storage::Directory(path) = &storage {
             etcd_directory::reject_if_etcd_data_dir(path, &config)?;
+            etcd_peers::reject_if_import_is_stale(path)?;
         }
         // Prefer sockets that close first when this process dies, so that peers detect a crash sooner.
         let fast_closing_network = self.network.first_to_end();
@@ -150,10 +152,19 @@ impl StartOptions {
         let http_address = http.as_ref().and_then(|listener| listener.local_address().ok());
         // A store of the caller's may be simulated or in memory, so the process's size says nothing about it.
         let memory = matches!(storage, Storage::Directory(_)).then(crate::allocator::process_memory);
-        let store = match storage {
-            Storage::Open(store) => store,
-            Storage::Directory(path) => {
-                Arc::new(RepairableStore::open(&path, |damage| may_repair(&config, damage)).await?)
+        let (store, etcd_check) = match storage {
+            Storage::Open(store) => (store, None),
+            Storage::Directory(directory) => {
+                let store: Arc<dyn Store> =
+                    Arc::new(RepairableStore::open(&directory, |damage| may_repair(&config, damage)).await?);
+                let others = config.listed.iter().filter(|listed| listed.name != config.name);
+                let check = EtcdPeerCheck {
+                    directory,
+                    peers: others.map(|listed| listed.peer_address.clone()).collect(),
+                    network: tls.peer_network(Arc::clone(&self.network)),
+                    store: Arc::clone(&store),
+                };
+                (store, Some(check))
             }
         };
         tls.save_generated()?;
@@ -249,6 +260,9 @@ impl StartOptions {
         tracing::info!(name = %own_config.name, clients = own_config.client_address, "replica started");
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));
+        if let Some(check) = etcd_check {
+            tasks.spawn(check.run(replica.clone()));
+        }
         tls.spawn_reloaders(&mut tasks);
         Ok(RunningReplica {
             replica,

@@ -171,6 +171,12 @@ impl Replica {
         self.inner.faults.subscribe()
     }
 
+    /// Stops the replica with [`Fault::Formation`].
+    #[doc(hidden)]
+    pub fn refuse_formation(&self, why: String) {
+        self.inner.faults.raise(Fault::Formation { why });
+    }
+
     /// Subscribes to a description of what this replica is waiting for before it can form or join a cluster.
     /// The text is empty once it is part of one.
     #[must_use]
