@@ -86,8 +86,9 @@ pub(crate) fn reject_if_import_is_stale(directory: &Path) -> Result<(), OpenErro
 
 fn advice(directory: &Path) -> String {
     format!(
-        "the imported data may lack etcd's later writes; go back to etcd on this host, and then switch all members at \
-         once, as docs/etcd-migration.md describes; if you are sure that no write is missing, stop etcd and delete {}",
+        "the imported data may lack etcd's later writes; if no replica of Quorate has been ready yet, go back to etcd \
+         and switch all members at once, as docs/etcd-migration.md describes; if Quorate already serves your clients, \
+         stop that etcd and delete {}",
         directory.join(MARKER).display()
     )
 }
