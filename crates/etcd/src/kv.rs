@@ -9,7 +9,7 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_host::request::{Fact, note};
 use quorate_kv::{
-    KvCommand, KvRangeResult, KvReply, KvRequirement, KvResultKind, KvTxn, KvTxnReply, KvTxnResult,
+    KvCommand, KvOp, KvRangeResult, KvReply, KvRequirement, KvResultKind, KvTxn, KvTxnReply, KvTxnResult,
 };
 use quorate_machine::{Command, Reply, StateImage};
 use quorate_types::Revision;
@@ -170,6 +170,7 @@ impl<R: ReplicaApi> Kv<R> {
     ) -> RpcResult<M> {
         let (txn, claimed_key) = match &command {
             Command::Kv(KvCommand::Txn(txn)) => {
+                note_range_deletes(txn);
                 (txn.returns_rows().then(|| txn.clone()), standby::claimed_key(txn))
             }
             _ => (None, None),
@@ -219,6 +220,16 @@ impl<R: ReplicaApi> Kv<R> {
         self.responder
             .build(image, call.response_deadline, cost, complete)
             .await
+    }
+}
+
+fn note_range_deletes(txn: &KvTxn) {
+    for op in txn.success.iter().chain(&txn.failure) {
+        match op {
+            KvOp::Delete(delete) if !delete.range_end.is_empty() => note(Fact::DeletesFrom(&delete.key)),
+            KvOp::Txn(nested) => note_range_deletes(nested),
+            _ => {}
+        }
     }
 }
 

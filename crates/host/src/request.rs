@@ -17,6 +17,8 @@ pub enum Fact<'a> {
     Ran(Duration),
     /// The request has proposed a write.
     Writes,
+    /// The request may delete a range, or the keys of a lease, beginning with this key.
+    DeletesFrom(&'a [u8]),
     /// The request has deleted this many keys.
     Deleted(u64),
     /// The stream now has this many watches.

@@ -181,14 +181,28 @@ async fn the_commands_of_the_manual_name_each_culprit() {
         .unwrap();
     ordinary.put("/app/nodes/", 1, 0xabc).await;
     assert!(User::log_in(&lister.address, "lister", "hunter1").await.is_err());
-    // The first replica forwards this to the second.
-    let mut delete = root.request(etcd::DeleteRangeRequest {
+    // The large value fills the part of the request that the server keeps.
+    let put = request_op::Request::RequestPut(etcd::PutRequest {
+        key: "/innocent".into(),
+        value: SECRET.repeat(200).into(),
+        ..Default::default()
+    });
+    let delete = request_op::Request::RequestDeleteRange(etcd::DeleteRangeRequest {
         key: "/app/jobs/".into(),
         range_end: "/app/jobs0".into(),
         prev_kv: false,
     });
-    delete.metadata_mut().insert("quorate-forward", 2.into());
-    KvClient::new(root.channel()).delete_range(delete).await.unwrap();
+    let mut txn = root.request(etcd::TxnRequest {
+        success: [put, delete]
+            .map(|request| etcd::RequestOp {
+                request: Some(request),
+            })
+            .into(),
+        ..Default::default()
+    });
+    // The first replica forwards this to the second.
+    txn.metadata_mut().insert("quorate-forward", 2.into());
+    KvClient::new(root.channel()).txn(txn).await.unwrap();
 
     for question in ["Which client floods", "Which client keeps listing"] {
         for _ in 0..100 {

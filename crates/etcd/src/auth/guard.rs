@@ -242,9 +242,10 @@ impl AuthGuard {
         let image = image.map_err(Denied::Unavailable)?;
         // `authorize` comes first, because it extends the life of a token that has not expired.
         let is_permitted = self.authorize(&image, credentials, &need).is_ok()
-            || credentials
-                .verified_token(&image)
-                .is_some_and(|token| image.kv_permits(Some(&token.caller), &need).is_ok());
+            || credentials.verified_token(&image).is_some_and(|token| {
+                note(Fact::User(&token.caller.user));
+                image.kv_permits(Some(&token.caller), &need).is_ok()
+            });
         if is_permitted {
             return Ok(());
         }

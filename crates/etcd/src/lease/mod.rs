@@ -110,10 +110,13 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         let lease = request.into_inner().id;
         let command = Command::Kv(KvCommand::RevokeLease { lease });
         // The reply has no count.
-        let keys = self
-            .replica
-            .read_stale()
-            .map_or(0, |image| image.kv_lease_keys(lease).count());
+        let keys = self.replica.read_stale().map_or(0, |image| {
+            let count = image.kv_lease_keys(lease).count();
+            if let Some(first) = image.kv_lease_keys(lease).next().filter(|_| count > 1) {
+                note(Fact::DeletesFrom(first));
+            }
+            count
+        });
         let result = self.guard.propose(&self.replica, &credentials, command, deadline);
         match result.await? {
             Reply::Kv(KvReply::LeaseRevoked { revision }) => {

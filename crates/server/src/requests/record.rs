@@ -18,6 +18,7 @@ use crate::status_message::millis;
 
 const SLOW: &str = "quorate::slow";
 const MASS_DELETE_KEYS: u64 = 100;
+const DELETED_RANGES_MAX: usize = 16;
 /// This much of a request is kept, to name its keys if it is logged.
 const HEAD_BYTES_MAX: usize = 1_024;
 /// A gRPC message starts with a flag and a length of four bytes.
@@ -44,6 +45,7 @@ pub(crate) struct RequestRecord {
 struct State {
     user: Option<Arc<str>>,
     head: Vec<u8>,
+    deletes_from: Vec<String>,
     work: Work,
     /// What the client's counts still lack. A short call is counted once, at its end.
     uncounted: Counts,
@@ -157,11 +159,6 @@ impl RequestRecord {
     fn audit_kind(&self, state: &State, message: &[u8], code: Code) -> Option<Kind> {
         let only_lists_alarms =
             || &*self.method.path == ALARM && !self.describe(message).contains("ACTIVATE");
-        let deletes_range = || {
-            let subject = self.describe(message);
-            (self.method.path.ends_with("/DeleteRange") || subject.contains("delete_range "))
-                && subject.contains(" range_end=")
-        };
         match (code, self.method.audited_as) {
             (Code::InvalidArgument | Code::Unknown, _) if &*self.method.path == LOGIN => {
                 Some(Kind::FailedLogin)
@@ -173,7 +170,7 @@ impl RequestRecord {
             (_, Some(_)) => Some(Kind::FailedChange),
             // A large delete can outlast its client's timeout.
             (Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable, _)
-                if state.work.writes && deletes_range() =>
+                if state.work.writes && !state.deletes_from.is_empty() =>
             {
                 Some(Kind::MassDelete)
             }
@@ -207,6 +204,7 @@ impl RequestRecord {
                     client = self.address.map(tracing::field::display),
                     user = state.user.as_ref().map(|user| subject::text(user.as_bytes())),
                     subject = Some(subject()).filter(|subject| !subject.is_empty()),
+                    deletes_from = Some(state.deletes_from.join(" ")).filter(|keys| !keys.is_empty()),
                     deleted = (work.deleted > 0).then_some(work.deleted),
                     ?result,
                     took_ms = millis(work.took),
@@ -257,6 +255,10 @@ impl Record for RequestRecord {
             Fact::User(name) => _ = state.user.get_or_insert_with(|| name.into()),
             Fact::Ran(time) => state.work.ran += time,
             Fact::Writes => state.work.writes = true,
+            Fact::DeletesFrom(key) if state.deletes_from.len() < DELETED_RANGES_MAX => {
+                state.deletes_from.push(subject::text(key))
+            }
+            Fact::DeletesFrom(_) => {}
             Fact::Deleted(keys) => state.work.deleted += keys,
             Fact::Watches(count) => self.set_watches(&mut state, count),
             Fact::DeniedWatch(key) => {

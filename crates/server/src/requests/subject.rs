@@ -73,8 +73,13 @@ fn collect(
                 collect(&inner, value, depth + 1, fields);
             }
             Kind::String | Kind::Bytes if TEXT_FIELDS.contains(&field.name()) => {
-                let cut = if value.len() < length { "…" } else { "" };
-                fields.push(format!("{}={}{cut}", field.name(), text(value)));
+                let shown = text(value);
+                let cut = if value.len() < length && !shown.ends_with('…') {
+                    "…"
+                } else {
+                    ""
+                };
+                fields.push(format!("{}={shown}{cut}", field.name()));
             }
             Kind::Bool | Kind::Enum(_) | Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 => {
                 // A repeated field has several.
