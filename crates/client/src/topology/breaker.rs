@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ pub(super) struct Breaker(watch::Sender<State>);
 struct State {
     /// Set once the connection is dialled.
     socket: Option<Socket>,
+    /// Shows progress where the kernel reports none, as on a network of the caller's.
+    has_read: Arc<AtomicBool>,
     break_after: Option<Duration>,
 }
 
@@ -36,13 +39,15 @@ impl Breaker {
         self.0.borrow().socket.is_some()
     }
 
-    /// Waits until the kernel has reported no progress of the connection for `period`.
+    /// Waits until the connection has made no progress for `period`.
     pub(super) async fn wait_for_stall(&self, period: Duration) {
         let socket = self.0.borrow().socket.clone().unwrap_or_default();
+        let has_read = Arc::clone(&self.0.borrow().has_read);
         loop {
+            has_read.store(false, Ordering::Relaxed);
             let before = socket.counters();
             sleep(period).await;
-            if !socket.counters().shows_progress_since(before) {
+            if !has_read.load(Ordering::Relaxed) && !socket.counters().shows_progress_since(before) {
                 return;
             }
         }
@@ -88,7 +93,11 @@ impl Network for BreakableNetwork {
             self.breaker
                 .0
                 .send_modify(|state| state.socket = Some(socket.clone()));
-            Ok(Stream::new(BreakableStream(Some((stream, breaking)))).with_socket(socket))
+            let stream = BreakableStream {
+                open: Some((stream, breaking)),
+                has_read: Arc::clone(&self.breaker.0.borrow().has_read),
+            };
+            Ok(Stream::new(stream).with_socket(socket))
         })
     }
 
@@ -97,8 +106,11 @@ impl Network for BreakableNetwork {
     }
 }
 
-/// The stream and the wait for its break; `None` afterwards.
-struct BreakableStream(Option<(Stream, BoxFuture<'static, ()>)>);
+struct BreakableStream {
+    /// The stream and the wait for its break; `None` afterwards.
+    open: Option<(Stream, BoxFuture<'static, ()>)>,
+    has_read: Arc<AtomicBool>,
+}
 
 impl BreakableStream {
     /// Looks for a break only when the stream is pending, which keeps the check off the path of data.
@@ -107,12 +119,12 @@ impl BreakableStream {
         cx: &mut Context<'_>,
         operation: impl FnOnce(Pin<&mut Stream>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        if let Some((stream, breaking)) = &mut self.0 {
+        if let Some((stream, breaking)) = &mut self.open {
             if let Poll::Ready(result) = operation(Pin::new(stream), cx) {
                 return Poll::Ready(result);
             }
             ready!(breaking.as_mut().poll(cx));
-            self.0 = None;
+            self.open = None;
         }
         Poll::Ready(Err(broken()))
     }
@@ -124,7 +136,9 @@ impl AsyncRead for BreakableStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.poll(cx, |stream, cx| stream.poll_read(cx, buffer))
+        ready!(self.poll(cx, |stream, cx| stream.poll_read(cx, buffer)))?;
+        self.has_read.store(true, Ordering::Relaxed);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -150,7 +164,7 @@ impl AsyncWrite for BreakableStream {
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0
+        self.open
             .as_ref()
             .is_some_and(|(stream, _)| stream.is_write_vectored())
     }
