@@ -48,11 +48,15 @@ func must[T any](value T, err error) T {
 }
 
 func start(config clientv3.Config, prefix string) *worker {
+	// A member of etcd 3.5 can cancel a watch whose token another member has just issued.
+	endpoints := config.Endpoints
+	config.Endpoints = endpoints[:1]
 	w := &worker{client: must(clientv3.New(config)), prefix: prefix, acknowledged: map[string]int64{}, watched: map[string]int64{}}
 	w.lease = must(w.client.Grant(background, leaseTTL)).ID
 	registered := must(w.client.Put(background, "session/"+prefix, "", clientv3.WithLease(w.lease)))
+	go w.watch(w.client.Watch(background, prefix, clientv3.WithPrefix(), clientv3.WithRev(registered.Header.Revision)))
+	w.client.SetEndpoints(endpoints...)
 	go w.renew()
-	go w.watch(registered.Header.Revision)
 	go w.write()
 	return w
 }
@@ -66,8 +70,9 @@ func (w *worker) renew() {
 	log.Fatal("a lease has ended")
 }
 
-func (w *worker) watch(last int64) {
-	for response := range w.client.Watch(background, w.prefix, clientv3.WithPrefix(), clientv3.WithRev(last)) {
+func (w *worker) watch(responses clientv3.WatchChan) {
+	var last int64
+	for response := range responses {
 		w.Lock()
 		for _, event := range must(response.Events, response.Err()) {
 			if event.Kv.ModRevision <= last {
