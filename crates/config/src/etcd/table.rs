@@ -121,7 +121,7 @@ pub(super) static GENERAL: &[Row] = &[
     row("logger log-outputs log-output log-package-levels enable-log-rotation? log-rotation-config-json",
         Ignored("the log goes to standard error")),
     row("warning-apply-duration", Ignored("--warning-unary-request-duration covers the whole request")),
-    row("warning-unary-request-duration", Setting("slow-request-threshold", unless_zero)),
+    row("warning-unary-request-duration", Setting("slow-request-threshold", if_positive)),
     row("metrics", Ignored("all metrics are always exported")),
     // Not rejected, because the sample files of etcd 3.4 and 3.5 turn it on.
     row("enable-v2? enable-v2v3", Ignored("there is no v2 API, so its clients will fail")),
@@ -187,6 +187,11 @@ fn unchanged(value: &str) -> Result<Option<String>, String> {
 /// In etcd, zero selects the default.
 fn unless_zero(value: &str) -> Result<Option<String>, String> {
     Ok((!["0", "0s"].contains(&value)).then(|| value.to_owned()))
+}
+
+/// etcd starts with a negative duration too.
+fn if_positive(value: &str) -> Result<Option<String>, String> {
+    Ok(unless_zero(value)?.filter(|value| !value.starts_with('-')))
 }
 
 /// In etcd, a negative value disables the quota. Quorate is always limited by memory, so the default applies.
@@ -262,5 +267,13 @@ mod tests {
             let flag = find(name.trim_end_matches('?')).expect(name);
             assert_eq!(flag.is_boolean, name.ends_with('?'), "{name}");
         }
+    }
+
+    #[test]
+    fn a_duration_that_is_not_positive_selects_the_default() {
+        assert_eq!(
+            ["-1s", "0s", "1s"].map(if_positive),
+            [Ok(None), Ok(None), Ok(Some("1s".to_owned()))]
+        );
     }
 }
