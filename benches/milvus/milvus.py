@@ -62,7 +62,7 @@ def configuration(clients, queue, data, ttl, standby):
         # As in the file that Milvus comes with. Without it the root coordinator waits for ever for its quotas to stop when it is
         # asked to end (2.3.5: QuotaCenter.stop sends to somebody who was never started).
         "quotaAndLimits": {"enabled": True, "limits": {"maxCollectionNum": 65536, "maxCollectionNumPerDB": 65536}},
-        # The settings of docs/milvus.md.
+        # The settings of docs/etcd/milvus.md.
         "grpc": {"client": {"maxBackoff": 0.5, "maxMaxAttempts": 100, "keepAliveTimeout": 1000}},
         "indexCoord": {"enableActiveStandby": standby},
     }

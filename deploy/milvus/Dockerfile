@@ -1,4 +1,4 @@
-# Milvus' own image, with `quorate proxy` around whatever command it is given. See docs/milvus-deployment.md.
+# Milvus' own image, with `quorate proxy` around whatever command it is given. See docs/etcd/milvus.md.
 #   docker build -t milvus-quorate:v2.6.15 deploy/milvus
 
 ARG QUORATE_IMAGE=quorate:0.7.0

@@ -1,4 +1,4 @@
-# Add this to compose.yaml to run Milvus behind `quorate proxy`. See docs/milvus-deployment.md.
+# Add this to compose.yaml to run Milvus behind `quorate proxy`. See docs/etcd/milvus.md.
 services:
   milvus:
     image: milvus-quorate:compose

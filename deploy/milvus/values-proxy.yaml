@@ -1,4 +1,4 @@
-# Add these to values.yaml to run Milvus behind `quorate proxy`. See docs/milvus-deployment.md.
+# Add these to values.yaml to run Milvus behind `quorate proxy`. See docs/etcd/milvus.md.
 image:
   all:
     # Built from ./Dockerfile, and tagged like Milvus' own image. It has the replicas' addresses.

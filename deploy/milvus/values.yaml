@@ -1,5 +1,5 @@
 # Values for Milvus' Helm chart that replace its etcd with Quorate. Alone, they connect Milvus directly to the replicas;
-# values-proxy.yaml adds the proxy. See docs/milvus-deployment.md.
+# values-proxy.yaml adds the proxy. See docs/etcd/milvus.md.
 etcd:
   enabled: false
 externalEtcd:

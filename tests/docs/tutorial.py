@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/tutorial.md in a temporary directory, with Quorate's last commit from a git URL, and checks the results.
+"""Follows docs/build/tutorial.md in a temporary directory, with Quorate's last commit from a git URL, and checks the results.
 
 One shell runs the `sh` blocks, and writes each block whose preceding line names a file. Only `URL` is replaced.
 """
@@ -66,7 +66,7 @@ def check(project: Path) -> None:
 
 
 def main() -> None:
-    page = (ROOT / "docs/tutorial.md").read_text().replace('"URL"', git_source())
+    page = (ROOT / "docs/build/tutorial.md").read_text().replace('"URL"', git_source())
     with tempfile.TemporaryDirectory(prefix="quorate-tutorial-") as directory:
         run(script(page), Path(directory))
         check(Path(directory, "ticker"))

@@ -1,4 +1,4 @@
-//! Checks the claims of docs/etcd-migration.md about etcd's own tools: mirroring in both directions, and
+//! Checks the claims of docs/etcd/migration.md about etcd's own tools: mirroring in both directions, and
 //! backups.
 //!
 //! A mirror whose destination fails is not tested.

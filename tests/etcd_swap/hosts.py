@@ -11,7 +11,7 @@ import textwrap
 import time
 from pathlib import Path
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/etcd-migration.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/etcd/migration.md"
 SETUP, CHECKS, *STEPS, UNDO = [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?)```", GUIDE.read_text(), re.DOTALL)[:7]]
 ADDRESSES = {"a": "10.0.1.1", "b": "10.0.1.2", "c": "10.0.1.3"}
 LOGIN = "root:secret"

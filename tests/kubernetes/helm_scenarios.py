@@ -244,7 +244,7 @@ def tls_auth(namespace):
 
 
 def create_tls_secret(namespace, name, *extensions):
-    """Creates a CA and a certificate as docs/security.md does, and a Secret with both."""
+    """Creates a CA and a certificate as docs/operate/security.md does, and a Secret with both."""
     own, ca = namespace.directory / name, namespace.directory / f"{name}-ca"
     request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc"]
     namespace.run(*request, "-subj", f"/CN={name}-ca", "-keyout", f"{ca}.key", "-out", f"{ca}.crt")

@@ -1,4 +1,4 @@
-"""An operator's commands, as docs/kubernetes.md gives them, for the Helm release `quorate` in one namespace."""
+"""An operator's commands, as docs/operate/kubernetes.md gives them, for the Helm release `quorate` in one namespace."""
 
 import json
 

@@ -15,7 +15,7 @@ from workers_scenario import roll_out_workers
 def install(namespace, release):
     """Installs the chart with the values that the manual shows."""
     values = namespace.directory / "values.yaml"
-    values.write_text((ROOT / "docs/embedding-deployment.md").read_text().split("```yaml")[1].split("```")[0])
+    values.write_text((ROOT / "docs/build/production.md").read_text().split("```yaml")[1].split("```")[0])
     namespace.kubectl("create", "secret", "generic", "scheduler", "--from-literal=token=sesame")
     # The chart's own variable must win, or no replica would start.
     namespace.kubectl("create", "configmap", "scheduler", "--from-literal=BUCKET=jobs", "--from-literal=QUORATE_NAME=wrong")

@@ -1,4 +1,4 @@
-"""The Deployment of docs/pool-workers.md, beside a running scheduler: a rollout hands every item over."""
+"""The Deployment of docs/build/pools.md, beside a running scheduler: a rollout hands every item over."""
 
 import re
 
@@ -6,7 +6,7 @@ from namespace import ROOT
 
 
 def roll_out_workers(namespace):
-    manifest = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/pool-workers.md").read_text(), re.DOTALL)[1]
+    manifest = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/build/pools.md").read_text(), re.DOTALL)[1]
 
     def workers():
         return {pod["metadata"]["name"] for pod in namespace.get("pods", "--selector=app=workers")["items"]}

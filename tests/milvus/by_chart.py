@@ -1,4 +1,4 @@
-"""The Helm commands of docs/milvus-deployment.md. Runs on the node; the argument is Milvus' chart."""
+"""The Helm commands of docs/etcd/milvus.md. Runs on the node; the argument is Milvus' chart."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""The Compose commands of docs/containers.md and docs/milvus-deployment.md."""
+"""The Compose commands of docs/operate/install.md and docs/etcd/milvus.md."""
 
 import os
 import time

@@ -18,7 +18,7 @@
 //! | Messages and errors, without I/O | `convert`, `error`, `rejection` |
 //! | Request headers and limits | `deadline`, `require_leader`, `proxy`, `limits` |
 //!
-//! The differences from etcd are listed in docs/etcd-compatibility.md.
+//! The differences from etcd are listed in docs/etcd/compatibility.md.
 
 mod admin_api;
 mod auth;

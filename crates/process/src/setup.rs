@@ -10,7 +10,7 @@ use crate::log_queue::NonBlockingLog;
 
 /// Enough for ten thousand watchers and the peer connections.
 const OPEN_FILES_TARGET: u64 = 65_536;
-/// Below this, a replica accepts fewer client connections than its documented maximum (docs/limits.md).
+/// Below this, a replica accepts fewer client connections than its documented maximum (docs/reference/limits.md).
 const OPEN_FILES_NEEDED: u64 = 17_664;
 const FATAL_ERROR_EXIT_CODE: i32 = 4;
 

@@ -1,5 +1,5 @@
 //! `quorate proxy`: a sidecar that serves the etcd API and hides replica failures from its clients. Nothing
-//! here is a stable interface. docs/proxy.md describes the behaviour.
+//! here is a stable interface. docs/etcd/proxy.md describes the behaviour.
 //!
 //! The proxy forwards HTTP/2 requests to one replica at a time. It decodes only the messages that it needs to
 //! continue a call at another replica.

@@ -62,7 +62,7 @@ impl EtcdPeerCheck {
         let finding =
             format!("etcd runs at the peer address {peer}, and cannot share a cluster with Quorate");
         if self.store.snapshot().is_none() {
-            return format!("{finding}; switch all members at once, as docs/etcd-migration.md describes");
+            return format!("{finding}; switch all members at once, as docs/etcd/migration.md describes");
         }
         let marked = fs::write(self.directory.join(MARKER), format!("{finding}\n"))
             .and_then(|()| File::open(&self.directory)?.sync_all());
@@ -87,7 +87,7 @@ pub(crate) fn reject_if_import_is_stale(directory: &Path) -> Result<(), OpenErro
 fn advice(directory: &Path) -> String {
     format!(
         "the imported data may lack etcd's later writes; if no replica of Quorate has been ready yet, go back to etcd \
-         and switch all members at once, as docs/etcd-migration.md describes; if Quorate already serves your clients, \
+         and switch all members at once, as docs/etcd/migration.md describes; if Quorate already serves your clients, \
          stop that etcd and delete {}",
         directory.join(MARKER).display()
     )

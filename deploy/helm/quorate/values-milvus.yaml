@@ -1,4 +1,4 @@
-# Quorate in place of Milvus' etcd. See docs/milvus.md.
+# Quorate in place of Milvus' etcd. See docs/etcd/milvus.md.
 settings:
   # Milvus never compacts; its own chart gives etcd these.
   auto_compaction_mode: revision

@@ -1,4 +1,4 @@
-# See docs/kubernetes.md.
+# See docs/operate/kubernetes.md.
 
 # 3 or 5. Change it and upgrade to scale.
 replicas: 3

@@ -1,4 +1,4 @@
-//! A job scheduler that is built on an embedded Quorate replica. docs/embedding.md explains it.
+//! A job scheduler that is built on an embedded Quorate replica. docs/build/embedding.md explains it.
 
 mod leader;
 mod proto;

@@ -1,4 +1,4 @@
-//! An HTTP service with its own `main`, flags and log, which embeds a Quorate replica. docs/embedding-services.md explains it.
+//! An HTTP service with its own `main`, flags and log, which embeds a Quorate replica. docs/build/http-service.md explains it.
 
 mod api;
 mod demo;

@@ -24,8 +24,8 @@ fn main() -> Result {
         let blocks = blocks(&fs::read_to_string(&page)?);
         let rust = blocks.iter().filter(|block| block.language.starts_with("rust"));
         match &*page.strip_prefix(ROOT)?.to_string_lossy() {
-            "docs/tutorial.md" => write_tutorial(&out.join("tutorial"), &blocks)?,
-            "docs/embedding-recipes.md" => {
+            "docs/build/tutorial.md" => write_tutorial(&out.join("tutorial"), &blocks)?,
+            "docs/build/recipes.md" => {
                 fs::write(
                     out.join("recipes.rs"),
                     String::from_iter(rust.map(|block| &*block.code)),

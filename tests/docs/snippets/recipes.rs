@@ -1,4 +1,4 @@
-//! Runs the code of docs/embedding-recipes.md.
+//! Runs the code of docs/build/recipes.md.
 
 use quorate::{Builder, TestCoordinator};
 use quorate_client::Worker;

@@ -1,4 +1,4 @@
-"""Quorate's client for asyncio. See docs/clients.md.
+"""Quorate's client for asyncio. See docs/build/clients.md.
 
 `LeaderChannel` makes any generated stub follow the leader. `Pool` changes and lists the items of a pool, and `PoolWorker`
 runs them. `Coordinator` and `Session` are for the workers of a vector database.

@@ -1,4 +1,4 @@
-"""Decides whether, when and where a request is resent. See docs/clients.md."""
+"""Decides whether, when and where a request is resent. See docs/build/clients.md."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""The routing table of a pool. See docs/routes.md."""
+"""The routing table of a pool. See docs/build/pools.md."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-//! Plants incidents among ordinary clients. The commands of docs/troubleshooting.md must name each culprit.
+//! Plants incidents among ordinary clients. The commands of docs/operate/troubleshooting.md must name each culprit.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 
 use crate::test_cluster::{TestCluster, run, wait_until, words};
 
-const PAGE: &str = include_str!("../../../../docs/troubleshooting.md");
+const PAGE: &str = include_str!("../../../../docs/operate/troubleshooting.md");
 /// Every password and value.
 const SECRET: &str = "hunter2";
 const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";

@@ -1,4 +1,4 @@
-//! Each promise of docs/placement.md by itself, with tighter bounds than a mean can give.
+//! Each promise of docs/internals/placement.md by itself, with tighter bounds than a mean can give.
 
 use quorate_coordinator::{PolicySettings, PoolChange, WorkKind};
 use quorate_state::feature::{FEATURE_LEVEL_MAX, POOLS};

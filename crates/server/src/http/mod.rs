@@ -1,4 +1,4 @@
-//! Serves probes, metrics, the web console and etcd's JSON gateway. See docs/monitoring.md.
+//! Serves probes, metrics, the web console and etcd's JSON gateway. See docs/operate/monitoring.md.
 //!
 //! There are two ports: the client port, which also serves gRPC, and a read-only HTTP port for monitoring.
 //! The latter reads no bodies, and limits header size, header read time and connection lifetime.
