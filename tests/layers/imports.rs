@@ -49,6 +49,19 @@ pub(crate) fn import_graphs(root: &Path) -> BTreeMap<RustPath, ImportGraph> {
     graphs
 }
 
+/// Returns each import of the crate as the importing module, the imported module and the path as written.
+pub(crate) fn imports(root: &Path) -> Vec<(RustPath, RustPath, String)> {
+    let modules = read_crate(root);
+    let mut found = Vec::new();
+    for (importer, module) in &modules {
+        for path in &module.paths {
+            let imported = resolve(&modules, importer, path);
+            found.extend(imported.map(|imported| (importer.clone(), imported, path.join("::"))));
+        }
+    }
+    found
+}
+
 /// Returns the module that defines what `path` names in `from`, following re-exports. Returns `None` for an
 /// item of another crate.
 fn resolve(modules: &BTreeMap<RustPath, Module>, from: &[String], path: &[String]) -> Option<RustPath> {

@@ -1,9 +1,10 @@
-//! No crate has an import cycle, and the layers of `replica` import only downward.
+//! No crate has an import cycle, the layers of `replica` import only downward, and pools do not use the vector
+//! database.
 
 use std::path::{Path, PathBuf};
 
 use crate::crates::crate_roots;
-use crate::imports::{PARENT, import_graphs};
+use crate::imports::{PARENT, import_graphs, imports};
 
 /// The top-level modules of `replica`, from the lowest to the highest.
 #[rustfmt::skip]
@@ -46,6 +47,35 @@ fn the_layers_of_replica_import_only_downward() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/replica/src/lib.rs");
     let found = layer_violations(&root, REPLICA_LAYERS);
     assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+/// Returns every import from a `vector` module by a module of pools, at any depth of the module tree.
+fn pool_imports_of_vector(root: &Path) -> Vec<String> {
+    let serves_pools =
+        |name: &String| name.starts_with("pool") || ["work", "routes", "copies", "policy"].contains(&&**name);
+    imports(root)
+        .into_iter()
+        .filter(|(importer, ..)| importer.iter().any(serves_pools))
+        .filter(|(_, imported, _)| imported.iter().any(|name| name == "vector"))
+        .map(|(importer, _, path)| format!("{} uses {path}", importer.join("::")))
+        .collect()
+}
+
+#[test]
+fn pools_do_not_import_the_vector_database() {
+    for (name, root) in crate_roots() {
+        let found = pool_imports_of_vector(&root);
+        assert!(found.is_empty(), "{name}: {found:#?}");
+    }
+    let through_a_re_export = [
+        ("low/mod.rs", "mod pools; mod vector; pub use vector::Segment;"),
+        ("low/pools.rs", "use super::Segment;"),
+        ("low/vector.rs", ""),
+    ];
+    assert_eq!(
+        check_example(&through_a_re_export, pool_imports_of_vector),
+        ["low::pools uses super::Segment"]
+    );
 }
 
 fn users_of_openraft(directory: &Path) -> Vec<PathBuf> {

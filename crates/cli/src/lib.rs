@@ -6,8 +6,6 @@
 mod about;
 mod balance;
 mod bench;
-mod catalog;
-mod channel;
 mod clients;
 mod config;
 mod connect;
@@ -17,35 +15,26 @@ mod fence;
 mod flag_rules;
 mod fork;
 mod help;
-mod index;
 mod kubernetes;
 mod leader;
 mod leader_priorities;
-mod load;
-mod loaded;
 mod member;
 mod output;
-mod placement;
 mod pool;
 mod pool_policy;
 mod proxy;
 mod recover;
 #[cfg(test)]
 mod reference;
-mod resource_group;
 mod role;
 mod run;
-mod segment;
-mod selector;
 mod serve;
 mod sessions;
-mod simulated_workers;
 mod snapshot;
 mod status;
 mod table;
 mod usage;
-mod watch;
-mod workers;
+mod vector;
 mod write_result;
 
 use std::process::ExitCode;
@@ -57,6 +46,10 @@ use rustix::fs::Mode;
 
 use crate::exit::Failure;
 use crate::log_queue::NonBlockingLog;
+use crate::vector::{
+    catalog, channel, index, load, loaded, placement, resource_group, segment, simulated_workers, watch,
+    workers,
+};
 
 const AFTER_HELP: &str = "\
 Getting started:

@@ -15,8 +15,7 @@ use quorate_types::limits::REQUEST_BYTES_MAX;
 use tonic::{Code, Status};
 
 use crate::auth::AuthError;
-use crate::convert::Malformed;
-use crate::convert::selector::WorkerLookupError;
+use crate::convert::{Malformed, WorkerLookupError};
 
 pub(crate) fn malformed(malformed: Malformed) -> Status {
     invalid_argument(malformed.to_string(), &malformed.field)

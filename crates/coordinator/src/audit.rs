@@ -6,17 +6,18 @@
 
 use quorate_state::{Inconsistency, Keyspace, Metadata, Scope, TableTag, feature};
 
-use crate::catalog::alias::{self, Alias};
-use crate::catalog::channel::{self, ChannelUsage};
-use crate::catalog::collection::{self, Collection};
-use crate::catalog::{database, partition};
-use crate::data::audit::DataAudit;
-use crate::data::purge_wait::PURGE_WAIT;
 use crate::object_id::{CollectionId, DatabaseId, LeaseId, WorkerId};
-use crate::query::audit::QueryAudit;
 use crate::txn::ObjectCounts;
+use crate::vector::catalog::alias::{self, Alias};
+use crate::vector::catalog::channel::{self, ChannelUsage};
+use crate::vector::catalog::collection::{self, Collection};
+use crate::vector::catalog::{database, partition};
+use crate::vector::data::audit::DataAudit;
+use crate::vector::data::purge_wait::PURGE_WAIT;
+use crate::vector::index;
+use crate::vector::query::audit::QueryAudit;
 use crate::work::audit::WorkAudit;
-use crate::{elected_role, index, lease, pool, session, timestamp};
+use crate::{elected_role, lease, pool, session, timestamp};
 
 /// The data collected from the rows, for cross-checking. Rows are visited in key order, so the objects of
 /// each table are sorted by id.

@@ -1,8 +1,8 @@
 //! Which commands can take long to apply. A replica applies those on another thread than its heartbeats.
 
 use crate::command::CoordinatorCommand;
-use crate::data::command::DataCommand;
 use crate::pool::command::PoolChange;
+use crate::vector::data::command::DataCommand;
 use crate::work::command::WorkCommand;
 
 /// A full batch of the planner takes tens of milliseconds of CPU time, which on a busy host can exceed the

@@ -5,16 +5,16 @@ use quorate_state::feature::{self, FEATURE_LEVEL_FIRST};
 use quorate_state::{stored_messages, stored_struct};
 use quorate_types::Epoch;
 
-use crate::catalog::collection::ConsistencyLevel;
-use crate::catalog::properties::Properties;
-use crate::catalog::schema::Schema;
-use crate::data::command::DataCommand;
 use crate::elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, TransferRole};
-use crate::index::command::IndexCommand;
 use crate::object_id::LeaseId;
 use crate::pool::command::PoolCommand;
-use crate::query::command::QueryCommand;
 use crate::session::Worker;
+use crate::vector::catalog::collection::ConsistencyLevel;
+use crate::vector::catalog::properties::Properties;
+use crate::vector::catalog::schema::Schema;
+use crate::vector::data::command::DataCommand;
+use crate::vector::index::command::IndexCommand;
+use crate::vector::query::command::QueryCommand;
 use crate::work::command::WorkCommand;
 
 /// A proposed change to the coordinator's state.

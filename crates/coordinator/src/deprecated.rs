@@ -7,14 +7,14 @@ use quorate_format::v1;
 use quorate_state::stored::Stored;
 use quorate_types::LogTime;
 
-use crate::catalog::schema::DataType;
-use crate::data::segment::Segment;
 use crate::elected_role::command::RoleStatus;
 use crate::elected_role::row::{RoleCandidate, RoleHolder};
 use crate::object_id::WorkerId;
-use crate::query::read::{LoadProgress, ServedCount};
 use crate::segment_state::SegmentState;
 use crate::session::{Session, WorkerKind};
+use crate::vector::catalog::schema::DataType;
+use crate::vector::data::segment::Segment;
+use crate::vector::query::read::{LoadProgress, ServedCount};
 use crate::work::item::WorkKind;
 use crate::work::state::WorkState;
 use crate::work::worker::WorkerState;

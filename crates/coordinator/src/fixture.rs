@@ -3,7 +3,6 @@
 use quorate_state::feature::{self, FEATURE_LEVEL_FIRST};
 use quorate_types::LogTime;
 
-use crate::catalog::schema::{DataType, Field, Schema};
 use crate::command::{
     CoordinatorCommand as Command, CreateAlias, CreateCollection, CreateDatabase, CreatePartition,
     DropCollection, OpenSession,
@@ -13,6 +12,7 @@ use crate::reply::CoordinatorReply as Reply;
 use crate::session::{Worker, WorkerKind};
 use crate::state::CoordinatorState;
 use crate::txn::Txn;
+use crate::vector::catalog::schema::{DataType, Field, Schema};
 
 /// A state is checked for consistency after every command, if it has fewer rows than this.
 const AUDITED_ROWS_MAX: usize = 1_000;

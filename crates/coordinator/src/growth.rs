@@ -1,10 +1,10 @@
 //! Which commands a replica rejects when it is short of memory.
 
 use crate::command::CoordinatorCommand;
-use crate::data::command::DataCommand;
-use crate::index::command::IndexCommand;
 use crate::pool::command::{PoolChange, PoolCommand};
-use crate::query::command::QueryCommand;
+use crate::vector::data::command::DataCommand;
+use crate::vector::index::command::IndexCommand;
+use crate::vector::query::command::QueryCommand;
 
 impl CoordinatorCommand {
     /// Whether the command adds data for a client. Sessions, roles and assignments do not count: their numbers

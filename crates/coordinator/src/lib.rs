@@ -3,29 +3,25 @@
 //! crate uses no clock, randomness, threads, files or network.
 //!
 //! The modules, in layers. Each layer imports only from the layers listed before it:
-//! - `catalog`, `session`, `lease`, `timestamp` and `elected_role` define independent tables.
+//! - `session`, `lease`, `timestamp` and `elected_role` define independent tables.
 //! - `work` tracks the assignments of workers.
-//! - `data`, `query` and `index` store segments, loaded collections and indexes, and create their work items.
+//! - `vector` stores the vector database's catalog, segments, indexes and loads, and creates their work items.
 //! - `pool` stores users' own work items.
 //! - `handlers` executes commands across these modules.
 //! - [`CoordinatorState`] applies commands, `reads` has its queries, and `audit` validates the stored rows.
 
 mod audit;
 mod bulk;
-mod catalog;
 mod command;
-mod data;
 mod deprecated;
 mod elected_role;
 #[cfg(test)]
 mod fixture;
 mod growth;
 mod handlers;
-mod index;
 mod lease;
 mod object_id;
 mod pool;
-mod query;
 mod reads;
 mod rejection;
 mod reply;
@@ -35,54 +31,25 @@ mod session;
 mod state;
 mod timestamp;
 mod txn;
+mod vector;
 mod work;
 
 pub use audit::{audit_rows, count_objects};
-pub use catalog::alias::Alias;
-pub use catalog::channel::Shard;
-pub use catalog::collection::{Collection, ConsistencyLevel};
-pub use catalog::database::{DEFAULT_DATABASE, Database};
-pub use catalog::partition::{DEFAULT_PARTITION, Partition};
-pub use catalog::properties::Properties;
-pub use catalog::schema::{DataType, DefaultValue, Field, Schema};
 pub use command::{
     AllocId, AlterAlias, AlterCollection, AlterDatabase, CloseSession, CoordinatorCommand, CreateAlias,
     CreateCollection, CreateDatabase, CreatePartition, DropAlias, DropCollection, DropDatabase,
     DropPartition, OpenSession, RenameCollection,
 };
-pub use data::binlog::{Binlog, BinlogFile, BinlogKind};
-pub use data::checkpoint::Checkpoint;
-pub use data::command::{
-    AssignedRows, CheckpointUpdate, CompactedSegment, CompleteCompaction, DataCommand, DataReply, RowRequest,
-    SaveBinlogPaths, SegmentReport,
-};
-pub use data::read::{Channel, ChannelState, ChannelWorker, SegmentFilter};
-pub use data::segment::Segment;
-pub use data::segment_tables::DataSize;
 pub use elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
 pub use elected_role::election::role_expiry_ms;
 pub use elected_role::row::{ElectedRole, RoleCandidate, RoleHolder};
 pub use handlers::pool::check_pool_item;
-pub use index::build::{IndexOutcome, IndexResult};
-pub use index::command::{AlterIndex, CreateIndex, DropIndex, IndexCommand, IndexReply};
-pub use index::definition::FieldIndex;
-pub use index::dropped::DroppedIndex;
-pub use index::progress::{IndexProgress, IndexState, SegmentIndex};
-pub use index::rules::{IndexType, MetricType};
 pub use lease::Lease;
 pub use object_id::{
     CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
 };
 pub use pool::command::{PoolChange, PoolCommand, RunReport};
 pub use pool::row::{POOL_WEIGHT_MAX, PoolItem};
-pub use query::command::{
-    LoadCollection, QueryCommand, QueryReply, ReleaseCollection, TransferNode, TransferReplicas,
-};
-pub use query::load::{Load, QueryReplica};
-pub use query::partitions::LoadedPartitions;
-pub use query::read::{LoadProgress, ServedCount, ServedSegment, ShardLeader};
-pub use query::resource_group::{BalanceSetting, DEFAULT_RESOURCE_GROUP, ResourceGroup};
-pub use query::segment_map::{SegmentLocation, ShardSegment};
 pub use reads::health::{SetAsideWork, SickWorker};
 pub use reads::pools::{PoolSummary, PoolView};
 pub use reads::transitions::HealthTransition;
@@ -98,6 +65,36 @@ pub use session::{
 };
 pub use state::CoordinatorState;
 pub use txn::ObjectCounts;
+pub use vector::catalog::alias::Alias;
+pub use vector::catalog::channel::Shard;
+pub use vector::catalog::collection::{Collection, ConsistencyLevel};
+pub use vector::catalog::database::{DEFAULT_DATABASE, Database};
+pub use vector::catalog::partition::{DEFAULT_PARTITION, Partition};
+pub use vector::catalog::properties::Properties;
+pub use vector::catalog::schema::{DataType, DefaultValue, Field, Schema};
+pub use vector::data::binlog::{Binlog, BinlogFile, BinlogKind};
+pub use vector::data::checkpoint::Checkpoint;
+pub use vector::data::command::{
+    AssignedRows, CheckpointUpdate, CompactedSegment, CompleteCompaction, DataCommand, DataReply, RowRequest,
+    SaveBinlogPaths, SegmentReport,
+};
+pub use vector::data::read::{Channel, ChannelState, ChannelWorker, SegmentFilter};
+pub use vector::data::segment::Segment;
+pub use vector::data::segment_tables::DataSize;
+pub use vector::index::build::{IndexOutcome, IndexResult};
+pub use vector::index::command::{AlterIndex, CreateIndex, DropIndex, IndexCommand, IndexReply};
+pub use vector::index::definition::FieldIndex;
+pub use vector::index::dropped::DroppedIndex;
+pub use vector::index::progress::{IndexProgress, IndexState, SegmentIndex};
+pub use vector::index::rules::{IndexType, MetricType};
+pub use vector::query::command::{
+    LoadCollection, QueryCommand, QueryReply, ReleaseCollection, TransferNode, TransferReplicas,
+};
+pub use vector::query::load::{Load, QueryReplica};
+pub use vector::query::partitions::LoadedPartitions;
+pub use vector::query::read::{LoadProgress, ServedCount, ServedSegment, ShardLeader};
+pub use vector::query::resource_group::{BalanceSetting, DEFAULT_RESOURCE_GROUP, ResourceGroup};
+pub use vector::query::segment_map::{SegmentLocation, ShardSegment};
 pub use work::command::{BuiltIndex, CopyChange, WorkCommand, WorkMove, WorkReply, WorkReport, WorkStatus};
 pub use work::copy::{CopyAction, CopyFailures, WorkCopy};
 pub use work::crashes::{Crashes, LoadCrashes};

@@ -2,12 +2,12 @@
 
 use quorate_types::Epoch;
 
-use crate::catalog::channel::Shard;
-use crate::data::command::DataReply;
 use crate::elected_role::command::RoleStatus;
-use crate::index::command::IndexReply;
 use crate::object_id::{CollectionId, DatabaseId, LeaseId, PartitionId};
-use crate::query::command::QueryReply;
+use crate::vector::catalog::channel::Shard;
+use crate::vector::data::command::DataReply;
+use crate::vector::index::command::IndexReply;
+use crate::vector::query::command::QueryReply;
 use crate::work::command::WorkReply;
 
 /// The result of an accepted command.

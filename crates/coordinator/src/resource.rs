@@ -4,13 +4,13 @@
 
 use quorate_state::{Change, TableTag};
 
-use crate::catalog::alias::{self, Alias};
-use crate::catalog::collection::{self, Collection};
-use crate::catalog::database::{self, Database};
-use crate::catalog::partition::{self, Partition};
-use crate::index::definition::{self, FieldIndex};
-use crate::query::load::{self, Load};
 use crate::session::{self, Session};
+use crate::vector::catalog::alias::{self, Alias};
+use crate::vector::catalog::collection::{self, Collection};
+use crate::vector::catalog::database::{self, Database};
+use crate::vector::catalog::partition::{self, Partition};
+use crate::vector::index::definition::{self, FieldIndex};
+use crate::vector::query::load::{self, Load};
 use crate::work::leadership::{self, ShardLeadership};
 
 /// The kind of a watchable object.

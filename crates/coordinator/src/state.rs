@@ -6,12 +6,13 @@ use std::sync::Arc;
 use quorate_state::{ChangeSet, Metadata, feature};
 
 use crate::command::CoordinatorCommand as Command;
-use crate::handlers::{database, dispatch};
+use crate::handlers::dispatch;
+use crate::handlers::vector::database;
 use crate::pool::command::PoolCommand;
-use crate::query::resource_group;
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
 use crate::txn::{ObjectCounts, Txn};
+use crate::vector::query::resource_group;
 use crate::work::{job, worker};
 
 /// The coordinator's state. Cloning is O(1), and any number of threads can read a clone without locks.

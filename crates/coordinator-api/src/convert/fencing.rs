@@ -7,8 +7,8 @@ use quorate_state::feature;
 use quorate_types::Epoch;
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
-use super::assignment::work_from_proto;
 use super::read::impl_reads;
+use super::vector::assignment::work_from_proto;
 use super::{Malformed, convert_list};
 
 impl_reads! {

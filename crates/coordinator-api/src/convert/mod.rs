@@ -6,12 +6,7 @@
 //!
 //! Each service declares its conversions with the macros in the modules `proto`, `read` and `write`.
 
-pub(crate) mod assignment;
-mod catalog;
-mod data;
 mod fencing;
-mod garbage;
-mod index;
 pub(crate) mod labels;
 pub(crate) mod member;
 pub(crate) mod page;
@@ -19,13 +14,10 @@ pub(crate) mod policy;
 pub(crate) mod pool;
 mod pool_health;
 mod proto;
-mod query;
 pub(crate) mod read;
 pub(crate) mod role;
-mod schema;
-pub(crate) mod segment_map;
-pub(crate) mod selector;
 pub(crate) mod session;
+pub(crate) mod vector;
 pub(crate) mod watch;
 pub(crate) mod worker;
 pub(crate) mod worker_health;
@@ -78,6 +70,14 @@ impl Malformed {
             why,
         }
     }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum WorkerLookupError {
+    #[error("no live worker that accepts assignments is named {0}")]
+    NotFound(String),
+    #[error("workers of several kinds are named {0}; specify the kind")]
+    Ambiguous(String),
 }
 
 fn check_size(field: &str, bytes: usize, max: usize) -> Result<(), Malformed> {

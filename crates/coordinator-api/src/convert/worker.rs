@@ -8,10 +8,10 @@ use quorate_machine::{Rejection, StateImage};
 use quorate_planner::{AssignmentState, Explanation, explain};
 use quorate_types::{Epoch, LogTime};
 
-use super::assignment::work_to_proto;
 use super::proto::{IntoProto, proto_enums, proto_messages};
 use super::read::{impl_reads, position};
-use super::selector::WorkSelector;
+use super::vector::assignment::work_to_proto;
+use super::vector::selector::WorkSelector;
 use super::{Malformed, page};
 
 // The planner's names are on the left of `<=>`, and the API's names for the same states on the right.

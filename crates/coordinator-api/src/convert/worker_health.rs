@@ -5,9 +5,9 @@ use quorate_coordinator::{CollectionId, Fault, SetAsideWork, SickWorker};
 use quorate_machine::{Rejection, StateImage};
 
 use super::Malformed;
-use super::assignment::work_to_proto;
 use super::proto::IntoProto;
 use super::read::impl_reads;
+use super::vector::assignment::work_to_proto;
 use crate::limits::HEALTH_ROWS_MAX;
 
 impl_reads! {

@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::handler::RpcResult;
 use crate::context::ServiceContext;
-use crate::convert::assignment::advanced_from_proto;
+use crate::convert::vector::assignment::advanced_from_proto;
 use crate::convert::worker_health::selected_collection;
 use crate::convert::write::Proposal;
 use crate::{deadline, status};

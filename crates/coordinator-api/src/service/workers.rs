@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::handler::RpcResult;
 use crate::context::ServiceContext;
-use crate::convert::selector::{WorkerSelector, work_selector, worker_selector};
+use crate::convert::vector::selector::{WorkerSelector, work_selector, worker_selector};
 use crate::convert::worker::{describe_response, explain_response, explanation};
 use crate::convert::write::Proposal;
 use crate::convert::{Malformed, page};

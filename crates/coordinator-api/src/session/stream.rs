@@ -38,8 +38,9 @@ use super::notifier::Notifier;
 use super::registry::StreamRegistry;
 use super::requests::Requests;
 use crate::context::ServiceContext;
+use crate::convert::Malformed;
 use crate::convert::session::{OpenRequest, open_request, with_process};
-use crate::convert::{Malformed, assignment};
+use crate::convert::vector::assignment;
 use crate::status;
 
 /// The server side of one `Sessions.Attach` call.

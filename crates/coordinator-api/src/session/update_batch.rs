@@ -11,7 +11,7 @@ use quorate_machine::StateImage;
 use quorate_types::Revision;
 
 use super::pending_updates::Update;
-use crate::convert::{assignment, segment_map};
+use crate::convert::vector::{assignment, segment_map};
 
 const ITEMS_PER_MESSAGE: usize = 256;
 /// The maximum number of segments read for one message. Reading them blocks a thread for a few milliseconds.

@@ -9,9 +9,9 @@ use quorate_types::limits::{MANUAL_MOVE_PIN_MS, RECLAIMED_PER_COMMAND_MAX};
 
 use super::legacy::blame;
 use super::{copies, crash, health, report};
-use crate::index::progress::has_failed;
 use crate::object_id::{CollectionId, WorkerId};
 use crate::txn::Txn;
+use crate::vector::index::progress::has_failed;
 use crate::work;
 use crate::work::command::{WorkMove, WorkReply};
 use crate::work::item::{WorkItemId, WorkKind};

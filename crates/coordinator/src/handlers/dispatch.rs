@@ -1,21 +1,21 @@
 //! Routes each coordinator command to its handler.
 
-use super::{
-    alias, collection, compaction, database, drop_segments, id, index, job, load, partition, pool, report,
-    save_binlogs, session, timestamp,
+use super::vector::{
+    alias, collection, compaction, database, drop_segments, index, load, partition, save_binlogs,
 };
+use super::{id, job, pool, report, session, timestamp};
 use crate::command::CoordinatorCommand as Command;
-use crate::data::command::{DataCommand, DataReply};
-use crate::data::{assign, checkpoint, flush};
 use crate::elected_role::election;
-use crate::index::command::{IndexCommand, IndexReply};
 use crate::pool::command::{PoolChange, PoolCommand};
 use crate::pool::row::with_session;
-use crate::query::command::{QueryCommand, QueryReply};
-use crate::query::resource_group;
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
 use crate::txn::Txn;
+use crate::vector::data::command::{DataCommand, DataReply};
+use crate::vector::data::{assign, checkpoint, flush};
+use crate::vector::index::command::{IndexCommand, IndexReply};
+use crate::vector::query::command::{QueryCommand, QueryReply};
+use crate::vector::query::resource_group;
 use crate::work;
 use crate::work::command::{WorkCommand, WorkReply};
 

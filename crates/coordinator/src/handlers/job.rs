@@ -5,11 +5,12 @@
 
 use quorate_types::limits::JOB_STEP_OBJECTS_MAX;
 
-use super::{channel, drop_segments, load, session};
-use crate::data::flush;
-use crate::index::build;
+use super::session;
+use super::vector::{channel, drop_segments, load};
 use crate::object_id::{IndexId, PartitionId};
 use crate::txn::Txn;
+use crate::vector::data::flush;
+use crate::vector::index::build;
 use crate::work::job::{JOBS, Job, JobKind, Progress};
 
 /// Runs the next step. Returns whether the job is finished, or does not exist.

@@ -7,12 +7,12 @@ use quorate_types::Epoch;
 use quorate_types::limits::{FAILURE_REASON_BYTES_MAX, INDEX_FAILURES_MAX};
 
 use super::health;
-use crate::index::build;
 use crate::object_id::{LeaseId, WorkerId};
-use crate::query::handoff;
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::session::Session;
 use crate::txn::Txn;
+use crate::vector::index::build;
+use crate::vector::query::handoff;
 use crate::work::command::{WorkReply, WorkReport, WorkStatus};
 use crate::work::failure::Fault;
 use crate::work::item::WorkItemId;

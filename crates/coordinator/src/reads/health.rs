@@ -3,9 +3,9 @@
 use quorate_state::feature;
 use quorate_types::LogTime;
 
-use crate::index::progress::has_failed;
 use crate::object_id::WorkerId;
 use crate::state::CoordinatorState;
+use crate::vector::index::progress::has_failed;
 use crate::work::failure::Fault;
 use crate::work::faults::{self, WorkerFaults};
 use crate::work::item::{WorkItemId, WorkKind};

@@ -2,17 +2,14 @@
 //!
 //! A read is rejected if an object that it names does not exist, or if its page request is invalid.
 
-mod catalog;
 mod copies;
-mod data;
 mod elected_roles;
 pub(crate) mod health;
-mod index;
 mod metadata;
 pub(crate) mod pools;
-mod query;
 mod routes;
 mod sessions;
 pub(crate) mod transitions;
+mod vector;
 mod work;
 pub(crate) mod worker_updates;

@@ -8,8 +8,8 @@
 use quorate_state::{Change, FixedKey, Row, Scope, TableTag};
 
 use crate::object_id::{CollectionId, QueryReplicaId, SegmentId, WorkerId};
-use crate::query::{handoff, load};
 use crate::state::CoordinatorState;
+use crate::vector::query::{handoff, load};
 use crate::work;
 use crate::work::item::{WorkItemId, WorkKind};
 use crate::work::row::{ASSIGNMENTS, Assignment, WORK_ITEMS};

@@ -8,9 +8,9 @@
 use quorate_state::feature;
 
 use crate::object_id::WorkerId;
-use crate::query::load;
 use crate::session::{self, Session};
 use crate::txn::Txn;
+use crate::vector::query::load;
 use crate::work::failure::Fault;
 use crate::work::faults::{self, WorkerFaults};
 use crate::work::item::{WorkItemId, WorkKind};
