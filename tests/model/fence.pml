@@ -1,4 +1,4 @@
-/* The fencing protocol of docs/etcd/fencing.md, in discrete time. tests/model/check explores every state.
+/* The fencing protocol of docs/internals/proxy.md, in discrete time. tests/model/check explores every state.
  *
  * An active program holds a lease, and a standby waits for its key. At any moment, either can lose or regain its
  * network, the program can freeze, and the store can pause, elect a leader or be replaced by a restored cluster.

@@ -5,7 +5,7 @@
 //! election causes a slow response instead of an error. A redirect costs one extra hop once, so
 //! `quorate-server` forwards only the calls that request it.
 //!
-//! `docs/build/clients.md` has the client's side of this protocol.
+//! `docs/internals/client-protocol.md` has the client's side of this protocol.
 
 use std::sync::Arc;
 

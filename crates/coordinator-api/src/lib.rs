@@ -1,7 +1,7 @@
 //! The coordinator API: the `quorate.v1` gRPC services over a replica. `quorate-server` serves their routes.
 //!
 //! Requests are validated before they are proposed. Every error tells the client whether the request may have
-//! been executed and, for a redirect, which replica is the leader (see docs/build/clients.md).
+//! been executed and, for a redirect, which replica is the leader (see docs/internals/client-protocol.md).
 //!
 //! - `service` has the gRPC handlers.
 //! - `session` serves the streams of workers.

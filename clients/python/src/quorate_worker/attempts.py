@@ -1,4 +1,4 @@
-"""Decides whether, when and where a request is resent. See docs/build/clients.md."""
+"""Decides whether, when and where a request is resent. See docs/internals/client-protocol.md."""
 
 import asyncio
 import random

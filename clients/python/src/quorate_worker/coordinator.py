@@ -1,4 +1,4 @@
-"""Calls the coordinator API, and applies each write at most once. See docs/build/clients.md."""
+"""Calls the coordinator API, and applies each write at most once. See docs/internals/client-protocol.md."""
 
 from collections.abc import Callable, Sequence
 from typing import TypeVar

@@ -1,4 +1,4 @@
-"""Chooses the path to one leader: direct, or through another replica. See docs/build/clients.md.
+"""Chooses the path to one leader: direct, or through another replica. See docs/internals/client-protocol.md.
 
 Another path takes over only if a new connection works there, and after that neither the old connection nor a new one
 works on the current path. So a busy or dead leader, a full link or an outage of all paths changes nothing.

@@ -1,4 +1,4 @@
-//! Chooses the path to the leader: direct, or a *detour* through another replica. See docs/build/clients.md.
+//! Chooses the path to the leader: direct, or a *detour* through another replica. See docs/internals/client-protocol.md.
 //!
 //! The path is in doubt while the leader has no connection, or after an overdue response. Another path takes
 //! over only if a new connection works there, and after that neither the old connection nor a new one works on

@@ -1,5 +1,5 @@
 //! Fencing: computes when the proxy's program must be suspended, so that it never runs after one of its leases
-//! has ended. docs/etcd/fencing.md describes the protocol.
+//! has ended. docs/internals/proxy.md describes the protocol.
 //!
 //! The proxy sends heartbeats for each lease while the program keeps it alive. After a confirmed heartbeat was
 //! sent, no leader ends the lease within the fence's TTL, or within its own TTL if that is less.
